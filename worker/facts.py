@@ -8,6 +8,7 @@ from pathlib import Path
 
 from common.engine_api.facts import EngineFacts
 from common.errors import SystemFailureError
+from common.features import SUPPORTED
 from common.model.node import HOST_ADDRESSES, OVERLAYS, Engine, NodeDescription, Plugin
 from common.model.placement import Platform
 from common.model.resources import GenericResource, Resources
@@ -52,6 +53,7 @@ def describe(
             generic_resources=tuple(generic_resources),
         ),
         engine=Engine(engine_version=engine_version, labels=dict(labels), plugins=_PLUGINS),
+        features=SUPPORTED,
     )
 
 

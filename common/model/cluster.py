@@ -136,3 +136,7 @@ class Cluster(Stored):
     """The longest lifetime that node certificates ever had."""
     has_had_ingress: bool = field(default=False, metadata=NOT_IN_JSON)
     """Whether the ingress network was created: this happens only once, as the user may remove it."""
+    features: tuple[str, ...] = field(default=(), metadata=NOT_IN_JSON)
+    """The enabled features (``common.features``). They are never disabled."""
+    has_adopted_volumes: bool = field(default=False, metadata=NOT_IN_JSON)
+    """Whether the volumes of tasks from before the feature was enabled have been claimed."""

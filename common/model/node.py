@@ -95,6 +95,8 @@ class NodeDescription:
     Shown as ``Status.Message``."""
     image_port: int = field(default=0, metadata=NOT_IN_JSON)
     """TCP port at which other nodes get layers from it; 0: only through the managers."""
+    features: tuple[str, ...] = field(default=(), metadata=NOT_IN_JSON)
+    """What its release supports (``common.features``)."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -135,3 +137,6 @@ class Node(Stored):
     the node within the data path follow from it (``common.data_path``)."""
     spec_version: int = field(default=0, metadata=NOT_IN_JSON)
     """Raft index at which ``spec`` was last written; 0: not since the store keeps it."""
+    has_abandoned_volumes: bool = field(default=False, metadata=NOT_IN_JSON)
+    """It was drained while it was down: its tasks start elsewhere without their volumes. Set by the API; cleared when
+    the node registers or is no longer drained."""

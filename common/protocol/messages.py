@@ -16,7 +16,6 @@ from common.model.node import NodeDescription, Role
 from common.model.secret import Secret
 from common.model.task import Task, TaskStatus
 from common.protocol.image_messages import (
-    PROTOCOL_OF_IMAGES,
     BlobFound,
     FindBlob,
     FindImage,
@@ -31,11 +30,18 @@ from common.protocol.image_messages import (
     ServeDecision,
 )
 from common.protocol.network_records import Record
+from common.protocol.volume_messages import (
+    PROTOCOL_OF_VOLUMES,
+    MoveReports,
+    SendVolumes,
+    VolumeAssignments,
+    VolumeInventory,
+)
 
-PROTOCOL_VERSION = PROTOCOL_OF_IMAGES
+PROTOCOL_VERSION = PROTOCOL_OF_VOLUMES
 """What this code speaks. 1 (release 0.1.0) knows nothing of ``NodeTold``, secrets and configs, and is sent none; who
 speaks less than 3 does not know ``DialBack``, who speaks less than 4 nothing of networks of the cluster, who speaks
-less than 5 nothing of images that nodes give to each other (``image_messages``)."""
+less than 5 nothing of images that nodes give to each other (``image_messages``). Version 6 adds ``volume_messages``."""
 ATTACHMENTS_AT_ONCE_MAX = 64
 """``AttachNetwork`` of one node that may be without an answer."""
 PROTOCOL_OF_NETWORKS = 4
@@ -301,6 +307,8 @@ FromAgent = (
     | PullEnded
     | MayServe
     | ManifestSent
+    | VolumeInventory
+    | MoveReports
 )
 FromManager = (
     SessionOpened
@@ -320,6 +328,8 @@ FromManager = (
     | SendManifest
     | SendBlob
     | KeepImages
+    | VolumeAssignments
+    | SendVolumes
 )
 Message = FromAgent | FromManager
 

@@ -48,6 +48,7 @@ from common.protocol.messages import (
     SessionRefused,
 )
 from common.protocol.record_checksums import sums_of
+from common.protocol.volume_messages import SendVolumes, VolumeAssignments
 from worker.agent.assignments import AssignmentSet, SequenceGapError, receive
 from worker.agent.dataplane_sync import DataplaneSync
 from worker.agent.image_requests import ImageRequests
@@ -236,7 +237,7 @@ class _Session:
                     self._user.assign(self._keeper.assignments)
             case NetworkAttached():
                 self._deps.attachments.handle_response(message)
-            case NodeTold() | DialBack():
+            case NodeTold() | DialBack() | VolumeAssignments() | SendVolumes():
                 pass  # handled where the channel was opened
             case ReportTaken(number=number):
                 self._deps.reporter.acknowledge(number)

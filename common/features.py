@@ -1,0 +1,25 @@
+"""Features that nodes report and that the swarm enables once every manager supports them. Pure.
+
+Names are stored as plain strings, so that a node can read the names of a later release.
+"""
+
+from typing import Final
+
+from common.model.cluster import Cluster
+from common.model.node import Node
+
+VOLUMES: Final = "volumes"
+"""Managers read volume copies and moves in the log; agents report, protect and transfer volumes."""
+
+SUPPORTED: Final = (VOLUMES,)
+"""The features of this release."""
+
+
+def supports(node: Node, feature: str) -> bool:
+    """Whether the release that the node last reported has the feature."""
+    return feature in node.description.features
+
+
+def is_enabled(cluster: Cluster | None, feature: str) -> bool:
+    """Whether managers may write the log entries of the feature."""
+    return cluster is not None and feature in cluster.features

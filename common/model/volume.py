@@ -1,0 +1,166 @@
+"""Where named volumes are: one copy per name and node, and moves of copies between nodes."""
+
+import hashlib
+import json
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from enum import StrEnum
+
+from common.model.fields import Timestamp
+from common.model.meta import Stored
+
+
+@dataclass(frozen=True, slots=True, order=True)
+class VolumeUser:
+    """A slot whose data is in a copy. It names the service, so that it outlives its removal."""
+
+    service: str
+    slot: int
+
+
+class StaleReason(StrEnum):
+    """Why a copy no longer has the current data."""
+
+    MOVED = "moved"
+    """It is the source of a completed move, and is removed after a week."""
+    ABANDONED = "abandoned"
+    """Its node was given up, and a task started elsewhere without the data."""
+    REPLACED = "replaced"
+    """The user chose another copy."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Staleness:
+    """Why and since when a copy is stale."""
+
+    reason: StaleReason
+    since: Timestamp
+    successor: str
+    """The name of the node that had the current copy at that time."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class VolumeFacts:
+    """What an agent reports about a named volume."""
+
+    name: str
+    created_at: Timestamp = 0.0
+    """By the node's clock. It identifies the copy if the host joins again as a new node."""
+    has_data: bool = False
+    options_digest: str = ""
+    """``options_digest`` of its driver options; "" for a plain directory."""
+    is_missing: bool = False
+    """A service's data was here, and its directory has disappeared without ``volume rm``."""
+    move_id: str = ""
+    """The move that installed it, until the agent knows the outcome of that move."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class VolumeCopy(Stored):
+    """A named volume on one node; its id is ``copy_id``."""
+
+    name: str
+    node_id: str
+    node_name: str = ""
+    """For messages after the node was removed."""
+    users: tuple[VolumeUser, ...] = ()
+    """The slots that have claimed it, oldest first. A slot claims at most one copy of a name."""
+    facts: VolumeFacts | None = None
+    """Written by the dispatcher; None until the agent has reported the volume."""
+    is_created: bool = False
+    """Whether the volume is known to exist. Until then its claims last only as long as their tasks."""
+    stale: Staleness | None = None
+    move_id: str = ""
+    """The move in progress of which it is the source."""
+    blocked: str = ""
+    """Why it cannot move although a drain or a constraint requires it."""
+
+
+def copy_id(name: str, node_id: str) -> str:
+    """The id of a volume's copy on a node."""
+    return f"{name}@{node_id}"
+
+
+def options_digest(options: Mapping[str, str]) -> str:
+    """A fingerprint of driver options, which may contain passwords; "" without options."""
+    if not options:
+        return ""
+    return hashlib.sha256(json.dumps(dict(options), sort_keys=True).encode()).hexdigest()[:16]
+
+
+class MovePhase(StrEnum):
+    """The state of a move; written by the leader."""
+
+    COPYING = "copying"
+    """The target copies the volumes while their users run."""
+    STOPPING = "stopping"
+    """The users stop, and no task that mounts the volumes is assigned to either node."""
+    SYNCING = "syncing"
+    """The source is frozen. The target copies what changed, verifies it and installs the volumes."""
+    DONE = "done"
+    """The target has the current copies."""
+    FAILED = "failed"
+    """The source still has the current copies."""
+
+
+class TransferStage(StrEnum):
+    """How far the target of a move is."""
+
+    COPYING = "copying"
+    COPIED = "copied"
+    """It has the images and nearly all data: the users can be stopped."""
+    INSTALLED = "installed"
+    """It has verified, durable copies of the frozen source under their final names."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class MoveProgress:
+    """What the agents report about a move."""
+
+    stage: TransferStage = TransferStage.COPYING
+    bytes_done: int = 0
+    bytes_total: int = 0
+    files_done: int = 0
+    files_total: int = 0
+    error: str = ""
+    """Why the move cannot continue."""
+
+
+class MoveCause(StrEnum):
+    """What started a move."""
+
+    USER = "user"
+    DRAIN = "drain"
+    CONSTRAINT = "constraint"
+    SHARING = "sharing"
+    """A service that shares the volume cannot run on its node."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class VolumeMove(Stored):
+    """A move of volumes that are used together from one node to another."""
+
+    volumes: tuple[str, ...]
+    source_id: str
+    target_id: str
+    cause: MoveCause = MoveCause.USER
+    staying: tuple[str, ...] = ()
+    """Services whose constraints keep them on the source. They keep its copies, which then do not become stale."""
+    phase: MovePhase = MovePhase.COPYING
+    stopped_at: Timestamp = 0.0
+    """When the users were told to stop; 0.0: they were not."""
+    ended_at: Timestamp = 0.0
+    error: str = ""
+    """Why it failed."""
+    progress: MoveProgress = field(default_factory=MoveProgress)
+    """Written by the dispatcher."""
+
+    @property
+    def is_active(self) -> bool:
+        """Whether it has neither completed nor failed."""
+        return self.phase not in (MovePhase.DONE, MovePhase.FAILED)
+
+    @property
+    def stops_users(self) -> bool:
+        """Whether no task may use the volumes now."""
+        return self.phase in (MovePhase.STOPPING, MovePhase.SYNCING)

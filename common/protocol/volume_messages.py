@@ -1,0 +1,101 @@
+"""The messages about volumes between the dispatcher and an agent. Each one replaces the previous one of its kind.
+
+The manager sends ``VolumeAssignments`` once the swarm has enabled the feature. Only then does the agent send
+``VolumeInventory`` and ``MoveReports``: at once in each session, and whenever their content changes.
+"""
+
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from typing import Final
+
+from common.codec import tagged
+from common.model.volume import MovePhase, MoveProgress, VolumeFacts
+
+PROTOCOL_OF_VOLUMES: Final = 6
+"""The first protocol version with these messages."""
+INVENTORY_MAX: Final = 10_000
+"""Volumes in one ``VolumeInventory``."""
+MOVE_REPORTS_MAX: Final = 256
+"""Moves in one ``MoveReports``."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class VolumeInventory:
+    """The named volumes of the node. Beyond ``INVENTORY_MAX``, assigned volumes and those of tasks come first."""
+
+    volumes: tuple[VolumeFacts, ...] = ()
+    is_truncated: bool = False
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class MoveReports:
+    """The progress of the node's active moves by id. A source reports only errors.
+
+    ``TransferStage.INSTALLED`` is sent after an inventory that lists the installed volumes.
+    """
+
+    moves: Mapping[str, MoveProgress] = field(default_factory=dict)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class AssignedVolume:
+    """What the swarm knows about a volume of the node. It is not dangling, and no prune removes it."""
+
+    name: str
+    services: tuple[str, ...] = ()
+    """Some of the existing services that refer to it."""
+    is_claimed: bool = False
+    """It holds the data of an existing service: if it disappears, no empty one is created in its place."""
+    stale: str = ""
+    """Why it is stale, such as "it was moved to w2"; "" if it is not."""
+    is_replaceable: bool = False
+    """It is the source of a completed move: a move back may replace it."""
+    is_expired: bool = False
+    """It is replaceable and its week is over: the agent removes it, unless a standalone container has it."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class MoveImage:
+    """The image of a task that runs on the source. The target pulls it before the task stops."""
+
+    task_id: str
+    image: str
+    registry_auth: str = field(default="", repr=False)
+    pull_policy: str = ""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class AssignedMove:
+    """A move in which the node takes part. It permits the target to read these volumes while the move is active.
+
+    The target also gets moves that have ended, for a week: it keeps what it installed for one that is ``DONE``, and
+    removes it for one that has ``FAILED``.
+    """
+
+    id: str
+    volumes: tuple[str, ...]
+    phase: MovePhase
+    source_id: str
+    target_id: str
+    source_address: str = ""
+    """``host:port`` at which the source serves other nodes; "": only through the managers."""
+    images: tuple[MoveImage, ...] = ()
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class VolumeAssignments:
+    """All assigned volumes and moves of the node."""
+
+    volumes: tuple[AssignedVolume, ...] = ()
+    moves: tuple[AssignedMove, ...] = ()
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class SendVolumes:
+    """Asks the source of a move to dial back with this id: the target cannot reach it directly."""
+
+    request_id: str
+    move_id: str
+
+
+tagged(VolumeInventory, MoveReports, VolumeAssignments, SendVolumes)

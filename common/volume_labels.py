@@ -1,0 +1,27 @@
+"""Labels that control how tasks follow their volumes. Pure."""
+
+from collections.abc import Mapping
+from typing import Final
+
+PIN: Final = "swarmd.volume.pin"
+"""On a service or a volume mount: "false" lets tasks run on any node, with a separate volume on each."""
+KEEP_ANONYMOUS: Final = "swarmd.volume.keep-anonymous"
+"""On a service: "true" gives the next task of a slot on the same node the anonymous volumes of the previous one."""
+DRAIN_VOLUMES: Final = "swarmd.drain.volumes"
+"""On a node: "wait" makes a drain stop tasks and leave their volumes in place; "move" is the default."""
+WAIT: Final = "wait"
+
+
+def is_pinned(labels: Mapping[str, str]) -> bool:
+    """Whether tasks follow the volume, by the labels of a service or a mount."""
+    return labels.get(PIN, "true").lower() not in ("false", "0")
+
+
+def keeps_anonymous_volumes(labels: Mapping[str, str]) -> bool:
+    """Whether anonymous volumes outlive the tasks of a service with these labels."""
+    return labels.get(KEEP_ANONYMOUS, "").lower() in ("true", "1")
+
+
+def leaves_volumes(node_labels: Mapping[str, str]) -> bool:
+    """Whether a drain of the node leaves its volumes in place."""
+    return node_labels.get(DRAIN_VOLUMES) == WAIT
