@@ -140,3 +140,8 @@ class Node(Stored):
     has_abandoned_volumes: bool = field(default=False, metadata=NOT_IN_JSON)
     """It was drained while it was down: its tasks start elsewhere without their volumes. Set by the API; cleared when
     the node registers or is no longer drained."""
+
+
+def node_name(node: Node) -> str:
+    """What users call the node."""
+    return node.spec.name or node.description.hostname or node.id

@@ -10,7 +10,7 @@ from common.model.fields import Timestamp
 from common.model.meta import Stored
 
 
-@dataclass(frozen=True, slots=True, order=True)
+@dataclass(frozen=True, slots=True, kw_only=True, order=True)
 class VolumeUser:
     """A slot whose data is in a copy. It names the service, so that it outlives its removal."""
 
@@ -37,6 +37,8 @@ class Staleness:
     since: Timestamp
     successor: str
     """The name of the node that had the current copy at that time."""
+    is_expired: bool = False
+    """The source of a move has been kept long enough: its agent removes it."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

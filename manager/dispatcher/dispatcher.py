@@ -401,6 +401,10 @@ class Dispatcher:
         """
         self._session_of(node_id).ask_to_dial_back(request_id)
 
+    def ask_to_send_volumes(self, node_id: str, request_id: str, move_id: str) -> None:
+        """Asks the source of a move to dial back; raises as ``ask_to_dial_back``."""
+        self._session_of(node_id).ask_to_send_volumes(request_id, move_id)
+
     def _session_of(self, node_id: str) -> Session:
         if not self._leads:
             raise NotLeaderError(LEADER_CHANGED)

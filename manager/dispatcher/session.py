@@ -41,6 +41,7 @@ from common.protocol.messages import (
     SessionOpened,
     TaskReport,
 )
+from common.protocol.volume_messages import SendVolumes
 from manager.dispatcher.assignments.assignment_set import AssignmentSet, AssignmentSource
 from manager.dispatcher.assignments.network_records import Before
 from manager.dispatcher.log_streams import LogStreams
@@ -443,3 +444,7 @@ class Session:
                 hint="upgrade its swarmd",
             )
         self._post(DialBack(request_id=request_id))
+
+    def ask_to_send_volumes(self, request_id: str, move_id: str) -> None:
+        """Asks the agent to open a stream for the target of a move."""
+        self._post(SendVolumes(request_id=request_id, move_id=move_id))

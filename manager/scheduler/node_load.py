@@ -3,7 +3,7 @@
 from collections.abc import Sequence
 
 from common.model.endpoint import Protocol
-from common.model.node import Availability, Node, NodeState
+from common.model.node import Availability, Node, NodeState, node_name
 from common.model.resources import (
     DiscreteResource,
     GenericResource,
@@ -48,8 +48,7 @@ class NodeLoad:
     @property
     def name(self) -> str:
         """What users call the node."""
-        node = self.node
-        return (node and (node.spec.name or node.description.hostname)) or self.id
+        return self.id if self.node is None else node_name(self.node)
 
     def set_node(self, node: Node | None) -> None:
         """Sets the node object; the load is kept."""

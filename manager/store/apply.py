@@ -13,14 +13,16 @@ from common.model.config import Config
 from common.model.copy import changed
 from common.model.meta import Stored
 from common.model.network import Network
-from common.model.node import Node
+from common.model.node import Node, node_name
 from common.model.secret import Secret
 from common.model.service import Service
 from common.model.task import Task, TaskState, TaskStatus
+from common.model.volume import Staleness, StaleReason, VolumeCopy, VolumeMove, copy_id
 from manager.store.changes import (
     KINDS,
     AllocateTask,
     AssignTask,
+    ClaimVolume,
     Create,
     Delete,
     Entry,
@@ -80,6 +82,8 @@ class _Draft:
         self.tasks = _Table(state.tasks)
         self.nodes = _Table(state.nodes)
         self.services = _Table(state.services)
+        self.copies = _Table(state.copies)
+        self.moves = _Table(state.moves)
         self._tables: dict[type, _Table[Any]] = {
             Task: self.tasks,
             Node: self.nodes,
@@ -88,6 +92,8 @@ class _Draft:
             Secret: _Table(state.secrets),
             Config: _Table(state.configs),
             Network: _Table(state.networks),
+            VolumeCopy: self.copies,
+            VolumeMove: self.moves,
         }
         self._names: dict[tuple[type, str], str | None] = {}
         self._statuses: dict[tuple[TaskState, str], TaskStatus] = {}
@@ -367,6 +373,46 @@ def _write(draft: _Draft, old: Task, **fields: Any) -> None:  # noqa: ANN401 - a
     draft.tasks.written[old.id] = changed(old, **fields)
 
 
+# ------------------------------------------------------------------------------------------ volumes
+
+
+def _claim(draft: _Draft, change: ClaimVolume) -> None:
+    node = draft.nodes.get(change.node_id)
+    if node is None:
+        raise StaleVersionError(f"node {change.node_id} is gone")
+    key = copy_id(change.name, node.id)
+    copy = draft.copies.get(key) or VolumeCopy(
+        id=key, created_at=draft.at, name=change.name, node_id=node.id, node_name=node_name(node)
+    )
+    previous = _claimed(draft, change)
+    move = draft.moves.get(copy.move_id)
+    if copy.stale or (move is not None and move.stops_users):
+        raise StaleVersionError(f"volume {key} cannot be used now")
+    was_abandoned = previous is None and change.abandons  # by another slot that shared the copy
+    if (previous.node_id if previous else "") != change.previous_node_id and not was_abandoned:
+        raise StaleVersionError(f"the claim on volume {change.name} has changed")
+    if previous is copy:
+        return
+    stamp = {"version": draft.index, "updated_at": draft.at}
+    if previous is not None and change.abandons:
+        stale = Staleness(reason=StaleReason.ABANDONED, since=draft.at, successor=node_name(node))
+        draft.put(changed(previous, **stamp, users=(), stale=stale, blocked=""))
+    elif previous is not None:
+        others = tuple(user for user in previous.users if user != change.user)
+        draft.put(changed(previous, **stamp, users=others))
+    draft.put(changed(copy, **stamp, users=(*copy.users, change.user)))
+
+
+def _claimed(draft: _Draft, change: ClaimVolume) -> VolumeCopy | None:
+    """The copy that the slot has claimed, including changes of this entry."""
+    written = draft.copies.written
+    for copy in written.values():
+        if copy is not None and copy.name == change.name and change.user in copy.users:
+            return copy
+    stored = draft.state.volumes.claimed(change.name, change.user)
+    return None if stored is None or stored.id in written else stored
+
+
 _EFFECTS: Mapping[type, Callable[[_Draft, Any], None]] = {
     Create: _create,
     Update: _update,
@@ -376,6 +422,7 @@ _EFFECTS: Mapping[type, Callable[[_Draft, Any], None]] = {
     ExplainTask: _explain,
     SetDesiredState: _desire,
     ObserveTask: _observe,
+    ClaimVolume: _claim,
 }
 
 

@@ -19,8 +19,9 @@ from common.model.resources import GenericResource
 from common.model.secret import Secret
 from common.model.service import Service
 from common.model.task import NetworkAttachment, Task, TaskState, TaskStatus
+from common.model.volume import VolumeCopy, VolumeMove, VolumeUser
 
-StoredObject = Cluster | Node | Service | Task | Secret | Config | Network
+StoredObject = Cluster | Node | Service | Task | Secret | Config | Network | VolumeCopy | VolumeMove
 KINDS: Mapping[str, type[StoredObject]] = {
     "cluster": Cluster,
     "node": Node,
@@ -29,6 +30,8 @@ KINDS: Mapping[str, type[StoredObject]] = {
     "secret": Secret,
     "config": Config,
     "network": Network,
+    "volume": VolumeCopy,
+    "volume_move": VolumeMove,
 }
 """The class of the objects in each table."""
 
@@ -63,7 +66,7 @@ class Delete:
     """
 
     table: str
-    """"cluster", "node", "service", "task", "secret", "config" or "network"."""
+    """A key of ``KINDS``."""
     id: str
     basis: int = 0
 
@@ -124,6 +127,23 @@ class ObserveTask:
     status: TaskStatus
 
 
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ClaimVolume:
+    """Records that the data of a slot is in the volume's copy on a node; creates that copy's record if necessary.
+
+    Refused when the slot's claim is not on ``previous_node_id``, the node is gone, the copy is stale, or a move has
+    stopped its users. The scheduler proposes it with each assignment, so that these are refused as well.
+    """
+
+    name: str
+    node_id: str
+    user: VolumeUser
+    previous_node_id: str = ""
+    """Where the slot's claim is now; "" if it has none."""
+    abandons: bool = False
+    """The previous copy becomes stale."""
+
+
 Change = (
     Create
     | Update
@@ -133,6 +153,7 @@ Change = (
     | ExplainTask
     | SetDesiredState
     | ObserveTask
+    | ClaimVolume
 )
 
 
@@ -151,3 +172,4 @@ class Entry:
 
 tagged(Cluster, Node, Service, Task, Secret, Config, Network)
 tagged(Create, Update, Delete, AllocateTask, AssignTask, ExplainTask, SetDesiredState, ObserveTask)
+tagged(VolumeCopy, VolumeMove, ClaimVolume)

@@ -111,30 +111,30 @@ class Names(Generic[Named]):
             self._by_folded[folded] = new
 
 
-class ServicesByKey(Generic[Key]):
-    """Services by the keys of the objects that they use."""
+class ObjectsByKeys(Generic[Key, S]):
+    """Objects by any number of keys, such as services by the secrets that they use."""
 
-    def __init__(self, keys_of: Callable[[Service], Iterable[Key]]) -> None:
+    def __init__(self, keys_of: Callable[[S], Iterable[Key]]) -> None:
         self._keys_of = keys_of
-        self._services: dict[Key, dict[str, Service]] = {}
+        self._groups: dict[Key, dict[str, S]] = {}
 
-    def of(self, key: Key) -> Collection[Service]:
-        """The services that use an object: a live view."""
-        found = self._services.get(key)
+    def of(self, key: Key) -> Collection[S]:
+        """The objects with that key: a live view."""
+        found = self._groups.get(key)
         return found.values() if found else ()
 
-    def note(self, old: Service | None, new: Service | None) -> None:
-        """Takes in a created, changed or deleted service."""
+    def note(self, old: S | None, new: S | None) -> None:
+        """Takes in a created, changed or deleted object."""
         after = [*self._keys_of(new)] if new else ()
         if old:
             for key in set(self._keys_of(old)).difference(after):
-                holders = self._services[key]
+                holders = self._groups[key]
                 del holders[old.id]
                 if not holders:
-                    del self._services[key]
+                    del self._groups[key]
         if new:
             for key in after:
-                self._services.setdefault(key, {})[new.id] = new
+                self._groups.setdefault(key, {})[new.id] = new
 
 
 class Prefixes:

@@ -14,13 +14,14 @@ from common.model.node import Node
 from common.model.secret import Secret
 from common.model.service import Service
 from common.model.task import Task, TaskState, task_name
+from common.model.volume import VolumeCopy, VolumeMove
 from manager.store.changes import StoredObject
 from manager.store.indexes import (
     AttachmentTasks,
     Names,
     ObjectsByKey,
+    ObjectsByKeys,
     Prefixes,
-    ServicesByKey,
     ServicesByTask,
     configs_of,
     dependencies_of,
@@ -33,6 +34,7 @@ from manager.store.indexes import (
     secrets_of,
 )
 from manager.store.taken import Taken, in_use
+from manager.store.volume_tables import VolumeTables
 from manager.store.watch import Changed
 
 S = TypeVar("S", bound=Stored)
@@ -57,6 +59,12 @@ class State:
         self._secrets: dict[str, Secret] = {}
         self._configs: dict[str, Config] = {}
         self._networks: dict[str, Network] = {}
+        self._copies: dict[str, VolumeCopy] = {}
+        self._moves: dict[str, VolumeMove] = {}
+        self.copies: Mapping[str, VolumeCopy] = self._copies
+        self.moves: Mapping[str, VolumeMove] = self._moves
+        self.volumes = VolumeTables(self._copies)
+        """Queries of volume copies and moves."""
         self.clusters: Mapping[str, Cluster] = self._clusters
         self.nodes: Mapping[str, Node] = self._nodes
         self.services: Mapping[str, Service] = self._services
@@ -70,12 +78,12 @@ class State:
         self._secret_names: Names[Secret] = Names()
         self._config_names: Names[Config] = Names()
         self._network_names: Names[Network] = Names()
-        self._published = ServicesByKey(ports_of)
-        self._host_published = ServicesByKey(host_ports_of)
-        self._secret_uses, self._config_uses = ServicesByKey(secrets_of), ServicesByKey(configs_of)
-        self._network_uses = ServicesByKey(networks_of)
-        self._labelled = ServicesByKey(labels_of)
-        self._dependents = ServicesByKey(dependencies_of)
+        self._published = ObjectsByKeys(ports_of)
+        self._host_published = ObjectsByKeys(host_ports_of)
+        self._secret_uses, self._config_uses = ObjectsByKeys(secrets_of), ObjectsByKeys(configs_of)
+        self._network_uses = ObjectsByKeys(networks_of)
+        self._labelled = ObjectsByKeys(labels_of)
+        self._dependents = ObjectsByKeys(dependencies_of)
         self._attachment_tasks = AttachmentTasks()
         self._task_ports = ServicesByTask(ports_of_task, "ports")
         self._task_networks = ServicesByTask(networks_of_task, "networks")
@@ -276,6 +284,8 @@ class State:
             "secret": [*self._secrets.values()],
             "config": [*self._configs.values()],
             "network": [*self._networks.values()],
+            "volume": [*self._copies.values()],
+            "volume_move": [*self._moves.values()],
         }
         return known | {table: rows for table, rows in since.items() if rows}
 
@@ -309,6 +319,10 @@ class State:
                     self._config_names.note(*_put(self._configs, item))
                 case Network():
                     self._put_network(item)
+                case VolumeCopy():
+                    self.volumes.note_copy(*_put(self._copies, item))
+                case VolumeMove():
+                    self.volumes.note_move(*_put(self._moves, item))
                 case _:
                     _put(self._clusters, item)
         self.index = index
@@ -342,6 +356,7 @@ class State:
     def _put_service(self, item: Changed) -> None:
         old, new = _put(self._services, item)
         self._service_names.note(old, new)
+        self.volumes.note_service(old, new)
         ids, names = self._service_prefixes
         ids.note(old.id if old else None, new.id if new else None)
         names.note(old.spec.name if old else None, new.spec.name if new else None)

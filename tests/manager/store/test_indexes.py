@@ -2,7 +2,7 @@ from common.model.copy import changed
 from common.model.endpoint import Endpoint, EndpointSpec, PortConfig, Protocol, PublishMode
 from common.model.service import Service, ServiceSpec
 from common.model.task import Task
-from manager.store.indexes import Names, ObjectsByKey, ServicesByKey, ports_of
+from manager.store.indexes import Names, ObjectsByKey, ObjectsByKeys, ports_of
 
 
 def service(service_id: str, name: str = "", *ports: PortConfig) -> Service:
@@ -49,7 +49,7 @@ ON_HOST = PortConfig(published_port=81, publish_mode=PublishMode.HOST)
 
 
 def test_a_port_is_published_while_it_is_asked_for_or_allocated() -> None:
-    ports = ServicesByKey(ports_of)
+    ports = ObjectsByKeys(ports_of)
     asks = service("s1", "a", WEB, ON_HOST, PortConfig(target_port=8080))
     has = changed(service("s2"), endpoint=Endpoint(ports=(WEB, DNS)))
     ports.note(None, asks)
