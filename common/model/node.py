@@ -145,3 +145,11 @@ class Node(Stored):
 def node_name(node: Node) -> str:
     """What users call the node."""
     return node.spec.name or node.description.hostname or node.id
+
+
+def share_address(node: Node) -> str:
+    """``host:port`` at which the node serves images and volumes to others; "" if it does not."""
+    host, port = node.status.addr, node.description.image_port
+    if not (host and port):
+        return ""
+    return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"

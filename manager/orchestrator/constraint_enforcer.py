@@ -4,7 +4,7 @@ They are stopped like other tasks: their endpoints are drained first, and their 
 has reported the end.
 """
 
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass
 
 from common.model.node import Availability, Node
@@ -27,6 +27,8 @@ class NodeView:
     node: Node
     tasks: Collection[Task]
     services: Mapping[str, Service]
+    holds: Callable[[Service, Task], bool] = lambda _service, _task: False
+    """Whether a task stays until its volumes have moved."""
 
 
 def decide(view: NodeView) -> Verdict:
@@ -40,7 +42,9 @@ def decide(view: NodeView) -> Verdict:
     for task in sorted(filter(_is_placed, view.tasks), key=age):
         service = view.services.get(task.service_id)
         reserved = _reservation(task)
-        complies = service is None or satisfies_placement(service, view.node)
+        complies = (
+            service is None or satisfies_placement(service, view.node) or view.holds(service, task)
+        )
         fits = reserved.nano_cpus <= cpus and reserved.memory_bytes <= memory
         if not (complies and fits and units.take(task.generic_resources)):
             stopped.append(

@@ -1,13 +1,16 @@
 """The orchestrator's controllers: which keys a change touches, and the view that each decision gets."""
 
 from collections.abc import Collection, Iterable
+from dataclasses import replace
 
 from common.clock import Clock
 from common.disconnect import is_leased, must_end_first
 from common.model.cluster import DEFAULT_TASK_HISTORY, Cluster
-from common.model.node import Node
+from common.model.node import Availability, Node, NodeState
 from common.model.service import Global, Replicated, Service, ServiceSpec
 from common.model.task import Task, TaskState
+from common.model.volume import VolumeCopy, VolumeMove, VolumeUser
+from common.volume_labels import leaves_volumes
 from manager.orchestrator import (
     constraint_enforcer,
     global_services,
@@ -29,6 +32,7 @@ from manager.store.indexes import dependencies_of
 from manager.store.state import State
 from manager.store.verdict import NewId, Verdict
 from manager.store.watch import Changed
+from manager.volumes.placed_tasks import PlacedTasks, affected_users, placed_tasks
 
 HISTORY_SETTLE_SECONDS = 0.25
 """Deleting old tasks is not urgent: changes are collected, so that it does not delay starting and stopping."""
@@ -43,7 +47,7 @@ class ReplicatedLoop:
     """
 
     name = "replicated orchestrator"
-    kinds = (Node, Service, Task)
+    kinds = (Node, Service, Task, VolumeCopy, VolumeMove)
     settle_seconds = 0.0
 
     def __init__(self) -> None:
@@ -76,7 +80,7 @@ class ReplicatedLoop:
             case Node(id=node_id) if _availability_changed(changed):
                 return self._note_tasks(state.tasks_of_node(node_id))
             case _:
-                return ()
+                return self._note_users(state, affected_users(state, changed))
 
     def reconcile(self, state: State, key: str, now: float, new_id: NewId) -> Verdict:
         """Reconciles a service or some of its slots."""
@@ -88,14 +92,19 @@ class ReplicatedLoop:
         reason = _reason_to_wait(state, service, self._waiting)
         slots = self._changed.take(key, now)
         tasks = state.tasks_of_service(key)
+        view = ServiceView(
+            service=service,
+            tasks=tasks,
+            nodes=state.nodes,
+            waits_for=reason,
+            volumes=placed_tasks(state, service),
+        )
         if slots is None or is_under_way(service):
-            view = ServiceView(service=service, tasks=tasks, nodes=state.nodes, waits_for=reason)
             verdict = replicated.decide(view, now, new_id)
             self._changed.set_due(key, verdict.look_again_at)
             return verdict
         chosen = [task for task in tasks if task.slot in slots]
-        view = ServiceView(service=service, tasks=chosen, nodes=state.nodes, waits_for=reason)
-        verdict = replicated.decide_some(view, now, new_id)
+        verdict = replicated.decide_some(replace(view, tasks=chosen), now, new_id)
         return self._changed.merge_due(key, verdict)
 
     def _note_task(self, task: Task, changed: Changed) -> Iterable[str]:
@@ -103,6 +112,14 @@ class ReplicatedLoop:
             self._changed.note_service(task.service_id)
             return (task.service_id,)
         return self._note_tasks((task,))
+
+    def _note_users(self, state: State, users: Iterable[VolumeUser]) -> Iterable[str]:
+        touched: dict[str, None] = {}
+        for user in users:
+            if (service := state.service_named(user.service)) is not None:
+                self._changed.note(service.id, (user.slot,))
+                touched[service.id] = None
+        return touched
 
     def _note_tasks(self, tasks: Iterable[Task]) -> Iterable[str]:
         touched: dict[str, None] = {}
@@ -338,7 +355,7 @@ class ConstraintLoop:
     """Stops tasks on nodes that no longer suit them; its key is a node id."""
 
     name = "constraint enforcer"
-    kinds = (Node, Task)
+    kinds = (Node, Task, VolumeCopy)
     settle_seconds = 0.0
 
     def keys(self, state: State) -> Iterable[str]:
@@ -354,6 +371,8 @@ class ConstraintLoop:
             case Task() as before, Task() as task if _was_just_assigned(before, task):
                 node = state.nodes.get(task.node_id)
                 return (node.id,) if node is not None and node.version > before.version else ()
+            case VolumeCopy() as held, VolumeCopy() as copy if len(copy.users) < len(held.users):
+                return (copy.node_id,)
             case _:
                 return ()
 
@@ -362,7 +381,12 @@ class ConstraintLoop:
         node = state.nodes.get(key)
         if node is None:
             return _NOTHING
-        view = NodeView(node=node, tasks=state.tasks_of_node(key), services=state.services)
+        view = NodeView(
+            node=node,
+            tasks=state.tasks_of_node(key),
+            services=state.services,
+            holds=lambda service, task: PlacedTasks(state, service).holds(task),
+        )
         return constraint_enforcer.decide(view)
 
 
@@ -451,12 +475,13 @@ def _availability_changed(changed: Changed) -> bool:
     """Whether the tasks of the node may have to move."""
     match changed.old, changed.new:
         case Node() as old, Node() as new:
-            return (old.status.state, old.spec.availability) != (
-                new.status.state,
-                new.spec.availability,
-            )
+            return _availability(old) != _availability(new)
         case _:
             return changed.new is None
+
+
+def _availability(node: Node) -> tuple[NodeState, Availability, bool]:
+    return node.status.state, node.spec.availability, leaves_volumes(node.spec.labels)
 
 
 def _limit(cluster: Cluster | None) -> int:

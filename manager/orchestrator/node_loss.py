@@ -6,7 +6,7 @@ from common.disconnect import is_leased, stays_while_down
 from common.model.node import Availability, Node, NodeState
 from common.model.service import Service
 from common.model.task import Task, TaskState, TaskStatus
-from manager.orchestrator.slots import has_ended, is_running, is_wanted, was_assigned
+from manager.orchestrator.slots import ServiceView, has_ended, is_running, is_wanted, was_assigned
 from manager.orchestrator.tasks import satisfies_placement
 from manager.store.changes import ObserveTask
 
@@ -27,15 +27,19 @@ def takes_no_tasks(node: Node | None) -> bool:
     )
 
 
-def is_lost(task: Task, nodes: Mapping[str, Node]) -> bool:
-    """Whether the task must be replaced because of its node.
+def is_lost(task: Task, view: ServiceView) -> bool:
+    """Whether the task must be replaced because of its node or its volumes.
 
     With a lease or a volume it may still run while the node is down: it counts as lost only once it is orphaned.
     """
     if not task.node_id or has_ended(task):
         return False
-    node = nodes.get(task.node_id)
-    return takes_no_tasks(node) and not (_is_only_down(node) and stays_while_down(task))
+    if view.eviction(task):
+        return True
+    node = view.node_of(task)
+    if not takes_no_tasks(node) or view.holds(task):
+        return False
+    return not (_is_only_down(node) and stays_while_down(task))
 
 
 def why_not_replaced(task: Task, node: Node | None) -> str:
@@ -46,14 +50,16 @@ def why_not_replaced(task: Task, node: Node | None) -> str:
     return NOT_REPLACED if is_down and stays_while_down(task) else ""
 
 
-def is_leaving(task: Task, nodes: Mapping[str, Node]) -> bool:
-    """Whether the task runs on a drained node whose agent can stop it."""
-    node = nodes.get(task.node_id)
+def is_leaving(task: Task, view: ServiceView) -> bool:
+    """Whether the task runs on a drained node whose agent can stop it, and its replacement can run meanwhile."""
+    node = view.node_of(task)
     return (
         node is not None
         and node.spec.availability == Availability.DRAIN
         and node.status.state != NodeState.DOWN
         and is_running(task)
+        and not (view.volumes is not None and view.volumes.has_claim(task))
+        and not view.eviction(task)
     )
 
 

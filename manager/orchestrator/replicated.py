@@ -65,7 +65,7 @@ def decide(view: ServiceView, now: float, new_id: NewId) -> Verdict:
     slots = _slots(view)
     leaving = _leaving(view)
     missing = view.service.spec.mode.replicas - len(slots)
-    excess = _excess(slots, view.service.spec.mode.replicas) if missing < 0 else []
+    excess = _excess(slots, view.service.spec.mode.replicas, view) if missing < 0 else []
     victims = [slots.get(number) for number in excess[-REMOVED_PER_LOOK_MAX:]]
     filled = list(islice(_free(slots, leaving), min(max(missing, 0), CREATED_PER_LOOK_MAX)))
     is_cut = missing > len(filled) or len(excess) > len(victims)
@@ -110,7 +110,11 @@ def _slots(view: ServiceView) -> _Slots:
     return _Slots(steady, occupied, dead)
 
 
-def _excess(slots: _Slots, replicas: int) -> list[int]:
+def _excess(slots: _Slots, replicas: int, view: ServiceView) -> list[int]:
+    if (
+        view.volumes is not None
+    ):  # the highest numbers, so that scaling up again returns to the same data
+        return sorted((*slots.steady, *slots.occupied))[replicas:]
     steady = ((not is_running(task), number, task.node_id) for number, task in slots.steady.items())
     return surplus((*steady, *map(standing, slots.occupied.values())), replicas)
 

@@ -78,7 +78,7 @@ def stop(tasks: Iterable[Task], view: ServiceView) -> tuple[Change, ...]:
         SetDesiredState(
             task_id=task.id,
             state=TaskState.SHUTDOWN,
-            why=why_stopped(task, view.service, view.node_of(task)),
+            why=view.eviction(task) or why_stopped(task, view.service, view.node_of(task)),
         )
         for task in tasks
     )
@@ -125,9 +125,7 @@ def stop_and_fill(
 
 def _is_fine(task: Task, view: ServiceView) -> bool:
     return (
-        task.desired_state >= TaskState.RUNNING
-        and not has_ended(task)
-        and not is_lost(task, view.nodes)
+        task.desired_state >= TaskState.RUNNING and not has_ended(task) and not is_lost(task, view)
     )
 
 
@@ -136,7 +134,7 @@ def _sort(slot: Slot, view: ServiceView, now: float) -> _Sorted:
     gone = tuple(
         task
         for task in slot.wanted
-        if task not in leaving and (has_ended(task) or is_lost(task, view.nodes))
+        if task not in leaving and (has_ended(task) or is_lost(task, view))
     )
     live = tuple(task for task in slot.wanted if task not in gone)
     dirty = tuple(
@@ -150,7 +148,7 @@ def _leaves_later(task: Task, view: ServiceView, now: float) -> bool:
     """Whether a task stays on a drained node until its replacement runs (``start-first``)."""
     return (
         update_order(view.service) == UpdateOrder.START_FIRST
-        and is_leaving(task, view.nodes)
+        and is_leaving(task, view)
         and abs(_drained_at(task, view) - now)
         < LEAVING_SECONDS_MAX  # the clocks of managers may differ
     )
@@ -249,7 +247,8 @@ def _replace(slot: Slot, tasks: _Sorted, view: ServiceView, now: float, new_id: 
     turn = _turn(newest, replace(slot, past=(*slot.past, *others)), view, now)
     if turn > now:
         return Verdict(changes=stop(others, view), look_again_at=turn)
-    if is_settled(replace(slot, wanted=(), past=(*slot.past, *gone))):
+    is_evicted = bool(view.eviction(newest))  # no end of its own: the restart policy does not apply
+    if not is_evicted and is_settled(replace(slot, wanted=(), past=(*slot.past, *gone))):
         return Verdict(changes=stop(gone, view))
     return stop_and_fill(slot, gone, view, now, new_id)
 
@@ -294,6 +293,6 @@ def _is_steady(task: Task, view: ServiceView) -> bool:
     node: Node | None = None
     if task.node_id:
         node = view.nodes.get(task.node_id)
-        if takes_no_tasks(node):
+        if takes_no_tasks(node) or view.eviction(task):
             return False
     return task.spec_version == view.service.spec_version or not is_dirty(task, view.service, node)

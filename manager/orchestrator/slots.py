@@ -6,6 +6,7 @@ from dataclasses import dataclass
 from common.model.node import Node
 from common.model.service import Service
 from common.model.task import Task, TaskState
+from manager.volumes.placed_tasks import PlacedTasks
 
 _OWN_ENDS = frozenset({TaskState.COMPLETE, TaskState.FAILED, TaskState.REJECTED})
 Standing = tuple[bool, int, str]
@@ -142,6 +143,20 @@ class ServiceView:
     nodes: Mapping[str, Node]
     waits_for: str = ""
     """Why new tasks do not start yet (``dependencies``); "" if they may."""
+    volumes: PlacedTasks | None = None
+    """None if the service has claimed no volume."""
+
+    def holds(self, task: Task) -> bool:
+        """Whether the task stays on its node until its volumes have moved."""
+        return self.volumes is not None and self.volumes.holds(task)
+
+    def eviction(self, task: Task) -> str:
+        """Why the task must stop now for the sake of a volume; "" if it need not."""
+        return "" if self.volumes is None or has_ended(task) else self.volumes.eviction(task)
+
+    def misplacement(self, task: Task) -> str:
+        """Why a volume holds the task on a node that its constraints exclude; "" if none does."""
+        return "" if self.volumes is None or has_ended(task) else self.volumes.misplacement(task)
 
     def node_of(self, task: Task) -> Node | None:
         """The node of a task; None if it has none or the node was removed."""

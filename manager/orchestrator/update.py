@@ -6,11 +6,13 @@ the present spec version beside an older one. So a new leader continues an updat
 Unschedulable replicas do not block an update if they were unschedulable before.
 """
 
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from heapq import nsmallest
 
+from common.host_ports import ports_at_of
 from common.model.container_spec import MountType
+from common.model.endpoint import PublishMode
 from common.model.node import Node
 from common.model.policies import FailureAction, UpdateOrder
 from common.model.service import Service, UpdateState, UpdateStatus
@@ -23,6 +25,7 @@ from manager.orchestrator.slots import (
     ended_by_itself,
     has_ended,
     is_running,
+    is_wanted,
     was_assigned,
 )
 from manager.orchestrator.tasks import (
@@ -38,6 +41,8 @@ from manager.store.verdict import NewId, Verdict, soonest
 
 TAKEN_PER_LOOK_MAX = 500
 """The most slots per reconciliation, to keep it short; the next one follows at once."""
+
+IN_PROGRESS = "update in progress"
 
 _NOTHING = Verdict()
 _PAUSED = (UpdateState.PAUSED, UpdateState.ROLLBACK_PAUSED)
@@ -121,8 +126,9 @@ def advance(
     failed = _tipping_failure(service, progress)
     if failed is not None:
         return Verdict(changes=(Update(object=_stopped_by(failed, service)),))
-    if not progress.waiting and not progress.is_overlapping:
+    if not (progress.waiting or progress.is_overlapping or _misplacement(view.tasks, view)):
         return _finish(replace(view, service=service), progress, now)
+    service = _with_volume_message(service, view)
     changed: tuple[Change, ...] = () if service is view.service else (Update(object=service),)
     steps = _next_slots(replace(view, service=service), progress, busy, now, new_id)
     return replace(steps, changes=(*changed, *steps.changes))
@@ -255,8 +261,27 @@ def _counts_as_failure(task: Task, monitor: float) -> bool:
 
 
 def _started(service: Service, now: float) -> Service:
-    status = UpdateStatus(state=UpdateState.UPDATING, started_at=now, message="update in progress")
+    status = UpdateStatus(state=UpdateState.UPDATING, started_at=now, message=IN_PROGRESS)
     return replace(service, update_status=status)
+
+
+def _misplacement(tasks: Iterable[Task], view: ServiceView) -> str:
+    """Why a volume keeps one of the tasks on a node that the new constraints exclude; "" if none does."""
+    if view.volumes is None:
+        return ""
+    return next(filter(None, map(view.misplacement, filter(is_wanted, tasks))), "")
+
+
+def _with_volume_message(service: Service, view: ServiceView) -> Service:
+    """Tells clients which volume the update waits for."""
+    status = service.update_status
+    if view.volumes is None or status is None or status.state is not UpdateState.UPDATING:
+        return service
+    why = _misplacement(view.tasks, view)
+    message = f"{IN_PROGRESS}: {why}" if why else IN_PROGRESS
+    if message == status.message:
+        return service
+    return replace(service, update_status=replace(status, message=message))
 
 
 def _stopped_by(failed: Task, service: Service) -> Service:
@@ -313,8 +338,12 @@ def _next_slots(
 ) -> Verdict:
     """Updates as many slots as the parallelism permits; idle ones first.
 
-    Slots without a node do not count, as the update takes nothing away there.
+    Slots without a node do not count, as the update takes nothing away there. A slot whose volume has to move is left
+    to that move.
     """
+    if view.volumes is not None:
+        movable = (slot for slot in progress.waiting if not _waits_for_move(slot, view))
+        progress = replace(progress, waiting=tuple(movable))
     config = update_config(view.service)
     free_at = [
         None if reached.arrived_at is None else reached.arrived_at + config.delay_seconds
@@ -345,6 +374,10 @@ def _next_slots(
     )
 
 
+def _waits_for_move(slot: Slot, view: ServiceView) -> bool:
+    return any(view.holds(task) and view.misplacement(task) for task in slot.wanted)
+
+
 def _urgency(slot: Slot) -> tuple[bool, bool, tuple[int, str]]:
     return not _has_no_node(slot), any(map(is_running, slot.wanted)), slot.key
 
@@ -353,11 +386,20 @@ def _take(slot: Slot, order: UpdateOrder, view: ServiceView, now: float, new_id:
     """Creates the new task of a slot, to be started at once or only prepared."""
     if not any(is_running(task) for task in slot.wanted):
         return stop_and_fill(slot, slot.wanted, view, now, new_id)
-    if order == UpdateOrder.START_FIRST:
+    if order == UpdateOrder.START_FIRST and not _needs_its_place(slot, view):
         return start_task(replace(slot, past=()), view, now, new_id)
-    if any(map(_has_data_on_its_node, slot.wanted)):
+    if any(_has_data_on_its_node(task) or view.holds(task) for task in slot.wanted):
         return stop_and_fill(slot, slot.wanted, view, now, new_id)
     return prepare(slot, view, now, new_id)
+
+
+def _needs_its_place(slot: Slot, view: ServiceView) -> bool:
+    """Whether the new task is tied to the node of the old one, and cannot be scheduled there beside it."""
+    spec = view.service.spec.task_template
+    ports = (*view.service.endpoint.ports, *ports_at_of(spec))
+    is_limited = spec.placement is not None and spec.placement.max_replicas == 1
+    has_port = any(port.publish_mode is PublishMode.HOST and port.published_port for port in ports)
+    return (is_limited or has_port) and any(map(view.holds, slot.wanted))
 
 
 def _has_data_on_its_node(task: Task) -> bool:

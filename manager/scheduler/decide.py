@@ -3,12 +3,12 @@
 Decisions are made for one group at a time; the caller must ``expect`` them before the next one.
 """
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 
 from common.model.resources import GenericResource
 from common.model.task import Task
 from manager.scheduler.cluster import Cluster
-from manager.scheduler.filters import MaxReplicas, all_filters, load_filters
+from manager.scheduler.filters import MaxReplicas, all_filters, load_filters, site_filters
 from manager.scheduler.node_load import NodeLoad
 from manager.scheduler.pending import Group
 from manager.scheduler.pools import NodesByTasks
@@ -20,7 +20,30 @@ _EMPTY = NodesByTasks()
 
 def decide(group: Group, cluster: Cluster, now: float) -> list[AssignTask]:
     """Assigns as many tasks of the group as there is room for, in their order."""
-    nodes = _nodes(group, cluster, now)
+    node_ids = group.requirement.site.volumes.nodes
+    if node_ids is not None:
+        return _assignments(group, _among(node_ids, group, cluster, now))
+    return _assignments(group, _nodes(group, cluster, now))
+
+
+def decide_preferred(group: Group, cluster: Cluster, now: float) -> list[AssignTask]:
+    """Assigns at most one task to each node that its volumes prefer."""
+    preferred = group.requirement.site.volumes.preferred
+    if not preferred:
+        return []
+    return _assignments(group, _until_repeated(_among(preferred, group, cluster, now)))
+
+
+def _until_repeated(loads: Iterator[NodeLoad]) -> Iterator[NodeLoad]:
+    seen: set[NodeLoad] = set()
+    for load in loads:
+        if load in seen:
+            return
+        seen.add(load)
+        yield load
+
+
+def _assignments(group: Group, nodes: Iterator[NodeLoad]) -> list[AssignTask]:
     if group.requirement.generic:
         return _with_claims(group, nodes)
     return [
@@ -46,17 +69,32 @@ def decide_preassigned(task: Task, cluster: Cluster) -> AssignTask | None:
     )
 
 
-def _nodes(group: Group, cluster: Cluster, now: float) -> Iterator[NodeLoad]:
+def _ranking(group: Group, cluster: Cluster, now: float) -> Ranking:
     service_id, version, requirement = group.key
     service_tasks = cluster.service_tasks(service_id)
     filters = load_filters(requirement)
     if requirement.max_replicas:
         filters.append(MaxReplicas(requirement.max_replicas, service_tasks))
-    ranking = Ranking(
+    return Ranking(
         filters=filters,
         service_tasks=service_tasks,
         failing=cluster.failing((service_id, version), now),
     )
+
+
+def _among(
+    node_ids: Iterable[str], group: Group, cluster: Cluster, now: float
+) -> Iterator[NodeLoad]:
+    """Ranks a few given nodes, without a pool."""
+    filters, order = site_filters(group.requirement), NodesByTasks()
+    for load in filter(None, map(cluster.node, sorted(node_ids))):
+        if all(one.room(load) for one in filters):
+            order.put(load)
+    return ranked(order, _ranking(group, cluster, now))
+
+
+def _nodes(group: Group, cluster: Cluster, now: float) -> Iterator[NodeLoad]:
+    requirement, ranking = group.requirement, _ranking(group, cluster, now)
     pool = cluster.pool_of(requirement)
     if requirement.site.spread_over:
         return spread(pool, ranking)

@@ -37,6 +37,13 @@ class Explanation:
 
 def explain(requirement: Requirement, service_id: str, cluster: Cluster) -> Explanation:
     """Why no node can take another such task: every node counts for the first filter that refuses it."""
+    location = requirement.site.volumes
+    if location.nodes is not None:
+        loads = filter(None, map(cluster.node, sorted(location.nodes)))
+        why = _explanation(requirement, cluster.service_tasks(service_id), loads)
+        return Explanation(
+            f"{location.reason} ({why.reasons})" if why.reasons else location.reason, why.details
+        )
     why = _explanation(requirement, cluster.service_tasks(service_id), cluster.nodes)
     return Explanation(f"{NO_NODE} ({why.reasons})" if why.reasons else NO_NODE, why.details)
 

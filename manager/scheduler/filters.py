@@ -7,12 +7,16 @@ node. The first filter that returns 0 is the reason that ``explain`` counts for 
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Protocol
 
+from typing_extensions import override
+
 from common.constraints import Constraint, node_satisfies, parse_constraints, runs_on
+from common.features import supports
 from common.host_ports import overlap, port_text
 from common.model.node import HOST_ADDRESSES, Availability, Node, NodeState, Plugin
 from common.model.placement import Platform
 from manager.scheduler.node_load import NodeLoad
 from manager.scheduler.requirements import HostPortKey, Requirement
+from manager.volumes.location import Location
 
 UNLIMITED = 1 << 62
 """More room than there will ever be tasks."""
@@ -75,6 +79,77 @@ def _standing(node: Node | None) -> str:
 
 
 READY = _Ready()
+
+
+class _HasVolumes(_Ready):
+    """The node has the task's volumes and is ready; it takes the task even while it is paused or being drained."""
+
+    def __init__(self, node_ids: frozenset[str]) -> None:
+        self._node_ids = node_ids
+
+    @override
+    def room(self, load: NodeLoad) -> int:
+        """``UNLIMITED`` or 0."""
+        is_up = load.node is not None and load.node.status.state is NodeState.READY
+        return UNLIMITED if is_up and load.id in self._node_ids else 0
+
+
+def ready_filter(requirement: Requirement) -> _Ready:
+    """The filter for the state of the node."""
+    node_ids = requirement.site.volumes.nodes
+    return READY if node_ids is None else _HasVolumes(node_ids)
+
+
+class _UnusableCopies:
+    """The node has no copy of a volume that the task must not use."""
+
+    def __init__(self, location: Location) -> None:
+        self._location = location
+
+    def room(self, load: NodeLoad) -> int:
+        """``UNLIMITED`` or 0."""
+        return 0 if load.id in self._location.excluded else UNLIMITED
+
+    def explain(self, nodes: int) -> str:
+        """The reason."""
+        return on_nodes("volume is stale or being moved", nodes)
+
+    def details(self, refused: Sequence[NodeLoad]) -> str:
+        """The volumes and the first nodes."""
+        names = ", ".join(load.name for load in refused[:NAMED_MAX])
+        return f"see {self._location.reason} on {names} in `swarmctl volume ls --all-nodes`"
+
+
+def unusable_copy_filter(requirement: Requirement) -> _UnusableCopies | None:
+    """The filter, if there are such copies."""
+    location = requirement.site.volumes
+    return _UnusableCopies(location) if location.excluded else None
+
+
+class _Features:
+    """The node's release has the features that the task needs."""
+
+    def __init__(self, features: tuple[str, ...]) -> None:
+        self._features = features
+
+    def room(self, load: NodeLoad) -> int:
+        """``UNLIMITED`` or 0."""
+        node = load.node
+        has_all = node is not None and all(supports(node, name) for name in self._features)
+        return UNLIMITED if has_all else 0
+
+    def explain(self, nodes: int) -> str:
+        """The reason."""
+        return on_nodes("the task needs a newer swarmd", nodes)
+
+    def details(self, refused: Sequence[NodeLoad]) -> str:
+        """The first of them by name."""
+        return f"upgrade {', '.join(load.name for load in refused[:NAMED_MAX])}"
+
+
+def feature_filter(requirement: Requirement) -> _Features | None:
+    """The filter, if the task needs features."""
+    return _Features(requirement.site.features) if requirement.site.features else None
 
 
 class _Resources:
@@ -313,7 +388,9 @@ class MaxReplicas:
 
 
 SITE_FILTERS: tuple[Callable[[Requirement], Filter | None], ...] = (
-    lambda _demand: READY,
+    ready_filter,
+    unusable_copy_filter,
+    feature_filter,
     plugin_filter,
     host_address_filter,
     constraint_filter,
@@ -343,7 +420,9 @@ def all_filters(
 ) -> list[ExplainedFilter]:
     """All filters in SwarmKit's order, in which reasons are counted."""
     made = (
-        READY,
+        ready_filter(requirement),
+        unusable_copy_filter(requirement),
+        feature_filter(requirement),
         resource_filter(requirement),
         plugin_filter(requirement),
         host_address_filter(requirement),

@@ -2,7 +2,7 @@
 
 import asyncio
 import logging
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from typing import Never
 
 from common.aio.isolated_task import run_isolated
@@ -11,7 +11,8 @@ from common.errors import ConflictError, NotFoundError, UnavailableError
 from common.model.node import Node
 from common.model.task import Task
 from manager.scheduler.scheduler import Decision, Scheduler
-from manager.store.changes import ExplainTask
+from manager.scheduler.volume_tasks import VOLUME_KINDS
+from manager.store.changes import Change, ExplainTask
 from manager.store.state import State
 from manager.store.store import MAX_CHANGES_PER_ENTRY, Store
 from manager.store.watch import Committed, Watch
@@ -43,8 +44,8 @@ async def run_scheduler(store: Store, clock: Clock) -> Never:
 
 async def _follow(store: Store, clock: Clock) -> Never:
     """Runs one scheduler from its first load of the state until the watch or the store fails."""
-    scheduler, turn = Scheduler(), _Turn(clock)
-    async with store.watch(Node, Task) as watch:
+    scheduler, turn = Scheduler(store.state), _Turn(clock)
+    async with store.watch(Node, Task, *VOLUME_KINDS) as watch:
         seen = await _load_all(scheduler, store.state, turn)
         while True:
             for committed in await _next_commits(watch, scheduler, clock):
@@ -106,7 +107,7 @@ def _decisions(scheduler: Scheduler, clock: Clock, turn: _Turn) -> list[Decision
     made: list[Decision] = []
     while len(made) < SLICE_DECISIONS:
         made.extend(scheduler.next_decisions(clock.now()))
-        if turn.is_over or not scheduler.is_deciding:
+        if turn.is_over or not scheduler.is_deciding or scheduler.awaits_commit:
             break
     return made
 
@@ -117,16 +118,31 @@ async def _propose_decisions(
     """Proposes entries concurrently; the decisions of a refused entry are reverted."""
 
     async def propose(entry: Sequence[Decision]) -> None:
+        changes: list[Change] = [decision.change for decision in entry]
+        changes += [claim for decision in entry for claim in decision.claims]
         try:
-            await store.propose([decision.change for decision in entry])
+            await store.propose(changes)
         except (ConflictError, NotFoundError) as refusal:
             log.debug("%d assignments are decided again: %s", len(entry), refusal)
             for decision in entry:
                 scheduler.refused(decision, store.state.tasks.get(decision.task.id))
 
     async with asyncio.TaskGroup() as group:
-        for start in range(0, len(decisions), MAX_CHANGES_PER_ENTRY):
-            group.create_task(propose(decisions[start : start + MAX_CHANGES_PER_ENTRY]))
+        for entry in _entries(decisions):
+            group.create_task(propose(entry))
+
+
+def _entries(decisions: Sequence[Decision]) -> Iterator[Sequence[Decision]]:
+    """Splits decisions into entries; an assignment stays with its claims."""
+    start = changes = 0
+    for end, decision in enumerate(decisions):
+        size = 1 + len(decision.claims)
+        if changes + size > MAX_CHANGES_PER_ENTRY:
+            yield decisions[start:end]
+            start, changes = end, 0
+        changes += size
+    if changes:
+        yield decisions[start:]
 
 
 async def _propose_explanations(store: Store, changes: Sequence[ExplainTask]) -> None:

@@ -2,17 +2,20 @@
 
 from collections import OrderedDict
 from collections.abc import Iterable
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 
 from typing_extensions import override
 
 from common.constraints import Constraint, attribute, parse_constraints
+from common.features import VOLUMES
 from common.host_ports import ports_at_of
 from common.model.endpoint import PortConfig, Protocol, PublishMode
 from common.model.node import OVERLAYS, Node, Plugin
 from common.model.placement import Placement, Platform
 from common.model.resources import Resources
 from common.model.task import Task, TaskSpec
+from common.volume_labels import keeps_anonymous_volumes
+from manager.volumes.location import ANYWHERE, Location
 
 REQUIREMENTS_MAX = 4096
 """The cache size."""
@@ -33,6 +36,10 @@ class Site:
     """Plugins that the engine must have."""
     wants_host_address: bool = False
     """Whether a port is published at one address of the host, as agents of release 0.1 cannot."""
+    features: tuple[str, ...] = ()
+    """Features that the agent must support."""
+    volumes: Location = ANYWHERE
+    """The nodes that the task's volumes permit."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -80,6 +87,12 @@ class Requirements:
 
     def of(self, task: Task) -> Requirement:
         """The requirements of a task."""
+        requirement = self._of_spec(task)
+        if task.service_labels and keeps_anonymous_volumes(task.service_labels):
+            return replace(requirement, site=replace(requirement.site, features=(VOLUMES,)))
+        return requirement
+
+    def _of_spec(self, task: Task) -> Requirement:
         spec, joins = task.spec, bool(task.networks)
         ports = (*task.ports, *ports_at_of(spec))
         if not ports and not joins and spec.placement is None and spec.resources is None:
@@ -104,6 +117,14 @@ class Requirements:
             if len(self._by_request_key) > REQUIREMENTS_MAX:
                 self._by_request_key.popitem(last=False)
         return requirement
+
+
+def located(requirement: Requirement, location: Location) -> Requirement:
+    """The requirements of a task with volumes."""
+    site = replace(requirement.site, volumes=location)
+    if location.ignores_constraints:
+        site = replace(site, constraints=())
+    return replace(requirement, site=site)
 
 
 def requirement_from(

@@ -2,18 +2,21 @@
 
 from collections import OrderedDict
 from collections.abc import Iterable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from common.model.node import Node
 from common.model.task import Task, TaskState
+from common.service_volumes import mounts_volumes
 from manager.scheduler.cluster import Cluster
-from manager.scheduler.decide import decide, decide_preassigned
+from manager.scheduler.decide import decide, decide_preassigned, decide_preferred
 from manager.scheduler.explain import Explanation, explain, explain_preassigned
 from manager.scheduler.filters import all_filters
 from manager.scheduler.node_load import NodeLoad
 from manager.scheduler.pending import Group, GroupKey, PreassignedTasks, UnassignedTasks
-from manager.scheduler.requirements import Requirement
-from manager.store.changes import AssignTask, ExplainTask, StoredObject
+from manager.scheduler.requirements import Requirement, located
+from manager.scheduler.volume_tasks import VolumeTasks
+from manager.store.changes import AssignTask, ClaimVolume, ExplainTask, StoredObject
+from manager.store.state import State
 
 GROUP_MAX = 1000
 """The most tasks of a group per decision."""
@@ -35,13 +38,19 @@ class Decision:
 
     task: Task
     change: AssignTask
+    claims: tuple[ClaimVolume, ...] = ()
+    """Must be in the same entry as the assignment."""
 
 
 class Scheduler:
     """The cluster and the tasks that are not assigned yet."""
 
-    def __init__(self) -> None:
+    def __init__(self, state: State | None = None) -> None:
+        """Volumes are read from ``state``; without it they are ignored."""
         self.cluster = Cluster()
+        self._with_volumes = VolumeTasks(state or State())
+        self.awaits_commit = False
+        """The last decisions affect where other tasks may run: commit them before deciding again."""
         self._unassigned = UnassignedTasks()
         self._preassigned = PreassignedTasks()
         self._seen_gains = 0
@@ -65,6 +74,7 @@ class Scheduler:
             self.cluster.node_changed(
                 old if isinstance(old, Node) else None, new if isinstance(new, Node) else None
             )
+        self._with_volumes.observe(old, new)
 
     def refused(self, decision: Decision, stored: Task | None) -> None:
         """Reverts a decision that was not committed, and retries the task as it is stored now."""
@@ -79,10 +89,13 @@ class Scheduler:
         if new is not None and new.status.state == PENDING and new.desired_state <= COMPLETE:
             if new.node_id:
                 self._preassigned.add(new)
+            elif mounts_volumes(new.spec):
+                self._with_volumes.add(new)
             else:
                 self._unassigned.add(new, self.cluster.requirement_of(new))
         elif old is not None and old.status.state == PENDING:
             self._unassigned.discard(old.id)
+            self._with_volumes.discard(old.id)
             self._preassigned.discard(old)
 
     # ------------------------------------------------------------------------------ what to do next
@@ -100,7 +113,11 @@ class Scheduler:
     @property
     def is_deciding(self) -> bool:
         """Whether there is anything to decide."""
-        return self._unassigned.has_ready or self._preassigned.has_ready
+        return (
+            self._unassigned.has_ready
+            or self._preassigned.has_ready
+            or self._with_volumes.has_unlocated
+        )
 
     def look_again_at(self) -> float | None:
         """When explanations are outdated, if there are any."""
@@ -113,12 +130,16 @@ class Scheduler:
 
         The decisions count as made: propose them, and call ``refused`` for those that were not committed.
         """
+        self.awaits_commit = False
         self._wake_fitting()
+        self._locate()
         if self._preassigned.has_ready:
             return self._decide_preassigned()
         group = self._unassigned.next_group(GROUP_MAX)
         if group is None:
             return []
+        if changes := decide_preferred(group, self.cluster, now):
+            return self._expect_all(group, changes)
         is_full = self._full.get(group.requirement) == self.cluster.gains.end
         changes = [] if is_full else decide(group, self.cluster, now)
         if len(changes) < len(group.tasks):
@@ -151,8 +172,19 @@ class Scheduler:
         for task, change in zip(group.tasks, changes, strict=False):
             self.cluster.expect(task, change, group.requirement)
             self._unassigned.discard(task.id)
-            decisions.append(Decision(task, change))
+            found = self._with_volumes.discard(task.id)
+            if found is None:
+                decisions.append(Decision(task, change))
+                continue
+            self.awaits_commit |= found.affects_others
+            claims = tuple(replace(claim, node_id=change.node_id) for claim in found.claims)
+            decisions.append(Decision(task, change, claims))
         return decisions
+
+    def _locate(self) -> None:
+        """Queues the tasks with volumes whose location is new or may have changed."""
+        for task, location in self._with_volumes.locate():
+            self._unassigned.add(task, located(self.cluster.requirement_of(task), location))
 
     def _park(self, key: GroupKey) -> None:
         requirement = key[2]

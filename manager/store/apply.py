@@ -395,6 +395,9 @@ def _claim(draft: _Draft, change: ClaimVolume) -> None:
         return
     stamp = {"version": draft.index, "updated_at": draft.at}
     if previous is not None and change.abandons:
+        left = draft.nodes.get(previous.node_id)
+        if left is not None and not left.has_abandoned_volumes:
+            raise StaleVersionError(f"node {left.id} is back with volume {change.name}")
         stale = Staleness(reason=StaleReason.ABANDONED, since=draft.at, successor=node_name(node))
         draft.put(changed(previous, **stamp, users=(), stale=stale, blocked=""))
     elif previous is not None:

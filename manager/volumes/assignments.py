@@ -1,0 +1,146 @@
+"""What each agent is sent about its volumes and moves."""
+
+from collections.abc import Iterable, Iterator
+
+from common.model.cluster import Cluster
+from common.model.node import share_address
+from common.model.service import Service
+from common.model.task import Task, TaskState
+from common.model.volume import MovePhase, Staleness, StaleReason, VolumeCopy, VolumeMove
+from common.protocol.volume_messages import (
+    AssignedMove,
+    AssignedVolume,
+    MoveImage,
+    VolumeAssignments,
+)
+from common.service_labels import PULL
+from common.service_volumes import mounts_volumes, volume_keys, volumes_of_task
+from manager.store.state import State
+from manager.store.watch import Changed
+from manager.volumes.claims import follows_volumes, live_users, tasks_mounting
+
+SERVICES_MAX = 8
+"""The services that are named with each volume."""
+
+
+def volume_assignments(state: State, node_id: str) -> VolumeAssignments:
+    """The volumes of a node that services refer to or that are stale, and its moves."""
+    volumes = (_volume(state, copy) for copy in state.volumes.on_node(node_id))
+    moves = state.volumes.moves_of_node(node_id)
+    return VolumeAssignments(
+        volumes=tuple(volume for volume in volumes if volume.services or volume.stale),
+        moves=tuple(
+            _move(state, move, node_id)
+            for move in moves
+            if move.is_active or move.target_id == node_id
+        ),
+    )
+
+
+def stale_text(stale: Staleness) -> str:
+    """Why a copy is stale, for users."""
+    match stale.reason:
+        case StaleReason.MOVED:
+            return f"it was moved to {stale.successor}"
+        case StaleReason.ABANDONED:
+            return f"its node was given up, and its service started without it on {stale.successor}"
+        case StaleReason.REPLACED:
+            return f"the copy on {stale.successor} was chosen instead"
+
+
+def is_moving_to(state: State, task: Task, node_id: str) -> bool:
+    """Whether a move is copying the task's volumes to that node, which may then pull its image."""
+    return any(
+        move.phase is MovePhase.COPYING
+        and (move.source_id, move.target_id) == (task.node_id, node_id)
+        and _follows(state, task, move)
+        for move in state.volumes.moves_of_node(node_id)
+    )
+
+
+def affected_nodes(state: State, changed: Changed) -> Iterable[str]:
+    """The nodes whose volume assignments a change may affect. Called for every change."""
+    old, new = changed.old, changed.new
+    match new or old:
+        case Task(node_id=node_id) if state.moves:
+            return [
+                move.target_id for move in state.volumes.moves_of_node(node_id) if move.is_active
+            ]
+        case VolumeCopy(node_id=node_id):
+            return (node_id,)
+        case VolumeMove() as move:
+            is_progress = (
+                isinstance(old, VolumeMove) and new is not None and old.phase is move.phase
+            )
+            return () if is_progress else (move.source_id, move.target_id)
+        case Service():
+            return {copy.node_id for copy in copies_of_changed_service(state, changed)}
+        case Cluster(features=features) if isinstance(old, Cluster) and old.features != features:
+            return list(state.nodes)
+        case _:
+            return ()
+
+
+def copies_of_changed_service(state: State, changed: Changed) -> Iterator[VolumeCopy]:
+    """The copies that a service referred to or refers to now, if its spec has changed."""
+    services = [one for one in (changed.old, changed.new) if isinstance(one, Service)]
+    if len(services) > 1 and services[0].spec is services[1].spec:
+        return
+    for service in services:
+        if mounts_volumes(service.spec.task_template):
+            yield from state.volumes.of_service(service.spec.name)
+            for name in volume_keys(service):
+                yield from state.volumes.named(name)
+
+
+def _volume(state: State, copy: VolumeCopy) -> AssignedVolume:
+    services = sorted({one.spec.name for one in state.volumes.services_mounting(copy.name)})
+    stale = copy.stale
+    return AssignedVolume(
+        name=copy.name,
+        services=tuple(services[:SERVICES_MAX]),
+        is_claimed=bool(services) and bool(live_users(state, copy)),
+        stale="" if stale is None else stale_text(stale),
+        is_replaceable=stale is not None and stale.reason is StaleReason.MOVED,
+        is_expired=stale is not None and stale.is_expired,
+    )
+
+
+def _move(state: State, move: VolumeMove, node_id: str) -> AssignedMove:
+    source = state.nodes.get(move.source_id) if move.is_active else None
+    pulls = move.phase is MovePhase.COPYING and move.target_id == node_id
+    return AssignedMove(
+        id=move.id,
+        volumes=move.volumes,
+        phase=move.phase,
+        source_id=move.source_id,
+        target_id=move.target_id,
+        source_address="" if source is None else share_address(source),
+        images=_images(state, move) if pulls else (),
+    )
+
+
+def _images(state: State, move: VolumeMove) -> tuple[MoveImage, ...]:
+    images: dict[str, MoveImage] = {}
+    for task in tasks_mounting(state, move.source_id, move.volumes):
+        container = task.spec.container_spec
+        runs = task.status.state is task.desired_state is TaskState.RUNNING
+        if runs and container is not None and _follows(state, task, move):
+            images[container.image] = MoveImage(
+                task_id=task.id,
+                image=container.image,
+                registry_auth=container.registry_auth,
+                pull_policy=task.service_labels.get(PULL, ""),
+            )
+    return tuple(images.values())
+
+
+def _follows(state: State, task: Task, move: VolumeMove) -> bool:
+    """Whether the task's slot will run on the target."""
+    service = state.services.get(task.service_id)
+    return (
+        service is not None
+        and follows_volumes(service)
+        and service.spec.name not in move.staying
+        and any(volume.name in move.volumes for volume in volumes_of_task(task))
+    )

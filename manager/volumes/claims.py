@@ -1,0 +1,176 @@
+"""Basic questions about volume copies and the slots that have claimed them."""
+
+from collections.abc import Collection, Iterator
+from dataclasses import dataclass
+
+from common.constraints import node_satisfies, parse_constraints, runs_on
+from common.disconnect import REPLACE_LABEL, STOP_AFTER_LABEL
+from common.features import VOLUMES, is_enabled
+from common.model.node import Availability, Node, NodeState, node_name
+from common.model.service import Replicated, Service
+from common.model.task import Task, TaskSpec, TaskState
+from common.model.volume import VolumeCopy, VolumeMove, VolumeUser
+from common.service_volumes import NamedVolume, volumes_of_service, volumes_of_task
+from common.volume_labels import is_pinned, leaves_volumes
+from manager.store.state import State
+
+DOWN = "down"
+CLAIMS_PER_TASK_MAX = 64
+"""A task follows at most this many volumes, so that its claims and a move fit into one entry."""
+
+
+@dataclass(frozen=True, slots=True)
+class LiveUser:
+    """A slot of an existing service that still mounts the volume that it has claimed."""
+
+    service: Service
+    slot: int
+    volume: NamedVolume
+
+    @property
+    def is_single(self) -> bool:
+        """Whether no other replica uses a volume of this name."""
+        return is_single(self.service, self.volume)
+
+
+def tracks_volumes(state: State) -> bool:
+    """Whether the swarm records volumes. Before that, tasks are placed without regard to them."""
+    return is_enabled(state.cluster(), VOLUMES)
+
+
+def follows_volumes(service: Service) -> bool:
+    """Whether the tasks of the service claim volumes."""
+    return isinstance(service.spec.mode, Replicated) and is_pinned(service.spec.labels)
+
+
+def is_single(service: Service, volume: NamedVolume) -> bool:
+    """Whether the service wants one copy of the volume, and not one on each node of its replicas."""
+    mode = service.spec.mode
+    return isinstance(mode, Replicated) and (mode.replicas <= 1 or volume.is_per_slot)
+
+
+def is_replaced_while_down(service: Service) -> bool:
+    """Whether the service has asked to run elsewhere while its node is down."""
+    labels = service.spec.labels
+    return STOP_AFTER_LABEL in labels or labels.get(REPLACE_LABEL) == "true"
+
+
+def user_of(task: Task) -> VolumeUser:
+    """The slot of a task."""
+    return VolumeUser(service=task.service_name, slot=task.slot)
+
+
+def pinned_volumes(service: Service, task: Task) -> list[NamedVolume]:
+    """The volumes that a task follows. The service's present labels count: changing them replaces no task."""
+    if not follows_volumes(service):
+        return []
+    return [volume for volume in volumes_of_task(task) if volume.is_pinned][:CLAIMS_PER_TASK_MAX]
+
+
+def pinned_volume(service: Service, slot: int, name: str) -> NamedVolume | None:
+    """The volume of that name, if a slot follows it by the present spec."""
+    if not follows_volumes(service):
+        return None
+    volumes = volumes_of_service(service, slot)
+    return next((one for one in volumes if one.name == name and one.is_pinned), None)
+
+
+def live_users(state: State, copy: VolumeCopy) -> list[LiveUser]:
+    """The slots that follow this copy today, whether they have a task or not."""
+    found = []
+    for user in copy.users:
+        service = state.service_named(user.service)
+        volume = None if service is None else pinned_volume(service, user.slot, copy.name)
+        if service is not None and volume is not None:
+            found.append(LiveUser(service, user.slot, volume))
+    return found
+
+
+def tasks_mounting(state: State, node_id: str, names: Collection[str]) -> Iterator[Task]:
+    """The tasks of a node that mount one of the volumes, in any state."""
+    for task in state.tasks_of_node(node_id):
+        if any(volume.name in names for volume in volumes_of_task(task)):
+            yield task
+
+
+def may_run(task: Task) -> bool:
+    """Whether the task is assigned and has not ended."""
+    return TaskState.ASSIGNED <= task.status.state <= TaskState.RUNNING
+
+
+def has_had_container(task: Task) -> bool:
+    """Whether the task's container was created, and with it its volumes."""
+    status = task.status
+    is_prepared = TaskState.READY <= status.state <= TaskState.COMPLETE
+    return is_prepared or bool(task.running_at) or status.container_status is not None
+
+
+def is_void(state: State, copy: VolumeCopy) -> bool:
+    """Whether the volume was claimed but never created, and no task is about to create it."""
+    if copy.is_created:
+        return False
+    return not any(
+        has_had_container(task) or (may_run(task) and task.desired_state <= TaskState.RUNNING)
+        for task in tasks_mounting(state, copy.node_id, (copy.name,))
+    )
+
+
+def has_data(copy: VolumeCopy) -> bool:
+    """Whether the copy has files, or may have some: its agent has not reported it."""
+    return copy.is_created if copy.facts is None else copy.facts.has_data
+
+
+def has_options(copy: VolumeCopy) -> bool:
+    """Whether its content is mounted from elsewhere, such as NFS, a tmpfs or a host directory."""
+    return copy.facts is not None and bool(copy.facts.options_digest)
+
+
+def is_missing(copy: VolumeCopy) -> bool:
+    """Whether its directory has disappeared."""
+    return copy.facts is not None and copy.facts.is_missing
+
+
+def is_abandoned(state: State, copy: VolumeCopy) -> bool:
+    """Whether the user has given up its node: removed it, or drained it while it was down."""
+    node = state.nodes.get(copy.node_id)
+    return node is None or node.has_abandoned_volumes
+
+
+def is_evacuated(node: Node) -> bool:
+    """Whether the node is drained, and its volumes are to move."""
+    return node.spec.availability is Availability.DRAIN and not leaves_volumes(node.spec.labels)
+
+
+def why_unusable(node: Node) -> str:
+    """Why not even a task whose volume is there can run on a node: "down" or "drained"; "" if it can."""
+    if node.spec.availability is Availability.DRAIN and leaves_volumes(node.spec.labels):
+        return "drained"
+    return DOWN if node.status.state is NodeState.DOWN else ""
+
+
+def suits(spec: TaskSpec, node: Node) -> bool:
+    """Whether the node satisfies the constraints and platforms of a spec."""
+    placement = spec.placement
+    if placement is None:
+        return True
+    platforms, has = placement.platforms, node.description.platform
+    if platforms and not any(runs_on(platform, has) for platform in platforms):
+        return False
+    return node_satisfies(parse_constraints(placement.constraints), node)
+
+
+def active_move(state: State, copy: VolumeCopy) -> VolumeMove | None:
+    """The move in progress of which the copy is the source."""
+    return state.moves.get(copy.move_id)
+
+
+def host_of(state: State, copy: VolumeCopy) -> str:
+    """The name of the copy's node."""
+    node = state.nodes.get(copy.node_id)
+    return node_name(node) if node is not None else copy.node_name or copy.node_id
+
+
+def name_of_node(state: State, node_id: str) -> str:
+    """The name of a node; the id of one that was removed."""
+    node = state.nodes.get(node_id)
+    return node_id if node is None else node_name(node)

@@ -1,0 +1,87 @@
+"""What volumes mean for tasks that have a node: some stay although they should leave, some must stop."""
+
+from collections.abc import Collection
+from dataclasses import dataclass
+
+from common.model.service import Service
+from common.model.task import Task
+from common.model.volume import VolumeCopy, VolumeMove, VolumeUser
+from manager.store.state import State
+from manager.store.watch import Changed
+from manager.volumes.claims import (
+    active_move,
+    has_options,
+    host_of,
+    name_of_node,
+    pinned_volumes,
+    suits,
+    user_of,
+    why_unusable,
+)
+from manager.volumes.location import why_misplaced
+
+
+@dataclass(frozen=True, slots=True)
+class PlacedTasks:
+    """Answers for the tasks of one service."""
+
+    state: State
+    service: Service
+
+    def holds(self, task: Task) -> bool:
+        """Whether the task stays on its node, even if that is drained or unsuitable, until its volumes move."""
+        node = self.state.nodes.get(task.node_id)
+        return node is not None and not why_unusable(node) and self.has_claim(task)
+
+    def has_claim(self, task: Task) -> bool:
+        """Whether the task's node has a volume that its slot follows."""
+        return self._copy(task) is not None
+
+    def misplacement(self, task: Task) -> str:
+        """Why the task is held on a node that the service's constraints exclude; "" if it is not."""
+        node, copy = self.state.nodes.get(task.node_id), self._copy(task)
+        if node is None or copy is None or suits(self.service.spec.task_template, node):
+            return ""
+        return why_misplaced(self.state, copy)
+
+    def eviction(self, task: Task) -> str:
+        """Why the task must stop now for the sake of a volume; "" if it need not."""
+        state = self.state
+        for volume in pinned_volumes(self.service, task) if task.node_id else ():
+            here = state.volumes.copy(volume.name, task.node_id)
+            move = None if here is None else active_move(state, here)
+            if move is not None and move.stops_users:
+                return f"volume {volume.name} is moving to {name_of_node(state, move.target_id)}"
+            claimed = state.volumes.claimed(volume.name, user_of(task))
+            if claimed is not None and claimed is not here and not has_options(claimed):
+                return f"volume {volume.name} is on node {host_of(state, claimed)}"
+        return ""
+
+    def _copy(self, task: Task) -> VolumeCopy | None:
+        """A copy on the task's node that its slot has claimed."""
+        for volume in pinned_volumes(self.service, task):
+            copy = self.state.volumes.claimed(volume.name, user_of(task))
+            if copy is not None and copy.node_id == task.node_id and not has_options(copy):
+                return copy
+        return None
+
+
+def placed_tasks(state: State, service: Service) -> PlacedTasks | None:
+    """The answers for a service; None if it has claimed no volume, which is the common case."""
+    return PlacedTasks(state, service) if state.volumes.of_service(service.spec.name) else None
+
+
+def affected_users(state: State, changed: Changed) -> Collection[VolumeUser]:
+    """The slots for which a change of a copy or a move may change an answer."""
+    match changed.old, changed.new:
+        case VolumeCopy() as old, VolumeCopy() as new:
+            if (old.blocked, old.move_id) != (new.blocked, new.move_id):
+                return (*old.users, *new.users)
+            return () if old.users is new.users else sorted(set(old.users) ^ set(new.users))
+        case (VolumeCopy() as copy, None) | (None, VolumeCopy() as copy):
+            return copy.users
+        case VolumeMove() as before, VolumeMove() as move if before.phase is not move.phase:
+            copies = (state.volumes.copy(name, move.source_id) for name in move.volumes)
+            return [user for copy in copies if copy is not None for user in copy.users]
+        case _:
+            return ()

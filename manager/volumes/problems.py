@@ -1,0 +1,86 @@
+"""The state of each copy as users see it, and those states that need attention."""
+
+from collections.abc import Iterator
+from dataclasses import dataclass
+from enum import StrEnum
+
+from common.model.volume import StaleReason, VolumeCopy
+from manager.store.state import State
+from manager.volumes.assignments import stale_text
+from manager.volumes.claims import has_options, host_of, is_missing, live_users, name_of_node
+from manager.volumes.location import missing_text
+
+
+class CopyState(StrEnum):
+    """The state of a copy in ``volume ls``."""
+
+    CURRENT = "current"
+    UNUSED = "unused"
+    STALE = "stale"
+    MOVING = "moving"
+    MISSING = "missing"
+    EXTERNAL = "external"
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class VolumeProblem:
+    """A copy that needs attention."""
+
+    volume: str
+    node_id: str
+    kind: str
+    state: str
+    reason: str
+    services: tuple[str, ...]
+
+
+def copy_state(state: State, copy: VolumeCopy) -> tuple[CopyState, str]:
+    """The state of a copy, and a sentence about it if there is more to say."""
+    if copy.stale is not None:
+        return CopyState.STALE, stale_text(copy.stale)
+    if is_missing(copy):
+        return CopyState.MISSING, missing_text(state, copy)
+    if has_options(copy):
+        return CopyState.EXTERNAL, ""
+    if (move := state.moves.get(copy.move_id)) is not None:
+        return CopyState.MOVING, f"to {name_of_node(state, move.target_id)}"
+    return CopyState.CURRENT if copy.users else CopyState.UNUSED, ""
+
+
+def services_of(state: State, copy: VolumeCopy) -> list[str]:
+    """The existing services that have claimed the copy; if nothing has, those that refer to its name."""
+    if copy.users:
+        return sorted({user.service.spec.name for user in live_users(state, copy)})
+    return sorted({service.spec.name for service in state.volumes.services_mounting(copy.name)})
+
+
+def volume_problems(state: State) -> Iterator[VolumeProblem]:
+    """Volumes that cannot move, have disappeared, or were left behind by a service that started without them."""
+    for copy in state.copies.values():
+        found = _problem(state, copy)
+        if found is not None and (services := services_of(state, copy)):
+            kind, shown, reason = found
+            yield VolumeProblem(
+                volume=copy.name,
+                node_id=copy.node_id,
+                kind=kind,
+                state=shown,
+                reason=reason,
+                services=tuple(services),
+            )
+
+
+def _problem(state: State, copy: VolumeCopy) -> tuple[str, str, str] | None:
+    stale = copy.stale
+    if stale is not None and stale.reason is StaleReason.ABANDONED:
+        host = host_of(state, copy)
+        reason = (
+            f"its service started on {stale.successor} without the data on {host}: choose the copy "
+            f"to keep with `swarmctl volume use {copy.name} NODE`"
+        )
+        return "volume-abandoned", f"stale on {host}", reason
+    if stale is None and is_missing(copy):
+        return "volume-missing", "missing", missing_text(state, copy)
+    if copy.blocked:
+        return "volume-blocked", f"cannot leave {host_of(state, copy)}", copy.blocked
+    return None
