@@ -1,7 +1,6 @@
 """``/nodes``: list, inspect, update, remove."""
 
-from collections.abc import Callable, Iterable, Mapping
-from dataclasses import replace
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any, Final
 
 from aiohttp import web
@@ -32,6 +31,8 @@ from manager.orchestrator.node_loss import orphaned
 from manager.store.changes import Change, Update
 from manager.store.state import State
 from manager.store.store import MAX_CHANGES_PER_ENTRY, Store
+from manager.volume_moves.drains import drain_warnings, with_spec
+from manager.volumes.warnings import abandonment_warnings
 
 REMOVE_ATTEMPTS_MAX: Final = 10
 """Retries of a removal after conflicting writes."""
@@ -68,16 +69,21 @@ class Nodes:
         store = manager.store
         version = integer(request, "version")
         spec = parse_node_spec(await read_json(request))
+        abandons = flag(request, "abandon-volumes")
+        warnings: Sequence[str] = ()
 
         def decide() -> list[Change]:
+            nonlocal warnings
             node = store.state.find_node(request.match_info["id"])
             if spec.role is not node.spec.role:
                 _check_role(store.state, node, spec.role, manager.managers())
             check_in_sequence(node, version)
-            return _changes(store.state, node, spec)
+            changed = with_spec(node, spec, abandons=abandons)
+            warnings = drain_warnings(store.state, node, changed, self._clock.now())
+            return _changes(store.state, node, changed)
 
         await update_in_sequence(store, decide)
-        return web.Response()
+        return _response(warnings)
 
     async def remove(self, request: web.Request) -> web.Response:
         """``DELETE /nodes/{id}``."""
@@ -94,15 +100,21 @@ class Nodes:
             return node
 
         force = flag(request, "force")
+        warnings = abandonment_warnings(manager.store.state, find(manager.store.state))
         await remove_node(manager.store, find, self._clock.now(), force=force)
-        return web.Response()
+        return _response(warnings)
 
 
-def _changes(state: State, node: Node, spec: NodeSpec) -> list[Change]:
+def _response(warnings: Sequence[str]) -> web.Response:
+    """Docker's empty response, unless there are warnings."""
+    return json_response({"Warnings": warnings}) if warnings else web.Response()
+
+
+def _changes(state: State, node: Node, changed: Node) -> list[Change]:
     """A demotion also names the version of the cluster, so that of two concurrent ones only one succeeds."""
-    changes: list[Change] = [Update(object=replace(node, spec=spec))]
+    changes: list[Change] = [Update(object=changed)]
     cluster = state.cluster()
-    if node.spec.role is Role.MANAGER and spec.role is Role.WORKER and cluster is not None:
+    if node.spec.role is Role.MANAGER and changed.spec.role is Role.WORKER and cluster is not None:
         changes.append(Update(object=cluster))
     return changes
 

@@ -22,6 +22,7 @@ from manager.api.snapshots import Snapshots
 from manager.api.swarm import Swarm
 from manager.api.system import System
 from manager.api.tasks import Tasks
+from manager.api.volumes import Volumes
 
 STALE_PARAMETER = "stale"
 STALE_HEADER = "X-Swarmd-Stale"
@@ -37,6 +38,7 @@ def routes(
     logs = Logs(node, clock)
     snapshots = Snapshots(node, clock)
     services = Services(node, engine, clock, rng)
+    volumes = Volumes(node, clock, rng)
     networks = Networks(node, engine, clock, rng)
     secrets, configs = SecretsAndConfigs(node, SECRETS, rng), SecretsAndConfigs(node, CONFIGS, rng)
     return [
@@ -70,6 +72,13 @@ def routes(
                 web.get("/swarm/snapshot", snapshots.save),
                 web.get("/swarmd/networks/verify", NetworkVerify(node, engine, clock).verify),
                 web.get("/swarmd/images", Images(node).list),
+                # volumes
+                web.get("/swarmd/volumes", volumes.list),
+                web.post("/swarmd/volumes/{name}/move", volumes.move),
+                web.post("/swarmd/volumes/{name}/use", volumes.use),
+                web.get("/swarmd/volume-moves/{id}", volumes.inspect_move),
+                web.delete("/swarmd/volume-moves/{id}", volumes.cancel_move),
+                web.get("/swarmd/services/{id}/warnings", volumes.warnings),
                 # nodes
                 web.get("/nodes", nodes.list),
                 web.get("/nodes/{id}", nodes.inspect),

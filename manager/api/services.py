@@ -62,6 +62,7 @@ from manager.store.changes import Change, Create, Delete, Update
 from manager.store.state import State
 from manager.store.store import Store
 from manager.store.watch import WatchLaggedError
+from manager.volumes.warnings import service_warnings
 
 LEASE_PERIODS_MIN = 3
 """The shortest lease in heartbeat periods, so that one late heartbeat does not end it."""
@@ -111,7 +112,7 @@ class Services:
         spec = parse_service_spec(await read_json(request))
         spec, warnings = await with_registry_facts(spec, request, self._engine)
         service = await self._committed(manager, spec)
-        warnings = [*warnings, *await _until_allocated(manager.store, service.id)]
+        warnings = [*warnings, *await _warnings(manager.store, service.id)]
         return json_response({"ID": service.id, "Warnings": warnings}, status=201)
 
     async def _committed(self, manager: RunningManager, spec: ServiceSpec) -> Service:
@@ -182,7 +183,7 @@ class Services:
             return [Update(object=changed), *_restart_dependents(store.state, service, changed)]
 
         await update_in_sequence(store, decide)
-        return json_response({"Warnings": [*warnings, *await _until_allocated(store, before.id)]})
+        return json_response({"Warnings": [*warnings, *await _warnings(store, before.id)]})
 
     def _with_network_ids(self, state: State, spec: ServiceSpec) -> ServiceSpec:
         own = self._engine.own_networks
@@ -228,6 +229,13 @@ async def until(
         async with asyncio.timeout(seconds), store.watch() as watch:
             while not is_settled(store.state):
                 await watch.take()
+
+
+async def _warnings(store: Store, service_id: str) -> Sequence[str]:
+    """What the user should know about a service that was just created or updated."""
+    service = store.state.services.get(service_id)
+    about_volumes = () if service is None else service_warnings(store.state, service)
+    return [*await _until_allocated(store, service_id), *about_volumes]
 
 
 async def _until_allocated(store: Store, service_id: str) -> Sequence[str]:

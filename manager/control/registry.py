@@ -22,6 +22,8 @@ from manager.orchestrator.loops import (
 )
 from manager.scheduler.loop import run_scheduler
 from manager.store.store import Store
+from manager.volume_moves.loops import EvacuationLoop, GatheringLoop, MoveLoop
+from manager.volumes.loops import AdoptionLoop, CopyLoop
 
 
 async def run_loops(store: Store, clock: Clock, rng: random.Random) -> Never:
@@ -37,6 +39,11 @@ async def run_loops(store: Store, clock: Clock, rng: random.Random) -> Never:
         LeaseLoop(clock),
         TaskReaperLoop(),
         AttachmentTaskLoop(),
+        AdoptionLoop(),
+        CopyLoop(),
+        EvacuationLoop(),
+        GatheringLoop(),
+        MoveLoop(),
     )
     async with asyncio.TaskGroup() as group:
         group.create_task(run_together(loops, store, clock, id_source(rng)))

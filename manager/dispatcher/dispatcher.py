@@ -37,7 +37,7 @@ from manager.dispatcher.network_attachments import (
 )
 from manager.dispatcher.session import ProtocolError, Session
 from manager.dispatcher.status_reports import observations, registration
-from manager.dispatcher.status_writer import StatusWriter
+from manager.dispatcher.status_writer import StatusUpdate, StatusWriter
 from manager.images.resolver import AskRegistry, ask_no_registry
 from manager.images.sharing import ImageSharing
 from manager.rate_limit import RegistrationLimits
@@ -45,6 +45,7 @@ from manager.store.state import State
 from manager.store.store import Store
 from manager.store.watch import Changed, Watch, WatchLaggedError
 from manager.subscriptions import Subscriptions
+from manager.volumes.assignments import affected_nodes
 
 REGISTER_SECONDS_MAX: Final = 10.0
 """How long an agent may take to register."""
@@ -152,6 +153,7 @@ class Dispatcher:
             for committed in commits:
                 self._notify_records(self.records.see(filter(self._is_latest, committed.changed)))
                 for item in committed.changed:
+                    self._notify_volumes(item)
                     if self._is_latest(item):
                         self._notify(item)
                     if self._clock.monotonic() >= ends:
@@ -192,6 +194,11 @@ class Dispatcher:
                 session.records_changed(network_id, before)
         tasks = map(self._store.state.tasks.get, self.records.withdrawn(touched))
         self._endpoint_drain.begin(task for task in tasks if task is not None)
+
+    def _notify_volumes(self, item: Changed) -> None:
+        for node_id in affected_nodes(self._store.state, item):
+            if (session := self._sessions.get(node_id)) is not None:
+                session.volumes_changed()
 
     def _notify(self, item: Changed) -> None:
         seen = item.new or item.old
@@ -372,6 +379,10 @@ class Dispatcher:
     async def observe(self, node_id: str, reports: Sequence[TaskReport]) -> None:
         """Returns once the reports are committed."""
         await self._writer.write(observations(node_id, reports))
+
+    async def write(self, updates: Sequence[StatusUpdate]) -> None:
+        """Returns once the updates are committed."""
+        await self._writer.write(updates)
 
     async def attach_network(self, session: Session, request: AttachNetwork) -> str:
         """Creates an attachment task for a standalone container of the node; gives its id."""

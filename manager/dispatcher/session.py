@@ -41,11 +41,19 @@ from common.protocol.messages import (
     SessionOpened,
     TaskReport,
 )
-from common.protocol.volume_messages import SendVolumes
+from common.protocol.volume_messages import (
+    INVENTORY_MAX,
+    MOVE_REPORTS_MAX,
+    MoveReports,
+    SendVolumes,
+    VolumeInventory,
+)
 from manager.dispatcher.assignments.assignment_set import AssignmentSet, AssignmentSource
 from manager.dispatcher.assignments.network_records import Before
 from manager.dispatcher.log_streams import LogStreams
 from manager.dispatcher.network_attachments import Attachments, is_attachment, refusal
+from manager.dispatcher.status_writer import StatusUpdate
+from manager.dispatcher.volume_reports import inventory_updates, progress_updates
 from manager.images.sharing import ImageSharing
 from manager.rate_limit import TokenBucket
 
@@ -61,6 +69,8 @@ DESCRIPTION_STATUSES: Final = 100
 """The number of statuses that a node description counts for."""
 ATTACHMENT_STATUSES: Final = 10
 """The number of statuses that an attachment or detachment counts for."""
+VOLUMES_PER_STATUS: Final = 20
+"""The number of unchanged volumes in an inventory that count for one status."""
 IMAGE_REQUESTS_BURST: Final = 10_000
 IMAGE_REQUESTS_PER_SECOND: Final = 1000
 """Rate limit on messages about images: a node with many tasks asks for each layer."""
@@ -108,6 +118,10 @@ class SessionOwner(AssignmentSource, Protocol):
         """Returns once the reports are committed."""
         ...
 
+    async def write(self, updates: Sequence[StatusUpdate]) -> None:
+        """Returns once the updates are committed."""
+        ...
+
     async def attach_network(self, session: "Session", request: AttachNetwork) -> str:
         """Creates an attachment task; gives its id once it is committed."""
         ...
@@ -144,6 +158,7 @@ class Session:
         self._clock = clock
         self._unasked = TokenBucket(UNASKED_BURST, UNASKED_PER_SECOND)
         self._statuses = TokenBucket(STATUSES_BURST, STATUSES_PER_SECOND)
+        self._volume_reports = TokenBucket(STATUSES_BURST, STATUSES_PER_SECOND)
         self._image_requests = TokenBucket(IMAGE_REQUESTS_BURST, IMAGE_REQUESTS_PER_SECOND)
         self.node_id, self.session_id = register.node_id, session_id
         self._protocol = register.protocol
@@ -163,6 +178,9 @@ class Session:
         self._report: Report | None = None
         self._report_taken: ReportTaken | None = None
         self._description: NodeDescription | None = None
+        self._inventory: VolumeInventory | None = None
+        self._move_reports: MoveReports | None = None
+        self._has_volume_reports = asyncio.Event()
         self._has_messages, self._has_writes = asyncio.Event(), asyncio.Event()
         self.logs = LogStreams(self.node_id, self.touch, self._post)
 
@@ -179,6 +197,7 @@ class Session:
             async with asyncio.TaskGroup() as group:
                 group.create_task(self._send_messages())
                 group.create_task(self._write())
+                group.create_task(self._write_volume_reports())
                 while True:
                     message = await self._channel.receive()
                     self._owner.heard(self)
@@ -224,6 +243,11 @@ class Session:
         self._assignments.node_changed()
         self._has_messages.set()
 
+    def volumes_changed(self) -> None:
+        """Marks the ``VolumeAssignments`` message as outdated."""
+        self._assignments.volumes_changed()
+        self._has_messages.set()
+
     async def _send_messages(self) -> Never:
         self.period_seconds = self._owner.next_period_seconds()
         await self._channel.send(
@@ -236,6 +260,8 @@ class Session:
         )
         for node_told in self._assignments.node_changes():
             await self._channel.send(node_told)
+        for volumes in self._assignments.volume_changes():
+            await self._channel.send(volumes)
         for assignments in self._complete_messages():
             await self._channel.send(assignments)
         while True:
@@ -254,6 +280,7 @@ class Session:
         """All messages that are due: assignments first, since other messages may refer to them."""
         messages: list[FromManager] = [
             *self._assignments.node_changes(),
+            *self._assignments.volume_changes(),
             *self._assignments.incremental(),
         ]
         self._report_progress()
@@ -323,6 +350,8 @@ class Session:
                 HeldImages() | FindImage() | PullEnded() | FindBlob() | MayServe() | ManifestSent()
             ):
                 self._handle_image_request(message)
+            case VolumeInventory() | MoveReports():
+                self._handle_volume_report(message)
             case _:
                 raise ProtocolError(f"an agent sent a {type(message).__name__} out of place")
 
@@ -373,6 +402,16 @@ class Session:
         self._report = report
         self._has_writes.set()
 
+    def _handle_volume_report(self, message: VolumeInventory | MoveReports) -> None:
+        self._count_unasked()
+        if isinstance(message, MoveReports):
+            self._move_reports, is_too_long = message, len(message.moves) > MOVE_REPORTS_MAX
+        else:
+            self._inventory, is_too_long = message, len(message.volumes) > INVENTORY_MAX
+        if is_too_long:
+            raise ProtocolError("an agent reported too many volumes or moves")
+        self._has_volume_reports.set()
+
     def _handle_log(self, message: LogLines | LogEnd) -> None:
         if message.request_id not in self.logs:
             self._count_unasked()
@@ -409,6 +448,24 @@ class Session:
                 self._assignments.reports_written(report.reports)
                 self._report_taken = ReportTaken(number=report.number)
                 self._has_messages.set()
+
+    async def _write_volume_reports(self) -> Never:
+        """Commits the latest inventory, then the progress of moves: no switch overtakes an older inventory."""
+        while True:
+            await self._has_volume_reports.wait()
+            self._has_volume_reports.clear()
+            inventory, self._inventory = self._inventory, None
+            reports, self._move_reports = self._move_reports, None
+            state = self._owner.state
+            updates = inventory_updates(state, self.node_id, inventory) if inventory else []
+            await self._owner.write(updates)
+            if reports is not None:
+                await self._owner.write(progress_updates(state, self.node_id, reports))
+            listed = len(inventory.volumes) if inventory else 0
+            cost = 1 + len(updates) + listed // VOLUMES_PER_STATUS
+            seconds = self._volume_reports.reserve(cost, self._clock.monotonic())
+            if seconds > 0:
+                await self._clock.sleep(seconds)
 
     async def _write_attachments(self) -> None:
         while (task_id := self._attachments.next_detached()) is not None:

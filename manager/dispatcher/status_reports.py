@@ -64,7 +64,9 @@ def registration(node_id: str, description: NodeDescription, address: str) -> St
         described = _with_own_keys(seen, node, description)
         if (status, described) == (node.status, node.description):
             return None
-        return Update(object=changed(node, status=status, description=described))
+        return Update(
+            object=changed(node, status=status, description=described, has_abandoned_volumes=False)
+        )
 
     return StatusUpdate(key=node_id, change=change)
 

@@ -5,6 +5,7 @@ from dataclasses import dataclass
 
 from common.model.task import TaskState
 from manager.store.state import State
+from manager.volumes.assignments import is_moving_to
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -17,11 +18,11 @@ class Grant:
 
 
 def needs_image(state: State, node_id: str, task_id: str) -> bool:
-    """Whether the task belongs to that node and has not ended."""
+    """Whether the task belongs to that node, or its volumes are moving there, and it has not ended."""
     task = state.tasks.get(task_id)
     return (
         task is not None
-        and task.node_id == node_id
+        and (task.node_id == node_id or is_moving_to(state, task, node_id))
         and node_id in state.nodes
         and TaskState.ASSIGNED <= task.status.state <= TaskState.RUNNING
         and task.desired_state <= TaskState.RUNNING

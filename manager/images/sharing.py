@@ -16,7 +16,7 @@ from common.errors import (
     SwarmdError,
     UnavailableError,
 )
-from common.model.node import Node, NodeState
+from common.model.node import Node, NodeState, share_address
 from common.protocol.image_messages import (
     REQUESTS_AT_ONCE_MAX,
     BlobFound,
@@ -316,9 +316,6 @@ def _no_answer(request: Question, hint: str = "") -> ImageAnswer:
 
 
 def _source(node: Node) -> BlobSource:
-    port = node.description.image_port
-    host = node.status.addr
-    is_reachable = bool(port and host) and node.status.state is NodeState.READY
-    address = (f"[{host}]:{port}" if ":" in host else f"{host}:{port}") if is_reachable else ""
+    address = share_address(node) if node.status.state is NodeState.READY else ""
     name = node.spec.name or node.description.hostname
     return BlobSource(node_id=node.id, name=name, address=address)

@@ -13,6 +13,7 @@ from common.protocol.messages import (
     Register,
     TaskReport,
 )
+from common.protocol.volume_messages import PROTOCOL_OF_VOLUMES, VolumeAssignments
 from manager.dispatcher.assignments.dependencies import Dependencies, find_in, needs_among
 from manager.dispatcher.assignments.diffs import DependencyDiff, RecordDiff
 from manager.dispatcher.assignments.network_records import Before, RecordTable, networks_of_task
@@ -28,6 +29,8 @@ from manager.dispatcher.assignments.tasks import (
 )
 from manager.dispatcher.drain_rounds import AcknowledgedRounds
 from manager.store.state import State
+from manager.volumes.assignments import volume_assignments
+from manager.volumes.claims import tracks_volumes
 
 PROTOCOL_OF_NODE_TOLD: Final = 2
 """The first protocol version with ``NodeTold``."""
@@ -74,6 +77,8 @@ class AssignmentSet:
         self._dirty: dict[str, None] = {}  # an ordered set
         self._node_told: NodeTold | None = None
         self._is_node_dirty = True
+        self._volumes: VolumeAssignments | None = None
+        self._are_volumes_dirty = True
         self._dependencies = Dependencies()
         self._known_networks = KnownNetworks(source.records)
         self._acknowledged = AcknowledgedRounds()
@@ -107,12 +112,17 @@ class AssignmentSet:
         """Marks the ``NodeTold`` message as outdated."""
         self._is_node_dirty = True
 
+    def volumes_changed(self) -> None:
+        """Marks the ``VolumeAssignments`` message as outdated."""
+        self._are_volumes_dirty = True
+
     def touch(self, task_ids: Iterable[str]) -> None:
         """Marks tasks as changed."""
         self._dirty.update(dict.fromkeys(task_ids))
 
     def all_changed(self) -> None:
         """Marks all tasks of the node as changed."""
+        self.volumes_changed()
         self.touch(self._sent)
         self.touch(task.id for task in self._source.state.tasks_of_node(self._node_id))
 
@@ -147,6 +157,18 @@ class AssignmentSet:
         if sent is None or sent == self._node_told:
             return []
         self._node_told = sent
+        return [sent]
+
+    def volume_changes(self) -> list[VolumeAssignments]:
+        """The ``VolumeAssignments`` message, if it differs from the last one. It must precede the tasks."""
+        state = self._source.state
+        if not self._are_volumes_dirty or self._protocol < PROTOCOL_OF_VOLUMES:
+            return []
+        self._are_volumes_dirty = False
+        sent = volume_assignments(state, self._node_id) if tracks_volumes(state) else None
+        if sent is None or sent == self._volumes:
+            return []
+        self._volumes = sent
         return [sent]
 
     def complete(self) -> list[Assignments]:

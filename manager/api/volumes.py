@@ -1,0 +1,198 @@
+"""``/swarmd/volumes``: where volumes are, their moves, and the choice between copies."""
+
+import asyncio
+import random  # noqa: TID251 - only named as a type
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass
+from typing import Any, Final
+
+from aiohttp import web
+
+from common.clock import Clock
+from common.engine_api.http import json_response, read_json
+from common.engine_json import parse
+from common.errors import ConflictError, InvalidInputError, NotFoundError
+from common.ids import id_source
+from common.model.fields import called
+from common.model.volume import MovePhase, VolumeCopy, VolumeMove
+from manager.api.interfaces import SwarmNode
+from manager.api.manager_access import manager_of, state_of
+from manager.api.parse.raw import body_object
+from manager.api.version_check import update_in_sequence
+from manager.store.changes import Change
+from manager.store.state import State
+from manager.volume_moves import requests, transitions
+from manager.volumes.claims import active_move, host_of, live_users, name_of_node, tracks_volumes
+from manager.volumes.problems import copy_state, services_of
+from manager.volumes.warnings import service_warnings
+
+LISTED_MAX: Final = 100_000
+"""Copies in one response."""
+RENDERED_AT_ONCE: Final = 500
+CANCELLED: Final = "it was cancelled"
+Json = dict[str, Any]
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class _Request:
+    """The body of a move or a choice."""
+
+    node: str = ""
+    source: str = called("From", default="")
+    empty: bool = False
+
+
+class Volumes:
+    """The handlers of ``/swarmd/volumes`` and ``/swarmd/volume-moves``."""
+
+    def __init__(self, node: SwarmNode, clock: Clock, rng: random.Random) -> None:
+        self._node, self._clock, self._new_id = node, clock, id_source(rng)
+
+    async def list(self, request: web.Request) -> web.Response:
+        """``GET /swarmd/volumes``."""
+        state = state_of(self._node)
+        copies = _selected(state, request.query.get("name", ""), request.query.get("node", ""))
+        if len(copies) > LISTED_MAX:
+            raise InvalidInputError("there are too many volumes for one list", hint="name a node")
+        shown: list[Json] = []
+        for start in range(0, len(copies), RENDERED_AT_ONCE):
+            if start:
+                await asyncio.sleep(0)
+            shown += (
+                _render_copy(state, copy) for copy in copies[start : start + RENDERED_AT_ONCE]
+            )
+        return json_response({"Volumes": shown})
+
+    async def move(self, request: web.Request) -> web.Response:
+        """``POST /swarmd/volumes/{name}/move``."""
+        store, name = manager_of(self._node).store, request.match_info["name"]
+        body, move_id = await _body(request, store.state), self._new_id()
+        existing: VolumeMove | None = None
+
+        def decide() -> Sequence[Change]:
+            nonlocal existing
+            state = store.state
+            target = state.find_node(body.node)
+            source = state.find_node(body.source) if body.source else None
+            copy = requests.source_of_move(state, name, source)
+            existing = _same_move(state, copy, target.id)
+            return () if existing else requests.move(state, copy, target, move_id)
+
+        await update_in_sequence(store, decide)
+        move = existing or _find_move(store.state, move_id)
+        return json_response(_render_move(store.state, move), status=200 if existing else 201)
+
+    async def use(self, request: web.Request) -> web.Response:
+        """``POST /swarmd/volumes/{name}/use``."""
+        store, name = manager_of(self._node).store, request.match_info["name"]
+        body = await _body(request, store.state)
+        warnings: Sequence[str] = ()
+
+        def decide() -> Sequence[Change]:
+            nonlocal warnings
+            node, now = store.state.find_node(body.node), self._clock.now()
+            changes, warnings = requests.use(store.state, name, node, now, may_be_empty=body.empty)
+            return changes
+
+        await update_in_sequence(store, decide)
+        return json_response({"Warnings": warnings})
+
+    async def inspect_move(self, request: web.Request) -> web.Response:
+        """``GET /swarmd/volume-moves/{id}``."""
+        state = state_of(self._node)
+        return json_response(_render_move(state, _find_move(state, request.match_info["id"])))
+
+    async def cancel_move(self, request: web.Request) -> web.Response:
+        """``DELETE /swarmd/volume-moves/{id}``."""
+        store = manager_of(self._node).store
+
+        def decide() -> Sequence[Change]:
+            move, now = _find_move(store.state, request.match_info["id"]), self._clock.now()
+            return transitions.fail(store.state, move, CANCELLED, now) if move.is_active else ()
+
+        await update_in_sequence(store, decide)
+        return await self.inspect_move(request)
+
+    async def warnings(self, request: web.Request) -> web.Response:
+        """``GET /swarmd/services/{id}/warnings``."""
+        state = state_of(self._node)
+        service = state.find_service(request.match_info["id"])
+        return json_response({"Warnings": service_warnings(state, service)})
+
+
+async def _body(request: web.Request, state: State) -> _Request:
+    body = parse(_Request, body_object(await read_json(request)), "the request")
+    if not body.node:
+        raise InvalidInputError("Node is required")
+    if not tracks_volumes(state):
+        raise ConflictError(
+            "the swarm does not track volumes until every manager runs swarmd 0.2.0 or later",
+            hint="`swarmctl status` names the nodes to upgrade",
+        )
+    return body
+
+
+def _selected(state: State, name: str, node: str) -> Sequence[VolumeCopy]:
+    node_id = state.find_node(node).id if node else ""
+    copies: Iterable[VolumeCopy] = state.copies.values()
+    if name:
+        copies = (copy for copy in state.volumes.named(name) if node_id in ("", copy.node_id))
+    elif node_id:
+        copies = state.volumes.on_node(node_id)
+    return sorted(copies, key=lambda copy: (copy.name, copy.node_name))
+
+
+def _find_move(state: State, move_id: str) -> VolumeMove:
+    move = state.moves.get(move_id)
+    if move is None:
+        raise NotFoundError(f"volume move {move_id} not found")
+    return move
+
+
+def _same_move(state: State, copy: VolumeCopy, target_id: str) -> VolumeMove | None:
+    """The move that a repeated request stands for: the one in progress, or none at all, shown as done."""
+    move = active_move(state, copy)
+    if move is not None:
+        return move if move.target_id == target_id else None
+    if copy.node_id != target_id:
+        return None
+    return VolumeMove(
+        id="", volumes=(copy.name,), source_id=target_id, target_id=target_id, phase=MovePhase.DONE
+    )
+
+
+def _render_copy(state: State, copy: VolumeCopy) -> Json:
+    node, move = state.nodes.get(copy.node_id), active_move(state, copy)
+    shown, note = copy_state(state, copy)
+    return {
+        "Name": copy.name,
+        "NodeID": copy.node_id,
+        "Node": host_of(state, copy),
+        "NodeState": "removed" if node is None else node.status.state.value,
+        "State": shown.value,
+        "Services": services_of(state, copy),
+        "Note": note,
+        "Blocked": copy.blocked,
+        "Move": None if move is None else _render_move(state, move),
+    }
+
+
+def _render_move(state: State, move: VolumeMove) -> Json:
+    ends = (move.source_id, move.target_id)
+    copies = filter(None, (state.volumes.copy(name, end) for name in move.volumes for end in ends))
+    services = {user.service.spec.name for copy in copies for user in live_users(state, copy)}
+    progress = move.progress
+    return {
+        "ID": move.id,
+        "Volumes": list(move.volumes),
+        "From": name_of_node(state, move.source_id),
+        "To": name_of_node(state, move.target_id),
+        "Services": sorted(services),
+        "Cause": move.cause.value,
+        "Phase": move.phase.value,
+        "BytesDone": progress.bytes_done,
+        "BytesTotal": progress.bytes_total,
+        "FilesDone": progress.files_done,
+        "FilesTotal": progress.files_total,
+        "Error": move.error,
+    }

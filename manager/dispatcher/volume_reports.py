@@ -1,0 +1,96 @@
+"""Turns the volume reports of agents into updates of the store. Pure."""
+
+import math
+import re
+from functools import partial
+from typing import Final
+
+from common.model.copy import changed
+from common.model.node import node_name
+from common.model.volume import (
+    MovePhase,
+    MoveProgress,
+    TransferStage,
+    VolumeCopy,
+    VolumeFacts,
+    copy_id,
+)
+from common.protocol.volume_messages import MoveReports, VolumeInventory
+from manager.dispatcher.status_reports import TEXT_CHARS_MAX
+from manager.dispatcher.status_writer import StatusUpdate
+from manager.store.changes import Change, Create, Delete, Update
+from manager.store.state import State
+from manager.volumes.claims import may_run, tasks_mounting, tracks_volumes
+
+_NAME: Final = re.compile(r"[a-zA-Z0-9][a-zA-Z0-9_.-]{1,254}")
+_TOKEN_CHARS_MAX: Final = 64
+
+
+def inventory_updates(state: State, node_id: str, inventory: VolumeInventory) -> list[StatusUpdate]:
+    """Records new and changed volumes of a node, and deletes the records of those that are gone."""
+    if not tracks_volumes(state):
+        return []
+    listed = {facts.name: facts for facts in inventory.volumes if _is_valid(facts)}
+    changes = {name: partial(_record, node_id, facts) for name, facts in listed.items()}
+    for copy in state.volumes.on_node(node_id):
+        is_kept = inventory.is_truncated and bool(copy.users or copy.stale)
+        if copy.name not in listed and not is_kept:
+            changes[copy.name] = partial(_forget, copy.id)
+    return [
+        StatusUpdate(key=copy_id(name, node_id), change=change)
+        for name, change in changes.items()
+        if change(state) is not None
+    ]
+
+
+def progress_updates(state: State, node_id: str, reports: MoveReports) -> list[StatusUpdate]:
+    """Records the progress of moves in which the node takes part."""
+    return [
+        StatusUpdate(key=move_id, change=partial(_progress, node_id, move_id, progress))
+        for move_id, progress in reports.moves.items()
+        if _progress(node_id, move_id, progress, state) is not None
+    ]
+
+
+def _is_valid(facts: VolumeFacts) -> bool:
+    are_short = max(len(facts.options_digest), len(facts.move_id)) <= _TOKEN_CHARS_MAX
+    return are_short and math.isfinite(facts.created_at) and bool(_NAME.fullmatch(facts.name))
+
+
+def _record(node_id: str, facts: VolumeFacts, state: State) -> Change | None:
+    node, move = state.nodes.get(node_id), state.moves.get(facts.move_id)
+    if node is None or (move is not None and move.phase is not MovePhase.DONE):
+        return None  # only the switch makes an installed volume a copy
+    facts = changed(facts, move_id="") if facts.move_id else facts
+    copy, host = state.volumes.copy(facts.name, node_id), node_name(node)
+    if copy is None:
+        new = VolumeCopy(id=copy_id(facts.name, node_id), name=facts.name, node_id=node_id)
+        return Create(object=changed(new, node_name=host, facts=facts, is_created=True))
+    if (copy.facts, copy.node_name) == (facts, host):
+        return None
+    return Update(object=changed(copy, node_name=host, facts=facts, is_created=True))
+
+
+def _forget(key: str, state: State) -> Change | None:
+    copy = state.copies.get(key)
+    if copy is None:
+        return None
+    if any(map(may_run, tasks_mounting(state, copy.node_id, (copy.name,)))):
+        # A task is about to create it; what was reported of an earlier volume no longer applies.
+        emptied = changed(copy, facts=None, is_created=False)
+        return None if copy.facts is None else Update(object=emptied)
+    return Delete(table="volume", id=copy.id, basis=copy.version)
+
+
+def _progress(node_id: str, move_id: str, progress: MoveProgress, state: State) -> Change | None:
+    move = state.moves.get(move_id)
+    if move is None or not move.is_active or move.progress.error:
+        return None
+    if progress.error and node_id in (move.source_id, move.target_id):
+        node = state.nodes.get(node_id)
+        error = f"{node_name(node) if node else node_id}: {progress.error[:TEXT_CHARS_MAX]}"
+        return Update(object=changed(move, progress=changed(move.progress, error=error)))
+    is_early = progress.stage is TransferStage.INSTALLED and move.phase is not MovePhase.SYNCING
+    if node_id != move.target_id or is_early or progress == move.progress:
+        return None
+    return Update(object=changed(move, progress=progress))

@@ -1,0 +1,1 @@
+"""Volume moves: when they start, where they go, and their state machine."""

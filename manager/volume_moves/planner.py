@@ -1,0 +1,243 @@
+"""Starts the moves that drains, constraints and shared volumes require, or records why they cannot start."""
+
+from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import dataclass, replace
+
+from common.model.node import Node, NodeState, node_name
+from common.model.service import Service
+from common.model.task import TaskState
+from common.model.volume import MoveCause, MovePhase, VolumeMove
+from manager.store.changes import Change, Update
+from manager.store.state import State
+from manager.store.verdict import NewId, Verdict, soonest
+from manager.volume_moves import transitions
+from manager.volume_moves.checks import (
+    copy_obstacle,
+    source_obstacle,
+    target_obstacle,
+    why_not_ready,
+)
+from manager.volumes.claims import (
+    has_data,
+    is_evacuated,
+    may_run,
+    name_of_node,
+    suits,
+    why_unusable,
+)
+from manager.volumes.groups import VolumeGroup, group_of, groups_on, suits_all
+from manager.volumes.location import Locator
+
+MOVES_PER_NODE_MAX = 2
+"""Automatic moves from one node at a time."""
+RETRY_SECONDS = 2.0
+RETRY_SECONDS_MAX = 300.0
+"""The pause after a failed move doubles with each failure of the last hour, up to this."""
+FAILURE_WINDOW_SECONDS = 3600.0
+BLOCKED_SECONDS = 5.0
+"""How often a blocked move is planned again."""
+SETTLE_SECONDS = 60.0
+"""How long the next move of a service waits for the task that the last one has stopped."""
+WAIT_SECONDS = 0.5
+"""How often a move that waits for another one is planned again."""
+REASONS_MAX = 3
+"""The nodes whose reasons a message gives."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Plan:
+    """What is to happen to a group of volumes; without any field set it waits for a moment."""
+
+    target_id: str = ""
+    staying: tuple[str, ...] = ()
+    leaves_data: bool = False
+    """Its replicas or readers go to other nodes' copies: no node without one can take them."""
+    blocked: str = ""
+
+
+def evacuate(state: State, node: Node, now: float, new_id: NewId) -> Verdict:
+    """Moves the volumes of a drained node, and those whose services' constraints exclude the node."""
+    changes: list[Change] = []
+    again: float | None = None
+    moves = state.volumes.moves_of_node(node.id)
+    has_turn = sum(one.is_active and one.source_id == node.id for one in moves) < MOVES_PER_NODE_MAX
+    needed: set[str] = set()
+    for group in groups_on(state, node.id):
+        cause = cause_of_move(group, node)
+        if cause is None or any(copy.move_id for copy in group.copies):
+            continue
+        needed.update(group.names)
+        waits = not has_turn or _waits_for_other_move(state, group, now)
+        found = Plan() if waits else plan(state, group, cause, now)
+        has_turn = has_turn and not found.target_id  # the next one is planned with this one's load
+        changes += _carry_out(found, group, cause, new_id)
+        again = soonest(again, now + (BLOCKED_SECONDS if found.blocked else WAIT_SECONDS))
+    for copy in state.volumes.on_node(node.id):
+        if copy.blocked and copy.name not in needed:
+            changes.append(Update(object=replace(copy, blocked="")))
+    return Verdict(changes=tuple(changes), look_again_at=again)
+
+
+def cause_of_move(group: VolumeGroup, node: Node) -> MoveCause | None:
+    """Why the volumes must leave their node; None if they stay."""
+    if why_unusable(node):
+        return None
+    if is_evacuated(node):
+        return MoveCause.DRAIN
+    return None if suits_all(group.services, node) else MoveCause.CONSTRAINT
+
+
+def plan(state: State, group: VolumeGroup, cause: MoveCause, now: float) -> Plan:
+    """Chooses the target for volumes that must leave their node."""
+    source = state.nodes[group.node_id]
+    if source.status.state is not NodeState.READY:
+        return Plan()
+    staying = _separated(state, group, source) if cause is MoveCause.CONSTRAINT else ()
+    obstacle = source_obstacle(state, group)
+    failures: list[str] = []
+    refusals: list[str] = []
+    has_room = False
+    for node in _by_load(state, group):
+        why = why_not_ready(node) or target_obstacle(state, group, node, staying)
+        has_room = has_room or not why
+        if why := why or copy_obstacle(state, group, node) or obstacle:
+            refusals.append(f"{node_name(node)}: {why}")
+        elif failure := _recent_failure(state, group, node, now):
+            failures.append(failure)
+        else:
+            return Plan(target_id=node.id, staying=staying)
+    if failures:
+        return Plan(blocked=failures[0])
+    if has_room and can_use_other_copies(state, group):
+        return Plan(leaves_data=True)
+    shown = "; ".join(sorted(refusals)[:REASONS_MAX]) or "there is no other node"
+    more = f"; {len(refusals) - REASONS_MAX} more" if len(refusals) > REASONS_MAX else ""
+    return Plan(blocked=obstacle or f"no other node can take it ({shown}{more})")
+
+
+def gather(state: State, service: Service, now: float, new_id: NewId) -> Verdict:
+    """Moves a volume that a waiting task shares with other services to a node that suits them all."""
+    locator = Locator(state)
+    waits = False
+    for task in state.tasks_of_service(service.id):
+        if task.status.state is not TaskState.PENDING or task.desired_state > TaskState.RUNNING:
+            continue
+        waits = True
+        wanted = locator.locate(task).gather
+        if wanted is not None and not wanted[0].move_id:
+            group, target = group_of(state, wanted[0]), state.nodes[wanted[1]]
+            if not obstacle_to_move(state, group, target, now):
+                return Verdict(
+                    changes=transitions.start(new_id(), group, target.id, MoveCause.SHARING),
+                    look_again_at=now + BLOCKED_SECONDS,
+                )
+    return Verdict(look_again_at=now + BLOCKED_SECONDS if waits else None)
+
+
+def obstacle_to_move(
+    state: State, group: VolumeGroup, target: Node, now: float | None = None
+) -> str:
+    """Why the volumes cannot move to a given node; "" if they can. With ``now`` a recent failure counts."""
+    source = state.nodes.get(group.node_id)
+    if source is not None and why_not_ready(source):
+        return f"node {node_name(source)} is {source.status.state.value}"
+    if any(copy.move_id for copy in group.copies):
+        return "another move of it is in progress"
+    if why := source_obstacle(state, group):
+        return why
+    why = (
+        why_not_ready(target)
+        or target_obstacle(state, group, target)
+        or copy_obstacle(state, group, target)
+    )
+    if why:
+        return f"node {node_name(target)} cannot take it: {why}"
+    return "" if now is None else _recent_failure(state, group, target, now)
+
+
+def _carry_out(
+    found: Plan, group: VolumeGroup, cause: MoveCause, new_id: NewId
+) -> Iterable[Change]:
+    if found.target_id:
+        return transitions.start(new_id(), group, found.target_id, cause, found.staying)
+    if found.leaves_data:
+        return [Update(object=replace(copy, users=(), blocked="")) for copy in group.copies]
+    outdated = (copy for copy in group.copies if found.blocked not in ("", copy.blocked))
+    return [Update(object=replace(copy, blocked=found.blocked)) for copy in outdated]
+
+
+def can_use_other_copies(state: State, group: VolumeGroup) -> bool:
+    """Whether the users are replicas with one copy per node, or readers of which other nodes have a copy."""
+    return all(
+        not user.is_single
+        or (not user.volume.writes and _has_other_copy(state, group, user.volume.name))
+        for user in group.users
+    )
+
+
+def _has_other_copy(state: State, group: VolumeGroup, name: str) -> bool:
+    copies = state.volumes.named(name)
+    return any(one.node_id != group.node_id and has_data(one) and not one.stale for one in copies)
+
+
+def _separated(state: State, group: VolumeGroup, source: Node) -> tuple[str, ...]:
+    """The services that stay, because no node satisfies the constraints of all."""
+    services = group.services
+    if len(services) == 1 or any(suits_all(services, node) for node in state.nodes.values()):
+        return ()
+    return tuple(one.spec.name for one in services if suits(one.spec.task_template, source))
+
+
+def _by_load(state: State, group: VolumeGroup) -> list[Node]:
+    """The other nodes, those with the fewest tasks and incoming moves first."""
+
+    def load(node: Node) -> tuple[int, str]:
+        tasks = sum(map(may_run, state.tasks_of_node(node.id)))
+        moves = state.volumes.moves_of_node(node.id)
+        return tasks + sum(move.is_active and move.target_id == node.id for move in moves), node.id
+
+    return sorted((node for node in state.nodes.values() if node.id != group.node_id), key=load)
+
+
+def _recent_failure(state: State, group: VolumeGroup, target: Node, now: float) -> str:
+    """A failed move that rules out the target for now. One that stopped the users rules out every target."""
+    failed = [
+        move
+        for move in state.volumes.moves_of(group.names[0])
+        if move.phase is MovePhase.FAILED
+        and move.source_id == group.node_id
+        and (move.target_id == target.id or move.stopped_at)
+        and now - move.ended_at < FAILURE_WINDOW_SECONDS
+    ]
+    if not failed:
+        return ""
+    last = max(failed, key=lambda move: move.ended_at)
+    if now >= last.ended_at + min(RETRY_SECONDS * 2 ** (len(failed) - 1), RETRY_SECONDS_MAX):
+        return ""
+    return f"the move to {name_of_node(state, last.target_id)} failed and will be retried: {last.error}"
+
+
+def _waits_for_other_move(state: State, group: VolumeGroup, now: float) -> bool:
+    """Whether another slot of one of the services is being moved, or has not started since: one at a time."""
+    return any(
+        move.is_active or (now - move.ended_at < SETTLE_SECONDS and _is_starting(state, service))
+        for service in group.services
+        for move in _other_moves(state, service, group.names, group.node_id)
+    )
+
+
+def _other_moves(
+    state: State, service: Service, names: Sequence[str], node_id: str
+) -> Iterator[VolumeMove]:
+    for copy in state.volumes.of_service(service.spec.name):
+        if copy.node_id != node_id or copy.name not in names:
+            for move in state.volumes.moves_of_node(copy.node_id):
+                if copy.name in move.volumes and move.phase is not MovePhase.FAILED:
+                    yield move
+
+
+def _is_starting(state: State, service: Service) -> bool:
+    return any(
+        task.desired_state <= TaskState.RUNNING and task.status.state < TaskState.RUNNING
+        for task in state.tasks_of_service(service.id)
+    )
