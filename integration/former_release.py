@@ -1,4 +1,4 @@
-"""The former release, which users have stored data with (git commit 1f96696): taken out of git's history to run."""
+"""The earlier releases, which users have stored data with: checked out from git's history to run."""
 
 import subprocess
 import sysconfig
@@ -8,23 +8,26 @@ from pathlib import Path
 from integration.host import REPOSITORY, Host, Release
 from integration.links import run
 
-COMMIT = "1f9669656103cfaea543305b32686873a4bc15c1"
+FIRST = "1f9669656103cfaea543305b32686873a4bc15c1"
+"""The first release. It has no registry settings."""
+PREVIOUS = "58baf7b91d75cdf72b54d5c9e4d1d66eda4c50c6"
+"""The release before this one, and the last without the feature gate. Both report version 0.1.0."""
 PROGRAMS = ("common", "manager", "worker", "cli")
 
 
-def why_missing() -> str:
+def why_missing(commit: str = FIRST) -> str:
     """Why git cannot give it, as in a shallow clone; "" when it can."""
     try:
-        looked = _git("cat-file", "-e", f"{COMMIT}^{{commit}}")
+        looked = _git("cat-file", "-e", f"{commit}^{{commit}}")
     except FileNotFoundError:
         return "git is not installed"
     return "" if looked.returncode == 0 else looked.stderr.strip() or "git does not have it"
 
 
-def unpack(directory: Path) -> Release:
+def unpack(directory: Path, commit: str = FIRST) -> Release:
     """Writes its source below a directory, which must stay until its last process has ended."""
     archive = directory / "source.tar"
-    written = _git("archive", "--output", str(archive), COMMIT, *PROGRAMS)
+    written = _git("archive", "--output", str(archive), commit, *PROGRAMS)
     assert written.returncode == 0, written.stderr
     source = directory / "source"
     source.mkdir()
@@ -33,7 +36,7 @@ def unpack(directory: Path) -> Release:
         python=_python(directory / "python"),
         source=source,
         compiled=directory / "compiled",
-        has_registries=False,
+        has_registries=commit != FIRST,
     )
 
 
