@@ -1,9 +1,10 @@
 """The earlier releases, which users have stored data with: checked out from git's history to run."""
 
 import subprocess
-import sysconfig
 import venv
 from pathlib import Path
+
+import aiohttp
 
 from integration.host import REPOSITORY, Host, Release
 from integration.links import run
@@ -47,7 +48,7 @@ def _python(directory: Path) -> str:
     """
     venv.create(directory)
     own = next(directory.glob("lib/python*/site-packages"))
-    (own / "libraries.pth").write_text(f"{sysconfig.get_path('purelib')}\n")
+    (own / "libraries.pth").write_text(f"{Path(aiohttp.__file__).parents[1]}\n")
     return str(directory / "bin/python")
 
 
