@@ -22,7 +22,8 @@ usage: ./install.sh [install] [--no-start] [--docker-socket | --no-docker-socket
              /etc/swarmd/swarmd.yaml (kept when it is there), swarmd and swarmctl in /usr/local/bin; starts it. Run from a
              newer release it upgrades: containers go on running, and should the new release not answer within
              $answer_seconds seconds, the one before is put back.
-  rollback   goes back to the release before.
+  rollback   goes back to the release before. It is refused on a manager whose swarm has enabled a feature that the
+             previous release lacks.
   uninstall  stops swarmd, removes what was installed, and takes back what swarmd changed on this host. It is refused while
              containers run or the node is in a swarm; --force stops them and leaves the swarm.
              --purge also removes /etc/swarmd and /var/lib/swarmd: images, volumes, everything.
@@ -100,6 +101,46 @@ remove_sockets() {
 
 need_root() { [ "$(id -u)" -eq 0 ] || die "installing swarmd needs root: sudo ./install.sh $1"; }
 
+# Where this node keeps its swarm's files; below --root by the settings there.
+swarm_directory() (
+    config=$root$config
+    printf '%s%s/swarm' "$root" "$(setting data-root /var/lib/swarmd)"
+)
+
+# missing_features FILE RELEASE: the features in FILE that RELEASE lacks. Release 0.1.0 has none, and no list.
+missing_features() {
+    [ -e "$1" ] || return 0
+    while read -r feature; do
+        grep -qsxF -e "$feature" "$(opt)/$2/share/features" || printf '%s\n' "$feature"
+    done <"$1" | paste -sd ' ' -
+}
+
+# Fails, and says why, if this node is a manager whose Raft log a release cannot read. swarmd need not run.
+can_manage() {
+    missing=$(missing_features "$(swarm_directory)/raft/features" "$1")
+    [ -n "$missing" ] || return 0
+    cat >&2 <<END_REFUSAL
+This node is a manager, and its swarm has enabled features that $1 lacks: $missing.
+That release cannot read the Raft log, and features cannot be disabled. To run it on this host, either
+  - demote this node (swarmctl node demote $(uname -n)), wait until it is a worker, and try again; or
+  - restore a snapshot that was saved before the upgrade, and lose all later changes to the swarm: on every node run
+    swarmctl swarm leave --force and try again; then run swarmctl swarm snapshot restore FILE on one, and join the others.
+END_REFUSAL
+    return 1
+}
+
+# Says what a node of a swarm loses when it goes from the current release to this one.
+warn_of_lost_features() {
+    [ -e "$(swarm_directory)/node" ] || return 0
+    for feature in $(missing_features "$(opt)/current/share/features" "$1"); do
+        case $feature in
+            volumes) lost="volumes cannot be moved to or from this node, and volume prune no longer protects those of services" ;;
+            *) lost="tasks that need it no longer run on this node" ;;
+        esac
+        say "warning: $1 lacks the feature $feature: $lost"
+    done
+}
+
 build_release() {
     version=$(sed -n 's/^VERSION = "\(.*\)"$/\1/p' "$here/common/version.py")
     release=releases/$version-$(date +%Y%m%d%H%M%S)
@@ -119,6 +160,9 @@ build_release() {
     cp "$here/README.md" "$here/CHANGELOG.md" "$here/LICENSE" "$here"/docs/*.md "$directory/share/doc/swarmd/"
     cp "$here"/examples/host/* "$directory/share/"
     "$directory/bin/python" -m cli.swarmd.main --version >/dev/null || die "the new release does not start"
+    "$directory/bin/python" -I -c 'from common.features import SUPPORTED; print(*SUPPORTED, sep="\n")' >"$directory/share/features"
+    can_manage "$release" || die "not installed: nothing was changed"
+    warn_of_lost_features "$release"
     # Below another root the programs are to run from where they will be.
     [ -z "$root" ] || sed -i "1s|^#!$root/|#!/|" "$directory/bin/swarmd" "$directory/bin/swarmctl"
     trap - EXIT
@@ -221,6 +265,7 @@ install() {
     if ! restart; then
         journalctl -u swarmd.service -n 20 --no-pager >&2 || true
         [ -n "$was" ] || die "swarmd does not answer; see journalctl -u swarmd"
+        can_manage "$was" || die "the new release does not answer, and $was cannot be put back; see journalctl -u swarmd"
         say "the new release does not answer: putting $was back"
         switch_to "$was"
         rm -rf "${directory:?}" "$(opt)/previous"
@@ -244,6 +289,8 @@ rollback() {
     need_root rollback
     previous=$(release_of previous)
     if [ -z "$previous" ] || [ ! -x "$(opt)/$previous/bin/swarmd" ]; then die "there is no release to go back to"; fi
+    can_manage "$previous" || die "not rolled back: nothing was changed"
+    warn_of_lost_features "$previous"
     say "going back to $previous"
     switch_to "$previous"
     if has_systemd; then restart || die "it does not answer; see journalctl -u swarmd"; fi

@@ -11,6 +11,7 @@ from typing import Any
 
 import pytest
 
+from common.features import SUPPORTED
 from integration import former_release
 from integration.cluster import Cluster, lab
 from integration.former_release import switch
@@ -273,15 +274,27 @@ def test_containers_start_again_after_a_power_cut(upgraded: Upgraded) -> None:
     assert host.ctl("exec", "steady", "cat", "/data/file", "/changed").stdout == "kept\nchanged\n"
 
 
-def test_the_former_release_starts_again(upgraded: Upgraded, former: Release) -> None:
-    """As when ./install.sh puts it back; it finds containers that today's supervisor runs."""
+def go_back(upgraded: Upgraded, former: Release) -> None:
+    """Takes the only manager back to the swarm that was saved before the upgrade, as ./install.sh advises."""
     host = upgraded.host
-    images, containers, tasks = images_of(host), containers_of(host), host.tasks("hello")
+    host.ctl("swarm", "leave", "--force")
     switch(host, former)
+    saved = str(upgraded.saved_swarm)
+    host.ctl("swarm", "snapshot", "restore", "--advertise-addr", host.address, saved)
+    host.ctl("node", "rm", "--force", upgraded.tasks[0]["NodeID"])
+    host.wait_running("hello", least=2)
     host.wait_networks()
+
+
+def test_the_former_release_starts_again(upgraded: Upgraded, former: Release) -> None:
+    """It finds containers that today's supervisor runs."""
+    host = upgraded.host
+    assert host.engine.get("/swarm")["SwarmdFeatures"] == list(SUPPORTED)
+    images, containers = images_of(host), containers_of(host)
+    go_back(upgraded, former)
     assert images_of(host) == images
-    assert containers_of(host) == containers
-    assert host.tasks("hello") == tasks
+    for name in ("/steady", "/ended", "/held"):
+        assert containers_of(host)[name] == containers[name]
     assert host.ctl("run", "--rm", "app:1").stdout == "from a loaded image"
     update(host, "hello", "update", "--image", "hello:2")
     # The former release reports the end of an update a moment before its rules leave out the last old task.
@@ -296,7 +309,7 @@ def mixed(upgraded: Upgraded, former: Release) -> Cluster:
     """The first manager is of the former release, another one and a worker are of today's."""
     cluster, first = upgraded.cluster, upgraded.host
     if first.release is not former:
-        switch(first, former)
+        go_back(upgraded, former)
     for name in ("m2", "w1"):
         cluster[name].ctl("swarm", "leave", "--force", check=False)
         cluster[name].import_hello("1")
@@ -356,10 +369,40 @@ def test_a_stack_that_a_former_manager_does_not_understand_is_refused_with_the_r
     mixed["m2"].ctl("stack", "rm", "shop")
 
 
+def test_a_manager_is_rolled_back_while_another_is_not_upgraded(
+    mixed: Cluster, former: Release
+) -> None:
+    host = mixed["m2"]
+    running = ("ps", "--quiet", "--filter", "name=everywhere")
+    container = host.ctl(*running).stdout
+    assert container
+    for release in (former, TODAY):
+        switch(host, release)
+        wait_for("all nodes to be Ready", lambda: mixed.ready(host) == {"m1", "m2", "w1"})
+        host.wait_networks()
+        assert host.ctl(*running).stdout == container
+
+
+def test_a_leader_of_today_has_a_former_follower(mixed: Cluster) -> None:
+    """It ignores fields of a service that it does not know."""
+    former, leader = mixed["m1"], mixed["m2"]
+    if mixed.leader() != "m2":
+        switch(former, former.release)  # a leader that stops hands over
+    wait_for("the other to lead", lambda: mixed.leader() == "m2")
+    leader.logins.mkdir(exist_ok=True)
+    (leader.logins / "config.json").write_text(json.dumps(LOGGED_IN))
+    leader.ctl(
+        "service", "create", "--detach", "--with-registry-auth", *NOT_PULLED,
+        "--mode", "global", "--name", "newer", "hello:1",
+    )  # fmt: skip
+    former.wait_running("newer", least=3)
+    check_rolling_update(mixed, "3", through=former)
+
+
 def test_a_leader_of_today_has_a_former_worker(mixed: Cluster) -> None:
     mixed["m2"].ctl("node", "demote", "m1")
     wait_for("the other to lead", lambda: mixed.leader(["m2"]) == "m2")
-    check_rolling_update(mixed, "3", through=mixed["m2"])
+    check_rolling_update(mixed, "4", through=mixed["m2"])
 
 
 def test_a_former_worker_runs_an_image_whose_digest_the_client_has_added(mixed: Cluster) -> None:
@@ -385,19 +428,3 @@ def test_a_former_worker_gets_no_task_whose_port_it_would_not_publish(mixed: Clu
         "the reason", lambda: reason in leader.ctl("service", "ps", "--no-trunc", "private").stdout
     )
     leader.ctl("service", "rm", "private")
-
-
-def test_a_leader_of_today_has_a_former_follower(mixed: Cluster) -> None:
-    """It ignores fields of a service that it does not know."""
-    former, leader = mixed["m1"], mixed["m2"]
-    leader.ctl("node", "promote", "m1")
-    wait_for("it to manage", lambda: former.ctl("node", "ls", check=False).returncode == 0)
-    assert mixed.leader() == "m2"
-    leader.logins.mkdir(exist_ok=True)
-    (leader.logins / "config.json").write_text(json.dumps(LOGGED_IN))
-    leader.ctl(
-        "service", "create", "--detach", "--with-registry-auth", *NOT_PULLED,
-        "--mode", "global", "--name", "newer", "hello:1",
-    )  # fmt: skip
-    former.wait_running("newer", least=3)
-    check_rolling_update(mixed, "4", through=former)

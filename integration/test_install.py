@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 
+from common.features import SUPPORTED
 from integration.host import REPOSITORY
 from integration.links import run
 
@@ -150,6 +151,77 @@ def test_containers_outlive_swarmd_and_inherit_nothing_that_would_hinder_them(ro
         "Lock",
     )
     assert not [name for name in settings if name.startswith(inherited)]
+
+
+def test_the_release_lists_its_features(root: Path) -> None:
+    assert (root / "opt/swarmd/current/share/features").read_text().split() == list(SUPPORTED)
+
+
+def _upgraded_host(root: Path, files: dict[str, str]) -> None:
+    """A host that was upgraded from a release without features, with these files below ``root``."""
+    for link, name in (("previous", "0.1.0-1"), ("current", "0.2.0-2")):
+        release = root / "opt/swarmd/releases" / name
+        shutil.copytree(REPOSITORY / "examples/host", release / "share")
+        (release / "bin").mkdir()
+        (release / "bin/swarmd").touch(0o755)
+        (root / "opt/swarmd" / link).symlink_to(f"releases/{name}")
+    for path, text in {"opt/swarmd/current/share/features": "volumes\n", **files}.items():
+        (root / path).parent.mkdir(parents=True, exist_ok=True)
+        (root / path).write_text(text)
+
+
+NODE = {"var/lib/swarmd/swarm/node": ""}
+MANAGER = {**NODE, "var/lib/swarmd/swarm/raft/features": "volumes\n"}
+REFUSED = "has enabled features that releases/0.1.0-1 lacks: volumes."
+WARNED = "volumes cannot be moved to or from this node"
+ROLLBACKS = {
+    "outside of a swarm": ({}, ""),
+    "a worker, or a manager before the last one is upgraded": (NODE, WARNED),
+    "a manager": (MANAGER, REFUSED),
+    "a manager with its own data root": (
+        {"etc/swarmd/swarmd.yaml": "data-root: /srv\n", "srv/swarm/raft/features": "volumes\n"},
+        REFUSED,
+    ),
+    "to a release with the feature": (
+        {**MANAGER, "opt/swarmd/previous/share/features": "volumes\n"},
+        "",
+    ),
+}
+
+
+@pytest.mark.parametrize(("files", "expected"), ROLLBACKS.values(), ids=ROLLBACKS)
+def test_rollback_says_what_it_cannot_undo(
+    files: dict[str, str], expected: str, tmp_path: Path
+) -> None:
+    _upgraded_host(tmp_path, files)
+    done = _install("rollback", "--root", str(tmp_path))
+    said = [text for text in (REFUSED, WARNED) if text in done.stdout + done.stderr]
+    assert said == ([expected] if expected else [])
+    current = (tmp_path / "opt/swarmd/current").readlink().name
+    assert (done.returncode, current) == ((1, "0.2.0-2") if expected == REFUSED else (0, "0.1.0-1"))
+
+
+@pytest.mark.parametrize(("files", "current"), [(NODE, "0.1.0-1"), (MANAGER, "0.2.0-2")])
+def test_a_failed_upgrade_is_undone_only_if_the_previous_release_can_read_the_log(
+    files: dict[str, str], current: str, tmp_path: Path
+) -> None:
+    """The build and systemd are stand-ins; only the previous release starts."""
+    _upgraded_host(tmp_path, files)
+    (tmp_path / "opt/swarmd/previous").replace(tmp_path / "opt/swarmd/current")
+    stand_ins = """
+        build_release() { release=releases/0.2.0-2; directory=$(opt)/$release; }
+        has_systemd() { true; }
+        systemctl() { true; }
+        journalctl() { true; }
+        restart() { [ "$(release_of current)" = releases/0.1.0-1 ]; }
+        install
+    """
+    script = SCRIPT.read_text().replace('\n"$what"\n', stand_ins)
+    assert stand_ins in script
+    done = run("sh", "-c", script, "install.sh", "--root", tmp_path, cwd=REPOSITORY, check=False)
+    assert done.returncode == 1
+    assert (REFUSED in done.stderr) == (files is MANAGER)
+    assert (tmp_path / "opt/swarmd/current").readlink().name == current
 
 
 def test_rollback_and_uninstall(root: Path) -> None:

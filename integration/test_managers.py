@@ -13,7 +13,7 @@ from typing import Any
 
 import pytest
 
-from cli.swarmd.node.state_directory import MembershipFile
+from cli.swarmd.node.state_directory import MembershipFile, NodePaths
 from integration.cluster import Cluster, lab
 from integration.host import NO_LEADER, REPOSITORY, Host, wait_for
 
@@ -312,7 +312,7 @@ def test_a_worker_joins_through_one_manager_and_follows_the_next_leader() -> Non
         create_everywhere(cluster, cluster["m1"])
         before = containers(cluster["w1"])
         # It joined beside the others; where they are it learns with its next heartbeat.
-        places = MembershipFile(cluster["w1"].data_root / "swarm/node")
+        places = NodePaths(cluster["w1"].data_root / "swarm").membership
         wait_for("it to know all managers", lambda: _managers_in(places) == len(MANAGERS))
         leader = cluster.leader(MANAGERS)
         cluster.kill(leader)

@@ -67,6 +67,8 @@ class MemberRequest:
     member_id: str = ""
     address: str = ""
     """``host:port`` of the member's cluster listener."""
+    features: tuple[str, ...] = ()
+    """What the member's release supports; 0.1.0 sends none."""
 
 
 class ManagerRoutes:
@@ -259,7 +261,8 @@ class ManagerRoutes:
         if node.spec.role is not Role.MANAGER:
             raise ForbiddenError(f"node {node_id} is to be a worker, not a manager")
         peer = Peer(member_id=requested.member_id, node_id=node_id, address=requested.address)
-        await self._add(peer)
+        async with self._manager.feature_gate.admit(node_id, requested.features):
+            await self._add(peer)
         log.info("a manager has joined", extra={"node": node_id, "address": requested.address})
         members = self._manager.status().members
         return json_response({"Managers": [member.address for member in members]})

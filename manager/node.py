@@ -20,6 +20,7 @@ from manager.ca.root_rotation_loop import RootRotationLoop
 from manager.control.registry import run_loops
 from manager.dispatcher.assignments.networks import ExpectedRecords
 from manager.dispatcher.dispatcher import Dispatcher
+from manager.features import FeatureGate
 from manager.forwarding.node_tunnel import DialBacks, NodeTunnels
 from manager.forwarding.session_relay import DialManager
 from manager.images.listing import SwarmImages
@@ -85,6 +86,7 @@ class Manager:
         )
         self.store = Store(replica, self.log, clock, rng)
         self.roots = RootRotationLoop(self.store, clock, self.is_member, self._notify_nodes)
+        self.feature_gate = FeatureGate(self.store, self.status, clock)
         self.ask_registry: AskRegistry = ask_no_registry
         """Finds images at registries; may be set before ``run``."""
         self.dispatcher = Dispatcher(
@@ -208,6 +210,7 @@ class Manager:
             group.create_task(run_loops(store, self._clock, self._rng))
             group.create_task(self.dispatcher.run(store))
             group.create_task(self.roots.run(store))
+            group.create_task(self.feature_gate.run(store))
             group.create_task(keep_members(store, self.log, self._clock))
         raise AssertionError("they run until they are cancelled")
 

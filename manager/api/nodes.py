@@ -28,6 +28,7 @@ from manager.api.parse.raw import body_object, member
 from manager.api.render.objects import render_node
 from manager.api.version_check import check_in_sequence, out_of_sequence, update_in_sequence
 from manager.ca import removed_nodes as ca_removal
+from manager.features import manager_refusal, reported_features
 from manager.orchestrator.node_loss import orphaned
 from manager.store.changes import Change, Update
 from manager.store.state import State
@@ -115,6 +116,9 @@ def _check_role(
     One that was promoted and has not joined the other managers yet may always be a worker again.
     """
     if wanted is Role.MANAGER:
+        name = node.description.hostname or node.id
+        if reason := manager_refusal(state.cluster(), name, reported_features(node)):
+            raise InvalidInputError(reason)
         return
     if sum(one.spec.role is Role.MANAGER for one in state.nodes.values()) <= 1:
         raise InvalidInputError("attempting to demote the last manager of the swarm")

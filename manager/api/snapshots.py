@@ -14,6 +14,7 @@ from common.saved_cluster import SavedCluster, SavedClusterError, SavedHead, pac
 from manager.api.interfaces import LocalState, SavedState, SwarmNode
 from manager.api.manager_access import manager_of, swarm_exists
 from manager.api.parse.cluster_spec import parse_init_request
+from manager.features import downgrade_refusal
 from manager.store.snapshot import unpack_snapshot
 
 AT_ONCE_MAX = 2
@@ -121,6 +122,8 @@ def _checked(file: IO[bytes]) -> SavedState:
     cluster = state.cluster()
     if cluster is None or (cluster.id, state.index) != (saved.head.cluster_id, saved.head.index):
         raise SavedClusterError("the saved cluster is damaged: its head tells of another")
+    if reason := downgrade_refusal(cluster.features):
+        raise InvalidInputError(reason)
     return SavedState(
         cluster_id=cluster.id,
         index=state.index,

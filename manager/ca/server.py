@@ -34,6 +34,7 @@ from manager.ca.removed_nodes import is_removed
 from manager.ca.renewals import RENEW, Renewals
 from manager.ca.roots import ca_cluster, sign_certificate
 from manager.cluster_listener import Access, Caller, ClusterRoute, read_json_body
+from manager.features import manager_refusal
 from manager.rate_limit import CERTIFICATES_BURST, CERTIFICATES_PER_SECOND, TokenBucket
 from manager.store.changes import Create
 from manager.store.store import Store
@@ -58,6 +59,8 @@ class CertificateRequest:
     """The address at which other nodes reach the node."""
     availability: Availability = Availability.ACTIVE
     description: NodeDescription = field(default_factory=NodeDescription)
+    features: tuple[str, ...] = ()
+    """What the node's release supports; 0.1.0 sends none."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -162,7 +165,8 @@ class CaServer:
         """Creates the node if it does not exist.
 
         Raises:
-            ForbiddenError: the node exists with another role, or the token is no longer valid.
+            ForbiddenError: the node exists with another role, the token is no longer valid, or the node's release is
+                too old for a manager.
         """
         await self._store.up_to_date()
         if role_of_token(requested.token, ca_cluster(self._store.state).root_ca) is not role:
@@ -173,6 +177,10 @@ class CaServer:
             raise ForbiddenError(
                 f"node {node_id} was removed from this swarm", hint="join with a new key"
             )
+        if role is Role.MANAGER:
+            name = requested.description.hostname or node_id
+            if reason := manager_refusal(self._store.state.cluster(), name, requested.features):
+                raise ForbiddenError(reason)
         if node_id not in self._store.state.nodes:
             try:
                 await self._store.propose([Create(object=_new_node(node_id, role, requested))])
@@ -190,7 +198,7 @@ def _new_node(node_id: str, role: Role, requested: CertificateRequest) -> Node:
         id=node_id,
         spec=NodeSpec(role=role, availability=requested.availability),
         # It cannot report its trusted root before it has a certificate: a root rotation waits until it does.
-        description=replace(requested.description, tls_info=None),
+        description=replace(requested.description, tls_info=None, features=requested.features),
         status=NodeStatus(state=NodeState.UNKNOWN, addr=requested.address[:ADDRESS_CHARACTERS_MAX]),
     )
 

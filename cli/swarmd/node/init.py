@@ -11,6 +11,7 @@ from cli.swarmd.node.member import Start
 from cli.swarmd.node.member_address import new_membership, refuse_taken_port, with_new_address
 from cli.swarmd.node.state_directory import Membership
 from common.errors import InvalidInputError, UnavailableError
+from common.features import SUPPORTED
 from common.ids import id_source
 from common.model.cluster import (
     DEFAULT_CERT_EXPIRY_SECONDS,
@@ -94,6 +95,8 @@ def new_cluster(cluster_id: str, request: InitRequest, root: RootCa) -> Cluster:
         subnet_size=request.subnet_size,
         root_ca=root,
         has_had_ingress=True,
+        features=SUPPORTED,
+        has_adopted_volumes=True,
         unlock_key=Lock.new().text if request.spec.encryption_config.auto_lock_managers else "",
     )
 

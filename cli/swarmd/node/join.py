@@ -21,6 +21,7 @@ from common.errors import (
     SwarmdError,
     UnavailableError,
 )
+from common.features import SUPPORTED
 from common.model.node import NodeDescription, Role
 from common.pki.files import Credentials, NodeFiles, Tls
 from manager.api.interfaces import JoinRequest
@@ -142,6 +143,7 @@ async def request_identity(
         "Address": address,
         "Availability": request.availability.value,
         "Description": render(description),
+        "Features": SUPPORTED,
     }
 
     async def get_certificate(manager: str) -> dict[str, Any]:
@@ -187,7 +189,7 @@ async def join_raft(joining: JoiningNode, member: RaftMember, deps: JoinContext)
         SwarmdError: the leader rejects this node for good.
     """
     me = joining.membership
-    body = {"MemberID": me.member_id, "Address": me.cluster_address}
+    body = {"MemberID": me.member_id, "Address": me.cluster_address, "Features": SUPPORTED}
 
     async def ask_to_join(manager: str) -> Sequence[str]:
         context = joining.tls.client()

@@ -18,6 +18,7 @@ from cli.swarmd.node.certificate_renewal import (
     renew_at_managers,
     renew_locally,
 )
+from cli.swarmd.node.enabled_features import follow_features
 from cli.swarmd.node.image_links import ImageLinks
 from cli.swarmd.node.manager_connection import (
     Dial,
@@ -193,6 +194,7 @@ class Member:
         deps, node_keys = self._deps, self._paths.node_keys
         tasks = [
             group.create_task(follow_autolock(manager.store, node_keys, deps.clock, deps.rng)),
+            group.create_task(follow_features(manager.store, self._paths, deps.clock)),
             group.create_task(manager.run()),
             group.create_task(tell_swarm_events(manager.store, self._deps.events)),
             group.create_task(self.renewal.run()),

@@ -1,7 +1,8 @@
 """``<data-root>/swarm``: the membership, the certificates and the Raft log of this node (README.md)."""
 
 import shutil
-from dataclasses import dataclass
+from collections.abc import Iterable
+from dataclasses import dataclass, replace
 from pathlib import Path
 
 from cli.swarmd.node.addresses import with_port
@@ -15,6 +16,12 @@ from manager.raft.storage.key_file import KEY_NAME, KeyFile
 SEGMENTS = "log-*"
 """Files of a Raft log."""
 DIRECTORY_MODE = 0o700
+NEEDS_0_2_0 = "this manager's Raft log needs swarmd 0.2.0 or later: upgrade swarmd on this host"
+"""Stored as ``Membership.removed`` of a manager whose swarm has enabled features, and ignored when it is read.
+
+Release 0.1.0 knows no features, but it shows this text and does not open the log. Otherwise it would run until the
+first entry that it cannot read, and drop the fields that it does not know. Part of the stored format: do not reword.
+"""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -50,11 +57,47 @@ class Membership:
         return with_port(self.address, self.port)
 
 
-class MembershipFile:
-    """``<data-root>/swarm/node``: exists exactly while this node is in a swarm."""
+class FeaturesFile:
+    """``<data-root>/swarm/raft/features``: the swarm's enabled features, one per line. It is removed with the log.
+
+    ``install.sh`` reads it before a rollback, and swarmd before it opens the log: without a quorum or the unlock key.
+    """
 
     def __init__(self, path: Path) -> None:
         self._path = path
+
+    def read(self) -> list[str]:
+        """The features; none if there is no file.
+
+        Raises:
+            SystemFailureError: the disk failed.
+        """
+        try:
+            return self._path.read_text(errors="replace").split()
+        except FileNotFoundError:
+            return []
+        except OSError as error:
+            raise SystemFailureError(
+                f"cannot read {self._path}: {error.strerror or error}"
+            ) from error
+
+    def add(self, features: Iterable[str]) -> None:
+        """Adds features durably.
+
+        Raises:
+            SystemFailureError: the disk failed; the old file is unchanged.
+        """
+        known = set(self.read())
+        names = known.union(features)
+        if names != known:
+            _write(self._path, "".join(f"{name}\n" for name in sorted(names)).encode())
+
+
+class MembershipFile:
+    """``<data-root>/swarm/node``: exists exactly while this node is in a swarm."""
+
+    def __init__(self, path: Path, features: FeaturesFile) -> None:
+        self._path, self._features = path, features
 
     def read(self) -> Membership | None:
         """The membership; None if the node is not in a swarm.
@@ -62,6 +105,12 @@ class MembershipFile:
         Raises:
             SystemFailureError: the file is damaged.
         """
+        membership = self._read_stored()
+        if membership is not None and membership.removed == NEEDS_0_2_0:
+            return replace(membership, removed="")
+        return membership
+
+    def _read_stored(self) -> Membership | None:
         try:
             membership = decode(Membership, self._path.read_bytes())
         except FileNotFoundError:
@@ -85,12 +134,22 @@ class MembershipFile:
         Raises:
             SystemFailureError: the disk failed; the old file is unchanged.
         """
-        try:
-            replace_durably(self._path, encode(membership))
-        except OSError as error:
-            raise SystemFailureError(
-                f"cannot write {self._path}: {error.strerror or error}"
-            ) from error
+        _write(self._path, encode(self._to_store(membership)))
+
+    def refresh(self) -> None:
+        """Writes the membership again if features were enabled since it was written.
+
+        Raises:
+            SystemFailureError: the disk failed; the old file is unchanged.
+        """
+        stored = self._read_stored()
+        if stored is not None and stored != self._to_store(stored):
+            self.write(stored)
+
+    def _to_store(self, membership: Membership) -> Membership:
+        if membership.member_id and not membership.removed and self._features.read():
+            return replace(membership, removed=NEEDS_0_2_0)
+        return membership
 
     def remove(self) -> None:
         """Removes the file durably."""
@@ -104,9 +163,10 @@ class NodePaths:
 
     def __init__(self, directory: Path) -> None:
         self._directory = directory
-        self.membership = MembershipFile(directory / "node")
         self.certificates = NodeFiles(directory / "certificates")
         self.log = directory / "raft"
+        self.features = FeaturesFile(self.log / "features")
+        self.membership = MembershipFile(directory / "node", self.features)
         self.node_keys = NodeKeys(KeyFile(self.log / KEY_NAME), self.certificates)
 
     def has_log(self) -> bool:
@@ -142,6 +202,13 @@ class NodePaths:
         """
         _remove(self.log)
         self.node_keys.log_key.forget()
+
+
+def _write(path: Path, data: bytes) -> None:
+    try:
+        replace_durably(path, data)
+    except OSError as error:
+        raise SystemFailureError(f"cannot write {path}: {error.strerror or error}") from error
 
 
 def _remove(directory: Path) -> None:

@@ -15,6 +15,7 @@ from cli.swarmd.node.role_change import follow_role, start_member
 from common.errors import ConflictError, InvalidInputError, SystemFailureError, UnavailableError
 from common.pki.lock import Lock, WrongKeyError
 from manager.api.interfaces import InitRequest, JoinRequest, LocalState, SavedState
+from manager.features import downgrade_refusal
 from manager.node import Manager
 
 NOT_IN_SWARM = "This node is not part of a swarm"
@@ -205,6 +206,10 @@ async def _resume(lifecycle: Lifecycle) -> None:
         lifecycle.failure = LOG_GONE
         return
     if membership.member_id:
+        if reason := downgrade_refusal(lifecycle.paths.features.read()):
+            log.error(reason)
+            lifecycle.failure = reason
+            return
         if await asyncio.to_thread(lifecycle.paths.node_keys.is_locked):
             log.warning("this manager is locked", extra={"node": membership.node_id})
             lifecycle.locked = membership

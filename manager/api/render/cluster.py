@@ -26,6 +26,7 @@ def render_cluster_info(cluster: Cluster) -> Json:
         "DefaultAddrPool": list(cluster.default_addr_pool),
         "SubnetSize": cluster.subnet_size,
         "DataPathPort": cluster.data_path_port,
+        "SwarmdFeatures": list(cluster.features),
     }
 
 

@@ -78,6 +78,13 @@ async def test_restores_nothing_within_a_swarm(swarm: ApiSwarm) -> None:
     assert (status, str(message)[:42]) == (503, "This node is already part of a swarm. Use ")
 
 
+async def test_a_swarm_with_a_feature_of_a_later_release_is_not_restored(outside: ApiSwarm) -> None:
+    later = saved_cluster(parts=parts_of(Cluster(id="old", features=("later",))))
+    status, message = await restore(outside, later)
+    assert (status, outside.node.restored) == (400, [])
+    assert "does not support (later)" in str(message)
+
+
 WHOLE = saved_cluster()
 BAD: dict[str, tuple[bytes, str]] = {
     "nothing": (b"", "this is no saved cluster"),

@@ -110,6 +110,7 @@ async def test_shows_the_swarm(swarm: ApiSwarm) -> None:
         "DefaultAddrPool": ["10.0.0.0/8"],
         "SubnetSize": 24,
         "DataPathPort": 4789,
+        "SwarmdFeatures": [],
         "JoinTokens": {"Worker": "", "Manager": ""},
     }
 

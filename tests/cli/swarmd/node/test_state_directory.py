@@ -2,7 +2,7 @@ from pathlib import Path
 
 import pytest
 
-from cli.swarmd.node.state_directory import Membership, MembershipFile
+from cli.swarmd.node.state_directory import Membership, NodePaths
 from common.errors import SystemFailureError
 
 MEMBERSHIP = Membership(
@@ -11,7 +11,7 @@ MEMBERSHIP = Membership(
 
 
 def test_it_is_there_until_it_is_removed(tmp_path: Path) -> None:
-    file = MembershipFile(tmp_path / "swarm" / "node")
+    file = NodePaths(tmp_path / "swarm").membership
     assert file.read() is None
     file.write(MEMBERSHIP)
     assert file.read() == MEMBERSHIP
@@ -24,7 +24,7 @@ def test_a_damaged_one_is_told_with_its_path(tmp_path: Path) -> None:
     path = tmp_path / "node"
     path.write_bytes(b"nonsense")
     with pytest.raises(SystemFailureError, match=str(path)):
-        MembershipFile(path).read()
+        NodePaths(tmp_path).membership.read()
 
 
 def test_an_ipv6_address_is_written_in_brackets() -> None:

@@ -88,6 +88,13 @@ async def test_a_member_whose_log_is_gone_takes_part_no_more(tmp_path: Path) -> 
     assert not paths.log.exists()
 
 
+async def test_a_manager_does_not_open_the_log_of_a_later_release(tmp_path: Path) -> None:
+    locked_in(tmp_path).features.add(["later"])
+    async with node_in(tmp_path) as node:
+        assert node.local_state() is LocalState.ERROR
+        assert "does not support (later)" in node.local_error()
+
+
 # ----------------------------------------------------------------------------------- locked
 
 LOCK = Lock(b"1" * 32)
