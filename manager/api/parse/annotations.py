@@ -8,12 +8,23 @@ from common.depends_on import LABEL as DEPENDS_ON
 from common.disconnect import REPLACE_LABEL, STOP_AFTER_LABEL
 from common.errors import InvalidInputError
 from common.service_labels import CLIENT_ADDRESS, DRAIN, PULL, STICKY, is_client_address_label
+from common.volume_labels import KEEP_ANONYMOUS, PIN
 
 NAME_MAX_CHARACTERS = 63
 """A service's name must be one label of a DNS name."""
 OWN_LABEL_PREFIX = "swarmd."
 OWN_LABELS: frozenset[str] = frozenset(
-    {STOP_AFTER_LABEL, REPLACE_LABEL, STICKY, DRAIN, CLIENT_ADDRESS, PULL, DEPENDS_ON}
+    {
+        STOP_AFTER_LABEL,
+        REPLACE_LABEL,
+        STICKY,
+        DRAIN,
+        CLIENT_ADDRESS,
+        PULL,
+        DEPENDS_ON,
+        PIN,
+        KEEP_ANONYMOUS,
+    }
 )
 """Labels for swarmd's extensions of Docker; docs/ describes each."""
 
