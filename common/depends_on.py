@@ -10,7 +10,9 @@ from dataclasses import dataclass
 from enum import StrEnum
 from typing import Final
 
-LABEL: Final = "swarmd.depends-on"
+from common.labels import table
+
+LABEL: Final = table.DEPENDS_ON.name
 DEPENDENCIES_MAX: Final = 64
 """Of one service."""
 _RESTART, _OPTIONAL = "restart", "optional"

@@ -14,16 +14,14 @@ from collections.abc import Mapping
 from typing import Final
 
 from common.errors import InvalidInputError
+from common.labels import table
 from common.model.container_spec import ContainerSpec, MountType
 from common.model.task import Task, TaskState
 from common.numbers import seconds
 
-STOP_AFTER_LABEL: Final = "swarmd.disconnect.stop-after"
-REPLACE_LABEL: Final = "swarmd.disconnect.replace"
+STOP_AFTER_LABEL: Final = table.DISCONNECT_STOP_AFTER.name
+REPLACE_LABEL: Final = table.DISCONNECT_REPLACE.name
 """Whether managers replace a task whose node is down: "true" or "false"."""
-STOP_AFTER_SECONDS_MIN: Final = 1.0
-STOP_AFTER_SECONDS_MAX: Final = 12 * 3600.0
-"""With the stop grace period it expires long before the managers mark the tasks of a down node as orphaned."""
 STOP_GRACE_SECONDS_MAX: Final = 3600.0
 """Longest stop grace period of a service with a lease."""
 DEFAULT_STOP_GRACE_SECONDS: Final = 10.0
@@ -40,23 +38,12 @@ def stop_after_seconds(labels: Mapping[str, str]) -> float | None:
 
 
 def check_stop_after(labels: Mapping[str, str], container: ContainerSpec | None) -> None:
-    """Validates ``swarmd.disconnect.stop-after``.
+    """Validates the stop grace period of a service with ``swarmd.disconnect.stop-after``.
 
     Raises:
-        InvalidInputError: it is no duration, or too short or too long.
+        InvalidInputError: it is too long.
     """
-    try:
-        after = stop_after_seconds(labels)
-    except ValueError as error:
-        raise InvalidInputError(f"{STOP_AFTER_LABEL}: {error}") from None
-    if after is None:
-        return
-    if not STOP_AFTER_SECONDS_MIN <= after <= STOP_AFTER_SECONDS_MAX:
-        raise InvalidInputError(
-            f"{STOP_AFTER_LABEL} must be from {STOP_AFTER_SECONDS_MIN:g}s "
-            f"to {STOP_AFTER_SECONDS_MAX / 3600:g}h"
-        )
-    if stop_grace_seconds(container) > STOP_GRACE_SECONDS_MAX:
+    if STOP_AFTER_LABEL in labels and stop_grace_seconds(container) > STOP_GRACE_SECONDS_MAX:
         raise InvalidInputError(
             f"a service with {STOP_AFTER_LABEL} must stop within {STOP_GRACE_SECONDS_MAX / 3600:g}h"
         )
@@ -66,14 +53,9 @@ def check_replace(labels: Mapping[str, str]) -> None:
     """Validates ``swarmd.disconnect.replace``.
 
     Raises:
-        InvalidInputError: it is neither "true" nor "false", or the service has a lease, too.
+        InvalidInputError: the service has a lease, too.
     """
-    said = labels.get(REPLACE_LABEL)
-    if said is None:
-        return
-    if said not in ("true", "false"):
-        raise InvalidInputError(f'{REPLACE_LABEL} must be "true" or "false", not "{said}"')
-    if STOP_AFTER_LABEL in labels:
+    if REPLACE_LABEL in labels and STOP_AFTER_LABEL in labels:
         raise InvalidInputError(
             f"{REPLACE_LABEL} and {STOP_AFTER_LABEL} exclude each other",
             hint=f"a task with {STOP_AFTER_LABEL} is replaced once it has surely stopped",

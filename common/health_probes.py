@@ -10,12 +10,13 @@ from dataclasses import dataclass
 from typing import Final
 
 from common.errors import InvalidInputError
+from common.labels import table
+from common.labels.validation import check_names
 
 HTTP, TCP = "HTTP", "TCP"
 KINDS: Final = (HTTP, TCP)
-LABEL_PREFIX: Final = "swarmd.health."
-HTTP_LABEL: Final = "swarmd.health.http"
-TCP_LABEL: Final = "swarmd.health.tcp"
+HTTP_LABEL: Final = table.HEALTH_HTTP.name
+TCP_LABEL: Final = table.HEALTH_TCP.name
 _LABELS: Final = {HTTP_LABEL: HTTP, TCP_LABEL: TCP}
 _TARGET: Final = re.compile(r":?([0-9]{1,5})(/[!-~]*)?")
 """A port and, for HTTP, a path of printable characters."""
@@ -67,8 +68,5 @@ def check_labels(labels: Mapping[str, str]) -> None:
     Raises:
         InvalidInputError: names the label.
     """
-    for label in labels:
-        if label.startswith(LABEL_PREFIX) and label not in _LABELS:
-            known = " and ".join(_LABELS)
-            raise InvalidInputError(f"unknown label {label}", hint=f"there are {known}")
+    check_names(labels, table.Target.CONTAINER, table.HEALTH_PREFIX)
     asked_by_labels(labels)

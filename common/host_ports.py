@@ -8,11 +8,12 @@ from collections.abc import Mapping
 from typing import Final
 
 from common.addresses import ip_address
+from common.labels import table
 from common.model.endpoint import HostPort, Protocol, PublishMode
 from common.model.task import TaskSpec
 from common.numbers import digits
 
-LABEL: Final = "swarmd.run.publish"
+LABEL: Final = table.RUN_PUBLISH.name
 EVERYWHERE4, EVERYWHERE6 = "0.0.0.0", "::"  # noqa: S104 - as a published port says it
 """Of a published port: all of the host's addresses of one family."""
 PORTS_MAX: Final = 1000

@@ -4,7 +4,6 @@ They are labels of the container, not of the service, so that tasks are replaced
 nothing here: an image cannot give itself rights.
 """
 
-import difflib
 import re
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
@@ -12,20 +11,12 @@ from typing import Any, Final
 
 from common.errors import InvalidInputError
 from common.host_ports import ports_at
+from common.labels import table
+from common.labels.validation import check_names, parse_values
 from common.model.endpoint import HostPort
 
-PREFIX: Final = "swarmd.run."
-_WORDS: Final = {
-    "pid": ("host",),
-    "ipc": ("none", "private", "shareable", "host"),
-    "uts": ("host",),
-    "cgroupns": ("host", "private"),
-    "userns": ("host",),
-    "privileged": ("true", "false"),
-}
 _PERMISSIONS: Final = re.compile(r"[rwm]{1,3}")
 _CDI: Final = re.compile(r"[a-zA-Z][\w.-]*/[a-zA-Z][\w.-]*=[\w.:-]+", re.ASCII)
-_CPU_SET: Final = re.compile(r"\d+(-\d+)?(,\d+(-\d+)?)*", re.ASCII)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -73,33 +64,18 @@ def run_options(labels: Mapping[str, str]) -> RunOptions:
     Raises:
         InvalidInputError: it names the label that is unknown or malformed.
     """
+    check_names(labels, table.Target.CONTAINER, table.RUN_PREFIX)
     given: dict[str, Any] = {}
-    for label, value in labels.items():
-        if not label.startswith(PREFIX):
-            continue
-        flag = label.removeprefix(PREFIX)
-        if flag not in _FLAGS:
-            near = difflib.get_close_matches(flag, _FLAGS, n=1)
-            known = f"there are {', '.join(PREFIX + name for name in _FLAGS)}"
-            hint = f"did you mean {PREFIX}{near[0]}?" if near else known
-            raise InvalidInputError(f"unknown label {label}", hint=hint)
+    for label, value in parse_values(labels, table.Target.CONTAINER, table.RUN_PREFIX).items():
+        option = label.removeprefix(table.RUN_PREFIX).replace("-", "_")
         try:
-            given[flag.replace("-", "_")] = _FLAGS[flag](value)
+            given[option] = _CONVERTERS[label](value) if label in _CONVERTERS else value
         except ValueError as error:
             raise InvalidInputError(f"{label}: {error}") from None
     return RunOptions(**given) if given else _AS_USUAL
 
 
 _AS_USUAL = RunOptions()
-
-
-def _word(flag: str) -> Callable[[str], str]:
-    def read(text: str) -> str:
-        if text not in _WORDS[flag]:
-            raise ValueError(f"{text!r} is none of {', '.join(_WORDS[flag])}")
-        return text
-
-    return read
 
 
 def _devices(text: str) -> tuple[Device, ...]:
@@ -121,44 +97,9 @@ def _device(text: str) -> Device:
     return found
 
 
-def _rules(text: str) -> tuple[str, ...]:
-    return tuple(item.strip() for item in text.split(",") if item.strip())
-
-
-def _number(text: str) -> int:
-    if not (text.isascii() and text.isdigit() and len(text) < 10):  # noqa: PLR2004 - digits
-        raise ValueError(f"{text!r} is no number")
-    return int(text)
-
-
-def _cgroup(text: str) -> str:
-    if ".." in text.split("/") or "\0" in text:
-        raise ValueError(f"invalid control group {text!r}")
-    return text
-
-
-def _cpu_set(text: str) -> str:
-    if not _CPU_SET.fullmatch(text):
-        raise ValueError(f"invalid set of processors {text!r}: use 0-2,4")
-    return text
-
-
-_FLAGS: Final[Mapping[str, Callable[[str], Any]]] = {
-    "privileged": lambda text: _word("privileged")(text) == "true",
-    "pid": _word("pid"),
-    "ipc": _word("ipc"),
-    "uts": _word("uts"),
-    "cgroupns": _word("cgroupns"),
-    "userns": _word("userns"),
-    "device": _devices,
-    "device-cgroup-rule": _rules,
-    "gpus": str,
-    "cpu-shares": _number,
-    "cpuset-cpus": _cpu_set,
-    "runtime": str,
-    "domainname": str,
-    "cgroup-parent": _cgroup,
-    "apparmor": str,
-    "publish": ports_at,
+_CONVERTERS: Final[Mapping[str, Callable[[str], Any]]] = {
+    table.RUN_PRIVILEGED.name: lambda text: text == "true",
+    table.RUN_DEVICE.name: _devices,
+    table.RUN_PUBLISH.name: ports_at,
 }
-"""Each is called as the flag of ``docker run`` that means the same."""
+"""For the fields of ``RunOptions`` whose type is not that of their label."""

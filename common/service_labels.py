@@ -1,20 +1,14 @@
 """Service labels for settings that Docker's API has no field for. Pure."""
 
-import re
 from collections.abc import Mapping
 from enum import StrEnum
 from typing import Final
 
+from common.labels import table
 from common.model.endpoint import ClientAddress, PortConfig
 from common.numbers import seconds
 
-STICKY: Final = "swarmd.balance.sticky"
-"""Connections of one client go to one task: "true"."""
-DRAIN: Final = "swarmd.drain"
-"""How long connections under way may hold up a task's stop signal, within its grace: "30s"."""
-CLIENT_ADDRESS: Final = "swarmd.publish.client-address"
-CLIENT_ADDRESS_OF_PORT: Final = "swarmd.publish.{}.client-address"
-PULL: Final = "swarmd.pull"
+PULL: Final = table.PULL.name
 """When a node pulls the image of a task: a ``PullPolicy``."""
 
 
@@ -28,21 +22,13 @@ class PullPolicy(StrEnum):
     NEVER = "never"
 
 
-_OF_PORT: Final = re.compile(r"swarmd\.publish\.\d{1,5}\.client-address")
-
-
-def is_client_address_label(label: str) -> bool:
-    """Whether it says what tasks see of their clients, at one port or at all."""
-    return label == CLIENT_ADDRESS or bool(_OF_PORT.fullmatch(label))
-
-
 def drain_seconds(labels: Mapping[str, str]) -> float | None:
     """How long connections under way may hold up a stop signal; None: not said.
 
     Raises:
         ValueError: it is no duration.
     """
-    said = labels.get(DRAIN)
+    said = labels.get(table.DRAIN.name)
     return None if said is None else seconds(said)
 
 
@@ -53,18 +39,12 @@ def pull_policy(labels: Mapping[str, str]) -> PullPolicy | None:
         ValueError: it is none of the policies.
     """
     said = labels.get(PULL)
-    if said is None:
-        return None
-    try:
-        return PullPolicy(said)
-    except ValueError:
-        words = ", ".join(f'"{policy}"' for policy in PullPolicy)
-        raise ValueError(f'"{said}" is none of {words}') from None
+    return None if said is None else PullPolicy(table.PULL.type.parse(said))
 
 
 def is_sticky(labels: Mapping[str, str]) -> bool:
     """Whether connections of one client are to go to one task."""
-    return labels.get(STICKY, "").lower() in ("true", "1")
+    return labels.get(table.STICKY.name, "").lower() in ("true", "1")
 
 
 def client_address_of(port: PortConfig, labels: Mapping[str, str]) -> ClientAddress:
@@ -76,7 +56,7 @@ def client_address_of(port: PortConfig, labels: Mapping[str, str]) -> ClientAddr
     if port.client_address is not ClientAddress.HIDDEN:
         return port.client_address
     for number in (port.published_port, port.target_port):
-        said = labels.get(CLIENT_ADDRESS_OF_PORT.format(number))
+        said = labels.get(table.CLIENT_ADDRESS_OF_PORT.name.replace(table.PORT, str(number)))
         if said is not None:
             return ClientAddress(said)
-    return ClientAddress(labels.get(CLIENT_ADDRESS, ""))
+    return ClientAddress(labels.get(table.CLIENT_ADDRESS.name, ""))

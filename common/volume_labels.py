@@ -3,11 +3,13 @@
 from collections.abc import Mapping
 from typing import Final
 
-PIN: Final = "swarmd.volume.pin"
+from common.labels import table
+
+PIN: Final = table.VOLUME_PIN.name
 """On a service or a volume mount: "false" lets tasks run on any node, with a separate volume on each."""
-KEEP_ANONYMOUS: Final = "swarmd.volume.keep-anonymous"
+KEEP_ANONYMOUS: Final = table.VOLUME_KEEP_ANONYMOUS.name
 """On a service: "true" gives the next task of a slot on the same node the anonymous volumes of the previous one."""
-DRAIN_VOLUMES: Final = "swarmd.drain.volumes"
+DRAIN_VOLUMES: Final = table.DRAIN_VOLUMES.name
 """On a node: "wait" makes a drain stop tasks and leave their volumes in place; "move" is the default."""
 WAIT: Final = "wait"
 

@@ -3,6 +3,7 @@
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 
+from common.labels import table
 from common.model.container_spec import Driver
 from common.model.fields import called
 from common.model.meta import Stored
@@ -17,7 +18,7 @@ GATEWAY_NETWORK = "docker_gwbridge"
 ENCRYPTED_OPTION = "encrypted"
 """Driver option of an overlay network whose traffic between hosts is encrypted; present with any value but "false"."""
 MTU_OPTION = "com.docker.network.driver.mtu"
-CHECKSUM_OPTION = "swarmd.checksum-offload"
+CHECKSUM_OPTION = table.CHECKSUM_OFFLOAD.name
 """Driver option; "off" where an uplink says that it fills in checksums within VXLAN packets and does it wrong."""
 
 

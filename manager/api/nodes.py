@@ -18,6 +18,7 @@ from common.engine_api.http import (
 )
 from common.engine_json import parse
 from common.errors import InvalidInputError, StaleVersionError
+from common.labels.validation import check_node_labels
 from common.model.cluster import Cluster
 from common.model.node import Availability, ManagerStatus, Node, NodeSpec, NodeState, Role
 from common.model.task import Task, TaskState
@@ -194,4 +195,6 @@ def parse_node_spec(raw: Any) -> NodeSpec:  # noqa: ANN401
         given = member(body, key)
         if given not in list(allowed):
             raise InvalidInputError(f'invalid {key}: "{given or ""}"')
-    return parse(NodeSpec, body, "NodeSpec")
+    spec = parse(NodeSpec, body, "NodeSpec")
+    check_node_labels(spec.labels)
+    return spec

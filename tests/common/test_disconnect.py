@@ -16,20 +16,11 @@ from common.errors import InvalidInputError
 from common.model.container_spec import ContainerSpec, Mount, MountType
 from common.model.task import Task, TaskSpec, TaskState, TaskStatus
 
-REFUSED = {
-    "no duration": ("soon", 1.0, "invalid duration 'soon'"),
-    "nothing": ("", 1.0, "invalid duration"),
-    "too short": ("999ms", 1.0, "must be from 1s to 12h"),
-    "too long": ("12h1s", 1.0, "must be from 1s to 12h"),
-    "with too long a stop": ("1m", 3601.0, "must stop within 1h"),
-}
 
-
-@pytest.mark.parametrize(("after", "grace", "error"), REFUSED.values(), ids=REFUSED)
-def test_refuses_a_lease_that_cannot_be(after: str, grace: float, error: str) -> None:
-    container = ContainerSpec(image="x", stop_grace_period_seconds=grace)
-    with pytest.raises(InvalidInputError, match=error):
-        check_stop_after({STOP_AFTER_LABEL: after}, container)
+def test_refuses_a_lease_with_too_long_a_stop_grace_period() -> None:
+    container = ContainerSpec(image="x", stop_grace_period_seconds=3601.0)
+    with pytest.raises(InvalidInputError, match="must stop within 1h"):
+        check_stop_after({STOP_AFTER_LABEL: "1m"}, container)
 
 
 @pytest.mark.parametrize("labels", [{}, {STOP_AFTER_LABEL: "1s"}, {STOP_AFTER_LABEL: "12h"}])
@@ -48,7 +39,6 @@ def test_a_task_surely_runs_no_more_after_lease_grace_and_slack() -> None:
 @pytest.mark.parametrize(
     ("labels", "error"),
     [
-        ({REPLACE_LABEL: "yes"}, 'must be "true" or "false", not "yes"'),
         ({REPLACE_LABEL: "true", STOP_AFTER_LABEL: "30s"}, "exclude each other"),
     ],
 )

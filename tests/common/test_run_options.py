@@ -30,10 +30,10 @@ READ = {
 }
 REFUSED = {
     "a typo": ({"swarmd.run.privilegd": "true"}, "did you mean swarmd.run.privileged?"),
-    "another word": ({"swarmd.run.pid": "container:x"}, "'container:x' is none of host"),
+    "another word": ({"swarmd.run.pid": "container:x"}, 'invalid value "container:x": use host'),
     "no device": ({"swarmd.run.device": "sda"}, "invalid device 'sda'"),
-    "no number": ({"swarmd.run.cpu-shares": "many"}, "'many' is no number"),
-    "no set": ({"swarmd.run.cpuset-cpus": "a"}, "invalid set of processors 'a'"),
+    "no number": ({"swarmd.run.cpu-shares": "many"}, 'invalid value "many": use a number'),
+    "no set": ({"swarmd.run.cpuset-cpus": "a"}, 'invalid CPU set "a"'),
 }
 
 

@@ -12,8 +12,8 @@ from cli.swarmctl.flags import arguments
 from common.file_targets import SECRETS_DIRECTORY
 from common.host_ports import EVERYWHERE4, EVERYWHERE6, port_text
 from common.image_reference import parse_reference
+from common.labels import table
 from common.numbers import nanoseconds
-from common.run_options import PREFIX
 from common.service_labels import PULL
 
 Json = dict[str, Any]
@@ -325,31 +325,20 @@ def _container(project: Project, service: Mapping[str, Any], own: Mapping[str, s
     return {"Privileges": {}, **found}  # docker's client always sends them
 
 
-_RUN_FLAGS: Final = {
-    "pid": "pid",
-    "ipc": "ipc",
-    "uts": "uts",
-    "cgroup": "cgroupns",
-    "userns_mode": "userns",
-    "cpu_shares": "cpu-shares",
-    "cpuset": "cpuset-cpus",
-    "runtime": "runtime",
-    "domainname": "domainname",
-    "cgroup_parent": "cgroup-parent",
-}
-"""Keys that mean a flag of ``docker run`` which services lack."""
-
-
 def _run_labels(service: Mapping[str, Any]) -> dict[str, str]:
     """What only our services have, as the labels of ``common.run_options``."""
-    found = {flag: str(service[key]) for key, flag in _RUN_FLAGS.items() if service.get(key)}
+    found = {
+        label: "true" if value is True else str(value)
+        for label in table.LABELS
+        if table.Target.CONTAINER in label.targets
+        for value in map(service.get, label.compose)
+        if value and not isinstance(value, list | dict)
+    }
     for option in service.get("security_opt", []):
         if name := _apparmor_name(option):
-            found["apparmor"] = name
-    if service.get("privileged"):
-        found["privileged"] = "true"
+            found[table.RUN_APPARMOR] = name
     if devices := service.get("devices"):
-        found["device"] = ",".join(
+        found[table.RUN_DEVICE] = ",".join(
             f"{one['source']}:{one.get('target', one['source'])}:{one.get('permissions', 'rwm')}"
             if one["source"].startswith("/")
             else one["source"]
@@ -361,16 +350,16 @@ def _run_labels(service: Mapping[str, Any]) -> dict[str, str]:
         if (address := _host_address(port))
     ]
     if at_addresses:
-        found["publish"] = ",".join(at_addresses)
+        found[table.RUN_PUBLISH] = ",".join(at_addresses)
     if rules := service.get("device_cgroup_rules"):
-        found["device-cgroup-rule"] = ",".join(rules)
+        found[table.RUN_DEVICE_CGROUP_RULE] = ",".join(rules)
     reservations = service.get("deploy", {}).get("resources", {}).get("reservations", {})
     for request in (*service.get("gpus", []), *reservations.get("devices", [])):
         count = request.get("count", -1)
-        found["gpus"] = ",".join(request.get("device_ids", [])) or (
+        found[table.RUN_GPUS] = ",".join(request.get("device_ids", [])) or (
             "all" if count < 0 else str(count)
         )
-    return {f"{PREFIX}{flag}": value for flag, value in found.items()}
+    return {label.name: value for label, value in found.items()}
 
 
 _AS_THEY_ARE: Final = {

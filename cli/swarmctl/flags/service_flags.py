@@ -11,8 +11,7 @@ from typing import Any, Final
 from cli.swarmctl.flags import arguments, container_arguments, mounts, ports
 from cli.swarmctl.flags.csv_fields import join_fields, split_fields
 from cli.swarmctl.flags.flag_tables import Collection, Setting, Spec, add, apply_settings, remove
-from common.disconnect import REPLACE_LABEL, STOP_AFTER_LABEL
-from common.service_labels import PULL, PullPolicy
+from common.labels.table import LABELS, Label
 
 _FIELDS: Final = {"Aliases", "DriverOpts"}
 """What a service says of its end of a network."""
@@ -95,6 +94,17 @@ def _rollout(prefix: str, section: str, noun: str) -> tuple[Setting, ...]:
     )
 
 
+def _label_setting(label: Label) -> Setting:
+    """The flag that sets a service label. The manager validates the value; a duration is also checked here."""
+    return Setting(
+        flag=label.flag,
+        path=("Labels", label.name),
+        read=arguments.duration_as_written if label.type.name.startswith("duration") else str,
+        choices=label.type.choices,
+        help=f"{label.description} ({label.default})" if label.default else label.description,
+    )
+
+
 SETTINGS: tuple[Setting, ...] = (
     Setting(flag="user", short="u", path=(*_CONTAINER, "User"), help="user or uid, with :group"),
     Setting(
@@ -121,24 +131,7 @@ SETTINGS: tuple[Setting, ...] = (
         read=arguments.duration,
         help="how long it may take to stop before it is killed (10s)",
     ),
-    Setting(
-        flag="disconnect-stop-after",
-        path=("Labels", STOP_AFTER_LABEL),
-        read=arguments.duration_as_written,
-        help="stop tasks whose node has had no manager for so long, and only then replace them",
-    ),
-    Setting(
-        flag="disconnect-replace",
-        path=("Labels", REPLACE_LABEL),
-        choices=("true", "false"),
-        help="whether tasks are replaced while their node is down (true; false with a volume)",
-    ),
-    Setting(
-        flag="pull",
-        path=("Labels", PULL),
-        choices=tuple(policy.value for policy in PullPolicy),
-        help="when a node pulls the image before it starts a task",
-    ),
+    *(_label_setting(row) for row in LABELS if row.flag and "service create" in row.commands),
     Setting(
         flag="read-only",
         path=(*_CONTAINER, "ReadOnly"),

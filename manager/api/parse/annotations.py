@@ -1,32 +1,14 @@
-"""Validates names and labels of services."""
+"""Validates names of services, and labels of networks, secrets and configs."""
 
-import difflib
 import re
 from collections.abc import Mapping
 
-from common.depends_on import LABEL as DEPENDS_ON
-from common.disconnect import REPLACE_LABEL, STOP_AFTER_LABEL
 from common.errors import InvalidInputError
-from common.service_labels import CLIENT_ADDRESS, DRAIN, PULL, STICKY, is_client_address_label
-from common.volume_labels import KEEP_ANONYMOUS, PIN
+from common.labels.table import Target
+from common.labels.validation import check_names
 
 NAME_MAX_CHARACTERS = 63
 """A service's name must be one label of a DNS name."""
-OWN_LABEL_PREFIX = "swarmd."
-OWN_LABELS: frozenset[str] = frozenset(
-    {
-        STOP_AFTER_LABEL,
-        REPLACE_LABEL,
-        STICKY,
-        DRAIN,
-        CLIENT_ADDRESS,
-        PULL,
-        DEPENDS_ON,
-        PIN,
-        KEEP_ANONYMOUS,
-    }
-)
-"""Labels for swarmd's extensions of Docker; docs/ describes each."""
 
 _DNS_NAME = re.compile(r"[a-zA-Z0-9](?:[-_]*[A-Za-z0-9]+)*")
 
@@ -46,15 +28,9 @@ def check_name(name: str) -> None:
 
 
 def check_labels(labels: Mapping[str, str]) -> None:
-    """Refuses unknown labels with our own prefix, so that a typo is not ignored.
+    """Refuses unknown ``swarmd.*`` labels of a network, secret or config. Service labels pass, and have no effect.
 
     Raises:
         InvalidInputError: names the label, and the nearest known one.
     """
-    for label in labels:
-        is_ours = label in OWN_LABELS or is_client_address_label(label)
-        if label.startswith(OWN_LABEL_PREFIX) and not is_ours:
-            near = difflib.get_close_matches(label, OWN_LABELS, n=1)
-            known = f"labels of ours are: {', '.join(sorted(OWN_LABELS))}"
-            hint = f"did you mean {near[0]}?" if near else known
-            raise InvalidInputError(f"unknown label {label}", hint=hint)
+    check_names(labels, Target.SERVICE)

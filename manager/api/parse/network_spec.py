@@ -6,9 +6,10 @@ from common.addresses import ip_address, ip_network
 from common.driver_options import MACVLAN_DRIVER
 from common.engine_api.network_request import SUBNETS_MAX, WireIpam, WireNetwork
 from common.errors import ForbiddenError, InvalidInputError, NotFoundError, NotImplementedHereError
+from common.labels.table import Target
+from common.labels.validation import parse_values
 from common.model.container_spec import Driver
 from common.model.network import (
-    CHECKSUM_OPTION,
     MTU_OPTION,
     OVERLAY,
     IpamConfig,
@@ -97,9 +98,7 @@ def _check_options(wire: WireNetwork) -> None:
     mtu = wire.options.get(MTU_OPTION, str(MTU_MIN))
     if not mtu.isdecimal() or not MTU_MIN <= int(mtu) <= MTU_MAX:
         raise InvalidInputError(f"{MTU_OPTION}: {mtu!r} is no MTU from {MTU_MIN} to {MTU_MAX}")
-    checksums = wire.options.get(CHECKSUM_OPTION, "on")
-    if checksums.lower() not in ("on", "off"):
-        raise InvalidInputError(f"{CHECKSUM_OPTION}: {checksums!r} is neither on nor off")
+    parse_values(wire.options, Target.NETWORK)
 
 
 def _check_subnets(configs: tuple[IpamConfig, ...], *, has_ipv6: bool) -> None:

@@ -1,6 +1,5 @@
 """Parses and validates ``ServiceSpec``."""
 
-from collections.abc import Mapping
 from dataclasses import replace
 from typing import Any
 
@@ -11,6 +10,7 @@ from common.engine_json import parse
 from common.errors import InvalidInputError, NotImplementedHereError, TooLargeError
 from common.host_ports import LABEL as HOST_PORTS
 from common.host_ports import ports_at
+from common.labels.validation import check_service_labels
 from common.model.endpoint import (
     ClientAddress,
     EndpointMode,
@@ -21,8 +21,8 @@ from common.model.endpoint import (
 )
 from common.model.policies import UpdateConfig
 from common.model.service import Global, GlobalJob, Mode, Replicated, ReplicatedJob, ServiceSpec
-from common.service_labels import DRAIN, PULL, STICKY, client_address_of, drain_seconds, pull_policy
-from manager.api.parse.annotations import check_labels, check_name
+from common.service_labels import client_address_of
+from manager.api.parse.annotations import check_name
 from manager.api.parse.raw import body_object, member, with_member
 from manager.api.parse.task_template import check_task_template
 
@@ -32,7 +32,6 @@ SPEC_MAX_BYTES = 1024 * 1024
 """The largest encoded spec in the Raft log."""
 CONTAINER_RUNTIME = "container"
 PORT_MAX = 65_535
-_WORDS = frozenset({"true", "false", "1", "0"})
 
 
 def parse_service_spec(raw: Any) -> ServiceSpec:  # noqa: ANN401
@@ -93,10 +92,9 @@ def _check(spec: ServiceSpec) -> None:
     if spec.name:
         check_name(spec.name)
     if spec.labels:
-        check_labels(spec.labels)
+        check_service_labels(spec.labels)
         check_stop_after(spec.labels, spec.task_template.container_spec)
         check_replace(spec.labels)
-        _check_pull(spec.labels)
         _check_dependencies(spec)
     check_task_template(spec.task_template)
     _check_mode(spec.mode)
@@ -108,13 +106,6 @@ def _check(spec: ServiceSpec) -> None:
     if spec.endpoint_spec is not None:
         check_endpoint_spec(spec.endpoint_spec)
     check_host_ports(spec)
-
-
-def _check_pull(labels: Mapping[str, str]) -> None:
-    try:
-        pull_policy(labels)
-    except ValueError as error:
-        raise InvalidInputError(f"{PULL}: {error}") from None
 
 
 def _check_dependencies(spec: ServiceSpec) -> None:
@@ -206,14 +197,6 @@ def check_network_labels(spec: ServiceSpec) -> None:
     Raises:
         InvalidInputError: names the label or port.
     """
-    if spec.labels.get(STICKY, "true").lower() not in _WORDS:
-        raise InvalidInputError(f'{STICKY} must be "true" or "false"')
-    try:
-        seconds = drain_seconds(spec.labels)
-    except ValueError as error:
-        raise InvalidInputError(f"{DRAIN}: {error}") from None
-    if seconds is not None and seconds < 0:
-        raise InvalidInputError(f"{DRAIN} must not be negative")
     for port in spec.endpoint_spec.ports if spec.endpoint_spec else (PortConfig(),):
         _check_client_address(port, spec)
 

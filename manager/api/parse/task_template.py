@@ -11,6 +11,7 @@ from common.constraints import parse_constraints
 from common.errors import InvalidInputError, NotImplementedHereError
 from common.etc_text import check_etc_text
 from common.image_reference import is_image_reference
+from common.labels.validation import check_mount_labels
 from common.model.container_spec import ContainerSpec, HealthConfig, Mount, MountType
 from common.model.placement import Placement
 from common.model.policies import RestartPolicy
@@ -139,6 +140,8 @@ def _check_mounts(mounts: Iterable[Mount]) -> None:
     for mount in mounts:
         _check_target(mount.target)
         _check_source(mount)
+        if mount.volume_options is not None:
+            check_mount_labels(mount.volume_options.labels)
         target = posixpath.normpath(mount.target)
         if target in targets:
             raise InvalidInputError(f"ContainerSpec: duplicate mount point: {mount.target}")

@@ -101,7 +101,7 @@ REFUSED: dict[str, tuple[Json, int, str]] = {
     "an offload that is neither on nor off": (
         {"Options": {"swarmd.checksum-offload": "of"}},
         400,
-        "swarmd.checksum-offload: 'of' is neither on nor off",
+        'swarmd.checksum-offload: invalid value "of": use on or off',
     ),
     "a subnet with host bits": (
         {"IPAM": {"Config": [{"Subnet": "10.0.0.1/24"}]}},

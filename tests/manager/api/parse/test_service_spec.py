@@ -106,7 +106,7 @@ INVALID: dict[str, tuple[Any, str]] = {
     ),
     "an unknown pull policy": (
         body(Labels={"swarmd.pull": "often"}),
-        'swarmd.pull: "often" is none of "always", "missing", "never"',
+        'swarmd.pull: invalid value "often": use always, missing or never',
     ),
     # the container
     "no template": ({"Name": "web"}, "TaskSpec: missing runtime"),

@@ -1,0 +1,237 @@
+"""The table of all ``swarmd.*`` labels. Pure.
+
+Validation, the flags of ``service create`` and ``service update``, compose keys with a single value, and docs/labels.md
+are derived from it. To add a label, add a row and run ``scripts/label_reference.py``.
+"""
+
+from enum import StrEnum
+from typing import Final, NamedTuple
+
+from common.labels import values
+from common.labels.values import ValueType, one_of, structured
+
+PREFIX: Final = "swarmd."
+RUN_PREFIX: Final = "swarmd.run."
+HEALTH_PREFIX: Final = "swarmd.health."
+PORT: Final = "PORT"
+"""In a label's name, it stands for a port number."""
+
+
+class Target(StrEnum):
+    """The kind of object that a label is set on."""
+
+    SERVICE = "service"
+    CONTAINER = "container"
+    MOUNT = "volume mount"
+    NODE = "node"
+    NETWORK = "network"
+    """As a driver option."""
+
+
+class Label(NamedTuple):
+    """One row of the table."""
+
+    name: str
+    targets: tuple[Target, ...]
+    type: ValueType
+    description: str
+    """One line, for ``--help`` and the reference page."""
+    default: str = ""
+    """What applies without the label."""
+    flag: str = ""
+    """The swarmctl flag that sets it, without dashes."""
+    commands: tuple[str, ...] = ("service create", "service update")
+    """The commands that have the flag."""
+    compose: tuple[str, ...] = ()
+    """The keys of a compose service that set it."""
+    manual: str = ""
+    """The section of docs/ that has the details."""
+
+
+_SERVICE: Final = (Target.SERVICE,)
+_CONTAINER: Final = (Target.CONTAINER,)
+_CLIENT_ADDRESS: Final = structured("`preserve` or `proxy-protocol`")
+
+# ------------------------------------------------------------------------------------------ services
+
+DEPENDS_ON: Final = Label(
+    "swarmd.depends-on",
+    _SERVICE,
+    structured("list of `SERVICE[:CONDITION][:restart][:optional]`"),
+    "services that must be started, healthy or completed before new tasks start",
+    compose=("depends_on",),
+    manual="services.md#dependencies",
+)
+PULL: Final = Label(
+    "swarmd.pull",
+    _SERVICE,
+    one_of("always", "missing", "never"),
+    "when a node pulls the image before it starts a task",
+    default="as Docker",
+    flag="pull",
+    compose=("pull_policy",),
+    manual="services.md#images",
+)
+DRAIN: Final = Label(
+    "swarmd.drain",
+    _SERVICE,
+    values.DURATION,
+    "how long open TCP connections may delay a task's stop signal, at most the stop grace period",
+    default="2s",
+    manual="networks.md#tasks-that-come-and-go",
+)
+STICKY: Final = Label(
+    "swarmd.balance.sticky",
+    _SERVICE,
+    values.BOOLEAN,
+    "send connections from one address to one task, while the set of tasks does not change",
+    default="false",
+)
+CLIENT_ADDRESS: Final = Label(
+    "swarmd.publish.client-address",
+    _SERVICE,
+    _CLIENT_ADDRESS,
+    "how tasks learn the client's address on published ports, like the fields of `--publish`",
+    default="hidden",
+    manual="networks.md#the-address-of-clients",
+)
+CLIENT_ADDRESS_OF_PORT: Final = Label(
+    "swarmd.publish.PORT.client-address",
+    _SERVICE,
+    _CLIENT_ADDRESS,
+    "overrides `swarmd.publish.client-address` for one published or target port",
+    manual="networks.md#the-address-of-clients",
+)
+DISCONNECT_STOP_AFTER: Final = Label(
+    "swarmd.disconnect.stop-after",
+    _SERVICE,
+    # With the stop grace period, it must expire long before the tasks of a down node are marked as orphaned.
+    values.duration_between(min_seconds=1, max_hours=12),
+    "stop tasks whose node has had no manager for this long, and only then replace them",
+    default="never",
+    flag="disconnect-stop-after",
+    manual="nodes.md#never-two-copies",
+)
+DISCONNECT_REPLACE: Final = Label(
+    "swarmd.disconnect.replace",
+    _SERVICE,
+    one_of("true", "false"),
+    "whether tasks are replaced while their node is down",
+    default="true; false with a volume",
+    flag="disconnect-replace",
+    manual="nodes.md#one-writer-for-a-volume",
+)
+
+# ------------------------------------------------------------------------------------------- volumes
+
+VOLUME_PIN: Final = Label(
+    "swarmd.volume.pin",
+    (Target.SERVICE, Target.MOUNT),
+    values.BOOLEAN,
+    "run tasks on the node that has their named volumes; set it to false for caches",
+    default="true",
+    flag="volume-pin",
+    manual="data.md#volumes",
+)
+VOLUME_KEEP_ANONYMOUS: Final = Label(
+    "swarmd.volume.keep-anonymous",
+    _SERVICE,
+    values.BOOLEAN,
+    "reuse a task's anonymous volumes for the next task of its slot on the same node",
+    default="false; true under `compose up`",
+    manual="stacks.md#on-one-host",
+)
+DRAIN_VOLUMES: Final = Label(
+    "swarmd.drain.volumes",
+    (Target.NODE,),
+    one_of("move", "wait"),
+    "whether a drain moves volumes with their tasks, or stops the tasks and leaves the data",
+    default="move",
+    flag="volumes",
+    commands=("node drain",),
+    manual="data.md#volumes",
+)
+
+# ---------------------------------------------------------------------------------------- containers
+
+HEALTH_HTTP: Final = Label(
+    "swarmd.health.http",
+    _CONTAINER,
+    structured("`PORT[/PATH]`"),
+    "healthcheck by an HTTP request",
+    manual="containers.md#healthchecks-without-a-program-in-the-image",
+)
+HEALTH_TCP: Final = Label(
+    "swarmd.health.tcp",
+    _CONTAINER,
+    structured("`PORT`"),
+    "healthcheck by a TCP connection",
+    manual="containers.md#healthchecks-without-a-program-in-the-image",
+)
+
+
+def _run(option: str, type_: ValueType, description: str, *compose: str) -> Label:
+    """An option of ``docker run`` that Docker's services lack; ``RunOptions`` has a field of that name."""
+    return Label(RUN_PREFIX + option, _CONTAINER, type_, description, compose=compose)
+
+
+RUN_PUBLISH: Final = _run(
+    "publish",
+    structured("list such as `127.0.0.1:8080:80,[::1]:53:53/udp`"),
+    "ports published on one address of the host",
+    "ports",
+)
+RUN_PRIVILEGED: Final = _run(
+    "privileged", one_of("true", "false"), "run a privileged container", "privileged"
+)
+RUN_DEVICE: Final = _run(
+    "device",
+    structured("list such as `/dev/fuse,/dev/a:/dev/b:rw`"),
+    "devices of the host, by path or CDI name",
+    "devices",
+)
+RUN_DEVICE_CGROUP_RULE: Final = _run(
+    "device-cgroup-rule",
+    values.LIST,
+    "device access rules, such as `c 1:3 mr`",
+    "device_cgroup_rules",
+)
+RUN_GPUS: Final = _run(
+    "gpus",
+    values.TEXT,
+    "GPUs: `all`, a number, or names",
+    "gpus",
+    "deploy.resources.reservations.devices",
+)
+RUN_PID: Final = _run("pid", one_of("host"), "PID namespace", "pid")
+RUN_IPC: Final = _run("ipc", one_of("none", "private", "shareable", "host"), "IPC namespace", "ipc")
+RUN_UTS: Final = _run("uts", one_of("host"), "UTS namespace", "uts")
+RUN_USERNS: Final = _run("userns", one_of("host"), "user namespace", "userns_mode")
+RUN_CGROUPNS: Final = _run("cgroupns", one_of("host", "private"), "cgroup namespace", "cgroup")
+RUN_CGROUP_PARENT: Final = _run(
+    "cgroup-parent", values.CGROUP_PATH, "parent cgroup", "cgroup_parent"
+)
+RUN_CPU_SHARES: Final = _run(
+    "cpu-shares", values.INTEGER, "relative CPU weight, such as `512`", "cpu_shares"
+)
+RUN_CPUSET_CPUS: Final = _run(
+    "cpuset-cpus", values.CPU_SET, "CPUs that the container may use", "cpuset"
+)
+RUN_RUNTIME: Final = _run("runtime", values.TEXT, "OCI runtime", "runtime")
+RUN_DOMAINNAME: Final = _run("domainname", values.TEXT, "domain name", "domainname")
+RUN_APPARMOR: Final = _run(
+    "apparmor", values.TEXT, "name of an AppArmor profile that the host has loaded", "security_opt"
+)
+
+# ------------------------------------------------------------------------------------------ networks
+
+CHECKSUM_OFFLOAD: Final = Label(
+    "swarmd.checksum-offload",
+    (Target.NETWORK,),
+    values.ON_OR_OFF,
+    "`off` for network cards that corrupt checksums inside VXLAN packets",
+    default="on",
+)
+
+LABELS: Final = tuple(row for row in tuple(globals().values()) if isinstance(row, Label))
+"""All rows above, in their order."""

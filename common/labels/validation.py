@@ -1,0 +1,77 @@
+"""Validates the names and values of ``swarmd.*`` labels against the table. Pure."""
+
+import re
+from collections.abc import Mapping
+from typing import Any, Final
+
+from common.errors import InvalidInputError
+from common.labels.table import LABELS, PORT, PREFIX, Label, Target
+
+_BY_TARGET: Final = {
+    target: {row.name: row for row in LABELS if target in row.targets} for target in Target
+}
+_PORT_NUMBER: Final = r"(?<=\.)\d{1,5}(?=\.)"
+
+
+def find_label(name: str, target: Target) -> Label | None:
+    """The row for a label on this kind of object."""
+    if not name.startswith(PREFIX) or PORT in name:
+        return None
+    return _BY_TARGET[target].get(re.sub(_PORT_NUMBER, PORT, name))
+
+
+def check_names(labels: Mapping[str, str], target: Target, prefix: str = PREFIX) -> None:
+    """Refuses unknown labels with the prefix, so that a typo is not ignored.
+
+    Raises:
+        InvalidInputError: names the label, and the closest known one.
+    """
+    for name in labels:
+        if name.startswith(prefix) and find_label(name, target) is None:
+            raise InvalidInputError(f"unknown label {name}", hint=_hint(name, target, prefix))
+
+
+def _hint(name: str, target: Target, prefix: str) -> str:
+    import difflib  # noqa: PLC0415 - slow to load, and only needed for errors
+
+    if PORT in name:
+        return f"replace {PORT} with a port number"
+    for other in Target:
+        if find_label(name, other) is not None:
+            return f"set it on a {other}, not on a {target}"
+    known = sorted(key.removeprefix(prefix) for key in _BY_TARGET[target] if key.startswith(prefix))
+    if close := difflib.get_close_matches(name.removeprefix(prefix), known, n=1):
+        return f"did you mean {prefix}{close[0]}?"
+    return f"known labels: {', '.join(prefix + key for key in known)}"
+
+
+def parse_values(labels: Mapping[str, str], target: Target, prefix: str = PREFIX) -> dict[str, Any]:
+    """The parsed values of the known labels with the prefix; other labels are ignored.
+
+    Raises:
+        InvalidInputError: names the label whose value is invalid.
+    """
+    parsed = {}
+    for name, text in labels.items():
+        if name.startswith(prefix) and (row := find_label(name, target)) is not None:
+            try:
+                parsed[name] = row.type.parse(text)
+            except ValueError as error:
+                raise InvalidInputError(f"{name}: {error}") from None
+    return parsed
+
+
+def check_service_labels(labels: Mapping[str, str]) -> None:
+    """Refuses unknown ``swarmd.*`` labels of a service, and invalid values."""
+    check_names(labels, Target.SERVICE)
+    parse_values(labels, Target.SERVICE)
+
+
+def check_node_labels(labels: Mapping[str, str]) -> None:
+    """Refuses invalid values of a node's labels. Unknown names pass: existing nodes may have any."""
+    parse_values(labels, Target.NODE)
+
+
+def check_mount_labels(labels: Mapping[str, str]) -> None:
+    """Refuses invalid values of a volume mount's labels. Unknown names pass: existing services may have any."""
+    parse_values(labels, Target.MOUNT)

@@ -1,0 +1,99 @@
+"""The types of label values. Pure."""
+
+import re
+from collections.abc import Callable
+from typing import Any, Final, NamedTuple
+
+from common.numbers import seconds
+
+_INTEGER: Final = r"\d{1,9}"
+_CPU_SET: Final = r"\d+(-\d+)?(,\d+(-\d+)?)*"
+_HOUR_SECONDS: Final = 3600
+
+
+class ValueType(NamedTuple):
+    """The syntax of a label's value."""
+
+    name: str
+    """As the reference page shows it."""
+    parse: Callable[[str], Any] = str
+    """Raises ``ValueError`` with a message for the user."""
+    choices: tuple[str, ...] = ()
+    """The values that its flag offers."""
+
+
+def one_of(*choices: str) -> ValueType:
+    """One of these words, spelled exactly."""
+
+    def parse(text: str) -> str:
+        if text not in choices:
+            raise ValueError(f'invalid value "{text}": use {_alternatives(choices)}')
+        return text
+
+    return ValueType(_alternatives(tuple(f"`{word}`" for word in choices)), parse, choices)
+
+
+def _alternatives(words: tuple[str, ...]) -> str:
+    return " or ".join(filter(None, (", ".join(words[:-1]), words[-1])))
+
+
+def duration_between(min_seconds: int, max_hours: int) -> ValueType:
+    """A duration within these limits, parsed to seconds."""
+    limits = f"from {min_seconds}s to {max_hours}h"
+
+    def parse(text: str) -> float:
+        value = seconds(text)
+        if not min_seconds <= value <= max_hours * _HOUR_SECONDS:
+            raise ValueError(f"must be {limits}")
+        return value
+
+    return ValueType(f"duration {limits}", parse)
+
+
+def structured(syntax: str) -> ValueType:
+    """A value that is parsed into model objects, and validated by the module that does so."""
+    return ValueType(syntax)
+
+
+def _boolean(text: str) -> bool:
+    if text.lower() not in ("true", "false", "1", "0"):
+        raise ValueError(f'invalid value "{text}": use true or false')
+    return text.lower() in ("true", "1")
+
+
+def _on_or_off(text: str) -> bool:
+    if text.lower() not in ("on", "off"):
+        raise ValueError(f'invalid value "{text}": use on or off')
+    return text.lower() == "on"
+
+
+def _integer(text: str) -> int:
+    if not re.fullmatch(_INTEGER, text, re.ASCII):
+        raise ValueError(f'invalid value "{text}": use a number of up to 9 digits')
+    return int(text)
+
+
+def _list(text: str) -> tuple[str, ...]:
+    return tuple(item.strip() for item in text.split(",") if item.strip())
+
+
+def _cpu_set(text: str) -> str:
+    if not re.fullmatch(_CPU_SET, text, re.ASCII):
+        raise ValueError(f'invalid CPU set "{text}": use numbers and ranges, such as 0-2,4')
+    return text
+
+
+def _cgroup_path(text: str) -> str:
+    if ".." in text.split("/") or "\0" in text:
+        raise ValueError(f"invalid cgroup path {text!r}")
+    return text
+
+
+TEXT: Final = ValueType("text")
+LIST: Final = ValueType("list", _list)
+BOOLEAN: Final = ValueType("boolean", _boolean, ("true", "false"))
+ON_OR_OFF: Final = ValueType("`on` or `off`", _on_or_off, ("on", "off"))
+INTEGER: Final = ValueType("integer", _integer)
+DURATION: Final = ValueType("duration", seconds)
+CPU_SET: Final = ValueType("CPU set, such as `0-2,4`", _cpu_set)
+CGROUP_PATH: Final = ValueType("cgroup path", _cgroup_path)
