@@ -6,29 +6,23 @@ from typing import Any
 
 import click
 
-from cli.swarmctl.client import ApiError, Client, current_client
+from cli.swarmctl.client import current_client
 from cli.swarmctl.commands.stack import services_of
 from cli.swarmctl.commands.stack_lists import in_one_stack
-from cli.swarmctl.compose.cluster import in_stack
 from cli.swarmctl.compose.files import load_project, project_options, show_warnings
 from cli.swarmctl.compose.logs import Asked, show_logs
 from cli.swarmctl.compose.project import Project
-from cli.swarmctl.compose.remove import remove_stack
+from cli.swarmctl.compose.remove import remove_stack, stop_stack
 from cli.swarmctl.compose.run import Options, deploy, planned
 from cli.swarmctl.compose.screen import Screen
 from cli.swarmctl.compose.text import project_text
+from cli.swarmctl.compose.volumes import nodes_of_stack, remove_volumes
 from cli.swarmctl.flags.command_line import Group
 from cli.swarmctl.flags.filters import task_options
 from cli.swarmctl.flags.flag_options import choice
 from cli.swarmctl.flags.moments import moment
-from cli.swarmctl.output.progress import POLL_SECONDS
 from cli.swarmctl.output.tasks import show_tasks
 from common.image_reference import parse_reference
-from common.stopwatch import Stopwatch
-
-VOLUME_SECONDS_MAX = 30.0
-"""How long a volume may still be in use after the tasks have ended."""
-_IN_USE = 409
 
 
 @click.group(cls=Group)
@@ -96,37 +90,28 @@ def up(
         if detach:
             raise
         click.echo("\nStopping; the data of its volumes stays.", err=True)
-        remove_stack(client, project.name, Screen(), waits=True)
+        stop_stack(client, project.name, Screen())
         raise
 
 
 @command.command()
-@click.option("-v", "--volumes", is_flag=True, help="remove its volumes, too")
+@click.option(
+    "-v",
+    "--volumes",
+    is_flag=True,
+    help="remove its named and anonymous volumes from all nodes, too",
+)
 @click.option("--remove-orphans", is_flag=True, hidden=True, help="they are removed in any case")
 def down(*, volumes: bool, remove_orphans: bool) -> None:
     """Stop all services and remove them, with their networks, secrets and configs."""
     del remove_orphans
     client, project = current_client(), _project()
+    task_nodes = nodes_of_stack(client, project.name) if volumes else set()
     if not remove_stack(client, project.name, Screen(), waits=True):
         click.echo(f"Nothing found in project: {project.name}", err=True)
     if volumes:
-        _remove_volumes(client, project.name)
-
-
-def _remove_volumes(client: Client, name: str, stopwatch: Stopwatch | None = None) -> None:
-    """Removes the volumes of a project; the containers that had them may take a moment to go."""
-    watch = stopwatch or Stopwatch()
-    end = watch.read() + VOLUME_SECONDS_MAX
-    for volume in client.get("/volumes", **in_stack(name))["Volumes"] or []:
-        click.echo(f"Removing volume {volume['Name']}")
-        while True:
-            try:
-                client.delete(f"/volumes/{volume['Name']}")
-                break
-            except ApiError as error:
-                if error.status != _IN_USE or watch.read() > end:
-                    raise
-            watch.sleep(POLL_SECONDS)
+        names = [one["name"] for one in project.volumes.values() if not one.get("external")]
+        remove_volumes(client, project.name, names, task_nodes)
 
 
 @command.command()

@@ -220,8 +220,12 @@ def _update(found: dict[str, Any], spec: Spec, client: Client | None = None, **m
 
 
 def _show_warnings(answer: dict[str, Any]) -> None:
+    """Prints each warning once per command: services that share a volume get the same one."""
+    shown: set[str] = click.get_current_context().meta.setdefault(f"{__name__}.warnings", set())
     for warning in answer.get("Warnings") or []:
-        click.echo(f"WARNING: {warning}", err=True)
+        if warning not in shown:
+            shown.add(warning)
+            click.echo(f"WARNING: {warning}", err=True)
 
 
 def _converge(service_id: str, name: str, *, quiet: bool, rollback_asked: bool = False) -> None:

@@ -4,6 +4,8 @@ import base64
 import copy
 from collections.abc import Iterable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
+from dataclasses import replace
+from http import HTTPStatus
 from typing import Any, Final
 
 import click
@@ -11,6 +13,7 @@ import click
 from cli.swarmctl.client import ApiError, Client
 from cli.swarmctl.compose.plan import Action, Present, Step
 from cli.swarmctl.compose.service_spec import BUILT_IMAGE
+from cli.swarmctl.compose.shared_volumes import constraints
 from cli.swarmctl.compose.stack import IMAGE_LABEL, NAMESPACE_LABEL, Json, Payload, Stack
 from cli.swarmctl.flags.filters import query
 from cli.swarmctl.flags.service_files import with_ids
@@ -157,17 +160,36 @@ class Cluster:
 
     # ------------------------------------------------------------------------------------- changes
 
-    def apply(self, step: Step) -> None:
-        """Does one step of a plan."""
+    def apply(self, step: Step) -> list[str]:
+        """Does one step of a plan; returns the manager's warnings."""
         match step.action, step.noun:
             case Action.REMOVE, _:
                 self._client.delete(f"/{step.noun}s/{step.found.get('ID') or step.found['Id']}")
             case _, "service":
-                self._apply_service(step)
+                return self._apply_service(step)
             case _:
                 self._client.post(f"/{step.noun}s/create", step.spec)
+        return []
 
-    def _apply_service(self, step: Step) -> None:
+    def apply_constraints(self, step: Step) -> Step:
+        """Applies only the placement constraints of an update; returns the step that does the rest."""
+        spec, path = copy.deepcopy(step.found["Spec"]), f"/services/{step.found['ID']}"
+        task = spec["TaskTemplate"]
+        task["Placement"] = {**(task.get("Placement") or {}), "Constraints": constraints(step.spec)}
+        version = str(step.found["Version"]["Index"])
+        self._client.post(f"{path}/update", spec, version=version, registryAuthFrom="spec")
+        return replace(step, found=self._client.get(path))
+
+    def warnings_of(self, service: str) -> list[str]:
+        """The manager's current warnings about a service's volumes; a manager of release 0.1.0 has none."""
+        try:
+            return list(self._client.get(f"/swarmd/services/{service}/warnings")["Warnings"] or ())
+        except ApiError as error:
+            if error.status == HTTPStatus.NOT_FOUND:
+                return []
+            return [f"cannot check the volumes of service {service}: {error}"]
+
+    def _apply_service(self, step: Step) -> list[str]:
         spec = with_ids(copy.deepcopy(step.spec), self._named)
         client = self._for_image(spec["TaskTemplate"]["ContainerSpec"]["Image"])
         if step.action is Action.CREATE:
@@ -180,8 +202,7 @@ class Cluster:
             answer = client.post(
                 f"/services/{step.found['ID']}/update", spec, version=version, **kept
             )
-        for warning in (answer or {}).get("Warnings") or []:
-            click.echo(f"WARNING: {warning}", err=True)
+        return list((answer or {}).get("Warnings") or ())
 
     def _named(self, nouns: str, names: Sequence[str]) -> list[dict[str, Any]]:
         found: list[dict[str, Any]] = self._client.get(f"/{nouns}", **query((), names=names))

@@ -1,12 +1,14 @@
 """Deploys a plan: services start when those that they depend on are there; it is done when all have converged."""
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from dataclasses import dataclass, field
 from typing import Any, Final
 
 import click
 
 from cli.swarmctl.client import ApiError, CannotConnectError, Client
+from cli.swarmctl.compose import shared_volumes
 from cli.swarmctl.compose.cluster import Cluster, in_stack
 from cli.swarmctl.compose.plan import Action, Plan, Step
 from cli.swarmctl.compose.screen import Screen
@@ -81,6 +83,8 @@ class _Progress:
     """Services that wait for others."""
     changed: frozenset[str]
     """Services that this deployment creates or updates: their tasks are watched for a while."""
+    moving: dict[str, list[str]]
+    """Services whose new constraints are not sent yet, with those that share their volumes and must move with them."""
     unfinished: set[str]
     patience: Mapping[str, Patience]
     begun: float
@@ -119,24 +123,44 @@ class Deployment:
         steps = {
             step.name: step for step in self.plan.of(Action.CREATE, Action.UPDATE, noun="service")
         }
+        steps = shared_volumes.most_constrained_first(steps, self.plan.specs)
+        moving = shared_volumes.moving_together(steps, self.plan.specs)
         if waits:
             try:
-                self._follow(steps)
+                self._follow(steps, moving)
             except KeyboardInterrupt:
                 self.screen.close()
                 click.echo(_INTERRUPTED, err=True)
                 raise
         else:
             for name in in_order(self.stack.dependencies, list(steps)):
-                self._apply(steps[name])
+                self._apply_service(steps[name], moving)
+            self._warn_about_unchanged(steps)
         for step in removals:
             if step.noun != "service":
                 self._remove(step, waits=waits)
 
-    def _apply(self, step: Step) -> None:
+    def _apply(self, step: Step) -> list[str]:
         self.screen.say(f"{_VERBS[step.action]} {step.noun} {step.name}")
+        with self._explaining(step):
+            return self.cluster.apply(step)
+
+    def _apply_service(self, step: Step, moving: dict[str, list[str]]) -> None:
+        """Applies a step and prints its warnings, except about services whose new constraints follow at once."""
+        warnings = self._apply(step)
+        following = [name for name in moving.pop(step.name, ()) if name in moving]
+        self.screen.warn(one for one in warnings if not shared_volumes.mentions(one, following))
+
+    def _warn_about_unchanged(self, changed: Collection[str]) -> None:
+        """Prints the warnings that an update would have returned."""
+        for name, spec in self.plan.specs.items():
+            if name not in changed and shared_volumes.named_volumes(spec):
+                self.screen.warn(self.cluster.warnings_of(name))
+
+    @contextmanager
+    def _explaining(self, step: Step) -> Iterator[None]:
         try:
-            self.cluster.apply(step)
+            yield
         except ApiError as error:
             reason = f"failed to {step.action.value} {step.noun} {step.name}: {error}"
             if _OLDER_MANAGER in str(error):
@@ -155,11 +179,12 @@ class Deployment:
 
     # ------------------------------------------------------------------------------------- waiting
 
-    def _follow(self, steps: Mapping[str, Step]) -> None:
+    def _follow(self, steps: Mapping[str, Step], moving: dict[str, list[str]]) -> None:
         """Applies the steps of services as their dependencies allow, until all services have converged."""
         progress = _Progress(
             todo=dict(steps),
             changed=frozenset(steps),
+            moving=moving,
             unfinished=set(self.plan.specs),
             patience={
                 name: Patience(self.stopwatch, lambda: able_nodes(self.client))
@@ -178,14 +203,14 @@ class Deployment:
             if progress.unfinished:
                 self.stopwatch.sleep(POLL_SECONDS)
         self.screen.close()
+        self._warn_about_unchanged(steps)
         if progress.failed:
             self._fail(progress.failed, sorted(progress.todo.keys() - progress.failed))
 
     def _advance(self, progress: "_Progress", seen: dict[str, Seen]) -> None:
         """One look at all services, and what follows from it."""
         waiting = {name: self._waits_for(name, seen, progress.todo) for name in progress.todo}
-        for name in [name for name, others in waiting.items() if not others]:
-            self._apply(progress.todo.pop(name))
+        for name in self._apply_ready([name for name in waiting if not waiting[name]], progress):
             del waiting[name]
             seen.pop(name, None)  # as it was before
         for name in seen.keys() & progress.unfinished - progress.todo.keys():
@@ -207,6 +232,29 @@ class Deployment:
             for name in self.plan.specs.keys() - progress.unfinished
         }
         self.screen.show(looks, waiting, ended)
+
+    def _apply_ready(self, ready: Sequence[str], progress: "_Progress") -> list[str]:
+        """Applies the steps of services whose dependencies are met; returns the services that are now deployed.
+
+        Services that share a volume get their new constraints together, or the managers would give each its own copy.
+        For one that still waits for a dependency, the rest of its update follows later.
+        """
+        moving, deployed = progress.moving, list(ready)
+        for name in ready:
+            self._apply_service(progress.todo[name], moving)
+            del progress.todo[name]  # only now: after a connection error it is tried again
+        for name in [name for name in moving if not moving.keys() >= set(moving[name])]:
+            step = progress.todo[name]
+            if shared_volumes.changes_only_placement(step):
+                self._apply_service(step, moving)
+                del progress.todo[name]
+                deployed.append(name)
+            else:
+                self.screen.say(f"Updating the constraints of service {name}")
+                with self._explaining(step):
+                    progress.todo[name] = self.cluster.apply_constraints(step)
+                del moving[name]
+        return deployed
 
     def _without_node(self, name: str, seen: Mapping[str, Seen], progress: "_Progress") -> str:
         """Why no node can take a service, once it has been so for too long."""

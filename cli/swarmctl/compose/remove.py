@@ -1,4 +1,4 @@
-"""Removes a stack: its services, then what they used, when their tasks are gone."""
+"""Stops or removes a stack: its services, then what they used, when their tasks are gone."""
 
 from collections.abc import Sequence
 from typing import Final
@@ -7,6 +7,7 @@ import click
 
 from cli.swarmctl.client import ApiError, Client
 from cli.swarmctl.compose.cluster import in_stack
+from cli.swarmctl.compose.labels import SERVICE_NAME
 from cli.swarmctl.compose.screen import Screen
 from cli.swarmctl.compose.stack import Json
 from cli.swarmctl.output.progress import POLL_SECONDS
@@ -49,6 +50,37 @@ def remove_stack(
     if failed:
         raise click.ClickException("\n".join(failed))
     return bool(found)
+
+
+def stop_stack(client: Client, name: str, screen: Screen) -> None:
+    """Stops the containers of a stack on this node without losing data.
+
+    Anonymous volumes belong to a service's id, so a service that has one stays, without replicas and published ports.
+    A stack without such a service is removed.
+    """
+    volumes = client.get("/volumes", **in_stack(name))["Volumes"] or ()
+    owners = {(volume["Labels"] or {}).get(SERVICE_NAME) for volume in volumes}
+    services = client.get("/services", **in_stack(name))
+    kept = [one for one in services if _name(one) in owners and "Replicated" in one["Spec"]["Mode"]]
+    if not kept:
+        remove_stack(client, name, screen, waits=True)
+        return
+    for service in services:
+        path = f"/services/{service['ID']}"
+        if service in kept:
+            screen.say(f"Stopping service {_name(service)}")
+            endpoint = {**(service["Spec"].get("EndpointSpec") or {}), "Ports": []}
+            spec = {
+                **service["Spec"],
+                "Mode": {"Replicated": {"Replicas": 0}},
+                "EndpointSpec": endpoint,
+            }
+            version = str(service["Version"]["Index"])
+            client.post(f"{path}/update", spec, version=version, registryAuthFrom="spec")
+        else:
+            screen.say(f"Removing service {_name(service)}")
+            client.delete(path)
+    _wait_for_tasks(client, name, Stopwatch())
 
 
 def _name(item: Json) -> str:

@@ -12,6 +12,8 @@ from cli.swarmctl.compose.project import Project
 from cli.swarmctl.compose.screen import Screen
 from cli.swarmctl.compose.service_spec import Placed
 from cli.swarmctl.compose.stack import Stack, stack_of
+from cli.swarmctl.compose.volumes import external_volume_warnings
+from common.features import VOLUMES
 
 LOCAL_HOSTS: Final = "unix://"
 """Only behind a socket of this machine has swarmd the files that are here."""
@@ -48,13 +50,22 @@ def planned(client: Client, project: Project, options: Options) -> tuple[Cluster
         stack_of(project, Placed())  # what is wrong is told before anything is built
         built = build.build_images(client, project, names, build.When(options.builds))
     is_here = options.all_here or bool(project.local_paths)
-    node = client.get("/info")["Swarm"].get("NodeID", "") if is_here else ""
-    stack = stack_of(project, Placed(node_id=node, everything=options.all_here, built=built))
+    swarm = client.get("/info")["Swarm"] if is_here else {}
+    # Until the feature is enabled, the swarm may have a manager that refuses the label.
+    features = (swarm.get("Cluster") or {}).get("SwarmdFeatures") or ()
+    placed = Placed(
+        node_id=swarm.get("NodeID", ""),
+        everything=options.all_here,
+        built=built,
+        keeps_anonymous_volumes=options.all_here and VOLUMES in features,
+    )
+    stack = stack_of(project, placed)
     cluster = Cluster(client, sends_credentials=options.sends_credentials)
     present = cluster.present(stack)
     stack = replace(stack, services=cluster.with_digests(stack, present.services, options.resolve))
     found = plan(stack, present, cluster.has_content, prunes=options.prunes)
-    show_warnings([*stack.warnings, *found.warnings])
+    not_found = external_volume_warnings(client, stack.external["volumes"])
+    show_warnings([*stack.warnings, *found.warnings, *not_found])
     return cluster, stack, found
 
 

@@ -1,7 +1,7 @@
 """How a stack gets there: a bar for each service on a terminal, a line for each change elsewhere."""
 
 import sys
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Final
 
 import click
@@ -21,6 +21,7 @@ class Screen:
         self._is_quiet = is_quiet
         self._shown: dict[str, str] = {}
         self._troubles: set[str] = set()
+        self._warnings: set[str] = set()
         self._live = LiveLines() if sys.stdout.isatty() and not is_quiet else None
 
     def say(self, text: str) -> None:
@@ -31,6 +32,17 @@ class Screen:
             self._live.say(text)
         else:
             click.echo(text)
+
+    def warn(self, warnings: Iterable[str]) -> None:
+        """Prints each warning once on stderr, also when quiet."""
+        for warning in warnings:
+            if warning in self._warnings:
+                continue
+            self._warnings.add(warning)
+            if self._live is not None:  # or the next redraw would overwrite the warning
+                self._live.draw(())
+                self._shown = {}
+            click.echo(f"WARNING: {warning}", err=True)
 
     def show(
         self,

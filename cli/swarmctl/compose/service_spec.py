@@ -35,6 +35,8 @@ class Placed:
     """All services, as with ``docker compose``; images that the node has are not looked for elsewhere."""
     built: Mapping[str, str] = field(default_factory=dict)
     """Services whose images are built there, with the images' ids. Other nodes get them from there."""
+    keeps_anonymous_volumes: bool = False
+    """Anonymous volumes outlive their tasks, as with ``docker compose``."""
 
 
 def service_spec(project: Project, name: str, own: Mapping[str, str], placed: Placed) -> Json:
@@ -78,6 +80,8 @@ def service_spec(project: Project, name: str, own: Mapping[str, str], placed: Pl
         spec["Labels"] |= {PULL: "never"} if placed.everything else {}
     elif pull := _PULLS.get(service.get("pull_policy", "missing" if placed.everything else "")):
         spec["Labels"].setdefault(PULL, pull)
+    if placed.keeps_anonymous_volumes:
+        spec["Labels"].setdefault(table.VOLUME_KEEP_ANONYMOUS.name, "true")
     for key, name_ in (("update_config", "UpdateConfig"), ("rollback_config", "RollbackConfig")):
         if key in deploy:
             spec[name_] = _rollout(deploy[key])

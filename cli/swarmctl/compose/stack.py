@@ -61,7 +61,7 @@ class Stack:
     secrets: Mapping[str, Payload] = field(default_factory=dict)
     configs: Mapping[str, Payload] = field(default_factory=dict)
     external: Mapping[str, frozenset[str]] = field(default_factory=dict)
-    """Names of ``networks``, ``secrets`` and ``configs`` that must be there."""
+    """Names of ``networks``, ``secrets``, ``configs`` and ``volumes`` that are expected to exist."""
     dependencies: Mapping[str, tuple[Dependency, ...]] = field(default_factory=dict)
     warnings: tuple[Fault, ...] = ()
 
@@ -100,7 +100,7 @@ def stack_of(project: Project, placed: Placed) -> Stack:
             spec["Labels"][DEPENDS_ON] = label_value(found)
         services[full] = spec
     findings.check()
-    sections = ("networks", "secrets", "configs")
+    sections = ("networks", "secrets", "configs", "volumes")
     return Stack(
         name=project.name,
         services=services,

@@ -41,10 +41,11 @@ class FakeCluster(Client):
         self._ages: dict[str, int] = {}
         self._takes, self._fails, self._homeless = takes, fails, homeless
 
-    def apply(self, step: Step) -> None:
+    def apply(self, step: Step) -> list[str]:
         if step.noun == "service":
             self.created.append(step.name.removeprefix("shop_"))
             self._specs[step.name], self._ages[step.name] = step.spec, 0
+        return []
 
     @override
     def get(self, path: str, /, **query: str) -> Any:
