@@ -300,6 +300,46 @@ def test_compose_up_runs_in_the_foreground_until_it_is_interrupted(host: Host, s
     assert host.ctl("volume", "ls", "-q").stdout == ""
 
 
+ANONYMOUS = """
+name: shop
+services:
+  db:
+    image: hello:1
+    init: true
+    volumes: [/data]
+    healthcheck: {disable: true}
+    command: >
+      /bin/busybox sh -c "echo ${ROW} >>/data/rows; echo rows $$(/bin/busybox cat /data/rows);
+      exec /bin/busybox sleep 600"
+    deploy: {update_config: {monitor: 100ms}}
+"""
+
+
+def test_compose_keeps_anonymous_volumes_until_down(host: Host, shop: Path) -> None:
+    (shop / "compose.yaml").write_text(ANONYMOUS)
+    file = ("compose", "-f", str(shop / "compose.yaml"))
+    (shop / ".env").write_text("ROW=a")
+    with subprocess.Popen(
+        [sys.executable, "-m", "cli.swarmctl.main", "-H", host.socket, *file, "up"],
+        stdout=subprocess.PIPE,
+        text=True,
+        cwd=host.release.source,
+        env=host.release.environment,
+    ) as up:
+        assert up.stdout is not None
+        assert any("rows a" in line for line in up.stdout)
+        up.send_signal(signal.SIGINT)
+        up.stdout.read()
+    assert host.ctl("ps", "-q").stdout == ""
+    (shop / ".env").write_text("ROW=b")
+    host.ctl(*file, "up", "-d")
+    assert "rows a b" in host.ctl(*file, "logs").stdout
+    host.ctl(*file, "down")
+    assert len(host.ctl("volume", "ls", "-q").stdout.split()) == 1
+    host.ctl(*file, "down", "-v")
+    assert host.ctl("volume", "ls", "-q").stdout == ""
+
+
 def test_managers_hold_tasks_back_that_no_client_waits_for(host: Host) -> None:
     create = ("service", "create", "--detach", "--no-resolve-image")
     host.ctl(*create, "--name", "late", "--label", "swarmd.depends-on=first:healthy", "hello:1")

@@ -12,11 +12,11 @@ from cli.swarmctl.compose.project import Project
 from cli.swarmctl.compose.screen import Screen
 from cli.swarmctl.compose.service_spec import Placed
 from cli.swarmctl.compose.stack import Stack, stack_of
-from cli.swarmctl.compose.volumes import external_volume_warnings
-from common.features import VOLUMES
 
 LOCAL_HOSTS: Final = "unix://"
 """Only behind a socket of this machine has swarmd the files that are here."""
+_VOLUMES_FEATURE: Final = "volumes"
+"""``common.features.VOLUMES``; that module is slow to load."""
 _ELSEWHERE: Final = "these folders must be on every node, for swarmd is on another machine: {}"
 
 
@@ -57,15 +57,18 @@ def planned(client: Client, project: Project, options: Options) -> tuple[Cluster
         node_id=swarm.get("NodeID", ""),
         everything=options.all_here,
         built=built,
-        keeps_anonymous_volumes=options.all_here and VOLUMES in features,
+        keeps_anonymous_volumes=options.all_here and _VOLUMES_FEATURE in features,
     )
     stack = stack_of(project, placed)
     cluster = Cluster(client, sends_credentials=options.sends_credentials)
     present = cluster.present(stack)
     stack = replace(stack, services=cluster.with_digests(stack, present.services, options.resolve))
     found = plan(stack, present, cluster.has_content, prunes=options.prunes)
-    not_found = external_volume_warnings(client, stack.external["volumes"])
-    show_warnings([*stack.warnings, *found.warnings, *not_found])
+    show_warnings([*stack.warnings, *found.warnings])
+    if external := stack.external["volumes"]:
+        from cli.swarmctl.compose import volumes  # noqa: PLC0415 - rarely needed
+
+        show_warnings(volumes.external_volume_warnings(client, external))
     return cluster, stack, found
 
 

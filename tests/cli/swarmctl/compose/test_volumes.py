@@ -16,6 +16,7 @@ from cli.swarmctl.compose.run import Options, planned
 from cli.swarmctl.compose.screen import Screen
 from cli.swarmctl.compose.service_spec import Placed
 from cli.swarmctl.compose.stack import stack_of
+from common.features import VOLUMES
 from tests.cli.swarmctl.compose.test_deploy import LongTime
 from tests.support.unix_api import Answer
 
@@ -57,9 +58,9 @@ def client(api):
 @pytest.mark.parametrize(
     ("features", "is_compose", "own", "expected"),
     [
-        (["volumes"], True, {}, "true"),
-        (["volumes"], True, {KEEP: "false"}, "false"),
-        (["volumes"], False, {}, None),
+        ([VOLUMES], True, {}, "true"),
+        ([VOLUMES], True, {KEEP: "false"}, "false"),
+        ([VOLUMES], False, {}, None),
         ([], True, {}, None),
         (None, True, {}, None),
     ],
