@@ -15,6 +15,8 @@ from cli.swarmctl.compose.stack import Stack, stack_of
 
 LOCAL_HOSTS: Final = "unix://"
 """Only behind a socket of this machine has swarmd the files that are here."""
+_VOLUMES_FEATURE: Final = "volumes"
+"""``common.features.VOLUMES``; that module is slow to load."""
 _ELSEWHERE: Final = "these folders must be on every node, for swarmd is on another machine: {}"
 
 
@@ -48,13 +50,25 @@ def planned(client: Client, project: Project, options: Options) -> tuple[Cluster
         stack_of(project, Placed())  # what is wrong is told before anything is built
         built = build.build_images(client, project, names, build.When(options.builds))
     is_here = options.all_here or bool(project.local_paths)
-    node = client.get("/info")["Swarm"].get("NodeID", "") if is_here else ""
-    stack = stack_of(project, Placed(node_id=node, everything=options.all_here, built=built))
+    swarm = client.get("/info")["Swarm"] if is_here else {}
+    # Until the feature is enabled, the swarm may have a manager that refuses the label.
+    features = (swarm.get("Cluster") or {}).get("SwarmdFeatures") or ()
+    placed = Placed(
+        node_id=swarm.get("NodeID", ""),
+        everything=options.all_here,
+        built=built,
+        keeps_anonymous_volumes=options.all_here and _VOLUMES_FEATURE in features,
+    )
+    stack = stack_of(project, placed)
     cluster = Cluster(client, sends_credentials=options.sends_credentials)
     present = cluster.present(stack)
     stack = replace(stack, services=cluster.with_digests(stack, present.services, options.resolve))
     found = plan(stack, present, cluster.has_content, prunes=options.prunes)
     show_warnings([*stack.warnings, *found.warnings])
+    if external := stack.external["volumes"]:
+        from cli.swarmctl.compose import volumes  # noqa: PLC0415 - rarely needed
+
+        show_warnings(volumes.external_volume_warnings(client, external))
     return cluster, stack, found
 
 
