@@ -15,7 +15,8 @@ usage: ./test.sh [all | lint | unit | integration [PYTEST ARGS…]]
                                                   measures; the figures never make it fail
        ./test.sh chaos [--rounds N] [--seed S] [--only PART]
                                                   long runs: simulation, 5,000 simulated agents, kill -9 of a host, faults among
-                                                  managers, false alarms on busy processors, kill -9 at every step of a start
+                                                  managers, false alarms on busy processors, kill -9 at every step of a start,
+                                                  PostgreSQL through updates, faults and volume moves (stateful) and an upgrade
        ./test.sh vm [--list] [NAME…]              whole Debian machines: install, reboot, power cut, other firewalls, AppArmor
 
   all (the default) is lint, unit and integration. Integration, bench and chaos need root: they make network

@@ -24,6 +24,8 @@ from integration.chaos_heartbeats import keep_busy
 from integration.chaos_managers import kill_managers_for_real
 from integration.chaos_networks import hunt_stale_networks
 from integration.chaos_operations import work_a_week
+from integration.chaos_stateful import run_stateful
+from integration.chaos_upgrade import run_upgrades
 from integration.host import REPOSITORY, Host, wait_for
 from integration.start_faults import sweep_all
 
@@ -211,6 +213,8 @@ PARTS = {
     "starts": sweep_all,
     "networks": hunt_stale_networks,
     "operations": work_a_week,
+    "stateful": run_stateful,
+    "upgrade": run_upgrades,
 }
 
 if __name__ == "__main__":
