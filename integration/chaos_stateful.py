@@ -232,7 +232,8 @@ def interrupt_move(swarm: Deployment, victim: str, phase: str = "", fault: str =
     arguments = ("node", "drain", source) if is_drain else ("volume", "move", VOLUME, target)
     with _in_background(swarm, *arguments) as command:
         seen = _wait_for_phase(swarm, phase, command)
-        swarm.note(f"  interrupting the {victim} in phase {seen['Phase'] if seen else 'done'}")
+        reached = seen["Phase"] if seen else "done"
+        swarm.note(f"  interrupting the {victim} in phase {reached}")
         if victim == "command":
             command.send_signal(signal.SIGINT)
         else:
@@ -240,6 +241,7 @@ def interrupt_move(swarm: Deployment, victim: str, phase: str = "", fault: str =
             _crash(swarm, nodes[victim], fault, until_down=until_down)
         output, _ = command.communicate(timeout=WAIT_SECONDS_MAX)
     swarm.note(f"  exit code {command.returncode}: {output.strip()[-300:]!r}")
+    print(f"    {arguments[1]} interrupted in phase {reached}: exit code {command.returncode}")
     assert "Traceback" not in output, output
     assert seen or command.returncode == 0, f"the move failed before the fault:\n{output}"
     if is_drain:

@@ -75,8 +75,8 @@ class Stack:
         deploy = {
             "labels": {"swarmd.drain": "100ms"},  # the client never closes its connection
             "restart_policy": {"delay": "100ms"},
-            "update_config": {"order": self.order, "monitor": "100ms"},
         }
+        update = {"order": self.order, "monitor": "100ms"}
         placement = {"constraints": [self.constraint] if self.constraint else []}
         services = {
             "db": {
@@ -85,7 +85,7 @@ class Stack:
                 "environment": {"NODE": "{{.Node.Hostname}}", "REVISION": str(self.revision)},
                 "ports": [f"{postgres.PORT}:{postgres.PORT}"],
                 "volumes": [f"data:{postgres.DATA}"],
-                "deploy": {**deploy, "placement": placement},
+                "deploy": {**deploy, "update_config": update, "placement": placement},
             }
         }
         if self.has_reader:
@@ -288,11 +288,12 @@ def deployment(name: str, workers: Sequence[str], release: Release = TODAY) -> I
         try:
             for host in cluster.hosts.values():
                 host.release = release
-            cluster.start()
-            cluster.form(MANAGERS, workers, SWARM_SPEC)
-            archive = cluster.directory / "postgres.tar"
-            archive.write_bytes(postgres.image_archive())
             with ThreadPoolExecutor(2) as pool:
+                image = pool.submit(postgres.image_archive)
+                cluster.start()
+                cluster.form(MANAGERS, workers, SWARM_SPEC)
+                archive = cluster.directory / "postgres.tar"
+                archive.write_bytes(image.result())
                 list(pool.map(lambda h: postgres.import_image(h, archive), cluster.hosts.values()))
             yield swarm
         except Exception as error:
