@@ -146,7 +146,7 @@ bench() {
 chaos() {
     need_root chaos
     # shellcheck disable=SC2086 # a list of words
-    need $integration_needs
+    need $integration_needs git
     need_python
     need_docker_client
     "$venv/bin/python" -m integration.chaos "$@"

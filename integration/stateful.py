@@ -39,7 +39,7 @@ POLL_SECONDS = 0.05
 UNAVAILABLE = 503
 
 
-def wait_for(what: str, look: Callable[[], T], *, pause: float = POLL_SECONDS) -> T:
+def wait_for(what: str, look: Callable[[], T | None], *, pause: float = POLL_SECONDS) -> T:
     """Polls until ``look`` returns a true value; a manager without a leader is asked again."""
 
     def attempt() -> Any:
