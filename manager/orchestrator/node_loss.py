@@ -3,9 +3,11 @@
 from collections.abc import Mapping
 
 from common.disconnect import is_leased, stays_while_down
-from common.model.node import Availability, Node, NodeState
+from common.model.node import Availability, Node, NodeState, node_name
 from common.model.service import Service
 from common.model.task import Task, TaskState, TaskStatus
+from common.service_volumes import volumes_of_task
+from common.wording import and_more
 from manager.orchestrator.slots import ServiceView, has_ended, is_running, is_wanted, was_assigned
 from manager.orchestrator.tasks import satisfies_placement
 from manager.store.changes import ObserveTask
@@ -47,7 +49,11 @@ def why_not_replaced(task: Task, node: Node | None) -> str:
     if not task.slot or has_ended(task) or not is_wanted(task) or node is None:
         return ""
     is_down = node.status.state == NodeState.DOWN and _is_only_down(node)
-    return NOT_REPLACED if is_down and stays_while_down(task) else ""
+    if not is_down or not stays_while_down(task):
+        return ""
+    local = [one.name for one in volumes_of_task(task) if one.writes and not one.options_digest]
+    where = f": volume {and_more(local)} is on node {node_name(node)}" if local else ""
+    return NOT_REPLACED + where
 
 
 def is_leaving(task: Task, view: ServiceView) -> bool:

@@ -399,7 +399,12 @@ def _needs_its_place(slot: Slot, view: ServiceView) -> bool:
     ports = (*view.service.endpoint.ports, *ports_at_of(spec))
     is_limited = spec.placement is not None and spec.placement.max_replicas == 1
     has_port = any(port.publish_mode is PublishMode.HOST and port.published_port for port in ports)
-    return (is_limited or has_port) and any(map(view.holds, slot.wanted))
+    volumes = view.volumes
+    return (
+        (is_limited or has_port)
+        and volumes is not None
+        and any(map(volumes.has_claim, slot.wanted))
+    )
 
 
 def _has_data_on_its_node(task: Task) -> bool:

@@ -158,10 +158,12 @@ def _groups(state: State, move: VolumeMove) -> Iterator[VolumeGroup]:
 
 
 def _staying(state: State, move: VolumeMove, group: VolumeGroup) -> tuple[str, ...]:
-    """Those of the services that were to stay whose constraints still exclude the target."""
-    target = state.nodes[move.target_id]
+    """Those of the services that were to stay and still can; none if the target suits all by now."""
+    if suits_all(group.services, state.nodes[move.target_id]):
+        return ()
+    source = state.nodes[move.source_id]
     staying = (service for service in group.services if service.spec.name in move.staying)
-    return tuple(service.spec.name for service in staying if not suits_all((service,), target))
+    return tuple(service.spec.name for service in staying if suits_all((service,), source))
 
 
 def _next_phase(

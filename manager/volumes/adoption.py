@@ -42,7 +42,7 @@ def adopt_all(state: State, now: float) -> Verdict:
 def follow_labels(state: State, service: Service) -> Verdict:
     """Drops the claims that ``swarmd.volume.pin=false`` has ended; claims the volumes of tasks that have none."""
     changes = list(_unpinned(state, service))
-    for task in _last_users(state, service):
+    for task in _last_users(state, service) if follows_volumes(service) else ():
         node = state.nodes[task.node_id]
         stays = node.spec.availability is not Availability.DRAIN
         is_wanted = may_run(task) and task.desired_state <= TaskState.RUNNING
@@ -65,8 +65,9 @@ def _has_started(task: Task) -> bool:
     return TaskState.STARTING <= state <= TaskState.COMPLETE or state is TaskState.FAILED
 
 
-def _recency(task: Task) -> tuple[bool, float, str]:
-    return bool(task.running_at) or _has_started(task), task.created_at, task.id
+def _recency(task: Task) -> tuple[bool, bool, int, float]:
+    has_run = bool(task.running_at) or _has_started(task)
+    return has_run, task.desired_state <= TaskState.RUNNING, task.spec_version, task.created_at
 
 
 def _missing_claims(state: State, service: Service, task: Task) -> Iterator[ClaimVolume]:

@@ -14,7 +14,7 @@ from common.service_volumes import NamedVolume, volumes_of_service, volumes_of_t
 from common.volume_labels import is_pinned, leaves_volumes
 from manager.store.state import State
 
-DOWN = "down"
+DOWN, DRAINED = "down", "drained"
 CLAIMS_PER_TASK_MAX = 64
 """A task follows at most this many volumes, so that its claims and a move fit into one entry."""
 
@@ -144,7 +144,7 @@ def is_evacuated(node: Node) -> bool:
 def why_unusable(node: Node) -> str:
     """Why not even a task whose volume is there can run on a node: "down" or "drained"; "" if it can."""
     if node.spec.availability is Availability.DRAIN and leaves_volumes(node.spec.labels):
-        return "drained"
+        return DRAINED
     return DOWN if node.status.state is NodeState.DOWN else ""
 
 

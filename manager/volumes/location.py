@@ -14,6 +14,8 @@ from manager.store.changes import ClaimVolume
 from manager.store.state import State
 from manager.volumes.anchors import Anchor, Bond, anchor_of_claim, anchor_without_claim
 from manager.volumes.claims import (
+    DOWN,
+    DRAINED,
     active_move,
     follows_volumes,
     host_of,
@@ -32,6 +34,10 @@ from manager.volumes.groups import group_of, suits_all, takes_volumes
 
 NEIGHBOURS_MAX = 64
 """How many services that are connected by shared volumes a first placement considers."""
+_WAYS_OUT = {
+    DOWN: ": bring it back, or start without the data with `swarmctl node rm {}`",
+    DRAINED: ": make it active again, or move the data with `swarmctl node drain {}`",
+}
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -230,7 +236,7 @@ def _on_node(
     first, host = copies[0], host_of(state, copies[0])
     where = f"volume {first.name} is on node {host}"
     if unusable := why_unusable(node):
-        return _waiting(f"{where}, which is {unusable}")
+        return _waiting(f"{where}, which is {unusable}{_WAYS_OUT[unusable].format(host)}")
     if missing := next(filter(is_missing, copies), None):
         return _waiting(missing_text(state, missing))
     if node.id in excluded:

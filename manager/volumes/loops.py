@@ -22,7 +22,7 @@ class AdoptionLoop:
     """Claims the volumes of tasks that have no claim; its key is a service id."""
 
     name = "volume adoption"
-    kinds = (Cluster, Service)
+    kinds = (Cluster, Service, VolumeCopy)
     settle_seconds = 0.0
 
     def keys(self, state: State) -> Iterable[str]:
@@ -31,12 +31,14 @@ class AdoptionLoop:
         return [_ALL, *(one.id for one in services if mounts_volumes(one.spec.task_template))]
 
     def touched(self, state: State, changed: Changed) -> Iterable[str]:
-        """A service with volumes whose labels have changed; everything when the cluster changes."""
+        """A service whose spec has changed or that may lack a claim; everything when the cluster changes."""
         match changed.old, changed.new:
             case Service() as old, Service() as new if old.spec.labels != new.spec.labels:
                 return (new.id,) if mounts_volumes(new.spec.task_template) else ()
             case Service() as old, Service() as new if old.spec is not new.spec:
                 return (new.id,) if state.volumes.of_service(new.spec.name) else ()
+            case (VolumeCopy(name=name), None) | (None, VolumeCopy(name=name, users=())):
+                return [service.id for service in state.volumes.services_mounting(name)]
             case _, Cluster():
                 return (_ALL,)
             case _:

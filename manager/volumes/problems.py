@@ -5,9 +5,17 @@ from dataclasses import dataclass
 from enum import StrEnum
 
 from common.model.volume import StaleReason, VolumeCopy
+from common.service_volumes import slot_of_volume
 from manager.store.state import State
 from manager.volumes.assignments import stale_text
-from manager.volumes.claims import has_options, host_of, is_missing, live_users, name_of_node
+from manager.volumes.claims import (
+    has_options,
+    host_of,
+    is_missing,
+    live_users,
+    name_of_node,
+    pinned_volume,
+)
 from manager.volumes.location import missing_text
 
 
@@ -16,6 +24,7 @@ class CopyState(StrEnum):
 
     CURRENT = "current"
     UNUSED = "unused"
+    UNPINNED = "unpinned"
     STALE = "stale"
     MOVING = "moving"
     MISSING = "missing"
@@ -44,7 +53,13 @@ def copy_state(state: State, copy: VolumeCopy) -> tuple[CopyState, str]:
         return CopyState.EXTERNAL, ""
     if (move := state.moves.get(copy.move_id)) is not None:
         return CopyState.MOVING, f"to {name_of_node(state, move.target_id)}"
-    return CopyState.CURRENT if copy.users else CopyState.UNUSED, ""
+    if copy.users:
+        return CopyState.CURRENT, ""
+    services = state.volumes.services_mounting(copy.name)
+    follows = (
+        pinned_volume(one, slot_of_volume(one, copy.name) or 1, copy.name) for one in services
+    )
+    return CopyState.UNUSED if all(follows) else CopyState.UNPINNED, ""
 
 
 def services_of(state: State, copy: VolumeCopy) -> list[str]:

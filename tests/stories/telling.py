@@ -7,7 +7,7 @@ from typing import Any
 
 from common.depends_on import LABEL as DEPENDS_ON
 from common.disconnect import REPLACE_LABEL, STOP_AFTER_LABEL
-from common.model.container_spec import ContainerSpec, Mount
+from common.model.container_spec import ContainerSpec
 from common.model.endpoint import EndpointSpec, PortConfig
 from common.model.node import Availability, NodeState
 from common.model.placement import Placement
@@ -20,7 +20,9 @@ from common.model.policies import (
 )
 from common.model.service import Global, Replicated, Service, ServiceSpec
 from common.model.task import Task, TaskState, with_registry_auth
+from common.volume_labels import PIN
 from manager.store.changes import Create, Delete
+from tests.stories.volume_commands import VolumeCommands, mount_of
 from tests.support.builders import template
 from tests.support.world import World
 
@@ -62,7 +64,10 @@ class Teller:
     async def do(self, command: list[str]) -> str:
         """Does one command, and lets everything settle that takes no time."""
         verb, *words = command
-        shown: str = await getattr(self, f"_{verb}")(*words) or ""
+        if hasattr(VolumeCommands, verb):
+            shown = await getattr(VolumeCommands(self._world), verb)(*words) or ""
+        else:
+            shown = await getattr(self, f"_{verb}")(*words) or ""
         await self._world.clock.advance(0)
         return shown
 
@@ -181,7 +186,7 @@ _RESTART: dict[str, tuple[str, Callable[[str], Any]]] = {
 
 
 def _with_image(spec: ServiceSpec, image: str) -> ServiceSpec:
-    container = template(image).container_spec
+    container = replace(spec.task_template.container_spec, image=image, registry_auth="")
     return replace(spec, task_template=replace(spec.task_template, container_spec=container))
 
 
@@ -190,7 +195,7 @@ def _with_auth(spec: ServiceSpec, auth: str) -> ServiceSpec:
 
 
 def _with_constraint(spec: ServiceSpec, constraint: str) -> ServiceSpec:
-    placement = template(constraints=(constraint,)).placement
+    placement = template(constraints=(constraint,) if constraint else ()).placement
     return replace(spec, task_template=replace(spec.task_template, placement=placement))
 
 
@@ -206,9 +211,9 @@ def _with_port(spec: ServiceSpec, ports: str) -> ServiceSpec:
     return replace(spec, endpoint_spec=EndpointSpec(ports=(port,)))
 
 
-def _with_volume(spec: ServiceSpec, name: str) -> ServiceSpec:
+def _with_volume(spec: ServiceSpec, names: str) -> ServiceSpec:
     container = spec.task_template.container_spec or ContainerSpec()
-    container = replace(container, mounts=(Mount(source=name, target="/data"),))
+    container = replace(container, mounts=tuple(map(mount_of, names.split(","))))
     return replace(spec, task_template=replace(spec.task_template, container_spec=container))
 
 
@@ -235,6 +240,7 @@ _OTHERS: dict[str, Callable[[ServiceSpec, str], ServiceSpec]] = {
     "publish": _with_port,
     "stop-after": _with_lease,
     "volume": _with_volume,
+    "pin": lambda spec, value: replace(spec, labels={**spec.labels, PIN: value}),
     "replace": _with_replace,
 }
 

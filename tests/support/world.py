@@ -8,6 +8,7 @@ from dataclasses import replace
 from typing import Any
 
 from common.errors import StaleVersionError
+from common.features import SUPPORTED
 from common.ids import id_source
 from common.model.cluster import Cluster
 from common.model.container_spec import ContainerSpec
@@ -21,8 +22,10 @@ from manager.store.state import State
 from manager.store.store import Store, memory_store
 from manager.store.verdict import NewId, Verdict
 from manager.store.watch import Changed
+from manager.volume_moves.drains import with_spec
 from tests.support.builders import node
 from tests.support.fake_clock import FakeClock
+from tests.support.fake_disks import FakeDisks
 
 S = TaskState
 TRIES_MAX = 5
@@ -35,6 +38,8 @@ class World:
     def __init__(self, store: Store, clock: FakeClock, rng: random.Random) -> None:
         self.store, self.clock, self.rng = store, clock, rng
         self._loops: asyncio.Task[None] | None = None
+        self.disks = FakeDisks()
+        self._features: tuple[str, ...] = ()
 
     async def lead(self) -> None:
         """Runs the loops, instead of those that ran before: a change of leader."""
@@ -71,8 +76,23 @@ class World:
                 return new
         raise AssertionError(f"{name} is never at rest")
 
-    async def add_node(self, name: str) -> None:
-        await self.store.propose([Create(object=node(name))])
+    async def add_node(self, name: str, *, hostname: str = "") -> None:
+        new = replace(node(hostname or name, features=self._features), id=name)
+        await self.store.propose([Create(object=new)])
+
+    async def upgrade(self, *old_nodes: str) -> None:
+        """Enables all features; every node but these supports them."""
+        self._features = SUPPORTED
+        changes = [Update(object=replace(self.state.cluster(), features=SUPPORTED))]
+        for one in self.state.nodes.values():
+            if one.id not in old_nodes:
+                description = replace(one.description, features=SUPPORTED)
+                changes.append(Update(object=replace(one, description=description)))
+        await self.store.propose(changes)
+
+    async def poke_disks(self, node_id: str) -> None:
+        """Has a node report its volumes, after a test has changed them."""
+        await self.store.propose([Update(object=self.state.nodes[node_id])])
 
     async def change_node(
         self,
@@ -86,7 +106,10 @@ class World:
         status = old.status if state is None else replace(old.status, state=state)
         spec = old.spec if availability is None else replace(old.spec, availability=availability)
         spec = spec if labels is None else replace(spec, labels=labels)
-        await self.store.propose([Update(object=replace(old, status=status, spec=spec))])
+        new = replace(old, status=status)
+        if state is NodeState.READY:
+            new = replace(new, has_abandoned_volumes=False)
+        await self.store.propose([Update(object=with_spec(new, spec) if spec != old.spec else new)])
 
     async def remove_node(self, name: str) -> None:
         orphans = [
@@ -116,6 +139,7 @@ async def world(
     async with asyncio.TaskGroup() as group:
         agents = Agents(behaviour or steady)
         pretending = group.create_task(run_loop(agents, store, clock, id_source(rng)))
+        disks = group.create_task(run_loop(made.disks, store, clock, id_source(rng)))
         watching = group.create_task(watch_for_steps_back(store))
         await made.lead()
         for name in nodes:
@@ -124,6 +148,7 @@ async def world(
         yield made
         await made.abdicate()
         pretending.cancel()
+        disks.cancel()
         watching.cancel()
 
 

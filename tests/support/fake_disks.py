@@ -1,0 +1,132 @@
+"""The volumes of pretended agents: rows on disks, inventories and moves, through the manager's real messages."""
+
+from collections.abc import Iterable
+from dataclasses import dataclass, field, replace
+
+from common.features import VOLUMES, supports
+from common.model.cluster import Cluster
+from common.model.node import Node, NodeState
+from common.model.service import Service
+from common.model.task import Task, TaskState
+from common.model.volume import (
+    MovePhase,
+    MoveProgress,
+    TransferStage,
+    VolumeCopy,
+    VolumeFacts,
+    VolumeMove,
+)
+from common.protocol.volume_messages import AssignedMove, MoveReports, VolumeInventory
+from common.service_volumes import volumes_of_task
+from manager.dispatcher.volume_reports import inventory_updates, progress_updates
+from manager.store.state import State
+from manager.store.verdict import NewId, Verdict
+from manager.store.watch import Changed
+from manager.volumes.assignments import volume_assignments
+from manager.volumes.claims import tracks_volumes
+
+LOOK_SECONDS = 1.0
+
+
+@dataclass
+class FakeVolume:
+    created_at: float
+    rows: list[str] = field(default_factory=list)
+    move_id: str = ""
+    options_digest: str = ""
+    is_missing: bool = False
+
+
+class FakeDisks:
+    """A loop over nodes. A move copies for ``copy_seconds``, and synchronizes for ``sync_seconds``."""
+
+    name = "pretended disks"
+    kinds = (Cluster, Node, Service, Task, VolumeCopy, VolumeMove)
+    settle_seconds = 0.0
+
+    def __init__(self) -> None:
+        self.disks: dict[str, dict[str, FakeVolume]] = {}
+        self.copy_seconds, self.sync_seconds = 10.0, 1.0
+        self.errors: dict[str, tuple[MovePhase, str]] = {}
+        """By target: its moves fail in this phase."""
+        self._since: dict[tuple[str, MovePhase], float] = {}
+
+    def of(self, node_id: str) -> dict[str, FakeVolume]:
+        return self.disks.setdefault(node_id, {})
+
+    def mount(self, task: Task, now: float) -> list[tuple[str, FakeVolume]]:
+        """The task's volumes on its node, which are created if necessary."""
+        disk = self.of(task.node_id)
+        for volume in volumes_of_task(task):
+            new = FakeVolume(created_at=now, options_digest=volume.options_digest)
+            disk.setdefault(volume.name, new)
+        return [(volume.name, disk[volume.name]) for volume in volumes_of_task(task)]
+
+    def keys(self, state: State) -> Iterable[str]:
+        return list(state.nodes)
+
+    def touched(self, state: State, changed: Changed) -> Iterable[str]:
+        return list(state.nodes)
+
+    def reconcile(self, state: State, key: str, now: float, new_id: NewId) -> Verdict:
+        node = state.nodes.get(key)
+        if node is None or node.status.state is not NodeState.READY:
+            return Verdict()
+        for task in state.tasks_of_node(key):
+            if TaskState.READY <= task.status.state <= TaskState.RUNNING:
+                self.mount(task, now)
+        if not (tracks_volumes(state) and supports(node, VOLUMES)):
+            return Verdict()
+        assigned, disk = volume_assignments(state, key), self.of(key)
+        for volume in assigned.volumes:
+            if volume.is_expired:
+                disk.pop(volume.name, None)
+        moves = [move for move in assigned.moves if move.target_id == key]
+        progress = {move.id: found for move in moves if (found := self._step(state, move, now))}
+        updates = inventory_updates(state, key, self._inventory(key))
+        updates = updates or progress_updates(state, key, MoveReports(moves=progress))
+        changes = tuple(update.change(state) for update in updates)
+        return Verdict(changes=changes, look_again_at=now + LOOK_SECONDS if progress else None)
+
+    def _inventory(self, node_id: str) -> VolumeInventory:
+        return VolumeInventory(
+            volumes=tuple(
+                VolumeFacts(
+                    name=name,
+                    created_at=volume.created_at,
+                    has_data=bool(volume.rows),
+                    options_digest=volume.options_digest,
+                    is_missing=volume.is_missing,
+                    move_id=volume.move_id,
+                )
+                for name, volume in self.of(node_id).items()
+            )
+        )
+
+    def _step(self, state: State, move: AssignedMove, now: float) -> MoveProgress | None:
+        disk = self.of(move.target_id)
+        installed = [name for name, volume in disk.items() if volume.move_id == move.id]
+        if move.phase in (MovePhase.DONE, MovePhase.FAILED):
+            for name in installed:
+                disk[name].move_id = ""
+                if move.phase is MovePhase.FAILED:
+                    del disk[name]
+            return None
+        phase, error = self.errors.get(move.target_id, (None, ""))
+        if phase is move.phase:
+            return MoveProgress(error=error)
+        seconds = now - self._since.setdefault((move.id, move.phase), now)
+        if move.phase is MovePhase.COPYING and seconds < self.copy_seconds:
+            return MoveProgress()
+        sender = state.nodes.get(move.source_id)
+        is_source_up = sender is not None and sender.status.state is NodeState.READY
+        if move.phase is not MovePhase.SYNCING or seconds < self.sync_seconds or not is_source_up:
+            return MoveProgress(
+                stage=TransferStage.INSTALLED if installed else TransferStage.COPIED
+            )
+        for name in () if installed else move.volumes:
+            source = self.of(move.source_id).get(name)
+            if source is None:
+                return MoveProgress(error=f"no such volume: {name}")
+            disk[name] = replace(source, rows=list(source.rows), move_id=move.id)
+        return MoveProgress(stage=TransferStage.INSTALLED)
