@@ -10,7 +10,9 @@ from pathlib import Path
 from typing import Protocol
 
 from common.codec import CodecError, decode, encode
+from common.files import sync_directory
 from worker.kernel.fs.directory_trees import remove_tree
+from worker.kernel.fs.paths import sync_filesystem
 from worker.kernel.fs.private_mounts import in_private_mounts
 from worker.volumes.fill import fill
 from worker.volumes.mounting import MountOptions
@@ -20,6 +22,8 @@ _DATA = "_data"
 _RECORD = "record"
 _NEW = ".new-"
 _GONE = ".gone-"
+_STAGING = ".staging-"
+_REPLACED = ".old-"
 _MEMORY = ("tmpfs", "ramfs")
 ROOT_MODE = 0o710
 """Root in a container makes set-user-id programs in a volume: no user of the host may come to run them."""
@@ -54,6 +58,10 @@ class VolumeDisk:
         """Reads all volumes; removes incomplete ones."""
         self._root.mkdir(parents=True, exist_ok=True, mode=ROOT_MODE)
         self._root.chmod(ROOT_MODE)
+        for old in list(self._root.glob(f"{_REPLACED}*")):
+            place = self._root / old.name.removeprefix(_REPLACED)
+            if not place.exists():  # a crash between the two renames of ``install``
+                old.rename(place)
         found = {}
         for path in self._root.iterdir():
             if path.name.startswith("."):
@@ -76,6 +84,46 @@ class VolumeDisk:
         except BaseException:
             remove_tree(str(new))
             raise
+
+    def stage(self, key: str) -> str:
+        """Creates an empty staging directory, and returns its path."""
+        self.unstage(key)
+        staging = self._root / f"{_STAGING}{key}"
+        (staging / _DATA).mkdir(parents=True)
+        staging.chmod(0o701)
+        return str(staging / _DATA)
+
+    def unstage(self, key: str) -> None:
+        """Removes a staging directory, or the volume that its content has replaced."""
+        remove_tree(str(self._root / f"{_STAGING}{key}"))
+
+    def install(self, staged: str, volume: Volume) -> None:
+        """Makes a staging directory a volume, durably. The volume that it replaces is left for ``unstage``."""
+        staging, place = Path(staged).parent, self._root / volume.name
+        self._record(volume, staging)
+        sync_filesystem(staged)
+        old = self._root / f"{_REPLACED}{volume.name}"
+        replaces = place.exists()
+        if replaces:
+            remove_tree(str(old))
+            place.rename(old)
+        try:
+            staging.rename(place)
+        except OSError:
+            if replaces:
+                old.rename(place)
+            raise
+        if replaces:
+            old.rename(staging)
+        sync_directory(self._root)
+
+    def has_data(self, name: str) -> bool:
+        """Whether the volume's directory has an entry."""
+        try:
+            with os.scandir(self.path(name)) as entries:
+                return next(entries, None) is not None
+        except FileNotFoundError:
+            return False
 
     def fill_empty(self, volume: Volume, layers: Sequence[str], target: str) -> None:
         """Fills an empty volume that no other container uses, as a new one."""

@@ -6,6 +6,7 @@ from contextlib import asynccontextmanager, contextmanager
 from dataclasses import dataclass, replace
 from typing import TypeVar
 
+from common.aio.isolated_task import run_whole
 from common.clock import Clock
 from common.errors import ConflictError, NotFoundError, SwarmdError, SystemFailureError
 from common.events import EventLog
@@ -195,6 +196,63 @@ class LocalVolumes:
         del self._volumes[volume.name]
         self._held.pop(volume.name, None)
         self._tell("destroy", volume.name)
+
+    # ---------------------------------------------------------------------------------- staging
+
+    @asynccontextmanager
+    async def staging(self, key: str) -> AsyncIterator[str]:
+        """An empty directory on the volumes' file system, for ``install``; removed on exit and at start-up.
+
+        ``key`` is part of a file name; a second context with the same key waits for the first.
+
+        Raises:
+            SystemFailureError: the disk failed.
+        """
+        async with self._locks.of(f".{key}"):
+            try:
+                yield await run_whole(_in_thread(self._disk.stage, key))
+            finally:
+                await run_whole(_in_thread(self._disk.unstage, key))
+
+    async def check_install(self, volume: Volume) -> None:
+        """Checks that ``install`` would accept the volume now.
+
+        Raises:
+            InvalidInputError: the name is invalid.
+            ConflictError: the existing volume of that name cannot be replaced.
+            SystemFailureError: the disk failed.
+        """
+        name = volume.name
+        check_name(name)
+        existing = self._volumes.get(name)
+        if existing is None:
+            return
+        if existing.options:
+            raise ConflictError(f"volume {name} already exists and has driver options")
+        if running := sorted(self._running.get(name, ())):
+            raise ConflictError(f"volume {name} is in use - [{', '.join(running)}]")
+        if await _in_thread(self._disk.has_data, name):
+            raise ConflictError(f"volume {name} already exists and is not empty")
+
+    async def install(self, staged: str, volume: Volume) -> None:
+        """Makes a directory of ``staging`` the volume with this record, atomically and durably.
+
+        It replaces an empty volume that no running container uses. After a crash either the old volume or the new
+        one exists. Cancellation waits until it has finished.
+
+        Raises:
+            InvalidInputError: the name is invalid.
+            ConflictError: the existing volume of that name cannot be replaced.
+            SystemFailureError: the disk failed.
+        """
+        async with self._locks.of(volume.name):
+            await self.check_install(volume)
+            await run_whole(self._install(staged, volume))
+
+    async def _install(self, staged: str, volume: Volume) -> None:
+        await _in_thread(self._disk.install, staged, volume)
+        self._volumes[volume.name] = volume
+        self._tell("create", volume.name)
 
     # -------------------------------------------------------------------------------- in use
 

@@ -22,6 +22,8 @@ class Volume:
     """Of the local driver: "type", "device" and "o" (``options.py``)."""
     is_kept: bool = False
     """It is anonymous and stays all the same: it was made by itself, or its container went without it."""
+    move_id: str = ""
+    """The move that installed it, until the outcome of that move is known. Until then nothing may use it."""
 
     @property
     def shown_labels(self) -> Mapping[str, str]:
