@@ -1,0 +1,1 @@
+"""Copies the directory tree of a volume from one node to another."""
