@@ -26,6 +26,8 @@ _KERNELS_OWN = frozenset(
     }
 )
 """Magic numbers (statfs(2)) of pseudo file systems, whose files the kernel generates when they are read."""
+_TRACKING_MAPPED_WRITES = frozenset({0xEF53, 0x58465342, 0x9123683E, 0xF2F52010})
+"""ext4, XFS, Btrfs and F2FS."""
 
 
 def is_kernels_own(descriptor: int) -> bool:
@@ -34,9 +36,22 @@ def is_kernels_own(descriptor: int) -> bool:
     Raises:
         OSError: as fstatfs(2) says.
     """
+    return _magic(descriptor) in _KERNELS_OWN
+
+
+def tracks_mapped_writes(descriptor: int) -> bool:
+    """Whether the file system is known to set a file's change time when a clean page of a shared mapping is written.
+
+    Raises:
+        OSError: as fstatfs(2) says.
+    """
+    return _magic(descriptor) in _TRACKING_MAPPED_WRITES
+
+
+def _magic(descriptor: int) -> int:
     found = ctypes.create_string_buffer(_STATFS_BYTES)
     if _libc.fstatfs(ctypes.c_int(descriptor), found) != 0:
         number = ctypes.get_errno()
         raise OSError(number, os.strerror(number))
     kind = int.from_bytes(found.raw[: ctypes.sizeof(ctypes.c_long)], "little")
-    return kind & 0xFFFFFFFF in _KERNELS_OWN
+    return kind & 0xFFFFFFFF

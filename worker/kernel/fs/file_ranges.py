@@ -1,0 +1,38 @@
+"""System calls on ranges of a file that Python's standard library lacks: fallocate and sync_file_range."""
+
+import ctypes
+import errno
+import os
+
+_libc = ctypes.CDLL(None, use_errno=True)
+_libc.fallocate.argtypes = (ctypes.c_int, ctypes.c_int, ctypes.c_int64, ctypes.c_int64)
+_libc.sync_file_range.argtypes = (ctypes.c_int, ctypes.c_int64, ctypes.c_int64, ctypes.c_uint)
+_PUNCH_HOLE_KEEP_SIZE = 0x03
+_SYNC_FILE_RANGE_WRITE = 0x02
+
+
+def punch_hole(file: int, offset: int, length: int) -> None:
+    """Deallocates a range; on a file system without holes, overwrites it with zeros.
+
+    Raises:
+        OSError: as fallocate(2) says.
+    """
+    if _libc.fallocate(file, _PUNCH_HOLE_KEEP_SIZE, offset, length) == 0:
+        return
+    number = ctypes.get_errno()
+    if number != errno.EOPNOTSUPP:
+        raise OSError(number, os.strerror(number))
+    end = min(offset + length, os.fstat(file).st_size)
+    while offset < end:
+        offset += os.pwrite(file, bytes(end - offset), offset)
+
+
+def start_writeback(file: int) -> None:
+    """Starts writing the dirty pages of a file to disk, and does not wait for them.
+
+    Raises:
+        OSError: as sync_file_range(2) says.
+    """
+    if _libc.sync_file_range(file, 0, 0, _SYNC_FILE_RANGE_WRITE) != 0:
+        number = ctypes.get_errno()
+        raise OSError(number, os.strerror(number))

@@ -1,0 +1,170 @@
+"""What one side remembers about the tree between passes, in a temporary SQLite database with a bounded cache."""
+
+import os
+import sqlite3
+from collections.abc import Iterator
+from itertools import chain, count, islice
+from typing import Final, NamedTuple
+
+CACHE_KIB: Final = 16 * 1024
+"""Enough for about 120,000 files. Beyond it SQLite uses an unlinked file in ``$SQLITE_TMPDIR``."""
+NAMES_IN_MEMORY_MAX: Final = 100_000
+"""Names of all open directories together; further directories are sorted in the database."""
+TOP: Final = 0
+"""The id of the root's parent."""
+_PAGE_ROWS: Final = 128
+_SCHEMA: Final = f"""
+PRAGMA journal_mode = OFF;
+PRAGMA cache_size = -{CACHE_KIB};
+CREATE TABLE entries (parent, name, id, stamp, is_settled, summary, PRIMARY KEY (parent, name)) WITHOUT ROWID;
+CREATE TABLE segments (file, offset, layout, checksums, PRIMARY KEY (file, offset)) WITHOUT ROWID;
+CREATE TABLE links (inode PRIMARY KEY, id, path) WITHOUT ROWID;
+CREATE TABLE names (parent, name, PRIMARY KEY (parent, name)) WITHOUT ROWID;
+BEGIN;
+"""
+
+
+class Entry(NamedTuple):
+    """A name in a directory, as the target has it."""
+
+    name: bytes
+    id: int
+    """Identifies the target's inode: it changes when the file is created again."""
+    stamp: bytes
+    """``stamp_of`` the local file when it was read."""
+    is_settled: bool
+    """Whether an equal stamp proves that the file is unchanged."""
+    summary: bytes
+    """``summarize`` of its metadata and content."""
+
+
+class Index:
+    """The entries of each directory, the checksums of large files, and the files with several names."""
+
+    def __init__(self) -> None:
+        self._db = sqlite3.connect("", isolation_level=None)
+        self._db.executescript(_SCHEMA)
+        self._ids = count(TOP + 1)
+        self._names_in_memory = 0
+
+    def new_id(self) -> int:
+        """An id that no entry has had."""
+        return next(self._ids)
+
+    def get(self, parent: int, name: bytes) -> Entry | None:
+        """One entry of a directory."""
+        row = self._db.execute(
+            "SELECT name, id, stamp, is_settled, summary FROM entries WHERE parent = ? AND name = ?",
+            (parent, name),
+        ).fetchone()
+        return Entry._make(row) if row else None
+
+    def put(self, parent: int, entry: Entry) -> None:
+        """Adds or replaces an entry."""
+        self._db.execute("REPLACE INTO entries VALUES (?, ?, ?, ?, ?, ?)", (parent, *entry))
+
+    def remove(self, parent: int, name: bytes) -> None:
+        """Removes an entry. The rows below it stay, but nothing refers to their id any more."""
+        self._db.execute("DELETE FROM entries WHERE parent = ? AND name = ?", (parent, name))
+
+    def listing(self, parent: int, directory: int) -> Iterator[tuple[bytes, Entry | None]]:
+        """Yields each name that is in an open directory or in the index, in order, with its entry."""
+        entries = self._entries(parent)
+        entry = next(entries, None)
+        for name in self.sorted_names(parent, directory):
+            while entry is not None and entry.name < name:
+                yield entry.name, entry
+                entry = next(entries, None)
+            if entry is not None and entry.name == name:
+                yield name, entry
+                entry = next(entries, None)
+            else:
+                yield name, None
+        while entry is not None:
+            yield entry.name, entry
+            entry = next(entries, None)
+
+    def _entries(self, parent: int) -> Iterator[Entry]:
+        """Reads in pages, so that the caller may change the entries up to the last one that it got."""
+        last = b""
+        while True:
+            rows = self._db.execute(
+                "SELECT name, id, stamp, is_settled, summary FROM entries"
+                " WHERE parent = ? AND name > ? ORDER BY name LIMIT ?",
+                (parent, last, _PAGE_ROWS),
+            ).fetchall()
+            yield from map(Entry._make, rows)
+            if len(rows) < _PAGE_ROWS:
+                return
+            last = rows[-1][0]
+
+    def sorted_names(self, parent: int, directory: int) -> Iterator[bytes]:
+        """Yields the names in an open directory in order, each once; ``parent`` is its id."""
+        room = NAMES_IN_MEMORY_MAX - self._names_in_memory
+        with os.scandir(directory) as found:
+            unread = (one.name.encode(errors="surrogateescape") for one in found)
+            names = sorted(set(islice(unread, room + 1)))
+            if (more := next(unread, None)) is not None or len(names) > room:
+                rows = ((parent, name) for name in chain(names, filter(None, [more]), unread))
+                self._db.executemany("REPLACE INTO names VALUES (?, ?)", rows)
+                names = []
+        if not names:
+            yield from self._spilled_names(parent)
+            return
+        self._names_in_memory += len(names)
+        yield from names
+        self._names_in_memory -= len(names)
+
+    def _spilled_names(self, parent: int) -> Iterator[bytes]:
+        while rows := self._db.execute(
+            "SELECT name FROM names WHERE parent = ? ORDER BY name LIMIT ?", (parent, _PAGE_ROWS)
+        ).fetchall():
+            self._db.execute(
+                "DELETE FROM names WHERE parent = ? AND name <= ?", (parent, rows[-1][0])
+            )
+            yield from (name for (name,) in rows)
+
+    def segments(self, file: int) -> Iterator[tuple[int, bytes, bytes]]:
+        """Yields the offset, layout and checksums of each segment of a file, in order and in pages like the entries."""
+        last = -1
+        while True:
+            rows = self._db.execute(
+                "SELECT offset, layout, checksums FROM segments"
+                " WHERE file = ? AND offset > ? ORDER BY offset LIMIT ?",
+                (file, last, _PAGE_ROWS),
+            ).fetchall()
+            yield from rows
+            if len(rows) < _PAGE_ROWS:
+                return
+            last = rows[-1][0]
+
+    def put_segment(self, file: int, offset: int, layout: bytes, checksums: bytes) -> None:
+        """Adds or replaces a segment."""
+        self._db.execute(
+            "REPLACE INTO segments VALUES (?, ?, ?, ?)", (file, offset, layout, checksums)
+        )
+
+    def remove_segment(self, file: int, offset: int) -> None:
+        """Removes a segment."""
+        self._db.execute("DELETE FROM segments WHERE file = ? AND offset = ?", (file, offset))
+
+    def first_name(self, status: os.stat_result) -> tuple[int, bytes] | None:
+        """The id and the path under which this pass has already seen the inode."""
+        if status.st_nlink <= 1:
+            return None
+        row: tuple[int, bytes] | None = self._db.execute(
+            "SELECT id, path FROM links WHERE inode = ?", (_inode(status),)
+        ).fetchone()
+        return row
+
+    def put_first_name(self, status: os.stat_result, file: int, path: bytes) -> None:
+        """Records the first name of an inode with several names."""
+        self._db.execute("REPLACE INTO links VALUES (?, ?, ?)", (_inode(status), file, path))
+
+    def forget_first_names(self) -> None:
+        """Starts a pass."""
+        self._db.execute("DELETE FROM links")
+
+
+def _inode(status: os.stat_result) -> bytes:
+    return b"%d %d" % (status.st_dev, status.st_ino)

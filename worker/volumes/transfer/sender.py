@@ -1,0 +1,377 @@
+"""The source side: walks the tree, compares it with the index, and sends the differences.
+
+After each pass the target has exactly what the index says, even if files changed while they were read. Every file is
+opened by one name in an open directory without following links, so a container cannot redirect a read to the host.
+"""
+
+import os
+import stat
+from dataclasses import dataclass
+from typing import Final
+
+from xxhash import xxh3_128, xxh3_128_digest
+
+from common.errors import ConflictError, TooLargeError
+from common.stopwatch import Stopwatch, now
+from worker.kernel.fs.directory_trees import DEPTH_MAX, GONE
+from worker.kernel.fs.filesystems import tracks_mapped_writes
+from worker.kernel.fs.paths import sync_filesystem
+from worker.volumes.transfer import inodes
+from worker.volumes.transfer import messages as wire
+from worker.volumes.transfer.content import (
+    BLOCK_BYTES,
+    ContentDigest,
+    Segment,
+    read_small,
+    segments,
+)
+from worker.volumes.transfer.index import TOP, Entry, Index
+
+SETTLE_SECONDS: Final = 2.0
+"""A file that changed this shortly before a pass is read again in the next one: timestamps are coarse."""
+REPORT_SECONDS: Final = 0.2
+_STEPS_PER_CLOCK_READ: Final = 64
+_DIRECTORY_STAMP: Final = b"d"
+_LINK_STAMP: Final = b"l"
+"""Of a further name of a file; its entry has the id of the first name."""
+
+
+@dataclass(slots=True)
+class _Directory:
+    descriptor: int
+    id: int
+    name: bytes
+    path: bytes
+
+
+class Sender:
+    """Serves the passes over one tree."""
+
+    def __init__(self, root: int, output: wire.Output) -> None:
+        self._top = _Directory(root, TOP, b"", b"")
+        self._output, self._index, self._watch = output, Index(), Stopwatch()
+        self._open: list[_Directory] = []
+        self._entered = 0
+        """How many of the open directories the target has entered."""
+        self._pending_open: wire.Open | None = None
+        self._tree = xxh3_128()
+        self._settled_before_ns = 0
+        self._scanned = wire.Scanned(0, 0)
+        self._steps, self._reported_at = 0, 0.0
+        self._is_first_pass = True
+
+    def run_pass(self, *, is_final: bool) -> None:
+        """Sends what has changed since the previous pass.
+
+        Raises:
+            SwarmdError: the tree cannot be copied, or it changed during the final pass.
+            OSError: the disk or the connection failed.
+        """
+        if self._is_first_pass:
+            self._is_first_pass = False
+            totals = wire.Totals(0, 0)
+            self._measure(self._top.descriptor, wire.ROOT, totals, 0)
+            self._output.send(totals)
+            self._output.flush()
+        self._settled_before_ns = 0 if is_final else self._settle()
+        self._tree, self._scanned = xxh3_128(), wire.Scanned(0, 0)
+        self._index.forget_first_names()
+        root = self._index.get(TOP, wire.ROOT)
+        self._visit(self._top, wire.ROOT, root)
+        self._output.send(self._scanned)
+        self._output.send(wire.End(self._tree.digest()))
+        self._output.flush()
+        if is_final:
+            self._check_unchanged(self._top, wire.ROOT, self._index.get(TOP, wire.ROOT))
+        self._output.send(wire.Confirm())
+        self._output.flush()
+
+    def _settle(self) -> int:
+        """The time before which a change time proves that all later writes will change it.
+
+        A write to a dirty page of a shared mapping sets no timestamp. Writeback protects the page again, so after a
+        sync only files with a newer change time can have such pages.
+        """
+        root = self._top.descriptor
+        if not tracks_mapped_writes(root):
+            return 0
+        before = int((now() - SETTLE_SECONDS) * 1e9)
+        sync_filesystem(f"/proc/self/fd/{root}")
+        return before
+
+    def _measure(self, parent: int, name: bytes, totals: wire.Totals, depth: int) -> None:
+        directory = _open_directory(parent, name, depth)
+        if directory is None:
+            return
+        try:
+            with os.scandir(directory) as found:
+                for one in found:
+                    try:
+                        status = one.stat(follow_symlinks=False)
+                    except FileNotFoundError:
+                        continue
+                    self._step()
+                    if stat.S_ISDIR(status.st_mode):
+                        self._measure(directory, os.fsencode(one.name), totals, depth + 1)
+                    else:
+                        totals.files += 1
+                        totals.data_bytes += inodes.data_bytes_of(status)
+        finally:
+            os.close(directory)
+
+    def _step(self) -> None:
+        self._steps += 1
+        if self._steps % _STEPS_PER_CLOCK_READ:
+            return
+        if self._watch.read() >= self._reported_at + REPORT_SECONDS:
+            self._reported_at = self._watch.read()
+            self._output.send(self._scanned)
+            self._output.flush()
+
+    def _send(self, change: wire.Change, payload_bytes: int = 0) -> None:
+        """Sends a change. The target enters only the directories, and opens only the files, that have one."""
+        while self._entered < len(self._open):
+            self._output.send(wire.Enter(self._open[self._entered].name))
+            self._entered += 1
+        if self._pending_open is not None:
+            self._output.send(self._pending_open)
+            self._pending_open = None
+        self._output.send(change, payload_bytes)
+
+    # ------------------------------------------------------------------------------------ entries
+
+    def _visit(self, parent: _Directory, name: bytes, old: Entry | None) -> None:
+        self._step()
+        try:
+            status = os.stat(name, dir_fd=parent.descriptor, follow_symlinks=False)
+        except FileNotFoundError:
+            self._remove(parent, old)
+            return
+        if stat.S_ISDIR(status.st_mode):
+            entry = self._directory(parent, name, old)
+        else:
+            entry = self._file(parent, name, status, old)
+        if entry is None:
+            self._remove(parent, old)
+            return
+        if entry is not old:
+            self._index.put(parent.id, entry)
+        self._tree.update(b"%b/%b" % (name, entry.summary))
+
+    def _remove(self, parent: _Directory, old: Entry | None) -> None:
+        if old is not None:
+            self._send(wire.Remove(old.name))
+            self._index.remove(parent.id, old.name)
+
+    def _directory(self, parent: _Directory, name: bytes, old: Entry | None) -> Entry | None:
+        descriptor = _open_directory(parent.descriptor, name, len(self._open))
+        if descriptor is None:
+            return None
+        try:
+            if old is not None and not old.stamp.startswith(_DIRECTORY_STAMP):
+                self._remove(parent, old)
+                old = None
+            status = os.fstat(descriptor)
+            metadata = inodes.read_metadata(descriptor, status)
+            summary = inodes.summarize(metadata, b"")
+            number = old.id if old else self._index.new_id()
+            directory = _Directory(descriptor, number, name, parent.path + name + b"/")
+            self._open.append(directory)
+            self._tree.update(b"/")
+            for child, entry in self._index.listing(number, descriptor):
+                self._visit(directory, child, entry)
+            if self._entered == len(self._open) or not _is_current(old, summary, status):
+                self._send(wire.Leave(metadata), metadata.xattr_bytes)
+                self._entered -= 1
+            self._open.pop()
+        finally:
+            os.close(descriptor)
+        stamp = _DIRECTORY_STAMP + inodes.stamp_of(status)
+        return Entry(name, number, stamp, is_settled=False, summary=summary)
+
+    def _file(
+        self, parent: _Directory, name: bytes, status: os.stat_result, old: Entry | None
+    ) -> Entry | None:
+        """Handles anything but a directory; None if it has disappeared."""
+        self._scanned.files += 1
+        if first := self._index.first_name(status):
+            return self._hard_link(parent, name, old, *first)
+        scanned_bytes = self._scanned.data_bytes + inodes.data_bytes_of(status)
+        if old is not None and old.is_settled and old.stamp == inodes.stamp_of(status):
+            entry: Entry | None = old
+        else:
+            entry = self._read(parent, name, old)
+        self._scanned.data_bytes = max(scanned_bytes, self._scanned.data_bytes)
+        if entry is not None and status.st_nlink > 1:
+            self._index.put_first_name(status, entry.id, parent.path + name)
+        return entry
+
+    def _hard_link(
+        self, parent: _Directory, name: bytes, old: Entry | None, first_id: int, path: bytes
+    ) -> Entry:
+        summary = inodes.summarize_link(path)
+        entry = Entry(name, first_id, _LINK_STAMP, is_settled=False, summary=summary)
+        if entry == old:
+            return old
+        self._remove(parent, old)
+        self._send(wire.HardLink(name, path), len(path))
+        return entry
+
+    def _read(self, parent: _Directory, name: bytes, old: Entry | None) -> Entry | None:
+        try:
+            held = inodes.open_entry(parent.descriptor, name, inodes.HELD)
+        except FileNotFoundError:
+            return None
+        try:
+            status = os.fstat(held)
+            if stat.S_ISDIR(status.st_mode):  # it was replaced just now: the next pass copies it
+                return None
+            stamp = inodes.stamp_of(status)
+            if old is not None and not inodes.is_same_inode(old.stamp, stamp):
+                self._remove(parent, old)
+                old = None
+            if not stat.S_ISREG(status.st_mode):
+                inodes.check_not_device(status, parent.path + name)
+                number, summary = self._special(parent, name, held, status, old)
+            else:
+                file = inodes.reopen(held)
+                try:
+                    send = self._small if status.st_size <= BLOCK_BYTES else self._large
+                    number, summary = send(parent, name, file, status, old)
+                finally:
+                    os.close(file)
+        finally:
+            os.close(held)
+        return Entry(name, number, stamp, status.st_ctime_ns < self._settled_before_ns, summary)
+
+    def _special(
+        self, parent: _Directory, name: bytes, held: int, status: os.stat_result, old: Entry | None
+    ) -> tuple[int, bytes]:
+        metadata = inodes.read_metadata(f"/proc/self/fd/{held}", status)
+        target = os.readlink(b"", dir_fd=held) if stat.S_ISLNK(status.st_mode) else b""
+        summary = inodes.summarize(metadata, xxh3_128_digest(target))
+        if old is not None and _is_current(old, summary, status):
+            return old.id, summary
+        self._remove(parent, old)
+        self._send(wire.Special(name, metadata, target), len(target) + metadata.xattr_bytes)
+        return self._index.new_id(), summary
+
+    def _small(
+        self, parent: _Directory, name: bytes, file: int, status: os.stat_result, old: Entry | None
+    ) -> tuple[int, bytes]:
+        data = read_small(file, status.st_size)
+        metadata, checksum = inodes.read_metadata(file, status), xxh3_128_digest(data)
+        summary = inodes.summarize(metadata, checksum)
+        if old is not None and _is_current(old, summary, status):
+            return old.id, summary
+        self._remove(parent, old)
+        payload_bytes = len(data) + (metadata.xattr_bytes if metadata.xattrs else 0)
+        self._send(wire.SmallFile(name, metadata, data, checksum), payload_bytes)
+        return self._index.new_id(), summary
+
+    def _large(
+        self, parent: _Directory, name: bytes, file: int, status: os.stat_result, old: Entry | None
+    ) -> tuple[int, bytes]:
+        """Sends the blocks that differ from the index, which the target writes in place."""
+        if old is not None and inodes.size_of(old.stamp) <= BLOCK_BYTES:
+            self._remove(parent, old)  # it was small, or not a regular file
+            old = None
+        number = old.id if old else self._index.new_id()
+        opening = self._pending_open = wire.Open(name, status.st_size, is_new=old is None)
+        digest = self._send_segments(number, file, status.st_size)
+        metadata = inodes.read_metadata(file, status)
+        summary = inodes.summarize(metadata, digest)
+        if self._pending_open is not opening or not _is_current(old, summary, status):
+            self._send(wire.Close(metadata, digest), metadata.xattr_bytes)
+        self._pending_open = None
+        return number, summary
+
+    def _send_segments(self, number: int, file: int, size: int) -> bytes:
+        digest, indexed = ContentDigest(), self._index.segments(number)
+        old = next(indexed, None)
+        for segment in segments(file, size):
+            while old is not None and old[0] < segment.offset:
+                self._punch(number, old[0])
+                old = next(indexed, None)
+            if old is not None and old[0] == segment.offset:
+                self._send_segment(number, segment, old[1], old[2])
+                old = next(indexed, None)
+            else:
+                self._send_segment(number, segment, b"", b"")
+            digest.add(segment)
+            self._scanned.data_bytes += sum(end - start for start, end in segment.extents)
+            self._step()
+        while old is not None:
+            self._punch(number, old[0])
+            old = next(indexed, None)
+        return digest.digest()
+
+    def _punch(self, number: int, offset: int) -> None:
+        self._send(wire.Punch(offset))
+        self._index.remove_segment(number, offset)
+
+    def _send_segment(self, number: int, segment: Segment, layout: bytes, checksums: bytes) -> None:
+        if layout != segment.layout:
+            if layout and segment.extents != [(0, len(segment.data))]:
+                self._send(wire.Punch(segment.offset))
+            changed = segment.extents
+        elif checksums != segment.checksums:
+            changed = list(segment.changed_extents(checksums))
+        else:
+            return
+        for start, end in changed:
+            data = segment.data[start:end]
+            self._send(wire.Write(segment.offset + start, data, xxh3_128_digest(data)), len(data))
+        self._index.put_segment(number, segment.offset, segment.layout, segment.checksums)
+
+    # ------------------------------------------------------------------------ after the final pass
+
+    def _check_unchanged(self, parent: _Directory, name: bytes, entry: Entry | None) -> None:
+        self._step()
+        try:
+            status = os.stat(name, dir_fd=parent.descriptor, follow_symlinks=False)
+        except FileNotFoundError:
+            status = None
+        if entry is None or status is None or not self._is_unchanged(entry, status):
+            raise ConflictError(
+                f"{inodes.shown(parent.path + name)} changed during the final copy",
+                hint="stop the process that writes to the volume, then try again",
+            )
+        if stat.S_ISDIR(status.st_mode):
+            descriptor = inodes.open_entry(parent.descriptor, name, inodes.DIRECTORY)
+            try:
+                directory = _Directory(descriptor, entry.id, name, parent.path + name + b"/")
+                for child, below in self._index.listing(entry.id, descriptor):
+                    self._check_unchanged(directory, child, below)
+            finally:
+                os.close(descriptor)
+
+    def _is_unchanged(self, entry: Entry, status: os.stat_result) -> bool:
+        if entry.stamp == _LINK_STAMP:
+            first = self._index.first_name(status)
+            return first is not None and first[0] == entry.id
+        stamp = inodes.stamp_of(status)
+        return stamp == entry.stamp or inodes.is_unmodified(
+            entry.stamp.removeprefix(_DIRECTORY_STAMP), stamp
+        )
+
+
+def _is_current(old: Entry | None, summary: bytes, status: os.stat_result) -> bool:
+    """Whether the target has the file as it is."""
+    return (
+        old is not None
+        and old.summary == summary
+        and inodes.is_same_atime(old.stamp, inodes.stamp_of(status))
+    )
+
+
+def _open_directory(parent: int, name: bytes, depth: int) -> int | None:
+    """None if it has disappeared or was replaced."""
+    if depth > DEPTH_MAX:
+        raise TooLargeError(f"the volume has directories that are more than {DEPTH_MAX} deep")
+    try:
+        return inodes.open_entry(parent, name, inodes.DIRECTORY)
+    except OSError as error:
+        if error.errno not in GONE:
+            raise
+        return None

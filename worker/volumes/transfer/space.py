@@ -1,0 +1,63 @@
+"""Keeps a copy from filling the file system that it is written to."""
+
+import os
+from typing import Final
+
+from common.errors import SystemFailureError
+
+RESERVE_BYTES_MAX: Final = 1024**3
+RESERVE_SHARE: Final = 0.05
+"""This much of the file system stays free, but at most ``RESERVE_BYTES_MAX``."""
+RESERVE_INODES: Final = 1024
+CHECK_BYTES_MAX: Final = 4 * 1024 * 1024
+"""Written between two checks."""
+FILE_BYTES: Final = 4096
+"""What a file or a write is assumed to take in addition to its data."""
+_MIB: Final = 1024 * 1024
+_HINT: Final = "free some space on the node, or choose another node"
+
+
+def disk_full_error() -> SystemFailureError:
+    """The error for ENOSPC and EDQUOT."""
+    return SystemFailureError("not enough space: the disk is full", hint=_HINT)
+
+
+class SpaceGuard:
+    """Checks the free space and inodes of a directory's file system."""
+
+    def __init__(self, directory: int) -> None:
+        self._directory = directory
+        self._allowance = 0
+
+    def require(self, data_bytes: int, files: int) -> None:
+        """Checks that this much fits beside the reserve.
+
+        Raises:
+            SystemFailureError: it does not.
+        """
+        found = os.fstatvfs(self._directory)
+        free = found.f_bavail * found.f_frsize
+        reserve = min(int(found.f_blocks * found.f_frsize * RESERVE_SHARE), RESERVE_BYTES_MAX)
+        if found.f_blocks and data_bytes + reserve > free:
+            raise SystemFailureError(
+                f"not enough space: {-(-data_bytes // _MIB)} MiB more are needed, {free // _MIB} MiB are free,"
+                f" and {reserve // _MIB} MiB must stay free",
+                hint=_HINT,
+            )
+        if found.f_files and files + RESERVE_INODES > found.f_favail:
+            raise SystemFailureError(
+                f"not enough space: {files} more inodes are needed, {found.f_favail} are free,"
+                f" and {RESERVE_INODES} must stay free",
+                hint=_HINT,
+            )
+        self._allowance = min(CHECK_BYTES_MAX, reserve // 2)
+
+    def spend(self, data_bytes: int) -> None:
+        """Accounts for a write or a new file before it happens.
+
+        Raises:
+            SystemFailureError: it would use the reserve.
+        """
+        self._allowance -= data_bytes + FILE_BYTES
+        if self._allowance < 0:
+            self.require(data_bytes, 1)
