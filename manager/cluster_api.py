@@ -42,6 +42,7 @@ from manager.cluster_listener import (
 from manager.forwarding.node_tunnel import CALL, REACH, REACHED, TO
 from manager.forwarding.node_tunnel import PROTOCOL as BYTES
 from manager.forwarding.session_relay import FOR, FROM, PASS_ON, RelayedStream, SessionRelay, join
+from manager.forwarding.volume_relay import MOVE, VOLUMES, VolumeRelay
 from manager.images.relay import BLOB, DIGEST, OFFSET, BlobRelay, WantedBlob
 from manager.logbroker import server as log_server
 from manager.logbroker.server import LOGS, answer
@@ -88,6 +89,11 @@ class ManagerRoutes:
         self._own_engine = own_engine
         self._relay = SessionRelay(manager.dial, clock)
         self._blobs = BlobRelay(manager.dial_backs, lambda: manager.dispatcher.images)
+        self._volume_relay = VolumeRelay(
+            manager.dial_backs,
+            lambda: manager.store.state.moves,
+            manager.dispatcher.ask_to_send_volumes,
+        )
 
     def routes(self) -> list[ClusterRoute]:
         """The routes for the cluster listener."""
@@ -96,6 +102,7 @@ class ManagerRoutes:
             ClusterRoute(method="POST", path=REACHED, access=Access.NODE, handler=self._reached),
             ClusterRoute(method="POST", path=REACH, access=Access.MANAGER, handler=self._reach),
             ClusterRoute(method="POST", path=BLOB, access=Access.NODE, handler=self._blob),
+            ClusterRoute(method="POST", path=VOLUMES, access=Access.NODE, handler=self._volumes),
             ClusterRoute(method="POST", path=LOGS, access=Access.MANAGER, handler=self._logs),
             ClusterRoute(method="POST", path=JOIN, access=Access.MANAGER, handler=self._join),
             ClusterRoute(method="POST", path=LEAVE, access=Access.MANAGER, handler=self._leave),
@@ -204,6 +211,20 @@ class ManagerRoutes:
             return await self._pass_on(request, caller, _relayed_bytes(BLOB, headers))
         node_id, _ = self._whose_session(request, caller)
         inbound = _joined(request, await self._blobs.open(node_id, wanted), "the node is gone")
+        async with closed_when_expired(inbound.close, caller, self._clock):
+            return await serve(inbound)
+        raise AssertionError("it has returned or raised")
+
+    async def _volumes(self, request: web.Request, caller: Caller) -> web.StreamResponse:
+        """The target of a move opens a stream to its source, which it cannot reach itself."""
+        move_id = request.headers.get(MOVE, "")
+        if not _CALL_ID.fullmatch(move_id):
+            raise InvalidInputError(f"{MOVE} is not a valid move id")
+        if not self._manager.leads:
+            return await self._pass_on(request, caller, _relayed_bytes(VOLUMES, {MOVE: move_id}))
+        node_id, _ = self._whose_session(request, caller)
+        outbound = await self._volume_relay.open(node_id, move_id)
+        inbound = _joined(request, outbound, "the node is gone")
         async with closed_when_expired(inbound.close, caller, self._clock):
             return await serve(inbound)
         raise AssertionError("it has returned or raised")

@@ -7,8 +7,9 @@ import random  # noqa: TID251 - only named as a type
 import re
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field, replace
+from functools import cached_property, partial
 from pathlib import Path
-from typing import Never, Self
+from typing import TYPE_CHECKING, Never, Self
 
 from aiohttp import web
 
@@ -27,12 +28,14 @@ from common.model.resources import GenericResource
 from common.registry_auth import decode_credentials
 from common.service_labels import PullPolicy
 from worker.agent.agent import Agent, AgentDependencies
+from worker.agent.container_config import SERVICE_ID_LABEL
 from worker.agent.disk import Disk
 from worker.agent.image_requests import ImageRequests
 from worker.agent.lease import lease_file
 from worker.agent.network_attachments import NetworkAttachments
 from worker.agent.session import Connect
 from worker.agent.state_file import StateFile
+from worker.agent.volume_sync import VolumeSync
 from worker.api import NodeParts, routes
 from worker.api.interfaces import ApiDependencies
 from worker.api.networks import OwnNetworks, report_route
@@ -82,6 +85,9 @@ from worker.runtime.oci_runtimes import Runtimes
 from worker.runtime.userns_remap import Remap
 from worker.volumes.local import LocalVolumes
 
+if TYPE_CHECKING:
+    from worker.volumes.moves.target import SourceLinks
+
 REMOVALS_AT_A_TIME = 16
 DATA_ROOT_MODE = 0o710
 """No other user of the host can access the files, logs, environments and volumes of containers, nor setuid programs
@@ -129,6 +135,7 @@ class WorkerNode:
 
     _image_port = 0
     _trust: TlsInfo | None = None
+    _agent: Agent | None = None
 
     def __init__(
         self, options: WorkerOptions, events: EventLog, clock: Clock, rng: random.Random
@@ -245,6 +252,16 @@ class WorkerNode:
         )
         """The networks of this node alone, for the API."""
 
+    @cached_property
+    def volume_sync(self) -> VolumeSync:
+        """Reports the volumes to the managers, and moves them."""
+        return VolumeSync(self._volumes, self._image_supply, self._clock)
+
+    def _has_service(self, service_id: str) -> bool:
+        return (self._agent is not None and self._agent.has_service(service_id)) or any(
+            found.config.labels.get(SERVICE_ID_LABEL) == service_id for found in self._engine.all()
+        )
+
     async def __aenter__(self) -> Self:
         self._runtimes.settled("")
         self._make_directories()
@@ -259,7 +276,9 @@ class WorkerNode:
             await asyncio.to_thread(self._build_cache.open)
             await self._images.open()
             await stack.enter_async_context(self._registries)
-            await self._volumes.open()
+            self._volumes.remove_container = partial(self._engine.remove, force=False)
+            self._volumes.has_service = self._has_service
+            await self._volumes.open(self._state_path.with_name("volumes"))
             stack.push_async_callback(self._restore_host)
             await stack.enter_async_context(self._runtime)
             await stack.enter_async_context(self._published)
@@ -461,8 +480,10 @@ class WorkerNode:
                 found.setdefault(names[item.interface], []).append(str(item.address.ip))
         return found
 
-    async def run_agent(self, node_id: str, connect: Connect, blobs: NodeBlobs) -> Never:
-        """Runs the agent until cancelled; containers go on. ``blobs`` are those of other nodes."""
+    async def run_agent(
+        self, node_id: str, connect: Connect, blobs: NodeBlobs, sources: "SourceLinks"
+    ) -> Never:
+        """Runs the agent until cancelled; containers go on. ``blobs`` and ``sources`` lead to other nodes."""
         async with self._cluster_networks.dataplane(node_id) as dataplane:
             machine = AgentDependencies(
                 containers=self._engine,
@@ -477,15 +498,27 @@ class WorkerNode:
                 attachments=self.network_attachments,
                 image_requests=self.image_requests,
                 connections=Established(self._clock),
+                volumes=self.volume_sync,
             )
+            self.volume_sync.begin(node_id)
+            self._agent = agent = Agent(node_id, connect, machine)
             self._image_supply.swarm = Swarm(managers=self.image_requests, nodes=blobs)
             try:
                 async with asyncio.TaskGroup() as group:
                     group.create_task(self._kept_images.run())
-                    await Agent(node_id, connect, machine).run()
+                    group.create_task(self.volume_sync.run(sources))
+                    await agent.run()
             finally:
-                self._image_supply.swarm = None
+                self._image_supply.swarm = self._agent = None
         raise AssertionError("the agent runs until it is cancelled")
+
+    async def abandon_volumes(self) -> None:
+        """Marks the volumes of services as stale: the swarm has removed this node. No agent may run.
+
+        Raises:
+            SystemFailureError: the disk failed.
+        """
+        await self._volumes.leave_swarm(is_removed=True)
 
     async def forget_tasks(self) -> None:
         """Removes the containers of all tasks, and the agent's state. No agent may run.
@@ -513,6 +546,7 @@ class WorkerNode:
         await self._cluster_networks.forget_cluster()
         StateFile(self._state_path).clear()
         lease_file(self._state_path).unlink(missing_ok=True)
+        await self._volumes.leave_swarm(is_removed=False)
         if failures:
             raise SystemFailureError(f"{len(failures)} containers cannot be removed: {failures[0]}")
 

@@ -2,6 +2,7 @@
 
 import asyncio
 from collections.abc import Collection, Mapping, Sequence
+from contextlib import nullcontext
 from dataclasses import dataclass, field
 
 from common.clock import Clock
@@ -293,7 +294,13 @@ class FakeVolumes:
     refusal: Exception | None = None
 
     async def acquire(
-        self, mount: Mount, container_id: str, *, layers: Sequence[str]
+        self,
+        mount: Mount,
+        container_id: str,
+        *,
+        layers: Sequence[str],
+        is_task: bool = False,
+        slot: object = None,
     ) -> VolumePlace:
         if self.refusal is not None:
             raise self.refusal
@@ -301,8 +308,11 @@ class FakeVolumes:
         self.hold(name, container_id)
         return VolumePlace(name=name, path=f"/volumes/{name}/_data")
 
-    def hold(self, name: str, container_id: str) -> None:
+    def hold(self, name: str, container_id: str, *, is_task: bool = False) -> None:
         self.held.add((name, container_id))
+
+    def writing(self, names: Collection[str]) -> nullcontext[None]:
+        return nullcontext()
 
     def options(self, name: str) -> Mapping[str, str]:
         return {}

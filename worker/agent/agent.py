@@ -32,6 +32,7 @@ from worker.agent.secrets_and_configs import SecretsAndConfigs
 from worker.agent.session import Connect, SessionDependencies, SessionLoop
 from worker.agent.state_file import StateFile
 from worker.agent.task_runner import TaskDependencies, TaskRunner, save_task
+from worker.agent.volume_sync import VolumeSync
 from worker.containers.record import Container
 
 _log = logging.getLogger(__name__)
@@ -59,6 +60,8 @@ class AgentDependencies:
     """Asks the managers about images; it outlives the agent."""
     connections: Connections | None = None
     """Waits for client connections to a task to end; None: connections are not waited for."""
+    volumes: VolumeSync | None = None
+    """Gets the volume assignments, and reports the volumes; None: nothing is reported."""
 
 
 class Agent:
@@ -111,6 +114,7 @@ class Agent:
             or ImageRequests(NoImages(), deps.clock, id_source(deps.rng)),
             clock=deps.clock,
             rng=deps.rng,
+            volumes=deps.volumes,
         )
 
     async def run(self) -> Never:
@@ -197,6 +201,11 @@ class Agent:
             elif not task_id:
                 self._attachment_reports.container_changed(container)
         raise AssertionError("the engine's stream of changes ended")
+
+    def has_service(self, service_id: str) -> bool:
+        """Whether a task of the service is assigned to this node."""
+        tasks = (runner.task for runner in self._runners.values())
+        return any(task is not None and task.service_id == service_id for task in tasks)
 
     def _exists(self, container: Container) -> bool:
         return self._deps.containers.get(container.id) is not None

@@ -2,6 +2,7 @@
 
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import replace
+from posixpath import normpath
 
 from common.errors import InvalidInputError
 from common.generic_resources import is_device_kind
@@ -12,7 +13,9 @@ from common.model.resources import GenericResource, ResourceRequirements
 from common.model.task import NetworkAttachment, Task, task_name
 from common.run_options import Device, run_options
 from common.template import expand_spec, facts_of
+from common.volume_labels import keeps_anonymous_volumes
 from worker.containers.record import (
+    Container,
     ContainerConfig,
     DeviceMapping,
     DeviceRequest,
@@ -20,7 +23,11 @@ from worker.containers.record import (
     PortBinding,
 )
 from worker.network.attachment import Join
+from worker.volumes.volume import SlotVolumes
 
+SERVICE_ID_LABEL = "com.docker.swarm.service.id"
+_SERVICE_NAME_LABEL = "com.docker.swarm.service.name"
+_STACK_LABEL = "com.docker.stack.namespace"
 _BRIDGE = "bridge"
 
 
@@ -55,8 +62,8 @@ def container_of(
         resources=task.spec.resources or ResourceRequirements(),
         labels={
             "com.docker.swarm.node.id": node_id,
-            "com.docker.swarm.service.id": task.service_id,
-            "com.docker.swarm.service.name": task.service_name,
+            SERVICE_ID_LABEL: task.service_id,
+            _SERVICE_NAME_LABEL: task.service_name,
             "com.docker.swarm.task": "",
             "com.docker.swarm.task.id": task.id,
             "com.docker.swarm.task.name": task_name(task),
@@ -67,6 +74,34 @@ def container_of(
         network=_network(task, network_name),
         joins=joins_of(task, network_name),
     )
+
+
+def with_slot_volumes(
+    config: ContainerConfig, task: Task, containers: Callable[[], Iterable[Container]]
+) -> ContainerConfig:
+    """Gives the task the anonymous volumes of its slot, if its service keeps them; ``containers`` are the node's."""
+    if not keeps_anonymous_volumes(task.service_labels):
+        return config
+    slot = config.name.removesuffix(task.id)
+    earlier = (
+        container
+        for container in containers()
+        if container.config.labels.get(SERVICE_ID_LABEL) == task.service_id
+        and container.config.name == slot + container.config.task_id
+        and container.started_at
+    )
+    last = max(earlier, key=lambda container: container.started_at, default=None)
+    points = last.mounts if last else ()
+    labels = {_SERVICE_NAME_LABEL: task.service_name}
+    if _STACK_LABEL in task.service_labels:
+        labels[_STACK_LABEL] = task.service_labels[_STACK_LABEL]
+    volumes = SlotVolumes(
+        service_id=task.service_id,
+        slot=task.slot,
+        labels=labels,
+        previous={normpath(point.destination): point.name for point in points if point.name},
+    )
+    return replace(config, slot_volumes=volumes)
 
 
 def with_host_ports(config: ContainerConfig, ports: Iterable[PortConfig]) -> ContainerConfig:

@@ -45,7 +45,7 @@ class Exclusion:
         """Adds a task's container, running or not. Adding it again has no effect."""
         if container.id not in self._resources:
             self._resources[container.id] = resources = frozenset(
-                exclusive_resources(container.config)
+                (*exclusive_resources(container.config), *_mounted_volumes(container))
             )
             for resource in resources:
                 self._containers.setdefault(resource, set()).add(container.id)
@@ -69,8 +69,7 @@ class Exclusion:
 
 def exclusive_resources(config: ContainerConfig) -> Iterator[ExclusiveResource]:
     """What a task's container does not share: volumes and directories that it may write to, host ports, addresses."""
-    # By the service's name, not its id: a stack that is removed and deployed again has the same volumes.
-    slot = config.name.removesuffix(f".{config.task_id}")
+    slot = _slot_of(config)
     for mount in config.spec.mounts:
         place = _mount_resource(mount)
         if place:
@@ -83,6 +82,18 @@ def exclusive_resources(config: ContainerConfig) -> Iterator[ExclusiveResource]:
             yield ExclusiveResource(
                 what=f"address {address} of network {join.network_name or join.network_id}"
             )
+
+
+def _mounted_volumes(container: Container) -> Iterator[ExclusiveResource]:
+    """Includes anonymous volumes, which have no name in the spec: the next task of the slot may get them."""
+    for point in container.mounts:
+        if point.name and not point.read_only:
+            yield ExclusiveResource(what=f"volume {point.name}", slot=_slot_of(container.config))
+
+
+def _slot_of(config: ContainerConfig) -> str:
+    # By the service's name, not its id: a stack that is removed and deployed again has the same volumes.
+    return config.name.removesuffix(f".{config.task_id}")
 
 
 def _mount_resource(mount: Mount) -> str:

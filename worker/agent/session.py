@@ -57,6 +57,7 @@ from worker.agent.lease import Lease
 from worker.agent.log_streams import LogStreams
 from worker.agent.network_attachments import NetworkAttachments
 from worker.agent.reporter import Reporter
+from worker.agent.volume_sync import VolumeSync
 
 BACKOFF_FIRST_SECONDS: Final = 0.1
 BACKOFF_LONGEST_SECONDS: Final = 8.0
@@ -116,6 +117,7 @@ class SessionDependencies:
     image_requests: ImageRequests
     clock: Clock
     rng: random.Random
+    volumes: VolumeSync | None = None
 
 
 class SessionLoop:
@@ -165,6 +167,8 @@ class SessionLoop:
                 self._outage.note(reason_of(errors.exceptions[0]))
         finally:
             self._deps.attachments.close()
+            if self._deps.volumes is not None:
+                self._deps.volumes.end_session()
             channel.close()
         return session.is_open
 
@@ -237,6 +241,8 @@ class _Session:
                     self._user.assign(self._keeper.assignments)
             case NetworkAttached():
                 self._deps.attachments.handle_response(message)
+            case VolumeAssignments() | SendVolumes() if self._deps.volumes is not None:
+                self._deps.volumes.handle(message)
             case NodeTold() | DialBack() | VolumeAssignments() | SendVolumes():
                 pass  # handled where the channel was opened
             case ReportTaken(number=number):
@@ -288,6 +294,8 @@ class _Session:
             group.create_task(self._deps.image_requests.serve(self._channel))
         else:
             self._deps.image_requests.expect_nothing()
+        if self._deps.volumes is not None:
+            group.create_task(self._deps.volumes.report(self._channel))
         group.create_task(self._send_heartbeats(group))
         group.create_task(self._send_description_changes())
 

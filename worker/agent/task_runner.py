@@ -16,7 +16,7 @@ from common.model.node import NodeDescription
 from common.model.task import PortStatus, Task, TaskState, TaskStatus
 from common.service_labels import PullPolicy, drain_seconds, pull_policy
 from common.template import facts_of
-from worker.agent.container_config import container_of, with_host_ports
+from worker.agent.container_config import container_of, with_host_ports, with_slot_volumes
 from worker.agent.dataplane_sync import DataplaneSync
 from worker.agent.exclusion import Exclusion
 from worker.agent.interfaces import Connections, Containers, Images
@@ -399,6 +399,7 @@ class TaskRunner:
         await self._wait_for_networks()
         names = deps.dataplane_sync.network_name
         config = container_of(self.task, deps.node_id, deps.describe(), names)
+        config = with_slot_volumes(config, self.task, deps.containers.all)
         await self._reserve_ports()
         container = await deps.containers.create(with_host_ports(config, self._ports))
         self._set_container(container)

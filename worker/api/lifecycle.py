@@ -31,11 +31,16 @@ class Lifecycle:
     """Handlers of ``POST /containers/…`` and ``DELETE /containers/…``."""
 
     def __init__(
-        self, engine: LocalEngine, images: ImageStore, describe: Callable[[], Node], clock: Clock
+        self,
+        engine: LocalEngine,
+        images: ImageStore,
+        describe: Callable[[], Node],
+        clock: Clock,
+        why_stale: Callable[[str], str],
     ) -> None:
-        """``describe`` returns facts about the node, at each request."""
+        """``describe`` returns facts about the node, at each request; ``why_stale`` why a volume is stale, or ""."""
         self._engine, self._images, self._describe = engine, images, describe
-        self._clock = clock
+        self._clock, self._why_stale = clock, why_stale
 
     def _id(self, request: web.Request) -> str:
         return self._engine.find(request.match_info["id"]).id
@@ -53,7 +58,14 @@ class Lifecycle:
         name = request.query.get("name", "")
         creation = creation_of(wire, name=name, node=self._describe(), image=facts)
         container = await self._engine.create(creation.config)
-        return json_response({"Id": container.id, "Warnings": list(creation.warnings)}, status=201)
+        stale = [
+            f"volume {point.name} on this node is stale: {why}"
+            for point in container.mounts
+            if point.name and (why := self._why_stale(point.name))
+        ]
+        return json_response(
+            {"Id": container.id, "Warnings": [*creation.warnings, *stale]}, status=201
+        )
 
     async def start(self, request: web.Request) -> web.Response:
         """``POST /containers/{id}/start``: 304 when it runs already."""

@@ -50,7 +50,9 @@ def routes(
     images, engine, network, volumes = parts.images, parts.engine, parts.network, parts.volumes
     image, container = Images(images, engine, transfers), Containers(engine, images, clock)
     volume = Volumes(volumes)
-    lifecycle = Lifecycle(engine, images, lambda: node_of(engine, network), clock)
+    lifecycle = Lifecycle(
+        engine, images, lambda: node_of(engine, network), clock, volumes.assigned.stale
+    )
     attach, exec_ = Attach(engine), Execs(engine)
     stats = Stats(engine, clock, memory_bytes=memory_bytes())
     archive, commits = Archive(engine), Commits(engine, images)

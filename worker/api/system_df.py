@@ -89,8 +89,11 @@ class SystemDf:
                 size = await self._volumes.size(volume.name)
             except NotFoundError:
                 continue
-            usage = {"Size": size, "RefCount": len(self._volumes.users(volume.name))}
-            one = render_volume(volume, self._volumes.path(volume.name))
+            references = len(self._volumes.users(volume.name))
+            if not references and not self._volumes.is_dangling(volume):
+                references = 1  # clients count a volume without references as reclaimable
+            usage = {"Size": size, "RefCount": references}
+            one = render_volume(volume, self._volumes)
             shown.append({**one, "UsageData": usage})
         return shown
 

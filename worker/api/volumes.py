@@ -12,6 +12,7 @@ from common.engine_api.http import filters, flag, json_response, read_json
 from common.engine_json import parse, rfc3339
 from common.errors import InvalidInputError, NotFoundError, NotImplementedHereError
 from common.model.container_spec import Driver
+from worker.volumes.assigned import AssignedVolumes
 from worker.volumes.local import LocalVolumes, Volume
 
 FILTERS = ("dangling", "driver", "label", "name")
@@ -91,28 +92,45 @@ class Volumes:
         )
 
     def _shows(self, wanted: Filters, volume: Volume) -> bool:
-        is_used = bool(self._volumes.users(volume.name))
         return (
-            wanted.accepts("dangling", lambda value: (value in ("1", "true")) == (not is_used))
+            wanted.accepts(
+                "dangling",
+                lambda value: (value in ("1", "true")) == self._volumes.is_dangling(volume),
+            )
             and wanted.accepts("driver", lambda driver: driver == "local")
             and wanted.accepts_labels(volume.shown_labels)
         )
 
     def _render(self, volume: Volume) -> dict[str, Any]:
-        return render_volume(volume, self._volumes.path(volume.name))
+        return render_volume(volume, self._volumes)
 
 
-def render_volume(volume: Volume, path: str) -> dict[str, Any]:
+def render_volume(volume: Volume, volumes: LocalVolumes) -> dict[str, Any]:
     """Engine API ``Volume``."""
+    status = _status(volume, volumes.assigned)
     return {
         "CreatedAt": rfc3339(volume.created_at),
         "Driver": "local",
         "Labels": dict(volume.shown_labels),
-        "Mountpoint": path,
+        "Mountpoint": volumes.path(volume.name),
         "Name": volume.name,
         "Options": dict(volume.options) or None,
         "Scope": "local",
+        **({"Status": status} if status else {}),
     }
+
+
+def _status(volume: Volume, assignments: AssignedVolumes) -> dict[str, Any]:
+    """What the swarm last said about a volume; empty if nothing."""
+    assigned = assignments.get(volume.name)
+    services = list(assigned.services) if assigned else []
+    if volume.move_id or assignments.move_of(volume.name):
+        return {"State": "moving", "Services": services}
+    if assigned is None:
+        return {}
+    if assigned.stale:
+        return {"State": "stale", "Services": services, "Reason": assigned.stale}
+    return {"State": "current" if assigned.is_claimed else "assigned", "Services": services}
 
 
 def _says_all(wanted: Filters) -> bool:

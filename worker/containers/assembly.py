@@ -85,7 +85,7 @@ class Assembler:
             with disk_errors():
                 self.records.make(container.id)
             wanted = mounts_of(container.config.spec, image)
-            points = [await self._mount_point(container.id, mount, image) for mount in wanted]
+            points = [await self._mount_point(container, mount, image) for mount in wanted]
             made = replace(container, mounts=tuple(points))
             self.records.write(made)
         except BaseException:
@@ -94,11 +94,17 @@ class Assembler:
         return made
 
     async def _mount_point(
-        self, container_id: str, mount: Mount, image: ResolvedImage
+        self, container: Container, mount: Mount, image: ResolvedImage
     ) -> MountPoint:
         name, source = "", mount.source
         if mount.type is MountType.VOLUME:
-            place = await self._backends.volumes.acquire(mount, container_id, layers=image.layers)
+            place = await self._backends.volumes.acquire(
+                mount,
+                container.id,
+                layers=image.layers,
+                is_task=bool(container.config.task_id),
+                slot=container.config.slot_volumes,
+            )
             name, source = place.name, place.path
         elif mount.type is MountType.BIND:
             await asyncio.to_thread(_check_bind_source, mount)
@@ -242,7 +248,9 @@ class Assembler:
         self._backends.images.hold(container.image_id, container.id)
         for point in container.mounts:
             if point.name:
-                self._backends.volumes.hold(point.name, container.id)
+                self._backends.volumes.hold(
+                    point.name, container.id, is_task=bool(container.config.task_id)
+                )
 
     async def remove_leftovers(self, running: Sequence[Container]) -> None:
         """Removes networks and volumes that a crash has left without a container."""

@@ -161,6 +161,7 @@ class ContainerFiles:
             NotFoundError: there is no such container or path.
             InvalidInputError: a damaged archive, or one that contradicts what is there; a part of it may be there.
             ForbiddenError: the path is read-only.
+            UnavailableError: a volume of the container is being moved.
             SystemFailureError: the disk failed; a part of it may be there.
         """
         tree_path(path)
@@ -172,6 +173,9 @@ class ContainerFiles:
                 live.lock.release()
             else:  # it may not be started in the middle
                 stack.callback(live.lock.release)
+            points = live.container.mounts
+            writable = [point.name for point in points if point.name and not point.read_only]
+            stack.enter_context(self._volumes.writing(writable))
             order = self._order(live, Work.PUT, path)
             order = _with_manner(order, live.container, is_strict=is_strict, as_user=as_user)
             helper = await stack.enter_async_context(a_helper(order))

@@ -1,6 +1,7 @@
 """Interfaces of the parts that the local engine uses: runtime, images, networks, volumes, ports."""
 
 from collections.abc import Collection, Mapping, Sequence
+from contextlib import AbstractContextManager
 from typing import Protocol
 
 from common.model.container_spec import Mount
@@ -16,7 +17,7 @@ from worker.runtime.bundle import (
     RunLease,
     Usage,
 )
-from worker.volumes.volume import VolumePlace
+from worker.volumes.volume import SlotVolumes, VolumePlace
 
 
 class Streams(Protocol):
@@ -269,13 +270,22 @@ class Volumes(Protocol):
     """The node's volumes (``worker.volumes.local`` is it)."""
 
     async def acquire(
-        self, mount: Mount, container_id: str, *, layers: Sequence[str]
+        self,
+        mount: Mount,
+        container_id: str,
+        *,
+        layers: Sequence[str],
+        is_task: bool = False,
+        slot: SlotVolumes | None = None,
     ) -> VolumePlace:
         """The volume of a mount; creates it, and fills it from the image, if it does not exist.
 
-        Without a source it is an anonymous one. ``layers`` are the image's, topmost first.
+        Without a source it is an anonymous one: a new one, or that of ``slot``. ``layers`` are the image's, topmost
+        first.
 
         Raises:
+            ConflictError: it is missing, or it is stale and the container is a task's.
+            UnavailableError: it is being moved.
             InvalidInputError: a name, driver or option that cannot be.
             SystemFailureError: the machine refused; nothing was made.
         """
@@ -285,8 +295,16 @@ class Volumes(Protocol):
         """The driver options of a volume; empty for a plain directory."""
         ...
 
-    def hold(self, name: str, container_id: str) -> None:
+    def hold(self, name: str, container_id: str, *, is_task: bool = False) -> None:
         """Registers, after a restart, that a container uses a volume."""
+        ...
+
+    def writing(self, names: Collection[str]) -> AbstractContextManager[None]:
+        """Marks a copy into these volumes.
+
+        Raises:
+            UnavailableError: one is being moved.
+        """
         ...
 
     async def begin(
@@ -296,6 +314,8 @@ class Volumes(Protocol):
 
         Raises:
             NotFoundError: it has been removed.
+            ConflictError: it is missing, or it is stale and the container is a task's.
+            UnavailableError: it is being moved.
             SystemFailureError: it cannot be mounted.
         """
         ...

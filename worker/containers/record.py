@@ -8,6 +8,7 @@ from common.model.container_spec import ContainerSpec, Driver, HealthConfig
 from common.model.fields import Timestamp
 from common.model.resources import ResourceRequirements
 from worker.network.attachment import Attachment, Join
+from worker.volumes.volume import SlotVolumes
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -153,6 +154,8 @@ class ContainerConfig:
     cmd_given: tuple[str, ...] | None = None
     joins: tuple[Join, ...] = ()
     """The networks it is on when ``network`` is the name of one; () is the default bridge alone, where that says so."""
+    slot_volumes: SlotVolumes | None = None
+    """Set for a task that keeps the anonymous volumes of its slot."""
 
 
 class ContainerState(StrEnum):

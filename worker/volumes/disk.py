@@ -5,7 +5,9 @@ as long as a container runs with it (``local.py``). So nothing here ever removes
 """
 
 import os
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from contextlib import suppress
+from enum import Enum, auto
 from pathlib import Path
 from typing import Protocol
 
@@ -29,6 +31,14 @@ ROOT_MODE = 0o710
 """Root in a container makes set-user-id programs in a volume: no user of the host may come to run them."""
 
 Fill = Callable[[Sequence[str], str, str], bool]
+
+
+class Content(Enum):
+    """What is in a volume's directory."""
+
+    ABSENT = auto()
+    EMPTY = auto()
+    DATA = auto()
 
 
 class Mounting(Protocol):
@@ -58,6 +68,7 @@ class VolumeDisk:
         """Reads all volumes; removes incomplete ones."""
         self._root.mkdir(parents=True, exist_ok=True, mode=ROOT_MODE)
         self._root.chmod(ROOT_MODE)
+        sync_directory(self._root.parent)
         for old in list(self._root.glob(f"{_REPLACED}*")):
             place = self._root / old.name.removeprefix(_REPLACED)
             if not place.exists():  # a crash between the two renames of ``install``
@@ -70,20 +81,48 @@ class VolumeDisk:
             found[path.name] = _read(path)
         return found
 
+    def read(self, name: str) -> Volume | None:
+        """The record of a volume; None if its directory is gone."""
+        place = self._root / name
+        if not place.is_dir():
+            return None
+        volume = _read(place)
+        return volume if volume.options or (place / _DATA).is_dir() else None
+
+    def contents(self, names: Iterable[str]) -> dict[str, Content]:
+        """What each of these volumes without options contains. One that cannot be read counts as having data."""
+        found = {}
+        for name in names:
+            try:
+                with os.scandir(self.path(name)) as entries:
+                    found[name] = Content.EMPTY if next(entries, None) is None else Content.DATA
+            except (FileNotFoundError, NotADirectoryError):
+                found[name] = Content.ABSENT
+            except OSError:
+                found[name] = Content.DATA
+        return found
+
     def make(self, volume: Volume, layers: Sequence[str], target: str) -> None:
         """Creates a volume and fills it from the layers; it appears under its name when it is complete."""
-        new = self._root / f"{_NEW}{volume.name}"
+        new, place = self._root / f"{_NEW}{volume.name}", self._root / volume.name
         remove_tree(str(new))
         try:
             (new / _DATA).mkdir(parents=True)
             new.chmod(0o701)
             if layers:
                 self._fill_mounted(volume, layers, target, str(new / _DATA))
-            self._record(volume, new)
-            new.rename(self._root / volume.name)
-        except BaseException:
+            if _is_durable(volume):
+                _sync_content(new / _DATA)
+            if place.exists():  # only its content has disappeared
+                (new / _DATA).rename(place / _DATA)
+                self._record(volume, place)
+            else:
+                self._record(volume, new)
+                new.rename(place)
+        finally:
             remove_tree(str(new))
-            raise
+        if _is_durable(volume):
+            sync_directory(self._root)
 
     def stage(self, key: str) -> str:
         """Creates an empty staging directory, and returns its path."""
@@ -117,14 +156,6 @@ class VolumeDisk:
             old.rename(staging)
         sync_directory(self._root)
 
-    def has_data(self, name: str) -> bool:
-        """Whether the volume's directory has an entry."""
-        try:
-            with os.scandir(self.path(name)) as entries:
-                return next(entries, None) is not None
-        except FileNotFoundError:
-            return False
-
     def fill_empty(self, volume: Volume, layers: Sequence[str], target: str) -> None:
         """Fills an empty volume that no other container uses, as a new one."""
         data = Path(self.path(volume.name))
@@ -140,7 +171,9 @@ class VolumeDisk:
         try:
             (new / _DATA).mkdir(parents=True)
             if self._fill(layers, target, str(new / _DATA)):
+                _sync_content(new / _DATA)
                 (new / _DATA).rename(data)
+                sync_directory(data.parent)
         finally:
             remove_tree(str(new))
 
@@ -166,14 +199,16 @@ class VolumeDisk:
 
     @staticmethod
     def _record(volume: Volume, directory: Path) -> None:
-        """Writes the record; durably for a volume that a user has created."""
+        """Writes the record; durably for a volume that outlives its container."""
         new = directory / f"{_RECORD}.new"
         with new.open("wb") as file:
             file.write(encode(volume))
             file.flush()
-            if not volume.is_anonymous or volume.is_kept:
+            if _is_durable(volume):
                 os.fsync(file.fileno())
         new.rename(directory / _RECORD)
+        if _is_durable(volume):
+            sync_directory(directory)
 
     def remove(self, volume: Volume) -> None:
         """Removes a volume; of one with options only the mount point, never its content."""
@@ -181,8 +216,10 @@ class VolumeDisk:
         gone = self._root / f"{_GONE}{volume.name}"
         remove_tree(str(gone))
         if volume.options:
-            Path(self.path(volume.name)).rmdir()
-        (self._root / volume.name).rename(gone)
+            with suppress(FileNotFoundError):
+                Path(self.path(volume.name)).rmdir()
+        with suppress(FileNotFoundError):  # it was deleted by hand
+            (self._root / volume.name).rename(gone)
         remove_tree(str(gone))
 
     def mount(self, volume: Volume) -> None:
@@ -193,6 +230,18 @@ class VolumeDisk:
         """Unmounts it."""
         if volume.options:
             self._mounting.unmount(self.path(volume.name))
+
+
+def _is_durable(volume: Volume) -> bool:
+    return not volume.is_anonymous or volume.is_kept
+
+
+def _sync_content(directory: Path) -> None:
+    """Makes a new directory durable, with the files that were copied into it."""
+    if any(directory.iterdir()):
+        sync_filesystem(str(directory))
+    else:
+        sync_directory(directory)
 
 
 def _read(path: Path) -> Volume:

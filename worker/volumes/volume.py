@@ -1,8 +1,10 @@
 """A volume's record, and the rules for its name and for paths in it."""
 
+import hashlib
 import re
 from collections.abc import Mapping
 from dataclasses import dataclass, field
+from posixpath import normpath
 
 from common.errors import InvalidInputError
 
@@ -24,11 +26,32 @@ class Volume:
     """It is anonymous and stays all the same: it was made by itself, or its container went without it."""
     move_id: str = ""
     """The move that installed it, until the outcome of that move is known. Until then nothing may use it."""
+    service_id: str = ""
+    """The service that keeps this anonymous volume for the tasks of a slot."""
+    slot_key: str = ""
+    """``SlotVolumes.key`` of that slot and mount."""
 
     @property
     def shown_labels(self) -> Mapping[str, str]:
         """The labels, with Docker's label for anonymous volumes."""
         return {**self.labels, ANONYMOUS_LABEL: ""} if self.is_anonymous else self.labels
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class SlotVolumes:
+    """Gives a task the anonymous volumes of its slot (``swarmd.volume.keep-anonymous``)."""
+
+    service_id: str
+    slot: int
+    labels: Mapping[str, str] = field(default_factory=dict)
+    """Added to the volumes."""
+    previous: Mapping[str, str] = field(default_factory=dict)
+    """The volumes of the slot's previous container by target. An ordinary anonymous one is taken over."""
+
+    def key(self, target: str) -> str:
+        """The identity of the slot's volume at a target, and the name of a new one."""
+        text = f"{self.service_id}\0{self.slot}\0{normpath(target)}"
+        return hashlib.sha256(text.encode(errors="surrogateescape")).hexdigest()
 
 
 _NAME = re.compile(r"[a-zA-Z0-9][a-zA-Z0-9_.-]+")

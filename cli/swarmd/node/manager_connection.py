@@ -33,6 +33,7 @@ from manager.cluster_api import DISPATCH
 from manager.forwarding.node_tunnel import CALL, OPEN_SECONDS_MAX, REACHED, TO
 from manager.forwarding.node_tunnel import PROTOCOL as BYTES
 from manager.forwarding.session_relay import PASS_ON
+from manager.forwarding.volume_relay import MOVE, VOLUMES
 from manager.images.relay import BLOB, DIGEST, OFFSET
 from manager.raft.membership import Peer
 
@@ -281,6 +282,17 @@ class ManagerDialer:
             path=BLOB,
             protocol=BYTES,
             headers={**headers, TO: node_id, DIGEST: digest, OFFSET: str(offset)},
+            seconds_max=OPEN_SECONDS_MAX,
+        )
+        return ByteStream(await self.stream(target, byte_stream.BOUNDS))
+
+    async def volumes(self, move_id: str, address: str, headers: Mapping[str, str]) -> ByteStream:
+        """Opens a byte stream to the source of a move."""
+        target = StreamTarget(
+            address=address,
+            path=VOLUMES,
+            protocol=BYTES,
+            headers={**headers, MOVE: move_id},
             seconds_max=OPEN_SECONDS_MAX,
         )
         return ByteStream(await self.stream(target, byte_stream.BOUNDS))

@@ -18,7 +18,6 @@ from cli.swarmd.node.certificate_renewal import (
     renew_at_managers,
     renew_locally,
 )
-from cli.swarmd.node.image_links import ImageLinks
 from cli.swarmd.node.manager_connection import (
     Dial,
     ManagerConnection,
@@ -26,6 +25,7 @@ from cli.swarmd.node.manager_connection import (
     ObservedChannel,
 )
 from cli.swarmd.node.node_tunnel import NodeTunnel
+from cli.swarmd.node.peer_links import PeerLinks, SourceDialer
 from cli.swarmd.node.state_directory import Membership, NodePaths
 from common.aio.doorbell import Doorbell
 from common.clock import Clock
@@ -75,7 +75,7 @@ class MemberDependencies:
     clock: Clock
     rng: random.Random
     share_port: int = 0
-    """Where other nodes get images from this one; 0: only through the managers."""
+    """Where other nodes get images and volumes from this one; 0: only through the managers."""
 
 
 class Member:
@@ -93,8 +93,9 @@ class Member:
         self._dialer = ManagerDialer(self.tls, membership.cluster_id)
         self._leader_connection = ManagerConnection(self._dial_dispatcher, deps.clock, deps.rng)
         self._tunnel = NodeTunnel(self._dial_back, deps.api.connect)
-        self._images = ImageLinks(deps.worker, self._dial_back)
-        deps.worker.image_requests.on_send_blob = self._images.on_send_blob
+        self._peers = PeerLinks(deps.worker, self._dial_back, deps.clock)
+        deps.worker.image_requests.on_send_blob = self._peers.on_request
+        deps.worker.volume_sync.on_send_volumes = self._peers.on_request
         self.renewal = CertificateRenewal(
             self.tls,
             self._renew_certificate,
@@ -219,19 +220,20 @@ class Member:
             await asyncio.wait(tasks)
 
     async def _run_agent(self, connect: Connect) -> Never:
-        membership, images = self.membership, self._images
+        membership, peers = self.membership, self._peers
+        sources = SourceDialer(self.tls, membership.cluster_id, self._volumes_through_managers)
         async with (
             NodeBlobsClient(
                 self.tls.client, self._blob_through_managers, self._deps.clock
             ) as blobs,
-            images.listening(
+            peers.listening(
                 membership.listen_host, self._deps.share_port, self.tls, membership.cluster_id
             ),
             asyncio.TaskGroup() as group,
         ):
-            sending = group.create_task(images.run())
+            sending = group.create_task(peers.run())
             try:
-                await self._deps.worker.run_agent(membership.node_id, connect, blobs)
+                await self._deps.worker.run_agent(membership.node_id, connect, blobs, sources)
             finally:
                 sending.cancel()
         raise AssertionError("the agent runs until it is cancelled")
@@ -292,6 +294,10 @@ class Member:
     async def _blob_through_managers(self, node_id: str, digest: str, offset: int) -> ByteStream:
         """Opens the byte stream with a blob of a node that this one cannot reach."""
         return await self._dial_leader(partial(self._dialer.blob, node_id, digest, offset))
+
+    async def _volumes_through_managers(self, move_id: str) -> ByteStream:
+        """Opens a byte stream to the source of a move that this node cannot reach."""
+        return await self._dial_leader(partial(self._dialer.volumes, move_id))
 
     async def _dial_leader(self, dial: Dial[ByteStream]) -> ByteStream:
         """Opens a byte stream to the leader, also to this node's own manager."""

@@ -42,6 +42,7 @@ class FakeWorker:
     trust: TlsInfo | None = None
     data_path_address: str = ""
     image_requests: SimpleNamespace = field(default_factory=SimpleNamespace)
+    volume_sync: SimpleNamespace = field(default_factory=SimpleNamespace)
 
     def show_trust(self, trust: TlsInfo | None) -> None:
         self.trust = trust
@@ -49,13 +50,18 @@ class FakeWorker:
     def show_data_path(self, address: str) -> None:
         self.data_path_address = address
 
+    async def abandon_volumes(self) -> None:
+        pass
+
     async def forget_tasks(self) -> None:
         pass
 
     async def image_manifest(self, name: object, _registry_auth: str) -> tuple[str, bytes]:
         raise UnavailableError(f"no registry for {name}")
 
-    async def run_agent(self, _node_id: str, _connect: object, _blobs: object) -> None:
+    async def run_agent(
+        self, _node_id: str, _connect: object, _blobs: object, _sources: object
+    ) -> None:
         await asyncio.Event().wait()
 
 

@@ -4,9 +4,10 @@ import asyncio
 from types import SimpleNamespace
 from typing import Any, cast
 
-from cli.swarmd.node.image_links import SENT_MAX, ImageLinks
+from cli.swarmd.node.peer_links import SENT_MAX, PeerLinks
 from common.errors import UnavailableError
 from common.protocol.image_messages import SendBlob
+from tests.support.fake_clock import FakeClock
 
 
 class Node:
@@ -14,7 +15,7 @@ class Node:
         self.sent: list[str] = []
         self.fault: Exception | None = None
         worker = SimpleNamespace(blob_server=SimpleNamespace(send=self.send))
-        self.links = ImageLinks(cast("Any", worker), self.answer)
+        self.links = PeerLinks(cast("Any", worker), self.answer, FakeClock())
 
     async def answer(self, request_id: str) -> Any:
         if self.fault is not None:
@@ -27,7 +28,7 @@ class Node:
     def ask(self, count: int) -> None:
         for number in range(count):
             request = SendBlob(request_id=str(number), digest="sha256:", offset=0)
-            self.links.on_send_blob(request)
+            self.links.on_request(request)
 
     async def work(self) -> None:
         """Until all that was asked for is done, or has failed."""

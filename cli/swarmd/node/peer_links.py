@@ -1,0 +1,160 @@
+"""Connects this node to others for images and volumes: directly at ``--share-port``, or through the managers."""
+
+import asyncio
+import logging
+from collections import Counter, deque
+from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import asynccontextmanager
+from typing import Final, Never
+
+from aiohttp import web
+
+from cli.swarmd.node.addresses import with_port
+from common.clock import Clock
+from common.errors import ForbiddenError, SwarmdError, SystemFailureError
+from common.pki.files import Tls
+from common.pki.identity import PeerIdentity
+from common.protocol.byte_stream import BOUNDS, ByteStream
+from common.protocol.image_messages import SendBlob
+from common.protocol.upgrade import StreamTarget, accept, dial, serve
+from common.protocol.volume_messages import SendVolumes
+from manager.cluster_listener import (
+    Access,
+    Caller,
+    ClusterListener,
+    ClusterRoute,
+    closed_when_expired,
+)
+from manager.forwarding.node_tunnel import PROTOCOL
+from manager.forwarding.volume_relay import VOLUMES
+from worker.images.sharing.client import PATH
+from worker.node import WorkerNode
+
+SENT_MAX: Final = 16
+"""Blobs that are sent through the managers at a time; and as many streams of volume moves."""
+DIRECT_SECONDS_MAX: Final = 3.0
+"""For a connection to the source of a move, before the leader is asked to relay."""
+ANY_HOST: Final = "0.0.0.0"  # noqa: S104 - every request needs a certificate of the swarm
+log = logging.getLogger("swarmd.node")
+
+
+class PeerLinks:
+    """The listener at ``--share-port``, and the blobs and volumes that managers ask for."""
+
+    def __init__(
+        self, worker: WorkerNode, answer: Callable[[str], Awaitable[ByteStream]], clock: Clock
+    ) -> None:
+        """``answer`` opens the byte stream to the leader for a request with this id."""
+        self._worker, self._answer, self._clock = worker, answer, clock
+        self._requests: deque[SendBlob | SendVolumes] = deque()
+        self._has_requests = asyncio.Event()
+        self._counts = Counter[type]()
+
+    @asynccontextmanager
+    async def listening(
+        self, host: str, port: int, tls: Tls, cluster_id: str
+    ) -> AsyncIterator[None]:
+        """Other nodes can get blobs and volumes directly within this context, if the port is free; 0 is none."""
+        if not port:
+            yield
+            return
+        listener = ClusterListener(
+            with_port(host or ANY_HOST, port), tls.server, cluster_id, self._routes()
+        )
+        try:
+            await listener.__aenter__()
+        except SystemFailureError as error:
+            log.warning(
+                "other nodes get images and volumes from this one only through the managers: %s",
+                error,
+            )
+            yield
+            return
+        self._worker.show_image_port(port)
+        try:
+            yield
+        finally:
+            self._worker.show_image_port(0)
+            await listener.__aexit__(None, None, None)
+
+    def _routes(self) -> list[ClusterRoute]:
+        async def handler(request: web.Request, caller: Caller) -> web.StreamResponse:
+            return await self._worker.blob_server.answer(request, caller.identity.node_id)
+
+        blobs = [
+            ClusterRoute(method=method, path=PATH, access=Access.NODE, handler=handler)
+            for method in ("GET", "HEAD")
+        ]
+        return [
+            *blobs,
+            ClusterRoute(method="POST", path=VOLUMES, access=Access.NODE, handler=self._volumes),
+        ]
+
+    async def _volumes(self, request: web.Request, caller: Caller) -> web.StreamResponse:
+        stream = accept(request, PROTOCOL, BOUNDS)
+        async with closed_when_expired(stream.close, caller, self._clock):
+            await self._worker.volume_sync.serve_node(ByteStream(stream), caller.identity.node_id)
+        return await serve(stream)
+
+    def on_request(self, message: SendBlob | SendVolumes) -> None:
+        """Queues a request of a manager. Beyond ``SENT_MAX`` of its kind it is dropped, and times out there."""
+        kind = type(message)
+        if self._counts[kind] >= SENT_MAX:
+            log.warning("a %s request was dropped: %d are in progress", kind.__name__, SENT_MAX)
+            return
+        self._counts[kind] += 1
+        self._requests.append(message)
+        self._has_requests.set()
+
+    async def run(self) -> Never:
+        """Sends what managers ask for, until cancelled."""
+        async with asyncio.TaskGroup() as group:
+            while True:
+                await self._has_requests.wait()
+                self._has_requests.clear()
+                while self._requests:
+                    group.create_task(self._send(self._requests.popleft()))
+        raise AssertionError("it runs until it is cancelled")
+
+    async def _send(self, wanted: SendBlob | SendVolumes) -> None:
+        try:
+            stream = await self._answer(wanted.request_id)
+            if isinstance(wanted, SendBlob):
+                await self._worker.blob_server.send(stream, wanted.digest, wanted.offset)
+            else:
+                await self._worker.volume_sync.serve_relayed(stream, wanted.move_id)
+        except (SwarmdError, OSError) as error:
+            log.info("a blob or volume cannot be sent through a manager: %s", error)
+        except Exception:  # one request must not end the agent
+            log.exception("a blob or volume was not sent through a manager")
+        finally:
+            self._counts[type(wanted)] -= 1
+
+
+class SourceDialer:
+    """Implements ``worker.volumes.moves.target.SourceLinks``."""
+
+    def __init__(
+        self, tls: Tls, cluster_id: str, relay: Callable[[str], Awaitable[ByteStream]]
+    ) -> None:
+        self._tls, self._cluster_id, self._relay = tls, cluster_id, relay
+
+    async def direct(self, node_id: str, address: str) -> ByteStream:
+        """A stream to the node at ``host:port``, whose certificate is verified."""
+
+        def check(peer: PeerIdentity | None) -> None:
+            if peer is None or (peer.node_id, peer.cluster_id) != (node_id, self._cluster_id):
+                raise ForbiddenError(f"{address} is not node {node_id} of this swarm")
+
+        target = StreamTarget(
+            address=address,
+            path=VOLUMES,
+            protocol=PROTOCOL,
+            server_name=node_id,
+            seconds_max=DIRECT_SECONDS_MAX,
+        )
+        return ByteStream(await dial(target, self._tls.client(), BOUNDS, check))
+
+    async def relayed(self, move_id: str) -> ByteStream:
+        """A stream through the leader."""
+        return await self._relay(move_id)

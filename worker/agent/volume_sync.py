@@ -1,0 +1,225 @@
+"""The agent's part in volume placement: applies the volume assignments, runs moves, and reports the inventory."""
+
+import asyncio
+import logging
+from collections.abc import Callable, Iterable
+from typing import TYPE_CHECKING, Final, Never
+
+from common.clock import Clock
+from common.errors import ConflictError, NotFoundError, SwarmdError
+from common.model.volume import MoveProgress
+from common.protocol.byte_stream import ByteStream
+from common.protocol.channel import Channel
+from common.protocol.volume_messages import (
+    MOVE_REPORTS_MAX,
+    AssignedMove,
+    MoveImage,
+    MoveReports,
+    SendVolumes,
+    VolumeAssignments,
+    VolumeInventory,
+)
+from common.service_labels import PullPolicy
+from worker.agent.interfaces import Images
+from worker.volumes.assigned import is_active
+from worker.volumes.inventory import Inventory
+from worker.volumes.local import LocalVolumes
+
+if TYPE_CHECKING:
+    from worker.volumes.moves.source import MoveSource
+    from worker.volumes.moves.target import MoveTarget, SourceLinks
+
+GATHER_SECONDS: Final = 0.05
+"""The shortest time between two reports. The first change after a pause is reported at once."""
+RETRY_SECONDS: Final = 10.0
+"""After the disk has failed."""
+_log = logging.getLogger(__name__)
+
+
+class VolumeSync:
+    """It outlives the agent's sessions, so that moves continue under a new leader."""
+
+    def __init__(self, volumes: LocalVolumes, images: Images, clock: Clock) -> None:
+        self._volumes, self._images, self._clock = volumes, images, clock
+        self.on_send_volumes: Callable[[SendVolumes], None] = lambda _: None
+        """Called when the leader relays a stream for a target that cannot reach this node."""
+        self._node_id = ""
+        self._moves: dict[str, AssignedMove] | None = None
+        """The active moves, with their images; None until a manager has sent assignments to this agent."""
+        self._resumed: frozenset[str] = frozenset()
+        """The moves that an earlier agent knew."""
+        self._sources: dict[str, MoveSource] = {}
+        self._targets: dict[str, MoveTarget] = {}
+        self._tasks: dict[str, asyncio.Task[None]] = {}
+        self._copying: set[str] = set()
+        self._is_reporting = False
+        """Whether the manager of the current session has sent assignments."""
+
+    # ------------------------------------------------------------------------------ the session
+
+    def handle(self, message: VolumeAssignments | SendVolumes) -> None:
+        """Handles a message without waiting: the task assignments that follow it depend on it."""
+        if isinstance(message, SendVolumes):
+            self.on_send_volumes(message)
+            return
+        self._moves = {move.id: move for move in message.moves if is_active(move)}
+        for move_id, target in self._targets.items():
+            target.move = self._moves.get(move_id, target.move)
+        self._is_reporting = True
+        self._volumes.assign(self._node_id, message)
+
+    async def report(self, channel: Channel) -> Never:
+        """Sends the inventory and the progress of moves during a session, once its manager has sent assignments."""
+        changed, clock = self._volumes.changed, self._clock
+        inventory = Inventory(self._volumes)
+        sent_inventory: VolumeInventory | None = None
+        sent_reports: MoveReports | None = None
+        await changed.until(lambda: self._is_reporting)
+        checked_at = clock.monotonic()
+        while True:
+            count, reports = (
+                changed.count,
+                self._reports(),
+            )  # before the inventory that INSTALLED needs
+            interval = inventory.recheck_seconds
+            is_due = interval is None or clock.monotonic() >= checked_at + interval
+            checked_at = clock.monotonic() if is_due else checked_at
+            try:
+                current = await inventory.take(recheck=is_due)
+            except SwarmdError as error:
+                _log.warning("cannot read the volumes: %s", error)
+                await clock.sleep(RETRY_SECONDS)
+                continue
+            if current != sent_inventory:
+                await channel.send(sent_inventory := current)
+            if reports != sent_reports:
+                await channel.send(sent_reports := reports)
+            await clock.sleep(GATHER_SECONDS)
+            interval = inventory.recheck_seconds
+            left = None if interval is None else checked_at + interval - clock.monotonic()
+            await changed.after(count, left)
+
+    def end_session(self) -> None:
+        """The next manager may be of a release that does not know these messages."""
+        self._is_reporting = False
+
+    def _reports(self) -> MoveReports:
+        found: dict[str, MoveProgress] = {}
+        for move_id in self._moves or ():
+            part = self._targets.get(move_id) or self._sources.get(move_id)
+            if part is not None and part.progress is not None and len(found) < MOVE_REPORTS_MAX:
+                found[move_id] = part.progress
+        return MoveReports(moves=found)
+
+    # -------------------------------------------------------------------------------- the agent
+
+    def begin(self, node_id: str) -> None:
+        """Prepares for a new agent, before its first session."""
+        self._node_id, self._moves = node_id, None
+        self._resumed = frozenset(self._volumes.assigned.moves)
+        self._is_reporting = False
+
+    async def run(self, links: "SourceLinks") -> Never:
+        """Follows the assignments until cancelled. Stored ones only protect volumes: it acts on a manager's word."""
+        changed = self._volumes.changed
+        await changed.until(lambda: self._moves is not None)
+        try:
+            async with asyncio.TaskGroup() as group:
+                group.create_task(self._remove_expired())
+                while True:
+                    count = changed.count
+                    is_done = await self._reconcile(group, links)
+                    await changed.after(count, None if is_done else RETRY_SECONDS)
+        finally:
+            for parts in (self._sources, self._targets, self._tasks):
+                parts.clear()
+        raise AssertionError("it runs until it is cancelled")
+
+    async def _reconcile(self, group: asyncio.TaskGroup, links: "SourceLinks") -> bool:
+        """Ends and starts moves; returns False if the disk failed."""
+        moves = self._moves or {}
+        ended = [self._tasks.pop(key) for key in self._tasks.keys() - moves.keys()]
+        for parts in (self._sources, self._targets):
+            for key in parts.keys() - moves.keys():
+                del parts[key]
+        for task in ended:
+            task.cancel()
+        self._start(
+            [move for move in moves.values() if move.source_id == self._node_id], group, links
+        )
+        await self._volumes.save_assignments()
+        if ended:
+            await asyncio.wait(ended)
+        is_done = True
+        try:
+            await self._volumes.end_moves(keeps_unlisted=True)
+        except SwarmdError as error:
+            _log.warning("cannot complete a move: %s", error)
+            is_done = False
+        # A new target comes last: it may need the names that a failed move has just given up.
+        if moves is self._moves:  # else there are newer assignments, and another round
+            self._start(moves.values(), group, links)
+        return is_done
+
+    def _start(
+        self, moves: Iterable[AssignedMove], group: asyncio.TaskGroup, links: "SourceLinks"
+    ) -> None:
+        for move in moves:
+            if move.id not in self._tasks:
+                self._tasks[move.id] = group.create_task(self._begin_move(move, links).run())
+                self._volumes.changed.notify()
+
+    def _begin_move(self, move: AssignedMove, links: "SourceLinks") -> "MoveSource | MoveTarget":
+        from worker.volumes.moves import source, target  # noqa: PLC0415 - most nodes never move a volume
+
+        if move.source_id == self._node_id:
+            self._sources[move.id] = source.MoveSource(move, self._volumes, self._clock)
+            return self._sources[move.id]
+        deps = target.TargetDependencies(
+            volumes=self._volumes,
+            links=links,
+            pull=self._pull,
+            clock=self._clock,
+            copying=self._copying,
+        )
+        self._targets[move.id] = target.MoveTarget(move, deps, is_resumed=move.id in self._resumed)
+        return self._targets[move.id]
+
+    async def _pull(self, image: MoveImage) -> None:
+        policy = next((one for one in PullPolicy if one.value == image.pull_policy), None)
+        await self._images.ensure(
+            image.image, policy=policy, auth=image.registry_auth, task_id=image.task_id
+        )
+
+    async def _remove_expired(self) -> Never:
+        volumes = self._volumes
+        while True:
+            count, seconds = volumes.changed.count, None
+            for name in volumes.assigned.expired() if self._is_reporting else ():
+                try:
+                    await volumes.remove(
+                        name, only_if=lambda one: volumes.assigned.is_expired(one.name)
+                    )
+                except (NotFoundError, ConflictError):
+                    continue  # it is gone, or a standalone container or a move still has it
+                except SwarmdError as error:
+                    _log.warning("cannot remove the expired volume %s: %s", name, error)
+                    seconds = RETRY_SECONDS
+                else:
+                    _log.info("removed the expired stale copy of volume %s", name)
+            await volumes.changed.after(count, seconds)
+
+    # ------------------------------------------------------------------------------ other nodes
+
+    async def serve_node(self, stream: ByteStream, node_id: str) -> None:
+        """Serves a stream of the node with this certificate."""
+        await self._serve(stream, node_id=node_id, move_id=None)
+
+    async def serve_relayed(self, stream: ByteStream, move_id: str) -> None:
+        """Serves a stream that the leader relays for the target of this move."""
+        await self._serve(stream, node_id=None, move_id=move_id)
+
+    async def _serve(self, stream: ByteStream, *, node_id: str | None, move_id: str | None) -> None:
+        from worker.volumes.moves.source import serve_stream  # noqa: PLC0415 - as above
+
+        await serve_stream(stream, self._sources, self._volumes, node_id=node_id, move_id=move_id)

@@ -1,0 +1,201 @@
+"""The volume assignments of this node: what the swarm last said about its volumes and their moves.
+
+They are stored outside the volumes' directory, which may be a disk of its own that is not mounted.
+"""
+
+import asyncio
+import logging
+from collections.abc import Mapping
+from dataclasses import dataclass, field, replace
+from pathlib import Path
+
+from common.aio.isolated_task import run_whole
+from common.codec import CodecError, decode, encode
+from common.files import replace_durably
+from common.model.volume import MovePhase
+from common.protocol.volume_messages import AssignedMove, AssignedVolume, VolumeAssignments
+from worker.volumes.volume import Volume
+
+NODE_REMOVED = "this node was removed from the swarm"
+_log = logging.getLogger(__name__)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class _State:
+    """The content of the file."""
+
+    node_id: str = ""
+    volumes: Mapping[str, AssignedVolume] = field(default_factory=dict)
+    moves: Mapping[str, AssignedMove] = field(default_factory=dict)
+    """Without their images, which have registry credentials."""
+    held: Mapping[str, float] = field(default_factory=dict)
+    """The creation time of each claimed volume that this node has had. Only these can be missing."""
+    recreated: tuple[str, ...] = ()
+    """Volumes that were created after their name was assigned as stale: the assignment is about another copy."""
+    left_behind: Mapping[str, AssignedVolume] = field(default_factory=dict)
+    """Stale copies of an earlier membership, until a manager assigns their names."""
+
+
+def is_active(move: AssignedMove) -> bool:
+    """Whether a move has neither completed nor failed."""
+    return move.phase not in (MovePhase.DONE, MovePhase.FAILED)
+
+
+class AssignedVolumes:
+    """Changes take effect in memory at once; ``save`` makes them durable."""
+
+    def __init__(self) -> None:
+        self._path: Path | None = None
+        self._state = self._saved = _State()
+        self._moving: dict[str, AssignedMove] = {}
+        self._saving = asyncio.Lock()
+
+    def load(self, path: Path | None) -> None:
+        """Reads the file; without one nothing is stored. Blocks.
+
+        Raises:
+            OSError: the disk failed.
+        """
+        self._path = path
+        if self._path is None or not self._path.exists():
+            return
+        try:
+            self._set(decode(_State, self._path.read_bytes()))
+        except CodecError as error:
+            _log.warning("ignoring the damaged file %s: %s", self._path, error)
+        self._saved = self._state
+
+    async def save(self) -> None:
+        """Writes the file if anything has changed.
+
+        Raises:
+            OSError: the disk is full or failed.
+        """
+        async with self._saving:
+            state = self._state
+            if self._path is not None and state is not self._saved and state != self._saved:
+                await run_whole(asyncio.to_thread(replace_durably, self._path, encode(state)))
+            self._saved = state
+
+    # -------------------------------------------------------------------------------- queries
+
+    @property
+    def node_id(self) -> str:
+        """The id of this node; "" before the first assignments of a membership."""
+        return self._state.node_id
+
+    @property
+    def moves(self) -> Mapping[str, AssignedMove]:
+        """The moves by id, without their images."""
+        return self._state.moves
+
+    @property
+    def held(self) -> Mapping[str, float]:
+        """The creation time of each claimed volume that this node has had."""
+        return self._state.held
+
+    def get(self, name: str) -> AssignedVolume | None:
+        """The assignment of a volume."""
+        found = self._state.volumes.get(name) or self._state.left_behind.get(name)
+        if found is not None and found.stale and name in self._state.recreated:
+            return AssignedVolume(name=name, services=found.services)
+        return found
+
+    def stale(self, name: str) -> str:
+        """Why the volume is stale; "" if it is not."""
+        found = self.get(name)
+        return found.stale if found else ""
+
+    def is_expired(self, name: str) -> bool:
+        """Whether the volume is a stale copy that is to be removed."""
+        found = self.get(name)
+        return found is not None and bool(found.stale) and found.is_expired
+
+    def expired(self) -> list[str]:
+        """The stale copies that are to be removed."""
+        return [
+            name
+            for name, one in self._state.volumes.items()
+            if one.is_expired and self.is_expired(name)
+        ]
+
+    def is_replaceable(self, name: str) -> bool:
+        """Whether a move may replace the volume's data."""
+        found = self.get(name)
+        return found is not None and bool(found.stale) and found.is_replaceable
+
+    def move_of(self, name: str) -> AssignedMove | None:
+        """The active move of a volume, from or to this node."""
+        return self._moving.get(name)
+
+    def is_frozen(self, name: str) -> bool:
+        """Whether a move copies the final state of the volume from this node."""
+        move = self._moving.get(name)
+        return (
+            move is not None and move.phase is MovePhase.SYNCING and move.source_id == self.node_id
+        )
+
+    # -------------------------------------------------------------------------------- changes
+
+    def assign(
+        self, node_id: str, assignments: VolumeAssignments, existing: Mapping[str, Volume]
+    ) -> None:
+        """Replaces the assignments."""
+        before = self._state
+        volumes = {volume.name: volume for volume in assignments.volumes}
+        held = {
+            name: existing[name].created_at if name in existing else before.held[name]
+            for name, volume in volumes.items()
+            if volume.is_claimed and (name in existing or name in before.held)
+        }
+        self._set(
+            _State(
+                node_id=node_id,
+                volumes=volumes,
+                moves={move.id: replace(move, images=()) for move in assignments.moves},
+                held=held,
+                recreated=tuple(
+                    name for name in before.recreated if name in volumes and volumes[name].stale
+                ),
+                left_behind={
+                    name: one for name, one in before.left_behind.items() if name not in volumes
+                },
+            )
+        )
+
+    def note_created(self, volume: Volume) -> None:
+        """Records that a volume was created or installed."""
+        self.note_removed(volume.name)
+        state, name = self._state, volume.name
+        assigned = state.volumes.get(name)
+        if assigned is not None and assigned.is_claimed:
+            self._state = state = replace(state, held={**state.held, name: volume.created_at})
+        if assigned is not None and assigned.stale and name not in state.recreated:
+            self._state = replace(state, recreated=(*state.recreated, name))
+
+    def note_removed(self, name: str) -> None:
+        """Records that a volume was removed on purpose."""
+        state = self._state
+        if name in state.held or name in state.left_behind:
+            self._state = replace(
+                state,
+                held={key: one for key, one in state.held.items() if key != name},
+                left_behind={key: one for key, one in state.left_behind.items() if key != name},
+            )
+
+    def leave(self, existing: Mapping[str, Volume], *, is_removed: bool) -> None:
+        """Ends the membership; only stale copies are remembered. The claimed volumes of a removed node become stale."""
+        reasons = {
+            name: self.stale(name)
+            or (NODE_REMOVED if is_removed and name in self._state.held else "")
+            for name in (*self._state.volumes, *self._state.left_behind)
+            if name in existing or name in self._state.left_behind
+        }
+        stale = {name: AssignedVolume(name=name, stale=why) for name, why in reasons.items() if why}
+        self._set(_State(left_behind=stale))
+
+    def _set(self, state: _State) -> None:
+        self._state = state
+        self._moving = {
+            name: move for move in state.moves.values() if is_active(move) for name in move.volumes
+        }

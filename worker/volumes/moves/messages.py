@@ -1,0 +1,92 @@
+"""The messages between the two nodes of a move.
+
+The target opens each stream with a ``Request``, and the source answers with a ``SourceStatus``. A data stream then
+belongs to ``worker.volumes.transfer``. On the control stream the source repeats its status, and the target acknowledges
+each one; the target ends that stream when it has installed the volumes.
+"""
+
+import asyncio
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from typing import Final, TypeVar
+
+from common.codec import CodecError, decode, encode
+from common.errors import InvalidInputError, UnavailableError
+from common.protocol.byte_stream import ByteStream
+
+MESSAGE_BYTES_MAX: Final = 4 * 1024 * 1024
+ERROR_CHARACTERS_MAX: Final = 1024
+HEARTBEAT_SECONDS: Final = 2.0
+"""Between two statuses on the control stream."""
+ANSWER_SECONDS_MAX: Final = 8.0
+"""For each message. A node that is silent for longer counts as disconnected."""
+ACKNOWLEDGEMENT: Final = b"\x06"
+_LENGTH_BYTES: Final = 4
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Request:
+    """The first message of a stream."""
+
+    move_id: str
+    volume: str = ""
+    """The volume of a data stream; "" opens the control stream."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class VolumeRecord:
+    """The metadata that moves with a volume."""
+
+    created_at: float
+    labels: Mapping[str, str] = field(default_factory=dict)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class SourceStatus:
+    """The state of the move at its source."""
+
+    error: str = ""
+    """Why the move cannot continue."""
+    records: Mapping[str, VolumeRecord] = field(default_factory=dict)
+    """In the first status of the control stream."""
+    is_frozen: bool = False
+    """Nothing writes to the volumes until the move has ended, even if the source restarts."""
+
+
+M = TypeVar("M", Request, SourceStatus)
+
+
+async def send(stream: ByteStream, message: Request | SourceStatus) -> None:
+    """Sends a message.
+
+    Raises:
+        UnavailableError: the connection was lost.
+    """
+    body = encode(message)
+    await stream.write(len(body).to_bytes(_LENGTH_BYTES, "big") + body)
+
+
+async def receive(stream: ByteStream, kind: type[M]) -> M:
+    """The next message. It ends with a piece of the stream, so that nothing after it is consumed.
+
+    Raises:
+        UnavailableError: the connection was lost, or the other node is silent.
+        InvalidInputError: the message is malformed.
+    """
+    data, size = bytearray(), _LENGTH_BYTES
+    try:
+        async with asyncio.timeout(ANSWER_SECONDS_MAX):
+            while len(data) < size <= MESSAGE_BYTES_MAX:
+                piece = await stream.read()
+                if not piece:
+                    raise UnavailableError("the other node has closed the connection")
+                data += piece
+                size = _LENGTH_BYTES + int.from_bytes(data[:_LENGTH_BYTES], "big")
+    except TimeoutError:
+        raise UnavailableError(f"no answer within {ANSWER_SECONDS_MAX:g} s") from None
+    if len(data) != size:
+        raise InvalidInputError("a message of the other node has an invalid length")
+    try:
+        return decode(kind, bytes(data[_LENGTH_BYTES:]))
+    except CodecError as error:
+        raise InvalidInputError(f"invalid message from the other node: {error}") from None

@@ -1,0 +1,210 @@
+"""The source of a move: serves its volumes to its target, and tells the target when they are frozen."""
+
+import logging
+from collections.abc import Mapping
+from contextlib import suppress
+from typing import Final, Never
+
+from common.aio.gather import run_alongside
+from common.aio.isolated_task import run_isolated
+from common.clock import Clock
+from common.errors import ConflictError, ForbiddenError, SwarmdError, UnavailableError
+from common.model.volume import MovePhase, MoveProgress
+from common.protocol.byte_stream import ByteStream
+from common.protocol.volume_messages import AssignedMove
+from worker.volumes.assigned import is_active
+from worker.volumes.local import LocalVolumes
+from worker.volumes.moves.messages import (
+    ERROR_CHARACTERS_MAX,
+    HEARTBEAT_SECONDS,
+    Request,
+    SourceStatus,
+    VolumeRecord,
+    receive,
+    send,
+)
+
+ASSIGNMENT_SECONDS_MAX: Final = 5.0
+"""How long a request waits for its move: the target may get its assignments first."""
+FREEZE_SECONDS_MAX: Final = 10.0
+"""How long containers may still use the volumes after the leader has seen their tasks stop."""
+SILENCE_SECONDS_MAX: Final = 14.0
+"""How long the target may be silent while the users of the volumes are stopped."""
+STREAMS_MAX: Final = 16
+"""Data streams of one move."""
+_log = logging.getLogger(__name__)
+
+
+class MoveSource:
+    """This node's part as the source of one move. It serves streams while ``run`` runs."""
+
+    def __init__(self, move: AssignedMove, volumes: LocalVolumes, clock: Clock) -> None:
+        self._move, self._volumes, self._clock = move, volumes, clock
+        self._error = ""
+        self._is_frozen = self._is_installed = False
+        self._heard_at = clock.monotonic()
+        self._connection = 0
+        """Counts the control streams. A new one ends the streams of the one before."""
+        self._streams = 0
+
+    @property
+    def progress(self) -> MoveProgress | None:
+        """What to report to the leader: only an error."""
+        return MoveProgress(error=self._error) if self._error else None
+
+    @property
+    def _phase(self) -> MovePhase | None:
+        move = self._volumes.assigned.moves.get(self._move.id)
+        return move.phase if move is not None and is_active(move) else None
+
+    async def run(self) -> None:
+        """Follows the move until it is cancelled or has failed."""
+        try:
+            await self._volumes.contents(
+                [n for n in self._move.volumes if not self._volumes.options(n)]
+            )
+            async with run_alongside(self._watch_volumes()), run_alongside(self._watch_target()):
+                await self._freeze()
+        except (SwarmdError, OSError) as error:
+            _log.warning("move %s has failed: %s", self._move.id, error)
+            self._error = str(error)[:ERROR_CHARACTERS_MAX]
+            self._volumes.changed.notify()
+
+    async def _watch_volumes(self) -> None:
+        await self._volumes.changed.until(lambda: bool(self._obstacle()))
+        raise ConflictError(self._obstacle())
+
+    def _obstacle(self) -> str:
+        """Why the volumes cannot be moved; "" if they can."""
+        volumes = self._volumes
+        for name in self._move.volumes:
+            if volumes.find(name) is None:
+                return f"volume {name} does not exist on the source node"
+            if volumes.options(name):
+                return f"volume {name} has driver options: its data is not stored on the node"
+            for container_id in volumes.running(name):
+                if not volumes.is_task(container_id):
+                    return f"volume {name} is in use by the standalone container {container_id[:12]}: stop it first"
+        return ""
+
+    async def _watch_target(self) -> None:
+        await self._volumes.changed.until(lambda: self._phase is not MovePhase.COPYING)
+        self._heard_at = self._clock.monotonic()
+        while (left := self._heard_at + SILENCE_SECONDS_MAX - self._clock.monotonic()) > 0:
+            await self._clock.sleep(left)
+        if not self._is_installed:
+            raise UnavailableError(f"no answer from the target node for {SILENCE_SECONDS_MAX:g} s")
+
+    async def _freeze(self) -> Never:
+        """``LocalVolumes`` admits no new user in the phase SYNCING; this waits for the last ones."""
+        volumes, names = self._volumes, self._move.volumes
+        while True:
+            await volumes.changed.until(lambda: self._phase is MovePhase.SYNCING)
+            try:
+                await volumes.assigned.save()
+            except OSError as error:
+                raise ConflictError(
+                    f"the source node cannot record the move on its disk: {error.strerror or error}"
+                ) from error
+            await volumes.changed.until(
+                lambda: all(map(volumes.is_idle, names)), FREEZE_SECONDS_MAX
+            )
+            for name in names:
+                if not volumes.is_idle(name):
+                    users = ", ".join(one[:12] for one in volumes.running(name))
+                    raise ConflictError(f"volume {name} is still in use - [{users}]")
+            self._is_frozen = self._phase is MovePhase.SYNCING
+            volumes.changed.notify()
+            await volumes.changed.until(lambda: self._phase is not MovePhase.SYNCING)
+            self._is_frozen = False
+            self._connection += 1
+            volumes.changed.notify()
+
+    # --------------------------------------------------------------------------------- streams
+
+    def permits(self, request: Request, node_id: str | None) -> bool:
+        """Whether a node may make this request; None: the leader has verified that it is the target."""
+        return (
+            self._phase is not None
+            and node_id in (None, self._move.target_id)
+            and request.volume in ("", *self._move.volumes)
+        )
+
+    async def serve(self, stream: ByteStream, request: Request) -> None:
+        """Serves a permitted request until the target closes the stream, connects again, or the move ends."""
+        if error := self._error or self._obstacle():
+            await send(stream, SourceStatus(error=error))
+        elif not request.volume:
+            self._connection += 1
+            self._volumes.changed.notify()
+            async with run_alongside(self._cut(self._connection)):
+                await self._serve_control(stream)
+        elif self._streams < STREAMS_MAX:
+            self._streams += 1
+            try:
+                async with run_alongside(self._cut(self._connection)):
+                    await self._serve_data(stream, request.volume)
+            finally:
+                self._streams -= 1
+
+    async def _cut(self, connection: int) -> None:
+        await self._volumes.changed.until(
+            lambda: self._phase is None or self._connection != connection
+        )
+        raise UnavailableError("the move has ended, or its target has connected again")
+
+    async def _serve_data(self, stream: ByteStream, name: str) -> None:
+        from worker.volumes.transfer.session import send_tree  # noqa: PLC0415 - seldom needed
+
+        await send(stream, SourceStatus())
+        await send_tree(stream, self._volumes.path(name))
+
+    async def _serve_control(self, stream: ByteStream) -> None:
+        records = {
+            volume.name: VolumeRecord(created_at=volume.created_at, labels=volume.labels)
+            for volume in map(self._volumes.get, self._move.volumes)
+        }
+        await send(stream, SourceStatus(records=records))
+        async with run_alongside(self._send_statuses(stream)):
+            while await stream.read():
+                self._heard_at = self._clock.monotonic()
+        self._is_installed = True
+
+    async def _send_statuses(self, stream: ByteStream) -> None:
+        while True:
+            status = self._status()
+            await send(stream, status)
+            await self._volumes.changed.until(
+                lambda sent=status: self._status() != sent,  # type: ignore[misc]
+                HEARTBEAT_SECONDS,
+            )
+
+    def _status(self) -> SourceStatus:
+        is_frozen = self._is_frozen and self._phase is MovePhase.SYNCING and not self._error
+        return SourceStatus(error=self._error, is_frozen=is_frozen)
+
+
+async def serve_stream(
+    stream: ByteStream,
+    sources: Mapping[str, MoveSource],
+    volumes: LocalVolumes,
+    *,
+    node_id: str | None,
+    move_id: str | None,
+) -> None:
+    """Serves a stream of the node ``node_id``, or one that the leader relays for the target of ``move_id``."""
+    try:
+        request = await receive(stream, Request)
+        await volumes.changed.until(lambda: request.move_id in sources, ASSIGNMENT_SECONDS_MAX)
+        source = sources.get(request.move_id)
+        if source and move_id in (None, request.move_id) and source.permits(request, node_id):
+            await run_isolated(source.serve(stream, request))
+        else:
+            refusal = "the source node has no active move of this volume to this node"
+            with suppress(UnavailableError):
+                await send(stream, SourceStatus(error=refusal))
+            raise ForbiddenError(f"refused a request of node {node_id or 'behind the leader'}")
+    except (SwarmdError, OSError) as error:
+        _log.info("a stream of a volume move has ended: %s", error)
+    finally:
+        stream.close()
