@@ -1,11 +1,11 @@
 """The target of a move: pulls the images, copies the volumes into staging directories, and installs them."""
 
 import logging
-from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
+from collections.abc import AsyncIterator, Callable, Coroutine, Mapping
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from dataclasses import dataclass, field, replace
 from functools import partial
-from typing import Final, Protocol
+from typing import Any, Final, Protocol
 
 from common.aio.gather import run_alongside
 from common.aio.isolated_task import run_isolated
@@ -73,7 +73,7 @@ class TargetDependencies:
 
     volumes: LocalVolumes
     links: SourceLinks
-    pull: Callable[[MoveImage], Awaitable[object]]
+    pull: Callable[[MoveImage], Coroutine[Any, Any, None]]
     clock: Clock
     copying: set[str] = field(default_factory=set)
     """The moves that count towards ``COPYING_MAX``."""
@@ -117,7 +117,7 @@ class MoveTarget:
         try:
             if self._pending():
                 await self._prepare(staging)
-                await run_isolated(self._transfer())
+                await self._transfer()
         except (SwarmdError, OSError) as error:
             _log.warning("move %s has failed: %s", self.move.id, error)
             self._report(error=str(error)[:ERROR_CHARACTERS_MAX] or type(error).__name__)
@@ -174,7 +174,7 @@ class MoveTarget:
                 for image in images:
                     key = (image.image, image.pull_policy)
                     if key not in self._pulled and self.move.phase is MovePhase.COPYING:
-                        await self._deps.pull(image)
+                        await run_isolated(self._deps.pull(image))
                         self._pulled.add(key)
             except SwarmdError as error:
                 has_changed = await self._volumes.changed.until(
@@ -196,8 +196,7 @@ class MoveTarget:
         self._heard_at = self._clock.monotonic()
         while self._pending():
             try:
-                async with run_alongside(self._limit_outage()):
-                    await self._connect_and_copy()
+                await run_isolated(self._attempt())
             except UnavailableError as error:
                 if not self._pending():
                     return
@@ -205,6 +204,10 @@ class MoveTarget:
                     raise UnavailableError(f"the source node is not reachable: {error}") from error
                 self._report(stage=TransferStage.COPYING)
                 await self._clock.sleep(RETRY_SECONDS)
+
+    async def _attempt(self) -> None:
+        async with run_alongside(self._limit_outage()):
+            await self._connect_and_copy()
 
     def _is_overdue(self) -> bool:
         is_stopped = self.move.phase is not MovePhase.COPYING
@@ -315,6 +318,7 @@ class MoveTarget:
                 name=name,
                 created_at=records[name].created_at,
                 labels=records[name].labels,
+                is_kept=True,
                 move_id=self.move.id,
             )
             await self._volumes.install(self._staged[name], volume)

@@ -1,0 +1,114 @@
+"""Anonymous volumes that the tasks of a slot share (``swarmd.volume.keep-anonymous``)."""
+
+from dataclasses import replace
+
+import pytest
+
+from common.model.container_spec import ContainerSpec
+from common.model.node import NodeDescription
+from common.model.policies import UpdateOrder
+from common.model.task import Task, TaskSpec
+from common.volume_labels import KEEP_ANONYMOUS
+from tests.worker.volumes.test_local import mount, names_in, volumes_in
+from worker.agent.container_config import container_of, with_slot_volumes
+from worker.agent.exclusion import Exclusion, ResourceUser
+from worker.containers.record import Container, MountPoint
+from worker.volumes.volume import ANONYMOUS_LABEL, SlotVolumes
+
+SLOT = SlotVolumes(service_id="s1", slot=1, labels={"stack": "shop"})
+TASK = Task(
+    id="new",
+    service_id="s1",
+    service_name="db",
+    slot=1,
+    spec=TaskSpec(container_spec=ContainerSpec(image="pg")),
+    service_labels={KEEP_ANONYMOUS: "true", "com.docker.stack.namespace": "shop"},
+    update_order=UpdateOrder.STOP_FIRST,
+)
+
+
+def container(task, volume, started_at=1.0):
+    return Container(
+        id=task.id,
+        config=container_of(task, "n1", NodeDescription()),
+        image_id="i",
+        created_at=0.0,
+        started_at=started_at,
+        mounts=(MountPoint(name=volume, destination="/data/"),),
+    )
+
+
+async def test_the_next_task_of_a_slot_gets_the_same_volume(tmp_path):
+    first = await volumes_in(tmp_path)
+    place = await first.acquire(mount(), "c1", layers=(), slot=SLOT)
+    await first.release("c1")
+    volumes = await volumes_in(tmp_path)
+    await volumes.sweep()
+
+    assert await volumes.acquire(mount(), "c2", layers=(), slot=SLOT) == place
+    assert await volumes.acquire(mount(), "c3", layers=(), slot=replace(SLOT, slot=2)) != place
+    assert len(place.name) == 64
+    assert volumes.get(place.name).shown_labels == {"stack": "shop", ANONYMOUS_LABEL: ""}
+
+
+async def test_it_is_pruned_only_after_the_service_has_left_the_node(tmp_path):
+    volumes, services = await volumes_in(tmp_path), {"s1"}
+    volumes.has_service = services.__contains__
+    place = await volumes.acquire(mount(), "c1", layers=(), slot=SLOT)
+    await volumes.release("c1")
+
+    assert (await volumes.prune(lambda _: True)).names == ()
+    services.clear()
+    assert (await volumes.prune(lambda _: True)).names == (place.name,)
+
+
+async def test_the_ordinary_anonymous_volume_of_the_previous_task_is_taken_over(tmp_path):
+    first = await volumes_in(tmp_path)
+    old = await first.acquire(mount(), "c1", layers=())
+    slot = replace(SLOT, previous={"/data": old.name})
+    assert await first.acquire(mount(), "c2", layers=(), slot=slot) == old
+    await first.release("c1")
+    await first.release("c2")
+
+    again = await volumes_in(tmp_path)
+    assert await again.acquire(mount(), "c3", layers=(), slot=SLOT) == old
+    assert names_in(tmp_path) == [old.name]
+
+
+async def test_a_named_volume_of_the_previous_task_is_not_taken_over(tmp_path):
+    volumes = await volumes_in(tmp_path)
+    await volumes.acquire(mount("store"), "c1", layers=())
+    slot = replace(SLOT, previous={"/data": "store"})
+    assert (await volumes.acquire(mount(), "c2", layers=(), slot=slot)).name == SLOT.key("/data")
+
+
+OLD = replace(TASK, id="old")
+PREVIOUS = {
+    "none": ([], {}),
+    "the one that ran last": (
+        [container(OLD, "v1"), container(replace(OLD, id="x"), "v2", 2.0)],
+        {"/data": "v2"},
+    ),
+    "not one that never ran": ([container(OLD, "v1", 0.0)], {}),
+    "not another slot": ([container(replace(OLD, slot=11), "v1")], {}),
+    "not an earlier service of that name": ([container(replace(OLD, service_id="s0"), "v1")], {}),
+}
+
+
+@pytest.mark.parametrize(("containers", "expected"), PREVIOUS.values(), ids=PREVIOUS)
+def test_the_previous_container_of_a_slot(containers, expected):
+    config = with_slot_volumes(container(TASK, "").config, TASK, lambda: containers)
+    labels = {"com.docker.stack.namespace": "shop", "com.docker.swarm.service.name": "db"}
+    assert config.slot_volumes == replace(SLOT, labels=labels, previous=expected)
+
+
+def test_without_the_label_volumes_are_not_kept():
+    config = container(TASK, "").config
+    assert with_slot_volumes(config, replace(TASK, service_labels={}), list) == config
+
+
+def test_a_task_waits_for_its_predecessor_on_the_same_anonymous_volume():
+    exclusion = Exclusion(lambda task_id: ResourceUser(task_id=task_id, is_wanted=False))
+    for task in (OLD, TASK):
+        exclusion.add(container(task, "v1"))
+    assert exclusion.conflict(TASK, "new") == "waiting for task old to stop, which uses volume v1"
