@@ -23,6 +23,8 @@ _PROGRAM: Final = Path(__file__).with_name("main.py")
 _PIECE_BYTES: Final = 256 * 1024
 _SOCKET_BUFFER_BYTES: Final = 2 * 1024 * 1024
 _SO_SNDBUFFORCE: Final = 32
+_MALLOC: Final = {"MALLOC_MMAP_THRESHOLD_": str(4 << 20), "MALLOC_TRIM_THRESHOLD_": str(8 << 20)}
+"""Otherwise glibc returns the buffers of each frame to the kernel, and page faults take half of the CPU time."""
 
 
 class Stream(Protocol):
@@ -106,7 +108,7 @@ async def _start_helper(role: str, directory: str) -> AsyncIterator[_Helper]:
                 stdin=theirs.fileno(),
                 stdout=DEVNULL,
                 stderr=PIPE,
-                env={"SQLITE_TMPDIR": str(Path(directory).parent)},
+                env={**_MALLOC, "SQLITE_TMPDIR": str(Path(directory).parent)},
                 start_new_session=True,
             )
         try:
