@@ -13,11 +13,22 @@ VOLUMES: Final = "volumes"
 
 SUPPORTED: Final = (VOLUMES,)
 """The features of this release."""
+_FEATURES_BY_VERSION: Final = {"0.2.0": (VOLUMES,)}
+
+
+def reported_features(node: Node) -> tuple[str, ...]:
+    """The features of the release that the node last reported.
+
+    A 0.1.0 manager drops ``features`` from every node that it updates or writes to a snapshot, and the agent does not
+    report them again until its next session. The version survives, and tells them.
+    """
+    description = node.description
+    return description.features or _FEATURES_BY_VERSION.get(description.engine.engine_version, ())
 
 
 def supports(node: Node, feature: str) -> bool:
     """Whether the release that the node last reported has the feature."""
-    return feature in node.description.features
+    return feature in reported_features(node)
 
 
 def is_enabled(cluster: Cluster | None, feature: str) -> bool:

@@ -9,7 +9,7 @@ from typing import Final
 
 from common.clock import Clock
 from common.errors import ForbiddenError, StaleVersionError
-from common.features import SUPPORTED, VOLUMES, is_enabled
+from common.features import SUPPORTED, is_enabled, reported_features
 from common.model.cluster import Cluster
 from common.model.node import Node, NodeState, Role
 from common.version import VERSION
@@ -20,7 +20,6 @@ from manager.store.store import Store
 
 CHECK_SECONDS: Final = 0.5
 """How often the leader checks the managers while a feature is not enabled: Raft membership has no watch."""
-_FEATURES_BY_VERSION: Final = {"0.2.0": (VOLUMES,)}
 
 log = logging.getLogger("swarmd.manager")
 
@@ -34,16 +33,6 @@ class OutdatedNode:
     """The features that it lacks."""
     blocks: tuple[str, ...]
     """Those of them that the swarm cannot enable until this node is upgraded; empty for a worker."""
-
-
-def reported_features(node: Node) -> tuple[str, ...]:
-    """The features of the release that the node last reported.
-
-    A 0.1.0 manager drops ``features`` from every node that it updates or writes to a snapshot, and the agent does not
-    report them again until its next session. The version survives, and tells them.
-    """
-    description = node.description
-    return description.features or _FEATURES_BY_VERSION.get(description.engine.engine_version, ())
 
 
 def outdated_nodes(

@@ -17,6 +17,7 @@ from common.engine_api.http import (
 )
 from common.engine_json import parse
 from common.errors import InvalidInputError, StaleVersionError
+from common.features import reported_features
 from common.labels.validation import check_node_labels
 from common.model.cluster import Cluster
 from common.model.node import Availability, ManagerStatus, Node, NodeSpec, NodeState, Role
@@ -28,7 +29,7 @@ from manager.api.parse.raw import body_object, member
 from manager.api.render.objects import render_node
 from manager.api.version_check import check_in_sequence, out_of_sequence, update_in_sequence
 from manager.ca import removed_nodes as ca_removal
-from manager.features import manager_refusal, reported_features
+from manager.features import manager_refusal
 from manager.orchestrator.node_loss import orphaned
 from manager.store.changes import Change, Update
 from manager.store.state import State
