@@ -22,18 +22,11 @@ IMAGE = "postgres:15"
 PORT = 5432
 DATA = "/data"
 DAEMON_UID = 1
-PACKAGES = ("postgresql-15", "util-linux")
-"""util-linux has flock."""
+PACKAGES = ("postgresql-15",)
 UNNEEDED = ("usr/lib/postgresql/15/lib/bitcode", "usr/share/bash-completion")
 ENTRYPOINT = f"""#!/bin/sh
 set -e
 export PATH=/usr/lib/postgresql/15/bin:/usr/bin PGDATA={DATA}/pgdata
-
-# A start-first update runs two containers on one volume. postmaster.pid does not work across PID namespaces.
-trap 'exit 0' INT
-exec 9>{DATA}/lock
-flock 9 &
-wait $!
 
 if [ ! -s $PGDATA/PG_VERSION ]; then
     initdb --username=postgres --auth=trust --locale=C --wal-segsize=1 --no-sync

@@ -171,6 +171,9 @@ class Task(Stored):
     unless its agent has an error to tell."""
     update_order: UpdateOrder | None = field(default=None, metadata=NOT_IN_JSON)
     """In which order its service replaced tasks when this one was created; None from managers of release 1."""
+    waits_for_writers: bool = field(default=False, metadata=NOT_IN_JSON)
+    """Even with ``start-first`` it does not start beside a task of its slot that has files of their volumes open for
+    writing. The orchestrator stops that task when this one reports that it waits."""
 
     @property
     def places(self) -> tuple[NetworkAttachment, ...]:

@@ -453,7 +453,10 @@ def _affects_service(state: State, changed: Changed) -> bool:
                 new.desired_state == TaskState.REMOVE and not must_end_first(new)
             ):
                 return False
-            if _was_just_assigned(old, new) and takes_no_tasks(state.nodes.get(new.node_id)):
+            waits_for_writer = new.waits_for_writers and bool(new.status.err)
+            if waits_for_writer or (
+                _was_just_assigned(old, new) and takes_no_tasks(state.nodes.get(new.node_id))
+            ):
                 return True
             if old.status.state == new.status.state:
                 # An update may wait until an ended task was stopped, or until a task cannot be scheduled.

@@ -9,6 +9,7 @@ from common.model.node import Node
 from common.model.policies import UpdateOrder
 from common.model.service import UpdateState
 from common.model.task import Task, TaskState
+from common.volume_labels import keeps_anonymous_volumes
 from manager.orchestrator.node_loss import is_leaving, is_lost, takes_no_tasks, why_stopped
 from manager.orchestrator.restart import is_settled, start_at
 from manager.orchestrator.slots import (
@@ -96,6 +97,9 @@ def remove(tasks: Iterable[Task]) -> tuple[Change, ...]:
 def start_task(slot: Slot, view: ServiceView, now: float, new_id: NewId) -> Verdict:
     """Creates the task of an empty slot: with desired state READY if it must wait, else RUNNING."""
     task = new_task(view.service, task_id=new_id(), now=now, slot=slot.number, node_id=slot.node_id)
+    has_data = view.volumes is not None or keeps_anonymous_volumes(view.service.spec.labels)
+    if has_data and _starts_first(view):
+        task = replace(task, waits_for_writers=True)
     start = _start_at(task, (*slot.past, *slot.leaving), view, now)
     if start <= now:
         return Verdict(changes=(Create(object=task),))
@@ -218,11 +222,19 @@ def _old_beside(kept: Task | None, tasks: _Sorted, view: ServiceView) -> Task | 
     """The old task, which keeps running until the new one runs (``start-first``) or is prepared (``stop-first``)."""
     starts_first = _starts_first(view)
     is_done = kept is not None and (
-        is_running(kept) if starts_first else not _is_being_prepared(kept) and not view.waits_for
+        is_running(kept) or _waits_for_any(kept, tasks.dirty)
+        if starts_first
+        else not _is_being_prepared(kept) and not view.waits_for
     )
     if not tasks.dirty or is_done or not (starts_first or kept):
         return None
     return min(tasks.dirty, key=_rank)
+
+
+def _waits_for_any(task: Task, others: Iterable[Task]) -> bool:
+    """Whether the task's agent does not start it beside one of these, which writes to their volume."""
+    is_waiting = task.waits_for_writers and task.status.state is TaskState.READY
+    return is_waiting and any(other.id in task.status.err for other in others)
 
 
 def _starts_first(view: ServiceView) -> bool:

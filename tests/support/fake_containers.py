@@ -24,6 +24,7 @@ class FakeContainers:
     """``worker.agent.interfaces.Containers``. ``calls`` says what was done, in order."""
 
     def __init__(self, calls: list[str] | None = None) -> None:
+        self.pids: list[int] = []
         self.calls: list[str] = [] if calls is None else calls
         self.images = {"hello:1", "hello:2"}
         self.errors: dict[str, list[Exception]] = {}
@@ -92,6 +93,9 @@ class FakeContainers:
         self.calls.append(f"remove {self._by_id[container_id].config.task_id}")
         self._maybe_raise("remove")
         self._by_id.pop(container_id, None)
+
+    async def processes(self, container_id: str) -> Sequence[int]:
+        return self.pids
 
     def get(self, container_id: str) -> Container | None:
         return self._by_id.get(container_id)

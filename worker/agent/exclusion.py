@@ -4,7 +4,7 @@ Managers start a task once its predecessor in the slot has stopped. They can be 
 both tasks at once, the order to stop may arrive after the one to run, and managers wait for a limited time only.
 """
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Collection, Iterator
 from dataclasses import dataclass
 from posixpath import normpath
 
@@ -12,6 +12,8 @@ from common.model.container_spec import Mount, MountType
 from common.model.policies import UpdateOrder
 from common.model.task import Task
 from worker.containers.record import Container, ContainerConfig
+
+_VOLUME = "volume "
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -21,6 +23,11 @@ class ExclusiveResource:
     what: str
     slot: str = ""
     """``service.slot`` where only the tasks of one slot exclude each other: several replicas may share a volume."""
+
+    @property
+    def volume(self) -> str:
+        """The name of the volume; "" for another resource."""
+        return self.what.removeprefix(_VOLUME) if self.what.startswith(_VOLUME) else ""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -57,12 +64,26 @@ class Exclusion:
             if not self._containers[resource]:
                 del self._containers[resource]
 
-    def conflict(self, task: Task, container_id: str) -> str:
-        """Why the task's container must not start yet, as a sentence for users; "" when it may."""
+    def sharing_volumes(self, container_id: str) -> dict[str, list[str]]:
+        """The other containers of the slot that may write to this one's volumes, with those volumes."""
+        found: dict[str, list[str]] = {}
+        for resource in self._resources[container_id]:
+            for other_id in self._containers[resource] - {container_id} if resource.volume else ():
+                found.setdefault(other_id, []).append(resource.volume)
+        return found
+
+    def conflict(self, task: Task, container_id: str, writers: Collection[str] = ()) -> str:
+        """Why the task's container must not start yet, as a sentence for users; "" when it may.
+
+        ``writers`` are containers that have files of its volumes open for writing: it never runs beside them.
+        """
         for resource in sorted(self._resources[container_id], key=lambda resource: resource.what):
             for other_id in sorted(self._containers[resource] - {container_id}):
                 user = self._user_of(other_id)
-                if user is not None and not (resource.slot and _may_overlap(task, user)):
+                is_writer = bool(resource.volume) and other_id in writers
+                if user is not None and (
+                    is_writer or not (resource.slot and _may_overlap(task, user))
+                ):
                     return f"waiting for task {user.task_id} to stop, which uses {resource.what}"
         return ""
 
@@ -88,7 +109,7 @@ def _mounted_volumes(container: Container) -> Iterator[ExclusiveResource]:
     """Includes anonymous volumes, which have no name in the spec: the next task of the slot may get them."""
     for point in container.mounts:
         if point.name and not point.read_only:
-            yield ExclusiveResource(what=f"volume {point.name}", slot=_slot_of(container.config))
+            yield ExclusiveResource(what=_VOLUME + point.name, slot=_slot_of(container.config))
 
 
 def _slot_of(config: ContainerConfig) -> str:
@@ -101,7 +122,7 @@ def _mount_resource(mount: Mount) -> str:
         return ""
     match mount.type:
         case MountType.VOLUME:
-            return f"volume {mount.source}"
+            return _VOLUME + mount.source
         case MountType.BIND:
             return f"directory {normpath(mount.source)}"
         case _:
@@ -115,4 +136,5 @@ def _may_overlap(task: Task, user: ResourceUser) -> bool:
     """
     if task.update_order is None:
         return user.is_wanted
-    return task.update_order is UpdateOrder.START_FIRST
+    is_stopping = task.waits_for_writers and not user.is_wanted  # it may write its last data
+    return task.update_order is UpdateOrder.START_FIRST and not is_stopping

@@ -51,6 +51,10 @@ class Containers(Protocol):
         """Removes the container, killing it if it runs; named volumes stay. Removing an unknown one has no effect."""
         ...
 
+    async def processes(self, container_id: str) -> Sequence[int]:
+        """The pids of all processes of a running container, on the host."""
+        ...
+
     def get(self, container_id: str) -> Container | None:
         """The container's current state; None if it does not exist."""
         ...

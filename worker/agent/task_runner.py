@@ -22,6 +22,7 @@ from worker.agent.exclusion import Exclusion
 from worker.agent.interfaces import Connections, Containers, Images
 from worker.agent.last_line import last_line
 from worker.agent.lease import Lease
+from worker.agent.open_files import is_writing
 from worker.agent.port_table import PortTable
 from worker.agent.published import LiveTask, ports_of
 from worker.agent.secrets_and_configs import SecretsAndConfigs
@@ -106,6 +107,8 @@ class TaskRunner:
         self._ports = _with_given_ports(ports_of(task) if task else (), status.port_status)
         self._is_stopping = self._is_cut_off = self._has_image = False
         self._fault: Fault | None = None
+        self._writers: set[str] = set()
+        """Containers of the slot's other tasks that have files of its volumes open for writing."""
         self._last_line: str | None = None
         self._progress = ""
         """How far the download of the image is."""
@@ -167,6 +170,7 @@ class TaskRunner:
             self._woken.clear()
             if self._container_id or is_final(self.status):
                 self.has_container_or_end.set()
+            await self._find_writers()
             match decide(self._view()):
                 case Become(status=status):
                     await self._become(status)
@@ -204,7 +208,24 @@ class TaskRunner:
         """Checked just before STARTING: from then on this task blocks the others."""
         if self.task is None or not self._container_id or self.status.state is not TaskState.READY:
             return ""
-        return self._deps.exclusion.conflict(self.task, self._container_id)
+        return self._deps.exclusion.conflict(self.task, self._container_id, self._writers)
+
+    async def _find_writers(self) -> None:
+        """Looks for them before a ``start-first`` task starts; a container that was a writer once stays one."""
+        task = self.task
+        if (
+            task is None
+            or not task.waits_for_writers
+            or task.desired_state is not TaskState.RUNNING
+        ):
+            return
+        if self.status.state is not TaskState.READY or not self._container_id:
+            return
+        for other_id, volumes in self._deps.exclusion.sharing_volumes(self._container_id).items():
+            if other_id not in self._writers and await is_writing(
+                self._deps.containers, other_id, volumes
+            ):
+                self._writers.add(other_id)
 
     @property
     def has_files(self) -> bool:
