@@ -117,7 +117,7 @@ class _UnusableCopies:
     def details(self, refused: Sequence[NodeLoad]) -> str:
         """The volumes and the first nodes."""
         names = ", ".join(load.name for load in refused[:NAMED_MAX])
-        return f"see {self._location.reason} on {names} in `swarmctl volume ls --all-nodes`"
+        return f"{self._location.reason} on {names}; `swarmctl volume use` or `volume rm` frees a stale copy"
 
 
 def unusable_copy_filter(requirement: Requirement) -> _UnusableCopies | None:

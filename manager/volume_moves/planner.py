@@ -38,6 +38,8 @@ BLOCKED_SECONDS = 5.0
 """How often a blocked move is planned again."""
 SETTLE_SECONDS = 60.0
 """How long the next move of a service waits for the task that the last one has stopped."""
+SPLIT_SECONDS = 5.0
+"""How long a split waits after an update: a deploy changes the constraints of one service after the other."""
 WAIT_SECONDS = 0.5
 """How often a move that waits for another one is planned again."""
 REASONS_MAX = 3
@@ -93,6 +95,8 @@ def plan(state: State, group: VolumeGroup, cause: MoveCause, now: float) -> Plan
     if source.status.state is not NodeState.READY:
         return Plan()
     staying = _separated(state, group, source) if cause is MoveCause.CONSTRAINT else ()
+    if staying and any(0 <= now - one.updated_at < SPLIT_SECONDS for one in group.services):
+        return Plan()
     obstacle = source_obstacle(state, group)
     failures: list[str] = []
     refusals: list[str] = []

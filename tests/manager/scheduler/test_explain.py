@@ -7,6 +7,7 @@ import pytest
 from common.model.container_spec import ContainerSpec
 from common.model.node import HOST_ADDRESSES, Availability, Node, NodeState
 from common.model.task import NetworkAttachment, Task, TaskSpec, TaskState
+from manager.scheduler.cluster import Cluster
 from manager.scheduler.explain import Explanation, explain, explain_preassigned
 from tests.support.placing import (
     cluster_of,
@@ -198,3 +199,11 @@ def test_tells_new_reasons_from_new_details() -> None:
     assert why.has_reasons_of(f"{why.reasons}: most free is 1")
     assert not why.has_reasons_of("no suitable node (insufficient resources on 1 node)")
     assert not why.has_reasons_of("")
+
+
+def test_a_task_that_needs_a_newer_agent_names_the_nodes_to_upgrade() -> None:
+    cluster = Cluster()
+    cluster.node_changed(None, node("n1"))
+    needy = Task(id="t", service_labels={"swarmd.volume.keep-anonymous": "true"})
+    expected = "no suitable node (the task needs a newer swarmd on 1 node): upgrade host-n1"
+    assert str(explain(cluster.requirement_of(needy), "web", cluster)) == expected

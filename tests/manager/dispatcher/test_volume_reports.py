@@ -1,0 +1,112 @@
+"""What the volume reports of agents change, also those of a hostile one."""
+
+from dataclasses import replace
+
+import pytest
+
+from common.model.volume import MovePhase, MoveProgress, TransferStage, VolumeFacts, VolumeMove
+from common.protocol.volume_messages import MoveReports, VolumeInventory
+from manager.dispatcher.volume_reports import inventory_updates, progress_updates
+from manager.volumes.assignments import is_moving_to, volume_assignments
+from tests.support.builders import applied, node, state_of, task
+from tests.support.volume_builders import DB, copy, mounting, tracking
+
+DATA = VolumeFacts(name="data", created_at=1.0, has_data=True)
+MOVE = VolumeMove(id="m", version=1, volumes=("data",), source_id="n1", target_id="n2")
+INSTALLED = MoveProgress(stage=TransferStage.INSTALLED)
+
+
+def reported(state, node_id, *volumes, **fields):
+    updates = inventory_updates(state, node_id, VolumeInventory(volumes=volumes, **fields))
+    applied(state, [update.change(state) for update in updates])
+    return {key: one.users for key, one in state.copies.items()}
+
+
+def progressed(state, node_id, progress):
+    updates = progress_updates(state, node_id, MoveReports(moves={"m": progress, "x": progress}))
+    return applied(state, [update.change(state) for update in updates]).moves["m"].progress
+
+
+def test_nothing_is_written_before_the_feature_is_enabled() -> None:
+    assert reported(state_of([node("n1")]), "n1", DATA) == {}
+
+
+def test_a_node_cannot_take_over_a_claim_by_reporting_the_name() -> None:
+    assert reported(tracking(copy("n1", DB)), "n2", DATA) == {"data@n1": (DB,), "data@n2": ()}
+
+
+def test_an_unchanged_inventory_writes_nothing() -> None:
+    assert inventory_updates(tracking(copy("n1", DB)), "n1", VolumeInventory(volumes=(DATA,))) == []
+
+
+@pytest.mark.parametrize(
+    "facts",
+    [
+        replace(DATA, name="data@n1"),
+        replace(DATA, name="\x1b[2J"),
+        replace(DATA, name="x" * 256),
+        replace(DATA, created_at=float("nan")),
+        replace(DATA, options_digest="x" * 1000),
+    ],
+)
+def test_invalid_volumes_are_ignored(facts) -> None:
+    assert reported(tracking(), "n2", facts) == {}
+
+
+def test_a_truncated_inventory_deletes_no_claim() -> None:
+    state = tracking(copy("n1", DB), copy("n1", name="other"))
+    assert reported(state, "n1", is_truncated=True) == {"data@n1": (DB,)}
+    assert reported(state, "n1") == {}
+
+
+def test_a_claim_stays_while_its_task_has_not_created_the_volume() -> None:
+    db = mounting("data")
+    state = tracking(db, task(of=db), copy("n1", DB, facts=None, is_created=False))
+    assert reported(state, "n1") == {"data@n1": (DB,)}
+
+
+@pytest.mark.parametrize("phase", [MovePhase.SYNCING, MovePhase.FAILED])
+def test_an_installed_volume_is_no_copy_before_the_switch(phase) -> None:
+    state = tracking(copy("n1", DB), replace(MOVE, phase=phase))
+    assert reported(state, "n2", replace(DATA, move_id="m")) == {"data@n1": (DB,)}
+
+
+PROGRESS = {
+    "the target installs": ("n2", MovePhase.SYNCING, INSTALLED, INSTALLED),
+    "not before the source is frozen": ("n2", MovePhase.COPYING, INSTALLED, MoveProgress()),
+    "not after the end": ("n2", MovePhase.FAILED, INSTALLED, MoveProgress()),
+    "the source reports no progress": ("n1", MovePhase.SYNCING, INSTALLED, MoveProgress()),
+    "the source reports errors": (
+        "n1",
+        MovePhase.COPYING,
+        MoveProgress(error="x"),
+        MoveProgress(error="n1: x"),
+    ),
+    "a third node reports nothing": (
+        "n3",
+        MovePhase.COPYING,
+        MoveProgress(error="x"),
+        MoveProgress(),
+    ),
+}
+
+
+@pytest.mark.parametrize(("node_id", "phase", "sent", "stored"), PROGRESS.values(), ids=PROGRESS)
+def test_progress(node_id, phase, sent, stored) -> None:
+    assert progressed(tracking(replace(MOVE, phase=phase)), node_id, sent) == stored
+
+
+def test_only_the_target_learns_the_image_and_only_while_it_copies() -> None:
+    db = mounting("data")
+    running = task(of=db)
+    state = tracking(db, running, copy("n1", DB, move_id="m"), MOVE)
+    images = {
+        name: [
+            image.image for move in volume_assignments(state, name).moves for image in move.images
+        ]
+        for name in state.nodes
+    }
+    assert images == {"n1": [], "n2": ["db:1"], "n3": []}
+    assert [name for name in state.nodes if is_moving_to(state, running, name)] == ["n2"]
+    ended = tracking(db, running, replace(MOVE, phase=MovePhase.FAILED))
+    assert not is_moving_to(ended, running, "n2")
