@@ -21,9 +21,21 @@ def ask_nodes(
 
     Returns the answers by the name of the node, and the errors of nodes that did not answer.
     """
-    client = current_client()
     if not all_nodes:
-        return [("", ask(client))], []
+        return [("", ask(current_client()))], []
+    answers: list[tuple[str, Answer]] = []
+    failed: list[tuple[str, ApiError]] = []
+    for name, _, answer in ask_every_node(ask):
+        if isinstance(answer, ApiError):
+            failed.append((name, answer))
+        else:
+            answers.append((name, answer))
+    return answers, failed
+
+
+def ask_every_node(ask: Callable[[Client], Answer]) -> list[tuple[str, str, Answer | ApiError]]:
+    """The name and id of each node of the swarm, with its response or error."""
+    client = current_client()
     if client.is_on_node:
         raise wrong_usage("--node and --all-nodes exclude each other")
     nodes = sorted(
@@ -34,20 +46,13 @@ def ask_nodes(
         key=lambda node: natural(node[0]),
     )
 
-    def ask_one(node: tuple[str, str]) -> Answer | ApiError:
+    def ask_one(node: tuple[str, str]) -> tuple[str, str, Answer | ApiError]:
         try:
-            return ask(client.on_node(node[1]))
+            return *node, ask(client.on_node(node[1]))
         except ApiError as error:
-            return error
+            return *node, error
 
-    answers: list[tuple[str, Answer]] = []
-    failed: list[tuple[str, ApiError]] = []
-    for (name, _), answer in zip(nodes, at_once(ask_one, nodes), strict=True):
-        if isinstance(answer, ApiError):
-            failed.append((name, answer))
-        else:
-            answers.append((name, answer))
-    return answers, failed
+    return at_once(ask_one, nodes)
 
 
 def at_once(ask: Callable[[Asked], Answer], asked: Sequence[Asked]) -> list[Answer]:

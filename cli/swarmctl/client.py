@@ -12,6 +12,7 @@ __all__ = [
     "LostConnectionError",
     "chosen_host",
     "current_client",
+    "is_unknown_route",
     "use_client",
 ]
 DEFAULT_HOST = "unix:///run/swarmd/swarmd.sock"
@@ -26,6 +27,11 @@ def current_client() -> Client:
 def use_client(client: Client) -> None:
     """Makes it the client of the current command."""
     _CLIENT.set(client)
+
+
+def is_unknown_route(error: ApiError) -> bool:
+    """Whether the daemon's release lacks the route, as opposed to an object that does not exist."""
+    return str(error) == "page not found"
 
 
 def chosen_host(flag: str | None, environment: Mapping[str, str]) -> str:

@@ -7,21 +7,14 @@ import click
 
 from cli.swarmctl.client import current_client
 from cli.swarmctl.commands import node_lists
+from cli.swarmctl.commands.node_drain import DrainWait
 from cli.swarmctl.commands.node_lists import node_id
 from cli.swarmctl.flags import arguments
 from cli.swarmctl.flags.command_line import Group, as_click
 from cli.swarmctl.flags.flag_options import choice
-from cli.swarmctl.flags.list_flags import query
 from cli.swarmctl.output import formatting
-from cli.swarmctl.output.table import each, exit_on_failure, inspect_each
-from cli.swarmctl.output.tasks import TaskNames
-from common.stopwatch import Stopwatch
-
-POLL_SECONDS = 0.5
-_NAMED_MAX = 5
-"""The most tasks that a message names."""
-_OCCUPYING = ("assigned", "accepted", "preparing", "ready", "starting", "running")
-"""States of tasks that are on a node, or will be."""
+from cli.swarmctl.output.table import each, exit_on_failure, inspect_each, show_warnings
+from common import volume_labels
 
 
 @click.group(cls=Group)
@@ -79,9 +72,15 @@ def _change(name: str, fields: dict[str, Any]) -> bool:
     spec = {**node["Spec"], **fields}
     if spec == node["Spec"]:
         return False
-    version = str(node["Version"]["Index"])
-    current_client().post(f"/nodes/{node['ID']}/update", spec, version=version)
+    _update(node, spec)
     return True
+
+
+def _update(node: dict[str, Any], spec: dict[str, Any], **more: str) -> None:
+    version = str(node["Version"]["Index"])
+    show_warnings(
+        current_client().post(f"/nodes/{node['ID']}/update", spec, version=version, **more)
+    )
 
 
 @command.command()
@@ -110,43 +109,48 @@ def update(
 @command.command()
 @click.argument("nodes", nargs=-1, required=True, metavar="NODE...")
 @click.option("-d", "--detach", is_flag=True, help="do not wait until the tasks have ended")
-def drain(nodes: tuple[str, ...], *, detach: bool) -> None:
-    """Move all tasks off one or more nodes, and wait until they have none.
+@click.option(
+    "--volumes",
+    type=choice("move", "wait"),
+    default="move",
+    help="move volumes with their tasks (default), or stop the tasks until the node is active again",
+)
+def drain(nodes: tuple[str, ...], volumes: str, *, detach: bool) -> None:
+    """Move all tasks and their volumes off one or more nodes, and wait until they have none.
 
     "node update --availability active NODE" lets it have tasks again.
     """
-    drained, failed = each(nodes, lambda name: (name, _drain(name)))
+    moves_volumes = volumes != volume_labels.WAIT
+    drained, failed = each(nodes, lambda name: (name, _drain(name, moves_volumes=moves_volumes)))
+    is_unfinished = False
     for name, node in [] if detach else drained:
-        _until_empty(name, node)
+        if node["Status"]["State"] == "down":
+            click.echo(f"{name} is drained; it is down, so its tasks stop when it reconnects")
+            continue
+        try:
+            DrainWait(current_client(), name, node["ID"], moves_volumes=moves_volumes).run()
+        except click.ClickException as error:
+            error.show()
+            is_unfinished = True
     exit_on_failure(failed, named=True)
+    if is_unfinished:
+        raise click.exceptions.Exit(1)
 
 
-def _drain(name: str) -> str:
-    _change(name, {"Availability": "drain"})
-    return node_id(name)
-
-
-def _until_empty(name: str, node: str) -> None:
-    """Waits until no task runs on the node; names those that are left whenever there are fewer."""
-    stopwatch, told = Stopwatch(), -1
-    while left := _running_tasks(node):
-        if len(left) != told:
-            told = len(left)
-            more = f", and {told - _NAMED_MAX} more" if told > _NAMED_MAX else ""
-            click.echo(f"{name}: waiting for {', '.join(left[:_NAMED_MAX])}{more}", err=True)
-        stopwatch.sleep(POLL_SECONDS)
-    click.echo(f"{name} has no tasks")
-
-
-def _running_tasks(node: str) -> list[str]:
-    client = current_client()
-    tasks = [
-        task
-        for task in client.get("/tasks", **query((), node=[node]))
-        if task["Status"]["State"] in _OCCUPYING
-    ]
-    names = TaskNames(resolve=True)
-    return sorted(names.task(task) for task in tasks)
+def _drain(name: str, *, moves_volumes: bool) -> dict[str, Any]:
+    """Starts the drain; returns the node as it was before."""
+    node: dict[str, Any] = current_client().get(f"/nodes/{node_id(name)}")
+    labels = dict(node["Spec"].get("Labels") or {})
+    if moves_volumes:
+        labels.pop(volume_labels.DRAIN_VOLUMES, None)
+    else:
+        labels[volume_labels.DRAIN_VOLUMES] = volume_labels.WAIT
+    spec = {**node["Spec"], "Availability": "drain", "Labels": labels}
+    if moves_volumes and node["Status"]["State"] == "down":
+        _update(node, spec, **{"abandon-volumes": "1"})
+    elif spec != {"Labels": {}, **node["Spec"]}:
+        _update(node, spec)
+    return node
 
 
 def _labels(
@@ -169,7 +173,9 @@ def rm(nodes: tuple[str, ...], *, force: bool) -> None:
     """Remove one or more nodes from the swarm."""
 
     def remove(name: str) -> None:
-        current_client().delete(f"/nodes/{name}", **({"force": "1"} if force else {}))
+        show_warnings(
+            current_client().delete(f"/nodes/{name}", **({"force": "1"} if force else {}))
+        )
         click.echo(name)
 
     _, failed = each(nodes, remove)

@@ -17,7 +17,7 @@ from cli.swarmctl.flags.list_flags import query
 from cli.swarmctl.flags.service_files import with_ids
 from cli.swarmctl.flags.service_flags import with_network_ids
 from cli.swarmctl.output.service_text import pretty_service
-from cli.swarmctl.output.table import each, exit_on_failure, inspect_each
+from cli.swarmctl.output.table import each, exit_on_failure, inspect_each, show_warnings
 from cli.swarmctl.service_images import pin, with_tag
 from common.image_reference import parse_reference
 from common.numbers import digits
@@ -161,7 +161,7 @@ def create(
     spec = _with_ids(_spec(lambda: service_flags.created(name or "", tagged, args, given)))
     client = _with_registry(spec, asked)
     answer = client.post("/services/create", spec)
-    _show_warnings(answer)
+    show_warnings(answer)
     click.echo(answer["ID"])
     if not detach:
         _converge(answer["ID"], answer["ID"], quiet=quiet)
@@ -216,12 +216,7 @@ def _update(found: dict[str, Any], spec: Spec, client: Client | None = None, **m
     version = str(found["Version"]["Index"])
     path = f"/services/{found['ID']}/update"
     answer = (client or current_client()).post(path, spec, version=version, **more)
-    _show_warnings(answer or {})
-
-
-def _show_warnings(answer: dict[str, Any]) -> None:
-    for warning in answer.get("Warnings") or []:
-        click.echo(f"WARNING: {warning}", err=True)
+    show_warnings(answer)
 
 
 def _converge(service_id: str, name: str, *, quiet: bool, rollback_asked: bool = False) -> None:

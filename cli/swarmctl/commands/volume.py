@@ -3,7 +3,7 @@
 import click
 
 from cli.swarmctl.client import current_client
-from cli.swarmctl.commands import volume_lists
+from cli.swarmctl.commands import volume_lists, volume_moves
 from cli.swarmctl.flags import arguments
 from cli.swarmctl.flags.command_line import NodeGroup, as_click, not_yet
 from cli.swarmctl.output.table import each, exit_on_failure, inspect_each
@@ -43,6 +43,8 @@ create.params += [not_yet(f"--{flag}", "volumes of the cluster") for flag in _CL
 
 
 command.add_command(as_click(volume_lists.ls))
+command.add_command(volume_moves.move)
+command.add_command(volume_moves.use)
 
 
 @command.command()

@@ -1,34 +1,120 @@
 """swarmctl volume ls."""
 
+from collections.abc import Callable, Mapping
 from typing import Any
 
-from cli.swarmctl.all_nodes import NODE_COLUMN, ask_nodes
+from cli.swarmctl.all_nodes import NODE_COLUMN, ask_every_node
+from cli.swarmctl.client import ApiError, Client, current_client
 from cli.swarmctl.flags.declared_command import Parameter, command, options
 from cli.swarmctl.flags.list_flags import ALL_NODES, FILTER, FORMAT, query
 from cli.swarmctl.output import formatting
-from cli.swarmctl.output.display import echo
-from cli.swarmctl.output.table import exit_on_failure, show_list
+from cli.swarmctl.output.table import exit_on_failure, show_list, show_warnings
+from cli.swarmctl.volume_copies import volume_copies
 
 _COLUMNS = {"Driver": "DRIVER", "Name": "VOLUME NAME"}
+_SWARM_COLUMNS = {
+    **NODE_COLUMN,
+    **_COLUMNS,
+    "Size": "SIZE",
+    "Services": "SERVICES",
+    "_State": "STATE",
+}
 _ONLY_NAMES = Parameter(("-q", "--quiet"), {"is_flag": True, "help": "show only names"})
+_NEEDS_USAGE = ("Size", "Links", "json")
+"""Words of a format that may show disk usage, for which each node reads all its volumes."""
 
 
 @command("ls", has_node=True, refused={"cluster": "volumes of the cluster"})
 @options(ALL_NODES, FILTER, FORMAT, _ONLY_NAMES)
 def ls(filters: tuple[str, ...], format_: str | None, *, quiet: bool, all_nodes: bool) -> None:
     """List volumes."""
-    answers, failed = ask_nodes(
-        lambda client: client.get("/volumes", **query(filters)), all_nodes=all_nodes
-    )
-    rows = []
-    for node, found in answers:
-        for warning in found.get("Warnings") or []:
-            echo(f"WARNING: {warning}", err=True)
-        rows += [{"Node": node, **row(item)} for item in found.get("Volumes") or []]
+    failed: list[tuple[str, ApiError]] = []
+    if all_nodes:
+        rows, failed = _of_all_nodes(query(filters), with_usage=_shows_usage(format_, quiet=quiet))
+    else:
+        found = _volumes(current_client(), query(filters), with_usage=False)
+        rows = [{"Node": "", **row(item)} for item in found]
     rows.sort(key=lambda item: formatting.natural(item["Name"]))
-    columns = {**(NODE_COLUMN if all_nodes else {}), **_COLUMNS}
+    columns = _SWARM_COLUMNS if all_nodes else _COLUMNS
     show_list(rows, columns, format_=format_, quiet=quiet, key="Name")
     exit_on_failure(failed, named=True)
+
+
+def _shows_usage(format_: str | None, *, quiet: bool) -> bool:
+    if not format_:
+        return not quiet
+    return format_ == "table" or any(word in format_ for word in _NEEDS_USAGE)
+
+
+def _volumes(
+    client: Client, wanted: Mapping[str, str], *, with_usage: bool
+) -> list[dict[str, Any]]:
+    answer = client.get("/volumes", **wanted)
+    show_warnings(answer)
+    volumes: list[dict[str, Any]] = answer.get("Volumes") or []
+    if not (with_usage and volumes):
+        return volumes
+    measured = client.get("/system/df", type="volume").get("Volumes") or []
+    usage = {item["Name"]: item.get("UsageData") for item in measured}
+    return [{**item, "UsageData": usage.get(item["Name"])} for item in volumes]
+
+
+def _of_all_nodes(
+    wanted: Mapping[str, str], *, with_usage: bool
+) -> tuple[list[dict[str, str]], list[tuple[str, ApiError]]]:
+    """The volumes that nodes list, and those that only the managers know of; and the nodes that did not answer."""
+    answers = ask_every_node(lambda client: _volumes(client, wanted, with_usage=with_usage))
+    copies = {(copy["NodeID"], copy["Name"]): copy for copy in volume_copies(current_client())}
+    rows, failed, answered = [], [], set()
+    for name, node_id, answer in answers:
+        if isinstance(answer, ApiError):
+            failed.append((name, answer))
+            continue
+        answered.add(node_id)
+        rows += [
+            {"Node": name, **row(item), **_placement(copies.pop((node_id, item["Name"]), {}))}
+            for item in answer
+        ]
+    unlisted = [
+        copy
+        for copy in copies.values()
+        if copy["NodeID"] not in answered or copy["State"] == "missing"
+    ]
+    rows += [
+        {"Node": copy["Node"], **row({"Name": copy["Name"], "Driver": "local"}), **_placement(copy)}
+        for copy in (filter(_copy_filter(wanted), unlisted) if unlisted else ())
+    ]
+    return rows, failed
+
+
+def _placement(copy: Mapping[str, Any]) -> dict[str, str]:
+    """The fields that come from the managers; empty for a volume that they do not track."""
+    state, node_state = copy.get("State", ""), copy.get("NodeState", "")
+    return {
+        "Services": ",".join(copy.get("Services") or ()),
+        "State": state,
+        "_State": f"{state} (node {node_state})" if node_state in ("down", "removed") else state,
+        "Note": copy.get("Note", ""),
+    }
+
+
+def _copy_filter(wanted: Mapping[str, str]) -> Callable[[Mapping[str, Any]], bool]:
+    """Applies the filters to copies that no node has listed. Their labels are unknown, so no label matches."""
+    from common.engine_api.filters import name_filter, parse_filters  # noqa: PLC0415 - slow to load
+
+    given = parse_filters(wanted.get("filters"), frozenset({"dangling", "driver", "label", "name"}))
+    is_named = name_filter(given)
+
+    def accepts(copy: Mapping[str, Any]) -> bool:
+        is_dangling = not copy["Services"] and copy["State"] != "stale"
+        return (
+            is_named(copy["Name"])
+            and given.accepts("dangling", lambda value: (value in ("1", "true")) == is_dangling)
+            and given.accepts("driver", lambda driver: driver == "local")
+            and given.accepts_labels({})
+        )
+
+    return accepts
 
 
 def row(item: dict[str, Any]) -> dict[str, str]:

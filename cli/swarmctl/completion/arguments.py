@@ -1,8 +1,8 @@
 """What the arguments of each command name. Pure.
 
 The kinds stand in the order of the arguments; with a ``*`` the last one is that of all further arguments. A
-``swarm-image`` may be on any node. A test holds the tables against the commands themselves, which take too long to load
-for the tab key.
+``swarm-image`` or ``swarm-volume`` may be on any node. A test holds the tables against the commands themselves,
+which take too long to load for the tab key.
 """
 
 from collections.abc import Mapping, Sequence
@@ -24,7 +24,11 @@ _NAMING: Final[Mapping[str, Mapping[str, str]]] = {
         "": "build import load prune",
     },
     "builder": {"": "build prune"},
-    "volume": {"volume*": "inspect rm", "": "create ls prune"},
+    "volume": {
+        "volume*": "inspect rm",
+        "swarm-volume node": "move use",
+        "": "create ls prune",
+    },
     "network": {
         "network container": "connect disconnect",
         "network*": "inspect rm",
@@ -65,6 +69,7 @@ _FLAGS: Final = {
     "--secret": "secret",
     "--volume": "volume",
     "--volumes-from": "container",
+    "volume --from": "node",
 }
 """What the values of flags name."""
 _FILE_FLAGS: Final = (
@@ -82,8 +87,8 @@ def kinds(command: Sequence[str], before: Sequence[str]) -> Sequence[str]:
     """
     if before:
         flag = before[-1].removesuffix("-add").removesuffix("-rm")
-        if flag in _FLAGS:
-            return (_FLAGS[flag],)
+        if named := _FLAGS.get(flag) or _FLAGS.get(f"{command[0]} {flag}"):
+            return (named,)
         if flag in _FILE_FLAGS or (flag == "-c" and command[0] == "stack"):
             return ()
     if command[0] in _ANYWHERE:

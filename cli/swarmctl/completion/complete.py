@@ -15,10 +15,11 @@ _PATHS: Final = {
     "image": "/images/json",
     "stack": "/services",
     "swarm-image": "/swarmd/images",
+    "swarm-volume": "/swarmd/volumes",
     "volume": "/volumes",
 }
 """Where the names of a kind are, if not at its plural."""
-_INSIDE: Final = {"swarm-image": "Images", "volume": "Volumes"}
+_INSIDE: Final = {"swarm-image": "Images", "swarm-volume": "Volumes", "volume": "Volumes"}
 """Where the list is a field of the answer."""
 _STACK: Final = "com.docker.stack.namespace"
 _GLOBAL_FLAGS: Final = ("-H", "--host", "--stale", "-h", "--help")
@@ -90,7 +91,7 @@ def _names_of(noun: str, item: dict[str, Any]) -> Iterable[str]:
         case "stack":
             label = (item["Spec"].get("Labels") or {}).get(_STACK)
             return [label] if label else []
-        case "network" | "volume":
+        case "network" | "volume" | "swarm-volume":
             return [item["Name"]]
         case _:
             return [item["Spec"]["Name"]]

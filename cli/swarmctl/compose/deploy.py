@@ -10,9 +10,9 @@ from cli.swarmctl.client import ApiError, CannotConnectError, Client
 from cli.swarmctl.compose.cluster import Cluster, in_stack
 from cli.swarmctl.compose.plan import Action, Plan, Step
 from cli.swarmctl.compose.screen import Screen
-from cli.swarmctl.compose.stack import NAMESPACE_LABEL, Json, Stack
+from cli.swarmctl.compose.stack import NAMESPACE_LABEL, Stack
 from cli.swarmctl.flags.filters import query
-from cli.swarmctl.output.convergence import Look, Task, Verdict, judge
+from cli.swarmctl.output.convergence import Look, Task, Verdict, judge, without_past_update
 from cli.swarmctl.output.progress import (
     POLL_SECONDS,
     RECONNECT_SECONDS,
@@ -25,8 +25,6 @@ from common.stopwatch import Stopwatch
 
 LOG_LINES: Final = 10
 """Shown of a service that did not converge."""
-STATES_MAX: Final = 3
-"""Tasks of a service whose states the reason names."""
 UNPLACED_SECONDS: Final = 60.0
 """How long a service may wait for a node that can take it, where the user sets no bound."""
 _UNPLACED: Final = ("new", "pending")
@@ -229,9 +227,7 @@ class Deployment:
             if name in waiting:
                 why = f"waits for {', '.join(waiting[name])}"
             else:
-                look = seen[name].look if name in seen else None
-                states = (look.troubles or look.states) if look else ()
-                why = ", ".join(states[:STATES_MAX]) or "it has no task"
+                why = seen[name].look.why_waiting() if name in seen else "it has no task"
             progress.failed[name] = f"not converged after {self.wait_seconds:g} seconds: {why}"
         progress.unfinished.clear()
 
@@ -255,7 +251,7 @@ class Deployment:
             )
             name = service["Spec"]["Name"]
             if name in self.plan.specs:
-                judged = service if name in changed else _without_past_update(service)
+                judged = service if name in changed else without_past_update(service)
                 seen[name] = Seen(
                     judge(judged, own, covered), own, "Global" in service["Spec"]["Mode"]
                 )
@@ -303,13 +299,6 @@ class Deployment:
         except (ApiError, CannotConnectError, StreamError):
             return []
         return text.decode(errors="replace").splitlines()[-LOG_LINES:]
-
-
-def _without_past_update(service: Json) -> Json:
-    """A service that stays as it is: an update that failed before is no failure of this deployment."""
-    state = (service.get("UpdateStatus") or {}).get("State", "")
-    is_past = state in ("paused", "rollback_paused", "rollback_completed")
-    return {**service, "UpdateStatus": None} if is_past else service
 
 
 def _up_to_date(stack: str) -> dict[str, str]:

@@ -14,7 +14,11 @@ _FAILED = ("failed", "rejected", "orphaned")
 _HOPEFUL = ("running", "complete", "starting")
 _NOT_STARTED = 128
 """Exit code of a container that its node could not start."""
+_IN_PROGRESS = "update in progress"
+"""The message of an update that does not wait for anything but its tasks."""
 _SHORT_ID = 12
+_STATES_MAX = 3
+"""Slots that a reason names."""
 
 Task = Mapping[str, Any]
 
@@ -42,12 +46,16 @@ class Look:
     states: tuple[str, ...] = ()
     """A line for each slot: "1/3: starting"."""
     troubles: tuple[str, ...] = ()
-    """Those of the lines that name an error."""
+    """What the update waits for, and those of the lines that name an error."""
     reason: str = ""
     """Why it failed, or what the update says."""
     rolling_back: bool = False
     refused_by: frozenset[str] = frozenset()
     """Nodes that could not run a task of a slot that is stuck."""
+
+    def why_waiting(self) -> str:
+        """What keeps the service from converging."""
+        return ", ".join((self.troubles or self.states)[:_STATES_MAX]) or "it has no task"
 
 
 def judge(
@@ -84,11 +92,22 @@ def judge(
         wanted=wanted,
         running=running,
         states=tuple(states),
-        troubles=tuple(line for line, task in states.items() if _error(task)),
+        troubles=(*_update_wait(update), *(line for line, task in states.items() if _error(task))),
         reason=reason or str(update.get("Message", "")),
         rolling_back=str(update.get("State", "")).startswith("rollback"),
         refused_by=found.refused_by() if verdict is Verdict.STUCK else frozenset(),
     )
+
+
+def without_past_update(service: Mapping[str, Any]) -> Mapping[str, Any]:
+    """A service that the command has not changed: an update that failed earlier is not its failure."""
+    state = (service.get("UpdateStatus") or {}).get("State", "")
+    return {**service, "UpdateStatus": None} if state in _ENDED_BADLY else service
+
+
+def _update_wait(update: Mapping[str, Any]) -> list[str]:
+    message = str(update.get("Message") or _IN_PROGRESS)
+    return [message] if update.get("State") == "updating" and message != _IN_PROGRESS else []
 
 
 _ENDED_BADLY = {
@@ -144,6 +163,11 @@ class _Slots:
         """The nodes that could not run one of the tasks."""
         refusals = filter(_is_refusal, self.tasks())
         return frozenset(str(task["NodeID"]) for task in refusals if task.get("NodeID"))
+
+
+def has_failed(task: Task) -> bool:
+    """Whether the task failed, was rejected or is orphaned."""
+    return task["Status"]["State"] in _FAILED
 
 
 def last_failure(tasks: Sequence[Task]) -> str:

@@ -3,12 +3,20 @@
 import shutil
 import sys
 from collections.abc import Callable
-from typing import Any
+from typing import Any, NamedTuple
 
 import click
 
-from cli.swarmctl.client import CannotConnectError, Client
-from cli.swarmctl.output.convergence import Look, Verdict, judge, last_failure
+from cli.swarmctl.client import ApiError, CannotConnectError, Client
+from cli.swarmctl.failover import FAILOVER_SECONDS, UNAVAILABLE
+from cli.swarmctl.output.convergence import (
+    Look,
+    Verdict,
+    has_failed,
+    judge,
+    last_failure,
+    without_past_update,
+)
 from cli.swarmctl.output.live import LiveLines
 from common.stopwatch import Stopwatch
 
@@ -26,24 +34,29 @@ MAX_LINES = 20
 """Beyond so many tasks only the overall line and the errors are shown."""
 
 
-def wait_for_convergence(
+def wait_for_convergence(  # noqa: PLR0913 - options with defaults
     client: Client,
     service_id: str,
     *,
     name: str = "",
     quiet: bool,
     rollback_asked: bool = False,
+    is_changed: bool = True,
+    timeout_seconds: float = 0.0,
     stopwatch: Stopwatch | None = None,
 ) -> None:
-    """Returns when the service has converged.
+    """Returns when the service has converged; a ``timeout_seconds`` of 0 means no limit.
+
+    Unless ``is_changed``, earlier failures of tasks and updates are ignored, and it returns as soon as all tasks run.
 
     Raises:
-        click.ClickException: it failed, paused or was rolled back; the message says why. Exit code 1.
+        click.ClickException: it failed, paused, was rolled back or timed out; the message says why. Exit code 1.
         CannotConnectError: swarmd is away for longer than a restart takes.
         KeyboardInterrupt: the user does not want to wait any longer, and has been told that the operation goes on.
     """
     screen = None if quiet else _Screen()
-    wait = _Wait(client, service_id, screen, stopwatch or Stopwatch(), rollback_asked)
+    goal = _Goal(service_id, rollback_asked, is_changed, timeout_seconds)
+    wait = _Wait(client, goal, screen, stopwatch or Stopwatch())
     try:
         wait.follow()
     except KeyboardInterrupt:
@@ -120,50 +133,76 @@ class Patience:
         return min(self.lasts, self._stopwatch.read() - since) >= REFUSED_SECONDS
 
 
+class _Goal(NamedTuple):
+    """The arguments of ``wait_for_convergence`` that say what to wait for."""
+
+    service_id: str
+    rollback_asked: bool
+    is_changed: bool
+    timeout_seconds: float
+
+
 class _Wait:
     """Looks again and again until there is a verdict."""
 
     def __init__(
-        self,
-        client: Client,
-        service_id: str,
-        screen: "_Screen | None",
-        stopwatch: Stopwatch,
-        rollback_asked: bool,  # noqa: FBT001 - a private class of this module
+        self, client: Client, goal: _Goal, screen: "_Screen | None", stopwatch: Stopwatch
     ) -> None:
-        self._client, self._id, self._screen = client, service_id, screen
-        self._stopwatch, self._rollback_asked = stopwatch, rollback_asked
+        self._client, self._id, self._screen = client, goal.service_id, screen
+        self._stopwatch, self._goal = stopwatch, goal
         self._patience = Patience(stopwatch, lambda: able_nodes(client))
-        self._last_answer = stopwatch.read()
+        self._started = self._last_answer = stopwatch.read()
+        self._earlier_failures: set[str] | None = None
 
     def follow(self) -> None:
         """Returns when it has converged; raises when it will not."""
+        verify_seconds = VERIFY_SECONDS if self._goal.is_changed else 0.0
         while True:
             look = self._look()
             if look is not None:
-                outcome = self._patience.outcome(look)
+                outcome = self._patience.outcome(look, verify_seconds)
                 if self._screen is not None:
-                    self._screen.show(look, VERIFY_SECONDS - self._patience.lasts)
+                    self._screen.show(look, verify_seconds - self._patience.lasts)
                 if outcome is Verdict.CONVERGED:
                     return
                 if outcome is Verdict.FAILED:
                     raise click.ClickException(self._reason(look))
+                self._check_timeout(look)
             self._stopwatch.sleep(POLL_SECONDS)
 
+    def _check_timeout(self, look: Look) -> None:
+        """Tasks that all run are verified to the end."""
+        seconds = self._goal.timeout_seconds
+        is_over = seconds and self._stopwatch.read() - self._started >= seconds
+        if is_over and look.verdict is not Verdict.RUNNING:
+            raise click.ClickException(
+                f"not converged after {seconds:g} seconds: {look.why_waiting()}"
+            )
+
     def _look(self) -> Look | None:
-        """One look, or None while swarmd is away."""
+        """One look, or None while swarmd is away or the swarm has no leader."""
         try:
             service = self._client.get(f"/services/{self._id}")
             tasks = self._tasks('"_up-to-date":{"true":true},')
-            look = judge(
-                service, tasks, self._nodes(service, tasks), rollback_asked=self._rollback_asked
-            )
+            if not self._goal.is_changed:
+                service, tasks = without_past_update(service), self._without_earlier_failures(tasks)
+            nodes = self._nodes(service, tasks)
         except CannotConnectError:
             if self._stopwatch.read() - self._last_answer > RECONNECT_SECONDS:
                 raise
             return None
+        except ApiError as error:
+            is_late = self._stopwatch.read() - self._last_answer > FAILOVER_SECONDS
+            if error.status != UNAVAILABLE or is_late:
+                raise
+            return None
         self._last_answer = self._stopwatch.read()
-        return look
+        return judge(service, tasks, nodes, rollback_asked=self._goal.rollback_asked)
+
+    def _without_earlier_failures(self, tasks: list[dict[str, Any]]) -> list[dict[str, Any]]:
+        if self._earlier_failures is None:
+            self._earlier_failures = {task["ID"] for task in tasks if has_failed(task)}
+        return [task for task in tasks if task["ID"] not in self._earlier_failures]
 
     def _tasks(self, more: str = "") -> list[dict[str, Any]]:
         wanted = f'{{{more}"service":{{"{self._id}":true}}}}'
@@ -222,7 +261,8 @@ class _Screen:
 
 def _picture(look: Look, left: float) -> list[str]:
     lines = [f"rollback: {look.reason}"] if look.rolling_back and look.reason else []
-    lines.append(_overall(look) + _bar(look, shutil.get_terminal_size().columns))
+    room = shutil.get_terminal_size().columns - len(_overall(look))
+    lines.append(_overall(look) + bar(look.running, look.wanted, room))
     lines += look.states if look.wanted <= MAX_LINES else look.troubles[:MAX_LINES]
     if look.verdict is Verdict.RUNNING:
         lines.append(
@@ -236,9 +276,10 @@ def _overall(look: Look) -> str:
     return f"overall progress: {doing}{look.running} out of {look.wanted} tasks"
 
 
-def _bar(look: Look, columns: int) -> str:
-    width = min(BAR_WIDTH, columns - len(_overall(look)) - len(" []"))
-    if width < BAR_WIDTH_MIN or not look.wanted:
+def bar(done: int, total: int, columns: int) -> str:
+    """A progress bar after a space, in at most so many columns; "" if they are too few."""
+    width = min(BAR_WIDTH, columns - len(" []"))
+    if width < BAR_WIDTH_MIN or not total:
         return ""
-    full = width * min(look.running, look.wanted) // look.wanted
+    full = width * min(done, total) // total
     return f" [{'=' * full}{' ' * (width - full)}]"

@@ -77,6 +77,12 @@ def show_objects(
             raise wrong_usage(str(error)) from None
 
 
+def show_warnings(answer: Mapping[str, Any] | None) -> None:
+    """Prints the ``Warnings`` of a response, which may be empty."""
+    for warning in (answer or {}).get("Warnings") or []:
+        echo(f"WARNING: {warning}", err=True)
+
+
 def inspect_each(
     names: Iterable[str],
     look_up: Callable[[str], Any],

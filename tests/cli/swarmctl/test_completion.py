@@ -49,6 +49,8 @@ WORDS = {
     "an image of any node": (["service", "create", "nginx"], ["nginx:1", "nginx:2", "nginx:3"]),
     "another image": (["service", "update", "--image", "nginx:3"], ["nginx:3"]),
     "a container for its files": (["cp", "web"], ["web:"]),
+    "the target of a move": (["volume", "move", "db", "h"], ["host1"]),
+    "the source of a move": (["volume", "move", "--from", "h"], ["host1"]),
     "nodes": (["node", "update", "--availability", "drain", "h"], ["host1"]),
     "volumes": (["volume", "rm", ""], ["data"]),
     "networks, then containers": (["network", "connect", "front", "web"], ["web"]),

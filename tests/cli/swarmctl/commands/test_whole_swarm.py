@@ -1,4 +1,4 @@
-"""Commands that answer for the whole swarm: status, node drain, and lists of all nodes."""
+"""Commands that answer for the whole swarm: status, and lists of all nodes."""
 
 import json
 from typing import Any
@@ -67,28 +67,15 @@ def _task(state: str, error: str = "") -> dict[str, Any]:
     }
 
 
-def test_drain_waits_until_a_node_has_no_tasks(
-    api: UnixApi, run: Run, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr("cli.swarmctl.commands.node.POLL_SECONDS", 0.0)
-    api.answer("GET /nodes/w2", NODES[1])
-    api.answer("POST /nodes/w2-id/update", Answer(status=200))
-    api.answer("GET /tasks", [_task("running")], [_task("running")], [_task("shutdown")])
-    code, out, err = run("node", "drain", "w2", "nope")
-    assert (code, out) == (1, "w2 has no tasks\n")
-    assert err.splitlines()[0] == "w2: waiting for web.1"
-    assert err.count("waiting") == 1
-    assert api.sent("POST /nodes/w2-id/update").json["Availability"] == "drain"
-
-
 def test_lists_cover_all_nodes(api: UnixApi, run: Run) -> None:
     api.answer("GET /volumes", {"Volumes": [{"Name": "data", "Driver": "local"}]})
+    api.answer("GET /system/df", {"Volumes": [{"Name": "data", "UsageData": {"Size": 2000}}]})
     code, out, err = run("volume", "ls", "--all-nodes")
     assert (code, err) == (0, "")
     assert [line.split() for line in out.splitlines()] == [
-        ["NODE", "DRIVER", "VOLUME", "NAME"],
-        ["w2", "local", "data"],
-        ["w10", "local", "data"],
+        ["NODE", "DRIVER", "VOLUME", "NAME", "SIZE", "SERVICES", "STATE"],
+        ["w2", "local", "data", "2kB"],
+        ["w10", "local", "data", "2kB"],
     ]
     asked = [item.headers["X-Swarmd-Node"] for item in api.requests if item.path == "/volumes"]
     assert sorted(asked) == ["w10-id", "w2-id"]

@@ -32,14 +32,16 @@ class Time(Stopwatch):
 
 def look(*tasks: str, update: str = "", replicas: int = 1) -> dict[str, Any]:
     """A service with its tasks: "1 running", "2 rejected reason"."""
+    message = "update in progress" if update == "updating" else "m"
     parsed = [text.split(" ", 2) for text in tasks]
     return {
         "service": {
             "Spec": {"Mode": {"Replicated": {"Replicas": replicas}}},
-            **({"UpdateStatus": {"State": update, "Message": "m"}} if update else {}),
+            **({"UpdateStatus": {"State": update, "Message": message}} if update else {}),
         },
         "tasks": [
             {
+                "ID": f"t{number}",
                 "Slot": int(slot),
                 "CreatedAt": f"{number}",
                 "DesiredState": "running" if state == "running" else "shutdown",

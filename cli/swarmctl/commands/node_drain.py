@@ -1,0 +1,144 @@
+"""Waits until a drained node runs no tasks and its volumes have moved."""
+
+from collections.abc import Mapping, Sequence
+from typing import Any, Final
+
+import click
+
+from cli.swarmctl.client import ApiError, Client
+from cli.swarmctl.failover import Failover
+from cli.swarmctl.flags.list_flags import query
+from cli.swarmctl.output.display import echo
+from cli.swarmctl.output.tasks import TaskNames
+from cli.swarmctl.output.volume_moves import Move, MoveScreen, is_active, volumes_of
+from cli.swarmctl.volume_copies import NOT_FOUND, volume_copies
+from common.stopwatch import Stopwatch
+
+POLL_SECONDS = 0.5
+BLOCKED_SECONDS: Final = 10.0
+"""How long a volume may be blocked: that is also its state between a failed move and the retry."""
+BLOCKED_TIMES_MAX: Final = 3
+"""How often a volume may become blocked, for moves that fail every time."""
+_NAMED_MAX: Final = 5
+"""The most tasks and volumes that a message names."""
+_OCCUPYING: Final = ("assigned", "accepted", "preparing", "ready", "starting", "running")
+"""States of tasks that are on a node, or will be."""
+Json = Mapping[str, Any]
+
+
+class DrainWait:
+    """Follows the drain of one node."""
+
+    def __init__(self, client: Client, name: str, node_id: str, *, moves_volumes: bool) -> None:
+        self._client, self._name, self._id = client, name, node_id
+        self._moves_volumes = moves_volumes
+        self._stopwatch = Stopwatch()
+        self._failover = Failover(self._stopwatch)
+        self._screen = MoveScreen(err=True)
+        self._task_names = TaskNames(resolve=True)
+        self._moves: set[str] = set()
+        self._waiting: Sequence[str] = ()
+        self._blocked_since: float | None = None
+        self._times_blocked = 0
+
+    def run(self) -> None:
+        """Returns when the node is empty.
+
+        Raises:
+            click.ClickException: a volume cannot move, the node went down, or the drain was cancelled.
+        """
+        try:
+            while not self._failover.call(self._is_empty):
+                self._stopwatch.sleep(POLL_SECONDS)
+        except KeyboardInterrupt:
+            self._screen.close()
+            echo(f"The drain of {self._name} continues in the background.", err=True)
+            raise
+        finally:
+            self._screen.close()
+        echo(f"{self._name} has no tasks")
+
+    def _is_empty(self) -> bool:
+        node = self._client.get(f"/nodes/{self._id}")
+        copies = self._copies_to_move()
+        tasks = self._tasks()
+        self._show_moves(copies)
+        if not tasks and not copies:
+            return True
+        left = [*tasks, *(f"volume {copy['Name']}" for copy in copies)]
+        if node["Status"]["State"] == "down":
+            raise click.ClickException(
+                f"node {self._name} went down before the drain finished; still there: {_listed(left)}"
+            )
+        if node["Spec"]["Availability"] != "drain":
+            raise click.ClickException(f"the drain of node {self._name} was cancelled")
+        if len(left) != len(self._waiting):
+            self._waiting = left
+            self._screen.say(f"{self._name}: waiting for {_listed(left)}")
+        self._check_blocked(_only_blocked(copies, tasks))
+        return False
+
+    def _copies_to_move(self) -> list[dict[str, Any]]:
+        copies = volume_copies(self._client, node=self._id) if self._moves_volumes else []
+        return [one for one in copies if one["State"] in ("current", "moving") and one["Services"]]
+
+    def _tasks(self) -> list[str]:
+        tasks = self._client.get("/tasks", **query((), node=[self._id]))
+        return sorted(
+            self._task_names.task(task) for task in tasks if task["Status"]["State"] in _OCCUPYING
+        )
+
+    def _show_moves(self, copies: Sequence[Json]) -> None:
+        active = {copy["Move"]["ID"]: copy["Move"] for copy in copies if is_active(copy["Move"])}
+        for move_id in sorted(self._moves - active.keys()):
+            self._report_end(move_id)
+            self._moves.remove(move_id)
+        self._moves |= active.keys()
+        self._screen.show(list(active.values()))
+
+    def _report_end(self, move_id: str) -> None:
+        try:
+            move: Move = self._client.get(f"/swarmd/volume-moves/{move_id}")
+        except ApiError as error:
+            if error.status == NOT_FOUND:  # a retry has replaced it
+                return
+            raise
+        what = f"{volumes_of(move)} to node {move['To']}"
+        if move["Phase"] == "done":
+            self._screen.say(f"{self._name}: moved {what}")
+        elif move["Phase"] == "failed":
+            self._screen.say(f"{self._name}: failed to move {what}: {move['Error']}")
+
+    def _check_blocked(self, blocked: Sequence[Json]) -> None:
+        if not blocked:
+            self._blocked_since = None
+            return
+        if self._blocked_since is None:
+            self._blocked_since = self._stopwatch.read()
+            self._times_blocked += 1
+        seconds = self._stopwatch.read() - self._blocked_since
+        if seconds < BLOCKED_SECONDS and self._times_blocked < BLOCKED_TIMES_MAX:
+            return
+        reasons = [f"volume {copy['Name']} cannot move: {copy['Blocked']}" for copy in blocked]
+        services = sorted({service for copy in blocked for service in copy["Services"]})
+        raise click.ClickException(
+            "\n".join(reasons)
+            + f"\nAny task of {_listed(services)} keeps running on {self._name}. The node stays drained, and the "
+            "volume moves as soon as it can.\nTo stop the tasks and leave the data in place, run "
+            f"`swarmctl node drain --volumes wait {self._name}`."
+        )
+
+
+def _only_blocked(copies: Sequence[Json], tasks: Sequence[str]) -> list[Json]:
+    """The blocked copies, if nothing else is left to wait for: their services' tasks and other volumes stay too."""
+    blocked = [copy for copy in copies if copy["Blocked"]]
+    staying = {service for copy in blocked for service in copy["Services"]}
+    if any(is_active(copy["Move"]) or staying.isdisjoint(copy["Services"]) for copy in copies):
+        return []
+    staying.update(service for copy in copies for service in copy["Services"])
+    return blocked if all(task.rpartition(".")[0] in staying for task in tasks) else []
+
+
+def _listed(names: Sequence[str]) -> str:
+    more = f", and {len(names) - _NAMED_MAX} more" if len(names) > _NAMED_MAX else ""
+    return ", ".join(names[:_NAMED_MAX]) + more

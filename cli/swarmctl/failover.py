@@ -1,0 +1,43 @@
+"""Retries requests during a leader election or a restart of swarmd, for commands that run for a long time."""
+
+from collections.abc import Callable
+from typing import Final, TypeVar
+
+from cli.swarmctl.client import ApiError, CannotConnectError
+from common.stopwatch import Stopwatch
+
+FAILOVER_SECONDS: Final = 60.0
+"""How long the swarm may have no leader, or swarmd may be unreachable."""
+RETRY_SECONDS: Final = 0.5
+UNAVAILABLE: Final = 503
+_NOT_A_MANAGER: Final = "This node is not a swarm manager."
+Result = TypeVar("Result")
+
+
+class Failover:
+    """Repeats the idempotent requests of one command."""
+
+    def __init__(self, stopwatch: Stopwatch) -> None:
+        self._stopwatch = stopwatch
+        self._has_reached_manager = False
+
+    def call(self, request: Callable[[], Result], seconds: float = FAILOVER_SECONDS) -> Result:
+        """The result of the request; raises its last error after ``seconds`` without a manager that answers."""
+        deadline = self._stopwatch.read() + seconds
+        while True:
+            try:
+                result = request()
+            except (ApiError, CannotConnectError) as error:
+                if not self._is_temporary(error) or self._stopwatch.read() >= deadline:
+                    raise
+                self._stopwatch.sleep(RETRY_SECONDS)
+            else:
+                self._has_reached_manager = True
+                return result
+
+    def _is_temporary(self, error: ApiError | CannotConnectError) -> bool:
+        """A wrong address or a worker fails at once; after a first response, the same errors mean a restart."""
+        if not isinstance(error, ApiError):
+            return self._has_reached_manager
+        is_manager = self._has_reached_manager or not str(error).startswith(_NOT_A_MANAGER)
+        return error.status == UNAVAILABLE and is_manager

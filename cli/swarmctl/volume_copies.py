@@ -1,0 +1,18 @@
+"""The managers' record of which node has which volume."""
+
+from typing import Any, Final
+
+from cli.swarmctl.client import ApiError, Client
+
+NOT_FOUND: Final = 404
+
+
+def volume_copies(client: Client, **query: str) -> list[dict[str, Any]]:
+    """One item per volume and node; none from a manager of release 0.1.0, which keeps no record."""
+    try:
+        copies: list[dict[str, Any]] = client.get("/swarmd/volumes", **query)["Volumes"]
+    except ApiError as error:
+        if error.status != NOT_FOUND:
+            raise
+        return []
+    return copies
