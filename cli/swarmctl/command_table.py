@@ -132,7 +132,7 @@ COMMANDS: Mapping[str, Lazy] = {
     "inspect": _of("inspect", "Return low-level information on swarmd objects", _OTHER),
     "help": _of("help", "Help about the command", _OTHER),
     "info": _of("info", "Display system-wide information", _OTHER),
-    "status": _of("status", "Show what is not as it should be in the swarm, and why", _OTHER),
+    "status": _of("status", "Show the problems of nodes, services and volumes", _OTHER),
     "version": _of("version", "Show the swarmctl and swarmd version information", _OTHER),
     **{
         name: CONTAINER_COMMANDS[name]._replace(section="")

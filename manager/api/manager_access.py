@@ -2,12 +2,17 @@
 
 from collections.abc import Mapping
 
-from common.errors import NotInSwarmError, UnavailableError
+from aiohttp import web
+
+from common.engine_api.http import flag
+from common.errors import InvalidInputError, NotInSwarmError, UnavailableError
 from common.model.node import ManagerStatus, Reachability
 from manager.api.interfaces import LocalState, RunningManager, SwarmNode
 from manager.raft.storage.key_file import LOCKED
 from manager.store.state import State
 
+STALE_PARAMETER = "stale"
+STALE_HEADER = "X-Swarmd-Stale"
 _NOT_A_MANAGER = "This node is not a swarm manager. "
 _NO_MANAGER = {
     LocalState.INACTIVE: _NOT_A_MANAGER
@@ -43,6 +48,18 @@ def state_of(node: SwarmNode) -> State:
         NotInSwarmError: it has none.
     """
     return manager_of(node).store.state
+
+
+def takes_stale(request: web.Request) -> bool:
+    """Whether the client accepts this manager's state as it is, without asking the leader."""
+    if request.method not in ("GET", "HEAD"):
+        return False
+    if STALE_PARAMETER in request.query:
+        return flag(request, STALE_PARAMETER)
+    text = request.headers.get(STALE_HEADER, "false").lower()
+    if text not in ("true", "false"):
+        raise InvalidInputError(f"invalid value {text!r} for header {STALE_HEADER}")
+    return text == "true"
 
 
 def has_leader(managers: Mapping[str, ManagerStatus]) -> bool:

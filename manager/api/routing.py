@@ -6,16 +6,16 @@ from collections.abc import Awaitable, Callable, Iterable
 from aiohttp import web
 
 from common.clock import Clock
-from common.engine_api.http import flag
-from common.errors import InvalidInputError
 from common.events import EventLog
 from manager.api.events import Events
 from manager.api.images import Images
 from manager.api.interfaces import LocalEngine, SwarmNode
 from manager.api.logs import Logs
+from manager.api.manager_access import takes_stale
 from manager.api.network_verify import NetworkVerify
 from manager.api.networks import Networks
 from manager.api.nodes import Nodes
+from manager.api.problems import Problems
 from manager.api.secrets_and_configs import CONFIGS, SECRETS, SecretsAndConfigs
 from manager.api.services import Services
 from manager.api.snapshots import Snapshots
@@ -23,8 +23,6 @@ from manager.api.swarm import Swarm
 from manager.api.system import System
 from manager.api.tasks import Tasks
 
-STALE_PARAMETER = "stale"
-STALE_HEADER = "X-Swarmd-Stale"
 _Handler = Callable[[web.Request], Awaitable[web.StreamResponse]]
 
 
@@ -61,6 +59,7 @@ def routes(
         web.get("/plugins", system.plugins),
         # brings the state up to date itself, if it has to
         web.post("/services/create", services.create),
+        web.get("/swarmd/problems", Problems(node, clock).list),
         *about_the_cluster(
             node,
             [
@@ -115,20 +114,9 @@ def about_the_cluster(node: SwarmNode, routes: Iterable[web.RouteDef]) -> list[w
 
 def _current(node: SwarmNode, handler: _Handler) -> _Handler:
     async def current(request: web.Request) -> web.StreamResponse:
-        stale = _takes_stale(request)
+        stale = takes_stale(request)
         if node.manager is not None and not stale:
             await node.manager.store.up_to_date()
         return await handler(request)
 
     return current
-
-
-def _takes_stale(request: web.Request) -> bool:
-    if request.method not in ("GET", "HEAD"):
-        return False
-    if STALE_PARAMETER in request.query:
-        return flag(request, STALE_PARAMETER)
-    text = request.headers.get(STALE_HEADER, "false").lower()
-    if text not in ("true", "false"):
-        raise InvalidInputError(f"invalid value {text!r} for header {STALE_HEADER}")
-    return text == "true"

@@ -1,20 +1,15 @@
-"""swarmctl status: what is not as it should be in the swarm, and why."""
+"""swarmctl status: shows the problems that a manager finds in the swarm."""
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
 import click
 
-from cli.swarmctl.client import current_client
+from cli.swarmctl.client import ApiError, current_client, is_unknown_route
 from cli.swarmctl.flags.command_line import Command
 from cli.swarmctl.flags.filters import format_option, query
-from cli.swarmctl.output.formatting import natural
-from cli.swarmctl.output.problems import Problem, is_short, node_problems, service_problems
-from cli.swarmctl.output.table import each, exit_on_failure, show_list
-from common.stopwatch import now
+from cli.swarmctl.output.table import show_list
 
-SERVICES_PER_REQUEST = 100
-"""So that the line of the request does not get too long."""
 _COLUMNS = {"Type": "TYPE", "Name": "NAME", "State": "STATE", "Reason": "REASON"}
 
 
@@ -22,44 +17,41 @@ _COLUMNS = {"Type": "TYPE", "Name": "NAME", "State": "STATE", "Reason": "REASON"
 @click.argument("services", nargs=-1, metavar="[SERVICE...]")
 @format_option()
 def command(services: tuple[str, ...], format_: str | None) -> None:
-    """Show what is not as it should be, and why: nodes, services short of tasks, failed updates.
+    """Show the problems of nodes, services and volumes, with their reasons.
 
-    Exits with 1 if there is anything.
+    Exits with 1 if there are any.
     """
-    client = current_client()
-    found, failed = each(services, lambda name: client.get(f"/services/{name}")["ID"])
-    exit_on_failure(failed)
-    listed = client.get("/services", status="true", **query((), id=found))
-    listed.sort(key=lambda service: natural(str(service["Spec"]["Name"])))
-    nodes = [] if services else client.get("/nodes")
-    problems = list(node_problems(nodes))
-    tasks = _tasks([service["ID"] for service in listed if is_short(service)])
-    for service in listed:
-        problems += service_problems(service, tasks.get(service["ID"], []), now())
+    answer = _problems(services)
+    problems, summary = answer["Problems"], answer["Summary"]
     if problems or format_:
-        show_list([_row(problem) for problem in problems], _COLUMNS, format_=format_, key="Name")
+        rows = [row for problem in problems for row in _rows(problem)]
+        show_list(rows, _COLUMNS, format_=format_, key="Name")
     else:
-        running = sum(service["ServiceStatus"]["RunningTasks"] for service in listed)
-        on_nodes = f"nodes: {len(nodes)}, " if nodes else ""
-        click.echo(f"No problems: {on_nodes}services: {len(listed)}, running tasks: {running}")
+        nodes = f"nodes: {summary['Nodes']}, " if summary["Nodes"] else ""
+        click.echo(
+            f"No problems: {nodes}services: {summary['Services']}, running tasks: {summary['RunningTasks']}"
+        )
+    if summary["Problems"] > len(problems):
+        click.echo(f"{summary['Problems'] - len(problems)} more problems are not shown", err=True)
     if problems:
         raise click.exceptions.Exit(1)
 
 
-def _tasks(service_ids: Sequence[str]) -> Mapping[str, Sequence[Mapping[str, Any]]]:
-    """The tasks of these services, by service."""
-    found: dict[str, list[Mapping[str, Any]]] = {}
-    for start in range(0, len(service_ids), SERVICES_PER_REQUEST):
-        asked = service_ids[start : start + SERVICES_PER_REQUEST]
-        for task in current_client().get("/tasks", **query((), service=asked)):
-            found.setdefault(task["ServiceID"], []).append(task)
-    return found
+def _problems(services: Sequence[str]) -> dict[str, Any]:
+    try:
+        answer: dict[str, Any] = current_client().get(
+            "/swarmd/problems", **query((), service=services)
+        )
+    except ApiError as error:
+        if is_unknown_route(error):
+            raise click.ClickException(
+                "this node runs a release that cannot report problems: upgrade it to swarmd 0.2.0 or later, "
+                "or use an upgraded manager (-H)"
+            ) from None
+        raise
+    return answer
 
 
-def _row(problem: Problem) -> dict[str, str]:
-    return {
-        "Type": problem.type,
-        "Name": problem.name,
-        "State": problem.state,
-        "Reason": problem.reason,
-    }
+def _rows(problem: Mapping[str, Any]) -> Iterator[dict[str, str]]:
+    fields = {key: problem[key] for key in ("Type", "ID", "Name", "Kind", "State")}
+    return ({**fields, "Reason": reason} for reason in problem["Reasons"] or [""])

@@ -18,6 +18,7 @@ from common.model.service import Service, ServiceSpec, UpdateStatus
 from common.model.task import NetworkAttachment, Task, TaskSpec, TaskState, task_name
 from manager.allocator.service_networks import publishes_on_every_node
 from manager.api.parse.service_spec import CONTAINER_RUNTIME
+from manager.health.slots import why_unreachable
 from manager.orchestrator.node_loss import why_not_replaced
 from manager.store.state import State
 
@@ -272,7 +273,8 @@ class TaskRenderer:
         if task.status.port_status and (at_addresses := task.status.port_status.at_addresses):
             ports = result["PortStatus"].get("Ports", [])
             result["PortStatus"] = {"Ports": [*ports, *render(at_addresses)]}
-        why = task.why_stopped or why_not_replaced(task, self._nodes.get(task.node_id))
+        node = self._nodes.get(task.node_id)
+        why = task.why_stopped or why_not_replaced(task, node) or why_unreachable(task, node)
         if not why and task.desired_state == TaskState.READY:
             why = self._waits_for(task.service_id)
         if why:

@@ -18,53 +18,58 @@ NODES = [
     }
     for name in ("w10", "w2")
 ]
-SERVICE = {
-    "ID": "s1",
-    "Spec": {"Name": "web", "Mode": {"Replicated": {}}},
-    "ServiceStatus": {"RunningTasks": 2, "DesiredTasks": 2},
-}
 
 
 @pytest.fixture(autouse=True)
 def swarm(api: UnixApi) -> UnixApi:
     api.answer("GET /nodes", NODES)
-    api.answer("GET /services", [SERVICE])
-    api.answer("GET /services/s1", SERVICE)
-    api.answer("GET /services/web", SERVICE)
     return api
 
 
-def test_status_without_problems(run: Run) -> None:
+def problems(api: UnixApi, *listed: dict[str, Any], nodes: int = 2, more: int = 0) -> None:
+    summary = {"Nodes": nodes, "Services": 1, "RunningTasks": 2, "Problems": len(listed) + more}
+    api.answer("GET /swarmd/problems", {"Problems": listed, "Summary": summary})
+
+
+def test_status_without_problems(api: UnixApi, run: Run) -> None:
+    problems(api)
     assert run("status") == (0, "No problems: nodes: 2, services: 1, running tasks: 2\n", "")
+    assert run("status", "--format", "json") == (0, "", "")
+    problems(api, nodes=0)
     assert run("status", "web") == (0, "No problems: services: 1, running tasks: 2\n", "")
+    assert json.loads(api.requests[-1].query["filters"]) == {"service": {"web": True}}
 
 
-def test_status_says_why_and_exits_with_1(api: UnixApi, run: Run) -> None:
-    api.answer(
-        "GET /services", [SERVICE | {"ServiceStatus": {"RunningTasks": 1, "DesiredTasks": 2}}]
-    )
-    api.answer("GET /tasks", [_task("pending", "no node")])
-    code, out, _ = run("status", "web")
-    assert code == 1
-    assert out.splitlines()[1].split(maxsplit=3) == [
-        "service",
-        "web",
-        "1/2",
-        "running   web.1: no node",
+def test_status_has_a_line_for_each_reason_and_exits_with_1(api: UnixApi, run: Run) -> None:
+    node = {"Type": "node", "ID": "n", "Name": "m1", "Kind": "unreachable", "State": "lost"}
+    service = {"Type": "service", "ID": "s", "Name": "web", "Kind": "pending", "State": "0/2"}
+    problems(api, node | {"Reasons": []}, service | {"Reasons": ["web.1: a", "web.2: b"]}, more=7)
+    code, out, err = run("status")
+    assert (code, err) == (1, "7 more problems are not shown\n")
+    assert [" ".join(line.split()) for line in out.splitlines()] == [
+        "TYPE NAME STATE REASON",
+        "node m1 lost",
+        "service web 0/2 web.1: a",
+        "service web 0/2 web.2: b",
     ]
-    assert run("status", "--format", "{{.Name}}: {{.Reason}}")[1] == "web: web.1: no node\n"
+    assert run("status", "--format", "{{.Kind}}:{{.Reason}}")[1].startswith(
+        "unreachable:\npending:web.1"
+    )
 
 
-def _task(state: str, error: str = "") -> dict[str, Any]:
-    status = {"State": state, "Err": error, "Timestamp": "2020-01-01T00:00:00Z"}
-    return {
-        "ID": "t1",
-        "ServiceID": "s1",
-        "Slot": 1,
-        "CreatedAt": "2020-01-01T00:00:00Z",
-        "DesiredState": "running",
-        "Status": status,
-    }
+@pytest.mark.parametrize(
+    ("message", "shown"),
+    [
+        ("page not found", "upgrade it to swarmd 0.2.0"),
+        ("service x not found", "service x not found"),
+    ],
+)
+def test_status_tells_an_old_manager_from_an_unknown_service(
+    api: UnixApi, run: Run, message: str, shown: str
+) -> None:
+    api.answer("GET /swarmd/problems", Answer(status=404, body={"message": message}))
+    code, out, err = run("status", "x")
+    assert (code, out, shown in err) == (1, "", True)
 
 
 def test_lists_cover_all_nodes(api: UnixApi, run: Run) -> None:

@@ -1,0 +1,73 @@
+"""``GET /swarmd/problems``: what is wrong in the swarm, as ``manager.health`` computes it."""
+
+import asyncio
+from typing import Any, Final
+
+from aiohttp import web
+
+from common.clock import Clock
+from common.engine_api.http import filters, json_response
+from common.errors import NoLeaderError
+from manager.api.interfaces import RunningManager, SwarmNode
+from manager.api.manager_access import has_leader, manager_of, takes_stale
+from manager.health.problem import Problem
+from manager.health.survey import Survey
+
+STEPS_PER_TURN: Final = 500
+"""Nodes, tasks or slots that are checked before other work runs."""
+
+
+class Problems:
+    """The handler of ``/swarmd/problems``."""
+
+    def __init__(self, node: SwarmNode, clock: Clock) -> None:
+        self._node, self._clock = node, clock
+
+    async def list(self, request: web.Request) -> web.Response:
+        """Answers from this manager's state, also without a quorum."""
+        manager = manager_of(self._node)
+        references = filters(request, "service").get("service")
+        has_quorum = (
+            has_leader(manager.managers()) if takes_stale(request) else await _catch_up(manager)
+        )
+        state = manager.store.state
+        only = {service.id: service for service in map(state.find_service, sorted(references))}
+        survey = Survey(state, manager.managers(), self._clock.now(), has_quorum=has_quorum)
+        for count, _ in enumerate(survey.steps([*only.values()] if only else None), 1):
+            if count % STEPS_PER_TURN == 0:
+                await asyncio.sleep(0)
+        problems = [_render(problem) for problem in survey.problems()]
+        return json_response({"Problems": problems, "Summary": _summary(survey)})
+
+
+async def _catch_up(manager: RunningManager) -> bool:
+    """Brings the state up to date; returns whether a leader has confirmed it."""
+    try:
+        await manager.store.up_to_date()
+    except NoLeaderError:
+        return False
+    return True
+
+
+def _render(problem: Problem) -> dict[str, Any]:
+    return {
+        "Type": problem.type.value,
+        "ID": problem.id,
+        "Name": problem.name,
+        "Kind": problem.kind,
+        "State": problem.state,
+        "Reasons": problem.reasons,
+    }
+
+
+def _summary(survey: Survey) -> dict[str, Any]:
+    kinds: dict[str, dict[str, int]] = {}
+    for (object_type, kind), count in sorted(survey.counts.items()):
+        kinds.setdefault(object_type.value, {})[kind] = count
+    return {
+        "Nodes": survey.nodes,
+        "Services": survey.services,
+        "RunningTasks": survey.running_tasks,
+        "Problems": survey.counts.total(),
+        "Kinds": kinds,
+    }

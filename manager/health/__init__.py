@@ -1,0 +1,1 @@
+"""Computes the problems of the swarm from its state. Pure."""

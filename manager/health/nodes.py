@@ -1,0 +1,89 @@
+"""Problems of nodes and of the quorum."""
+
+from collections.abc import Iterable, Iterator, Mapping
+
+from common.model.cluster import Cluster
+from common.model.node import Availability, ManagerStatus, Node, NodeState, Reachability
+from common.model.task import Task, TaskState
+from manager.features import outdated_nodes
+from manager.health.problem import ObjectType, Problem, hostname, listed, natural
+
+Managers = Mapping[str, ManagerStatus]
+
+
+def node_problems(node: Node, tasks: Iterable[Task], managers: Managers) -> Iterator[Problem]:
+    """A node that is down, faulty, unreachable as a manager, or drained and not yet empty.
+
+    The state ``unknown`` is not a problem: every node has it for a few seconds after a leader change.
+    """
+    state, message = node.status.state, node.status.message
+    if state in (NodeState.DOWN, NodeState.DISCONNECTED):
+        yield _problem(node, "down", state.value, message)
+    elif state is NodeState.READY and (fault := node.description.disk_fault or message):
+        yield _problem(node, "fault", state.value, fault)
+    manager = managers.get(node.id)
+    if manager is not None and manager.reachability is not Reachability.REACHABLE:
+        yield _problem(node, "unreachable", "manager unreachable", "")
+    if node.spec.availability is Availability.DRAIN and state is not NodeState.DOWN:
+        names = sorted(
+            f"{task.service_name}.{task.slot or hostname(node)}"
+            for task in tasks
+            if task.service_id and task.status.state is TaskState.RUNNING
+        )
+        if names:
+            yield _problem(node, "draining", "draining", f"still runs {listed(names, len(names))}")
+
+
+def newest_version(nodes: Iterable[Node]) -> str:
+    """The highest version that a node reports."""
+    return max({node.description.engine.engine_version for node in nodes}, default="", key=natural)
+
+
+def upgrade_problems(
+    node: Node, newest: str, cluster: Cluster | None, managers: Managers
+) -> Iterator[Problem]:
+    """A node with an older release; one that is not ready only if it keeps a feature disabled."""
+    version = node.description.engine.engine_version
+    outdated = next(iter(outdated_nodes([node], cluster, managers)), None)
+    reasons = [f"others run {newest}"] if version != newest else []
+    if outdated is not None and outdated.blocks:
+        reasons.append(f"upgrade this manager to enable the feature: {', '.join(outdated.blocks)}")
+    elif node.status.state is not NodeState.READY:
+        return
+    elif outdated is not None:
+        reasons.append(f"upgrade this node, which lacks the feature: {', '.join(outdated.missing)}")
+    if reasons:
+        yield _problem(node, "outdated", f"version {version}", "; ".join(reasons))
+
+
+def quorum_problems(
+    cluster: Cluster | None, managers: Managers, *, has_quorum: bool
+) -> Iterator[Problem]:
+    """A quorum that is lost, or that the loss of one more manager would end."""
+    reachable = sum(one.reachability is Reachability.REACHABLE for one in managers.values())
+    if not has_quorum:
+        kind = "no-quorum"
+        reason = "no leader: the swarm accepts no changes, and this list may be out of date"
+    elif reachable < len(managers) and reachable <= len(managers) // 2 + 1:
+        kind, reason = "quorum-at-risk", "if one more is lost, the swarm accepts no changes"
+    else:
+        return
+    yield Problem(
+        type=ObjectType.SWARM,
+        id=cluster.id if cluster else "",
+        name="",
+        kind=kind,
+        state=f"{reachable}/{len(managers)} managers",
+        reasons=(reason,),
+    )
+
+
+def _problem(node: Node, kind: str, state: str, reason: str) -> Problem:
+    return Problem(
+        type=ObjectType.NODE,
+        id=node.id,
+        name=hostname(node),
+        kind=kind,
+        state=state,
+        reasons=(reason,) if reason else (),
+    )

@@ -1,0 +1,133 @@
+"""Problems of a service: slots without a healthy task, and paused updates."""
+
+from bisect import insort
+from collections.abc import Iterator
+from dataclasses import dataclass, field
+from functools import cache
+from typing import Final
+
+from common.model.node import Availability
+from common.model.service import Global, Replicated, Service, UpdateState
+from common.model.task import Task, TaskState
+from manager.health.problem import NAMED_MAX, ObjectType, Problem, hostname, listed
+from manager.health.slots import Finding, check_slot, is_down, is_serving
+from manager.orchestrator.dependencies import waits_for
+from manager.orchestrator.slots import age, is_running, is_wanted
+from manager.orchestrator.tasks import satisfies_placement
+from manager.store.state import State
+
+REASONS_MAX: Final = 10
+"""Different reasons per problem; further slots share one line."""
+_OTHER_REASONS: Final = "other reasons"
+_PAUSED: Final = {
+    UpdateState.PAUSED: ("update-paused", "update paused"),
+    UpdateState.ROLLBACK_PAUSED: ("rollback-paused", "rollback paused"),
+}
+SlotKey = int | str
+"""The number of a slot, or the node id for a global service."""
+
+
+@dataclass(slots=True)
+class _Affected:
+    """The slots that have one reason."""
+
+    count: int = 0
+    first: list[tuple[int, str]] = field(default_factory=list)
+    """The lowest ones, as number and hostname."""
+
+
+class ServiceCheck:
+    """Checks one service in small steps, since it may have 100,000 tasks."""
+
+    def __init__(self, service: Service, state: State, now: float) -> None:
+        self._service, self._state, self._now = service, state, now
+        self._waits_for = cache(
+            lambda: waits_for(service, state.service_named, state.tasks_of_service)
+        )
+        self._affected: dict[str, dict[str, _Affected]] = {}
+        """By kind and reason."""
+        self._slots = 0
+        self.running = 0
+        """Tasks that run on nodes that are up, as in ``service ls``."""
+
+    def steps(self) -> Iterator[None]:
+        """Runs the check; yields after each task and each slot that needs a closer look."""
+        nodes = self._state.nodes
+        serving: dict[SlotKey, Task] = {}
+        others: dict[SlotKey, list[Task]] = {}
+        for task in list(self._state.tasks_of_service(self._service.id)):
+            key = task.slot or task.node_id
+            self.running += is_running(task) and not is_down(nodes.get(task.node_id))
+            if key not in serving and is_serving(task, nodes):
+                serving[key] = task
+            elif task.desired_state < TaskState.REMOVE:
+                others.setdefault(key, []).append(task)
+            yield
+        self._slots = len(serving)
+        while others:
+            key, tasks = others.popitem()
+            if key in serving:
+                self._check([*tasks, serving[key]])
+            elif self._should_run(tasks):
+                self._slots += 1
+                self._check(tasks)
+            yield
+
+    def problems(self) -> Iterator[Problem]:
+        """The result, after all steps."""
+        update, mode = self._service.update_status, self._service.spec.mode
+        if update is not None and update.state in _PAUSED:
+            yield self._problem(*_PAUSED[update.state], (update.message,))
+        if not isinstance(mode, Replicated | Global):
+            return
+        desired = mode.replicas if isinstance(mode, Replicated) else self._slots
+        state = f"{self.running}/{desired} running"
+        for kind, reasons in sorted(self._affected.items()):
+            ordered = sorted(reasons.items(), key=lambda item: item[1].first)
+            lines = tuple(f"{self._names(slots)}: {reason}" for reason, slots in ordered)
+            yield self._problem(kind, state, lines)
+        if self._slots < desired:
+            missing = f"{desired - self._slots} of its tasks do not exist yet"
+            yield self._problem(
+                "no-tasks", state, (missing if self._slots else "it has no tasks yet",)
+            )
+
+    def _should_run(self, tasks: list[Task]) -> bool:
+        """A global service also has old tasks on nodes that it no longer covers."""
+        if tasks[0].slot or any(map(is_wanted, tasks)):
+            return True
+        node = self._state.nodes.get(tasks[0].node_id)
+        return (
+            node is not None
+            and node.spec.availability is Availability.ACTIVE
+            and satisfies_placement(self._service, node)
+        )
+
+    def _check(self, tasks: list[Task]) -> None:
+        tasks.sort(key=age, reverse=True)
+        finding = check_slot(tasks, self._state.nodes, self._waits_for, self._now)
+        if finding is not None:
+            self._note(finding, tasks[0])
+
+    def _note(self, finding: Finding, task: Task) -> None:
+        reasons = self._affected.setdefault(finding.kind, {})
+        has_room = finding.reason in reasons or len(reasons) < REASONS_MAX
+        slots = reasons.setdefault(finding.reason if has_room else _OTHER_REASONS, _Affected())
+        node = self._state.nodes.get(task.node_id)
+        slots.count += 1
+        insort(slots.first, (task.slot, hostname(node) if node else task.node_id))
+        del slots.first[NAMED_MAX:]
+
+    def _names(self, slots: _Affected) -> str:
+        names = [f"{self._service.spec.name}.{number or node}" for number, node in slots.first]
+        return listed(names, slots.count)
+
+    def _problem(self, kind: str, state: str, reasons: tuple[str, ...]) -> Problem:
+        return Problem(
+            type=ObjectType.SERVICE,
+            id=self._service.id,
+            name=self._service.spec.name,
+            kind=kind,
+            state=state,
+            reasons=reasons,
+        )

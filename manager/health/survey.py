@@ -1,0 +1,79 @@
+"""Collects the problems of the whole swarm, or of some services, into a bounded list."""
+
+from collections import Counter
+from collections.abc import Iterable, Iterator, Sequence
+from typing import Final
+
+from common.model.service import Service
+from manager.health.nodes import (
+    Managers,
+    newest_version,
+    node_problems,
+    quorum_problems,
+    upgrade_problems,
+)
+from manager.health.problem import ObjectType, Problem, natural
+from manager.health.services import ServiceCheck
+from manager.store.state import State
+
+LISTED_PER_TYPE_MAX: Final = 500
+"""Per type, so that many nodes that are down do not hide the services. All problems are counted."""
+
+
+class Survey:
+    """One pass over the state. The state may change between steps; each object is checked as it is at its turn."""
+
+    def __init__(self, state: State, managers: Managers, now: float, *, has_quorum: bool) -> None:
+        self._state, self._managers, self._now = state, managers, now
+        self._has_quorum = has_quorum
+        self._listed: dict[ObjectType, list[Problem]] = {kind: [] for kind in ObjectType}
+        self.counts: Counter[tuple[ObjectType, str]] = Counter()
+        """All problems by type and kind."""
+        self.nodes = self.services = self.running_tasks = 0
+        """What was checked."""
+
+    def steps(self, only: Sequence[Service] | None = None) -> Iterator[None]:
+        """Runs the checks, and yields after each small step so that the caller can let other work run.
+
+        With ``only``, it checks these services, their volumes, and whether the quorum is lost.
+        """
+        state = self._state
+        if only is None or not self._has_quorum:
+            self._add(quorum_problems(state.cluster(), self._managers, has_quorum=self._has_quorum))
+        if only is None:
+            yield from self._check_nodes()
+        for service_id in list(state.services) if only is None else [one.id for one in only]:
+            if (service := state.services.get(service_id)) is not None:
+                yield from self._check_service(service)
+
+    def problems(self) -> list[Problem]:
+        """The listed problems, by type and name."""
+        return [
+            problem
+            for of_type in self._listed.values()
+            for problem in sorted(of_type, key=lambda one: natural(one.name))
+        ]
+
+    def _check_nodes(self) -> Iterator[None]:
+        state, managers = self._state, self._managers
+        nodes = list(state.nodes.values())
+        newest = newest_version(nodes)
+        self.nodes = len(nodes)
+        for node in nodes:
+            self._add(node_problems(node, state.tasks_of_node(node.id), managers))
+            self._add(upgrade_problems(node, newest, state.cluster(), managers))
+            yield
+
+    def _check_service(self, service: Service) -> Iterator[None]:
+        check = ServiceCheck(service, self._state, self._now)
+        yield from check.steps()
+        self._add(check.problems())
+        self.services += 1
+        self.running_tasks += check.running
+        yield
+
+    def _add(self, problems: Iterable[Problem]) -> None:
+        for problem in problems:
+            self.counts[problem.type, problem.kind] += 1
+            if len(self._listed[problem.type]) < LISTED_PER_TYPE_MAX:
+                self._listed[problem.type].append(problem)
