@@ -1,9 +1,11 @@
 """Workers that lose their power or their network: what becomes of their tasks meanwhile, and when they are back."""
 
+import json
 import os
 import time
 from collections.abc import Iterator
 from datetime import datetime
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -129,3 +131,26 @@ def test_a_worker_that_was_cut_off_has_no_surplus_and_a_lease_never_two_copies(
         return {task["Status"]["State"] for task in manager.tasks("one")}
 
     wait_for("the states of both copies", lambda: tasks() == {"running", "orphaned"})
+
+
+def test_status_and_deploy_fail_while_the_host_of_a_database_is_down(
+    cluster: Cluster, tmp_path: Path
+) -> None:
+    manager, file = cluster["m1"], tmp_path / "compose.yaml"
+    placed = {"placement": {"constraints": ["node.hostname==w1"]}}
+    database = {"image": "hello:1", "volumes": ["data:/data"], "deploy": placed}
+    file.write_text(json.dumps({"services": {"db": database}, "volumes": {"data": {}}}))
+    deploy = ("stack", "deploy", "-q", "-c", str(file), "shop")
+    manager.ctl(*deploy, "--detach")
+    manager.wait_running("shop_db")
+    assert manager.ctl("status", "shop_db").stdout == "No problems: services: 1, running tasks: 1\n"
+    cluster.power_cut("w1")
+    wait_for("it to be down", lambda: states(manager)["w1"] == "down")
+    status = manager.ctl("status", "shop_db", check=False)
+    assert (status.returncode, "shop_db.1: node w1 is down" in status.stdout) == (1, True)
+    for command in (deploy, ("service", "scale", "shop_db=1")):
+        done = manager.ctl(*command, "--wait-timeout", "1s", check=False)
+        assert (done.returncode, "is down" in done.stderr) == (1, True), done.stderr
+    cluster.start("w1")
+    wait_for("no problems", lambda: manager.ctl("status", "shop_db", check=False).returncode == 0)
+    manager.ctl("service", "rm", "shop_db")

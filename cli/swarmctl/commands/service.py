@@ -10,7 +10,14 @@ from cli.swarmctl.client import Client, current_client
 from cli.swarmctl.commands import service_lists
 from cli.swarmctl.flags import service_flags
 from cli.swarmctl.flags.command_line import Group, as_click, not_yet
-from cli.swarmctl.flags.flag_options import Number, choice, collected, flag, given_flags
+from cli.swarmctl.flags.flag_options import (
+    Number,
+    choice,
+    collected,
+    flag,
+    given_flags,
+    wait_timeout,
+)
 from cli.swarmctl.flags.flag_tables import Spec
 from cli.swarmctl.flags.key_value_files import read_env_files
 from cli.swarmctl.flags.list_flags import query
@@ -143,6 +150,7 @@ def _with_registry(spec: Spec, asked: _RegistryFlags) -> Client:
     help="exit immediately instead of waiting for the service to converge",
 )
 @click.option("-q", "--quiet", is_flag=True, help="suppress progress output")
+@wait_timeout
 def create(
     image: str,
     args: tuple[str, ...],
@@ -150,6 +158,7 @@ def create(
     name: str | None,
     detach: bool,
     quiet: bool,
+    wait_seconds: float,
     **options: Any,  # noqa: ANN401 - click passes the flags of the tables by name
 ) -> None:
     """Create a new service."""
@@ -164,7 +173,7 @@ def create(
     show_warnings(answer)
     click.echo(answer["ID"])
     if not detach:
-        _converge(answer["ID"], answer["ID"], quiet=quiet)
+        _converge(answer["ID"], answer["ID"], wait_seconds, quiet=quiet)
 
 
 @_with_flags(creating=False)
@@ -184,12 +193,14 @@ def create(
     help="exit immediately instead of waiting for the service to converge",
 )
 @click.option("-q", "--quiet", is_flag=True, help="suppress progress output")
+@wait_timeout
 def update(
     service: str,
     *,
     rollback: bool,
     detach: bool,
     quiet: bool,
+    wait_seconds: float,
     **options: Any,  # noqa: ANN401 - click passes the flags of the tables by name
 ) -> None:
     """Update a service."""
@@ -198,7 +209,7 @@ def update(
     if rollback:
         if given:
             raise click.UsageError("other flags may not be combined with --rollback")
-        _roll_back(service, detach=detach, quiet=quiet)
+        _roll_back(service, detach=detach, quiet=quiet, wait_seconds=wait_seconds)
         return
     if "image" in given:
         given["image"] = with_tag(given["image"])
@@ -209,7 +220,7 @@ def update(
     _update(found, spec, client, **({} if asked.authorized else {"registryAuthFrom": "spec"}))
     click.echo(service)
     if not detach:
-        _converge(found["ID"], service, quiet=quiet)
+        _converge(found["ID"], service, wait_seconds, quiet=quiet)
 
 
 def _update(found: dict[str, Any], spec: Spec, client: Client | None = None, **more: str) -> None:
@@ -219,11 +230,18 @@ def _update(found: dict[str, Any], spec: Spec, client: Client | None = None, **m
     show_warnings(answer)
 
 
-def _converge(service_id: str, name: str, *, quiet: bool, rollback_asked: bool = False) -> None:
+def _converge(
+    service_id: str, name: str, wait_seconds: float, *, quiet: bool, rollback_asked: bool = False
+) -> None:
     from cli.swarmctl.output.progress import wait_for_convergence  # noqa: PLC0415 - not needed when detached
 
     wait_for_convergence(
-        current_client(), service_id, name=name, quiet=quiet, rollback_asked=rollback_asked
+        current_client(),
+        service_id,
+        name=name,
+        quiet=quiet,
+        rollback_asked=rollback_asked,
+        timeout_seconds=wait_seconds,
     )
 
 
@@ -236,19 +254,20 @@ def _converge(service_id: str, name: str, *, quiet: bool, rollback_asked: bool =
     help="exit immediately instead of waiting for the service to converge",
 )
 @click.option("-q", "--quiet", is_flag=True, help="suppress progress output")
-def rollback(service: str, *, detach: bool, quiet: bool) -> None:
+@wait_timeout
+def rollback(service: str, *, detach: bool, quiet: bool, wait_seconds: float) -> None:
     """Revert changes to a service's configuration."""
-    _roll_back(service, detach=detach, quiet=quiet)
+    _roll_back(service, detach=detach, quiet=quiet, wait_seconds=wait_seconds)
 
 
-def _roll_back(service: str, *, detach: bool, quiet: bool) -> None:
+def _roll_back(service: str, *, detach: bool, quiet: bool, wait_seconds: float) -> None:
     found = current_client().get(f"/services/{service}")
     if not found.get("PreviousSpec"):
         raise click.ClickException(f"service {service} does not have a previous spec")
     _update(found, found["Spec"], rollback="previous")
     click.echo(service)
     if not detach:
-        _converge(found["ID"], service, quiet=quiet, rollback_asked=True)
+        _converge(found["ID"], service, wait_seconds, quiet=quiet, rollback_asked=True)
 
 
 @command.command()
@@ -260,14 +279,15 @@ def _roll_back(service: str, *, detach: bool, quiet: bool) -> None:
     help="exit immediately instead of waiting for the service to converge",
 )
 @click.option("-q", "--quiet", is_flag=True, help="suppress progress output")
-def scale(targets: tuple[str, ...], *, detach: bool, quiet: bool) -> None:
+@wait_timeout
+def scale(targets: tuple[str, ...], *, detach: bool, quiet: bool, wait_seconds: float) -> None:
     """Scale one or multiple replicated services."""
     wanted = dict(map(_scaling, targets))
     scaled, failed = each(wanted, lambda name: (name, _scale(name, wanted[name])))
     failures = 0
     for name, service_id in [] if detach else scaled:
         try:
-            _converge(service_id, name, quiet=quiet)
+            _converge(service_id, name, wait_seconds, quiet=quiet)
         except click.ClickException as error:
             click.echo(f"{name}: {error.message}", err=True)
             failures += 1

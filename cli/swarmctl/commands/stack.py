@@ -12,7 +12,6 @@ from cli.swarmctl.compose.files import (
     project_options,
     request_of,
     show_warnings,
-    wait_timeout,
 )
 from cli.swarmctl.compose.load import merged
 from cli.swarmctl.compose.logs import Asked, show_logs
@@ -22,7 +21,7 @@ from cli.swarmctl.compose.run import deploy as deploy_plan
 from cli.swarmctl.compose.screen import Screen
 from cli.swarmctl.compose.text import model_text, plan_json, plan_text, project_text
 from cli.swarmctl.flags.command_line import Group, as_click
-from cli.swarmctl.flags.flag_options import choice
+from cli.swarmctl.flags.flag_options import choice, wait_timeout
 from cli.swarmctl.flags.moments import moment
 from cli.swarmctl.output import formatting
 

@@ -12,7 +12,7 @@ from cli.swarmctl.compose.plan import Action, Plan, Step
 from cli.swarmctl.compose.screen import Screen
 from cli.swarmctl.compose.stack import NAMESPACE_LABEL, Stack
 from cli.swarmctl.flags.filters import query
-from cli.swarmctl.output.convergence import Look, Task, Verdict, judge, without_past_update
+from cli.swarmctl.output.convergence import Look, Task, Verdict, judge, runs, without_past_update
 from cli.swarmctl.output.progress import (
     POLL_SECONDS,
     RECONNECT_SECONDS,
@@ -53,8 +53,10 @@ class Seen:
 
     def satisfies(self, condition: Condition) -> bool:
         """Whether a service that depends on it may start. A task with a healthcheck runs once it is healthy."""
-        wanted = "complete" if condition is Condition.COMPLETED else "running"
-        is_there = any(task["Status"]["State"] == wanted for task in self.tasks)
+        if condition is Condition.COMPLETED:
+            is_there = any(task["Status"]["State"] == "complete" for task in self.tasks)
+        else:
+            is_there = any(map(runs, self.tasks))
         return is_there or self.look.wanted == 0
 
     def lacks_node(self) -> str:
@@ -65,7 +67,7 @@ class Seen:
             (
                 str(task["Status"]["Err"])
                 for task in self.tasks
-                if task["Status"]["State"] in _UNPLACED and task["Status"].get("Err")
+                if task["Status"].get("Err") and _has_no_usable_node(task)
             ),
             "",
         )
@@ -299,6 +301,12 @@ class Deployment:
         except (ApiError, CannotConnectError, StreamError):
             return []
         return text.decode(errors="replace").splitlines()[-LOG_LINES:]
+
+
+def _has_no_usable_node(task: Task) -> bool:
+    """For a task with an error: it is not scheduled, or was last seen running on a node that is down."""
+    state = task["Status"]["State"]
+    return state in _UNPLACED or state == task["DesiredState"] == "running"
 
 
 def _up_to_date(stack: str) -> dict[str, str]:

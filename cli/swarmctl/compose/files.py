@@ -11,12 +11,10 @@ import click
 from cli.swarmctl.compose.document import DOCUMENT_BYTES_MAX
 from cli.swarmctl.compose.load import STANDARD_INPUT, Request, load
 from cli.swarmctl.compose.project import Project
-from cli.swarmctl.flags import arguments
 from common.errors import NotFoundError
 
 FILES: Final = ("compose.yaml", "compose.yml", "docker-compose.yaml", "docker-compose.yml")
 _OVERRIDES: Final = tuple(name.replace(".y", ".override.y") for name in FILES)
-_NANO: Final = 10**9
 _Function = TypeVar("_Function", bound=Callable[..., Any])
 
 
@@ -31,25 +29,6 @@ def project_options(function: _Function) -> _Function:
     ):
         function = option(function)
     return function
-
-
-def _seconds(_context: click.Context, _parameter: click.Parameter, text: str) -> float:
-    """A duration, or a number of seconds as ``docker compose up --wait-timeout`` takes it."""
-    try:
-        return float(text) if text.isdecimal() else arguments.duration(text) / _NANO
-    except ValueError as error:
-        raise click.BadParameter(str(error)) from None
-
-
-wait_timeout = click.option(
-    "--wait-timeout",
-    "wait_seconds",
-    default="0",
-    metavar="DURATION",
-    callback=_seconds,
-    help="fail when services have not converged by then, as 10m (0: they may take their time)",
-)
-"""The flag of commands that wait for services."""
 
 
 def named_files(given: Sequence[str]) -> list[str]:

@@ -9,7 +9,16 @@ from cli.swarmctl.flags import arguments
 from cli.swarmctl.flags.declared_command import Parameter
 from cli.swarmctl.flags.flag_tables import Setting, given_flags, option_of, repeatable
 
-__all__ = ["Number", "choice", "click_parameter", "collected", "flag", "given_flags"]
+__all__ = [
+    "Number",
+    "choice",
+    "click_parameter",
+    "collected",
+    "flag",
+    "given_flags",
+    "wait_timeout",
+]
+_NANO = 10**9
 
 
 class Number(click.types.IntParamType):
@@ -53,3 +62,22 @@ def flag(setting: Setting) -> click.Parameter:
 def collected(name: str, short: str, text: str) -> click.Parameter:
     """An option that may be given several times."""
     return click_parameter(repeatable(name, short, text))
+
+
+def _seconds(_context: click.Context, _parameter: click.Parameter, text: str) -> float:
+    """A duration, or a number of seconds as ``docker compose up --wait-timeout`` takes it."""
+    try:
+        return float(text) if text.isdecimal() else arguments.duration(text) / _NANO
+    except ValueError as error:
+        raise click.BadParameter(str(error)) from None
+
+
+wait_timeout = click.option(
+    "--wait-timeout",
+    "wait_seconds",
+    default="0",
+    metavar="DURATION",
+    callback=_seconds,
+    help="fail if services have not converged by then, such as 10m (0: no limit)",
+)
+"""The flag of commands that wait for services."""

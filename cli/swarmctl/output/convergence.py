@@ -78,11 +78,11 @@ def judge(
     wanted = int(replicated.get("Replicas", 1)) if replicated is not None else nodes
     runs_once = _runs_once(service)
     running = sum(
-        any(_runs(task) for task in slot) or (runs_once and _completed(_latest(slot)))
+        any(runs(task) for task in slot) or (runs_once and _completed(_latest(slot)))
         for slot in slots.values()
     )
     update = service.get("UpdateStatus") or {}
-    is_done = running >= wanted and sum(map(_runs, tasks)) <= wanted
+    is_done = running >= wanted and sum(map(runs, tasks)) <= wanted
     found = _Slots(slots)
     verdict, reason = _verdict(update, found, is_done=is_done, rollback_asked=rollback_asked)
     latest = sorted((_latest(slot) for slot in slots.values()), key=_slot_key)
@@ -190,8 +190,10 @@ def _latest(tasks: Sequence[Task]) -> Task:
     return max(tasks, key=lambda task: str(task["CreatedAt"]))
 
 
-def _runs(task: Task) -> bool:
-    return bool(task["Status"]["State"] == "running" and task["DesiredState"] == "running")
+def runs(task: Task) -> bool:
+    """Whether the task counts as running. The manager gives it an error if its node is down or it is unhealthy."""
+    status = task["Status"]
+    return bool(status["State"] == task["DesiredState"] == "running" and not status.get("Err"))
 
 
 def _runs_once(service: Mapping[str, Any]) -> bool:
@@ -230,7 +232,7 @@ def _slot_key(task: Task) -> tuple[int, str]:
 
 
 def _error(task: Task) -> str:
-    return "" if task["Status"]["State"] == "running" else str(task["Status"].get("Err", ""))
+    return str(task["Status"].get("Err", ""))
 
 
 def _state_line(task: Task, wanted: int) -> str:

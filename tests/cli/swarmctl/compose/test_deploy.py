@@ -37,6 +37,7 @@ class FakeCluster(Client):
     def __init__(self, *, takes: int = 3, fails: str = "", homeless: str = "") -> None:
         super().__init__("unix:///nowhere", {})
         self.created: list[str] = []
+        self.errors: dict[str, str] = {}
         self._specs: dict[str, Any] = {}
         self._ages: dict[str, int] = {}
         self._takes, self._fails, self._homeless = takes, fails, homeless
@@ -62,9 +63,18 @@ class FakeCluster(Client):
             state = "failed"
         if name == f"shop_{self._homeless}":
             status = {"State": "pending", "Err": "no suitable node (1 node not available)"}
-            return [{"ServiceID": name, "Slot": 1, "CreatedAt": "1", "Status": status}]
+            return [
+                {
+                    "ServiceID": name,
+                    "Slot": 1,
+                    "CreatedAt": "1",
+                    "DesiredState": "running",
+                    "Status": status,
+                }
+            ]
+        error = "exit 3" if state == "failed" else self.errors.get(name, "")
         task = {"ServiceID": name, "Slot": 1, "CreatedAt": "1", "DesiredState": "running"}
-        return [{**task, "Status": {"State": state, "Err": "exit 3"}}] * (
+        return [{**task, "Status": {"State": state, "Err": error}}] * (
             3 if state == "failed" else 1
         )
 
@@ -89,6 +99,18 @@ def test_each_service_comes_after_those_that_it_depends_on(folder: Folder) -> No
     fake = FakeCluster()
     deployment(folder, fake).run(waits=True)
     assert fake.created == ["db", "migrate", "api", "web"]
+
+
+def test_a_service_on_a_node_that_is_down_fails_and_holds_back_its_dependents(
+    folder: Folder,
+) -> None:
+    fake = FakeCluster()
+    fake.errors["shop_db"] = "node w1 is down"
+    with pytest.raises(
+        click.ClickException, match="service shop_db: node w1 is down, for 60 seconds"
+    ):
+        deployment(folder, fake).run(waits=True)
+    assert fake.created == ["db"]
 
 
 def test_without_waiting_all_are_created_in_that_order(folder: Folder) -> None:
@@ -124,7 +146,7 @@ WAITS = {
     "and for services that take long": (
         0.1,
         "",
-        ["service shop_db: not converged after 0.1 seconds: 1/1: starting (exit 3)"],
+        ["service shop_db: not converged after 0.1 seconds: 1/1: starting"],
     ),
 }  # fmt: skip
 

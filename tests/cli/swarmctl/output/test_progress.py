@@ -204,3 +204,25 @@ def test_an_interrupt_says_that_the_operation_goes_on(
     assert capsys.readouterr().err == (
         "Operation continuing in background.\nUse `swarmctl service ps web` to check progress.\n"
     )
+
+
+def test_a_task_on_a_node_that_is_down_does_not_count() -> None:
+    client = Looks(look("1 running node w1 is down", update="completed"))
+    expected = r"^not converged after 20 seconds: 1/1: running \(node w1 is down\)$"
+    with pytest.raises(click.ClickException, match=expected):
+        wait_for_convergence(client, "id", quiet=True, timeout_seconds=20, stopwatch=Time())
+
+
+def test_an_update_says_what_it_waits_for(capsys: pytest.CaptureFixture[str]) -> None:
+    moving = look(update="updating")
+    moving["service"]["UpdateStatus"]["Message"] = "waiting for volume db to move"
+    with pytest.raises(click.ClickException, match=r"seconds: waiting for volume db to move$"):
+        wait_for_convergence(Looks(moving), "id", quiet=False, timeout_seconds=1, stopwatch=Time())
+    assert capsys.readouterr().out.count("waiting for volume db to move") == 1
+
+
+def test_a_timeout_does_not_cut_the_verification_short() -> None:
+    time = Time()
+    client = Looks(look("1 running"))
+    wait_for_convergence(client, "id", quiet=True, timeout_seconds=1, stopwatch=time)
+    assert time.passed == pytest.approx(5.0)
