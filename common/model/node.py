@@ -140,3 +140,16 @@ class Node(Stored):
     has_abandoned_volumes: bool = field(default=False, metadata=NOT_IN_JSON)
     """It was drained while it was down: its tasks start elsewhere without their volumes. Set by the API; cleared when
     the node registers or is no longer drained."""
+
+
+def node_name(node: Node) -> str:
+    """What users call the node."""
+    return node.spec.name or node.description.hostname or node.id
+
+
+def share_address(node: Node) -> str:
+    """``host:port`` at which the node serves images and volumes to others; "" if it does not."""
+    host, port = node.status.addr, node.description.image_port
+    if not (host and port):
+        return ""
+    return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"

@@ -24,7 +24,7 @@ from cli.swarmctl.flags.list_flags import query
 from cli.swarmctl.flags.service_files import with_ids
 from cli.swarmctl.flags.service_flags import with_network_ids
 from cli.swarmctl.output.service_text import pretty_service
-from cli.swarmctl.output.table import each, exit_on_failure, inspect_each, show_warnings
+from cli.swarmctl.output.table import each, exit_on_failure, inspect_each
 from cli.swarmctl.service_images import pin, with_tag
 from common.image_reference import parse_reference
 from common.numbers import digits
@@ -170,7 +170,7 @@ def create(
     spec = _with_ids(_spec(lambda: service_flags.created(name or "", tagged, args, given)))
     client = _with_registry(spec, asked)
     answer = client.post("/services/create", spec)
-    show_warnings(answer)
+    _show_warnings(answer)
     click.echo(answer["ID"])
     if not detach:
         _converge(answer["ID"], answer["ID"], wait_seconds, quiet=quiet)
@@ -227,7 +227,16 @@ def _update(found: dict[str, Any], spec: Spec, client: Client | None = None, **m
     version = str(found["Version"]["Index"])
     path = f"/services/{found['ID']}/update"
     answer = (client or current_client()).post(path, spec, version=version, **more)
-    show_warnings(answer)
+    _show_warnings(answer or {})
+
+
+def _show_warnings(answer: dict[str, Any]) -> None:
+    """Prints each warning once per command: services that share a volume get the same one."""
+    shown: set[str] = click.get_current_context().meta.setdefault(f"{__name__}.warnings", set())
+    for warning in answer.get("Warnings") or []:
+        if warning not in shown:
+            shown.add(warning)
+            click.echo(f"WARNING: {warning}", err=True)
 
 
 def _converge(
