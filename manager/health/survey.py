@@ -5,6 +5,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from typing import Final
 
 from common.model.service import Service
+from common.model.volume import copy_id
 from manager.health.nodes import (
     Managers,
     newest_version,
@@ -15,6 +16,7 @@ from manager.health.nodes import (
 from manager.health.problem import ObjectType, Problem, natural
 from manager.health.services import ServiceCheck
 from manager.store.state import State
+from manager.volumes.problems import volume_problems
 
 LISTED_PER_TYPE_MAX: Final = 500
 """Per type, so that many nodes that are down do not hide the services. All problems are counted."""
@@ -45,6 +47,7 @@ class Survey:
         for service_id in list(state.services) if only is None else [one.id for one in only]:
             if (service := state.services.get(service_id)) is not None:
                 yield from self._check_service(service)
+        yield from self._check_volumes(None if only is None else {one.spec.name for one in only})
 
     def problems(self) -> list[Problem]:
         """The listed problems, by type and name."""
@@ -71,6 +74,20 @@ class Survey:
         self.services += 1
         self.running_tasks += check.running
         yield
+
+    def _check_volumes(self, services: set[str] | None) -> Iterator[None]:
+        for found in list(volume_problems(self._state)):
+            if services is None or not services.isdisjoint(found.services):
+                problem = Problem(
+                    type=ObjectType.VOLUME,
+                    id=copy_id(found.volume, found.node_id),
+                    name=found.volume,
+                    kind=found.kind,
+                    state=found.state,
+                    reasons=(found.reason,),
+                )
+                self._add([problem])
+            yield
 
     def _add(self, problems: Iterable[Problem]) -> None:
         for problem in problems:

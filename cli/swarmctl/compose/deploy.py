@@ -1,5 +1,6 @@
 """Deploys a plan: services start when those that they depend on are there; it is done when all have converged."""
 
+import re
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field
@@ -22,6 +23,7 @@ from cli.swarmctl.output.progress import (
     Patience,
     able_nodes,
 )
+from cli.swarmctl.volume_copies import volume_copies
 from common.depends_on import Condition, Dependency
 from common.stopwatch import Stopwatch
 
@@ -71,7 +73,7 @@ class Seen:
                 for task in self.tasks
                 if task["Status"].get("Err") and _has_no_usable_node(task)
             ),
-            "",
+            self.look.update_waits_for,
         )
 
 
@@ -264,7 +266,16 @@ class Deployment:
             return ""
         lasts = self.stopwatch.read() - progress.unplaced.setdefault(name, self.stopwatch.read())
         is_over = not self.wait_seconds and lasts >= UNPLACED_SECONDS
+        if is_over and self._is_volume_moving(reason):
+            del progress.unplaced[name]
+            return ""
         return f"{reason}, for {lasts:.0f} seconds" if is_over else ""
+
+    def _is_volume_moving(self, reason: str) -> bool:
+        """Whether the volume that the reason names is being moved, which takes as long as its size requires."""
+        named = re.search(r"\bvolume (\S+)", reason)
+        copies = volume_copies(self.client, name=named[1]) if named else []
+        return any(copy["State"] == "moving" for copy in copies)
 
     def _give_up(
         self,

@@ -14,8 +14,8 @@ _FAILED = ("failed", "rejected", "orphaned")
 _HOPEFUL = ("running", "complete", "starting")
 _NOT_STARTED = 128
 """Exit code of a container that its node could not start."""
-_IN_PROGRESS = "update in progress"
-"""The message of an update that does not wait for anything but its tasks."""
+_WAITING = "update in progress: "
+"""The start of the message of an update that waits; the reason follows."""
 _SHORT_ID = 12
 _STATES_MAX = 3
 """Slots that a reason names."""
@@ -52,6 +52,8 @@ class Look:
     rolling_back: bool = False
     refused_by: frozenset[str] = frozenset()
     """Nodes that could not run a task of a slot that is stuck."""
+    update_waits_for: str = ""
+    """What an update waits for besides its tasks: a volume on a node that the new constraints exclude."""
 
     def why_waiting(self) -> str:
         """What keeps the service from converging."""
@@ -87,15 +89,18 @@ def judge(
     verdict, reason = _verdict(update, found, is_done=is_done, rollback_asked=rollback_asked)
     latest = sorted((_latest(slot) for slot in slots.values()), key=_slot_key)
     states = {_state_line(task, wanted): task for task in latest}
+    errors = [line for line, task in states.items() if _error(task)]
+    waits_for = _update_wait(update)
     return Look(
         verdict=verdict,
         wanted=wanted,
         running=running,
         states=tuple(states),
-        troubles=(*_update_wait(update), *(line for line, task in states.items() if _error(task))),
+        troubles=(waits_for, *errors) if waits_for else tuple(errors),
         reason=reason or str(update.get("Message", "")),
         rolling_back=str(update.get("State", "")).startswith("rollback"),
         refused_by=found.refused_by() if verdict is Verdict.STUCK else frozenset(),
+        update_waits_for=waits_for,
     )
 
 
@@ -105,9 +110,9 @@ def without_past_update(service: Mapping[str, Any]) -> Mapping[str, Any]:
     return {**service, "UpdateStatus": None} if state in _ENDED_BADLY else service
 
 
-def _update_wait(update: Mapping[str, Any]) -> list[str]:
-    message = str(update.get("Message") or _IN_PROGRESS)
-    return [message] if update.get("State") == "updating" and message != _IN_PROGRESS else []
+def _update_wait(update: Mapping[str, Any]) -> str:
+    message = str(update.get("Message", ""))
+    return message.removeprefix(_WAITING) if message.startswith(_WAITING) else ""
 
 
 _ENDED_BADLY = {

@@ -8,9 +8,11 @@ import pytest
 
 from common.features import SUPPORTED
 from common.model.cluster import Cluster
+from common.model.container_spec import ContainerSpec, Mount, MountType
 from common.model.node import Availability, Engine, ManagerStatus, Node, NodeState, Reachability
 from common.model.service import Service, UpdateState, UpdateStatus
-from common.model.task import Task, TaskState
+from common.model.task import Task, TaskSpec, TaskState
+from common.model.volume import VolumeCopy, VolumeUser
 from manager.health.services import REASONS_MAX
 from manager.health.survey import LISTED_PER_TYPE_MAX, Survey
 from manager.store.watch import Changed
@@ -222,6 +224,20 @@ def test_problems_of_services(checked: Service, tasks: list[Task], expected: lis
     nodes = node("n1"), node("dead", state=DOWN), node("drained", availability=DRAIN)
     found = survey(*nodes, checked, *tasks, only=[checked])
     assert lines(found) == [f"web | {line}" for line in expected]
+
+
+def test_a_volume_problem_is_listed_for_its_services_only() -> None:
+    mounts = (Mount(type=MountType.VOLUME, source="data", target="/data"),)
+    db = service(
+        0, name="db", spec=TaskSpec(container_spec=ContainerSpec(image="db", mounts=mounts))
+    )
+    users = (VolumeUser(service="db", slot=1),)
+    copy = VolumeCopy(id="data@n1", name="data", node_id="n1", users=users, blocked="no room")
+    objects = node("n1"), db, service(0), copy
+    expected = ["data | volume-blocked | cannot leave n1 | no room"]
+    assert lines(survey(*objects)) == lines(survey(*objects, only=[db])) == expected
+    assert survey(*objects).problems()[0].id == "data@n1"
+    assert lines(survey(*objects, only=[service(0)])) == []
 
 
 def test_the_list_is_bounded_and_the_counts_are_complete() -> None:

@@ -114,6 +114,26 @@ def test_a_service_on_a_node_that_is_down_fails_and_holds_back_its_dependents(
     assert fake.created == ["db"]
 
 
+def test_an_update_waits_for_a_move_but_not_for_a_volume_that_cannot_move(folder: Folder) -> None:
+    states = ["moving", "moving", "current"]
+    update = {"State": "updating", "Message": "update in progress: volume data is on node w1"}
+
+    class Moving(FakeCluster):
+        @override
+        def get(self, path: str, /, **query: str) -> Any:
+            if path == "/swarmd/volumes":
+                assert query == {"name": "data"}
+                return {"Volumes": [{"State": states.pop(0)}]}
+            found = super().get(path, **query)
+            if path == "/services" and found:
+                found[0]["UpdateStatus"] = update
+            return found
+
+    with pytest.raises(click.ClickException, match="shop_db: volume data is on node w1, for 60"):
+        deployment(folder, Moving()).run(waits=True)
+    assert states == []
+
+
 def test_without_waiting_all_are_created_in_that_order(folder: Folder) -> None:
     fake = FakeCluster()
     deployment(folder, fake).run(waits=False)

@@ -215,7 +215,9 @@ def test_a_task_on_a_node_that_is_down_does_not_count() -> None:
 
 def test_an_update_says_what_it_waits_for(capsys: pytest.CaptureFixture[str]) -> None:
     moving = look(update="updating")
-    moving["service"]["UpdateStatus"]["Message"] = "waiting for volume db to move"
+    moving["service"]["UpdateStatus"]["Message"] = (
+        "update in progress: waiting for volume db to move"
+    )
     with pytest.raises(click.ClickException, match=r"seconds: waiting for volume db to move$"):
         wait_for_convergence(Looks(moving), "id", quiet=False, timeout_seconds=1, stopwatch=Time())
     assert capsys.readouterr().out.count("waiting for volume db to move") == 1
