@@ -1,5 +1,6 @@
 """Deploys a plan: services start when those that they depend on are there; it is done when all have converged."""
 
+import re
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field
@@ -12,9 +13,9 @@ from cli.swarmctl.compose import shared_volumes
 from cli.swarmctl.compose.cluster import Cluster, in_stack
 from cli.swarmctl.compose.plan import Action, Plan, Step
 from cli.swarmctl.compose.screen import Screen
-from cli.swarmctl.compose.stack import NAMESPACE_LABEL, Json, Stack
+from cli.swarmctl.compose.stack import NAMESPACE_LABEL, Stack
 from cli.swarmctl.flags.filters import query
-from cli.swarmctl.output.convergence import Look, Task, Verdict, judge
+from cli.swarmctl.output.convergence import Look, Task, Verdict, judge, runs, without_past_update
 from cli.swarmctl.output.progress import (
     POLL_SECONDS,
     RECONNECT_SECONDS,
@@ -22,13 +23,12 @@ from cli.swarmctl.output.progress import (
     Patience,
     able_nodes,
 )
+from cli.swarmctl.volume_copies import volume_copies
 from common.depends_on import Condition, Dependency
 from common.stopwatch import Stopwatch
 
 LOG_LINES: Final = 10
 """Shown of a service that did not converge."""
-STATES_MAX: Final = 3
-"""Tasks of a service whose states the reason names."""
 UNPLACED_SECONDS: Final = 60.0
 """How long a service may wait for a node that can take it, where the user sets no bound."""
 _UNPLACED: Final = ("new", "pending")
@@ -57,8 +57,10 @@ class Seen:
 
     def satisfies(self, condition: Condition) -> bool:
         """Whether a service that depends on it may start. A task with a healthcheck runs once it is healthy."""
-        wanted = "complete" if condition is Condition.COMPLETED else "running"
-        is_there = any(task["Status"]["State"] == wanted for task in self.tasks)
+        if condition is Condition.COMPLETED:
+            is_there = any(task["Status"]["State"] == "complete" for task in self.tasks)
+        else:
+            is_there = any(map(runs, self.tasks))
         return is_there or self.look.wanted == 0
 
     def lacks_node(self) -> str:
@@ -69,9 +71,9 @@ class Seen:
             (
                 str(task["Status"]["Err"])
                 for task in self.tasks
-                if task["Status"]["State"] in _UNPLACED and task["Status"].get("Err")
+                if task["Status"].get("Err") and _has_no_usable_node(task)
             ),
-            "",
+            self.look.update_waits_for,
         )
 
 
@@ -264,7 +266,16 @@ class Deployment:
             return ""
         lasts = self.stopwatch.read() - progress.unplaced.setdefault(name, self.stopwatch.read())
         is_over = not self.wait_seconds and lasts >= UNPLACED_SECONDS
+        if is_over and self._is_volume_moving(reason):
+            del progress.unplaced[name]
+            return ""
         return f"{reason}, for {lasts:.0f} seconds" if is_over else ""
+
+    def _is_volume_moving(self, reason: str) -> bool:
+        """Whether the volume that the reason names is being moved, which takes as long as its size requires."""
+        named = re.search(r"\bvolume (\S+)", reason)
+        copies = volume_copies(self.client, name=named[1]) if named else []
+        return any(copy["State"] == "moving" for copy in copies)
 
     def _give_up(
         self,
@@ -277,9 +288,7 @@ class Deployment:
             if name in waiting:
                 why = f"waits for {', '.join(waiting[name])}"
             else:
-                look = seen[name].look if name in seen else None
-                states = (look.troubles or look.states) if look else ()
-                why = ", ".join(states[:STATES_MAX]) or "it has no task"
+                why = seen[name].look.why_waiting() if name in seen else "it has no task"
             progress.failed[name] = f"not converged after {self.wait_seconds:g} seconds: {why}"
         progress.unfinished.clear()
 
@@ -303,7 +312,7 @@ class Deployment:
             )
             name = service["Spec"]["Name"]
             if name in self.plan.specs:
-                judged = service if name in changed else _without_past_update(service)
+                judged = service if name in changed else without_past_update(service)
                 seen[name] = Seen(
                     judge(judged, own, covered), own, "Global" in service["Spec"]["Mode"]
                 )
@@ -353,11 +362,10 @@ class Deployment:
         return text.decode(errors="replace").splitlines()[-LOG_LINES:]
 
 
-def _without_past_update(service: Json) -> Json:
-    """A service that stays as it is: an update that failed before is no failure of this deployment."""
-    state = (service.get("UpdateStatus") or {}).get("State", "")
-    is_past = state in ("paused", "rollback_paused", "rollback_completed")
-    return {**service, "UpdateStatus": None} if is_past else service
+def _has_no_usable_node(task: Task) -> bool:
+    """For a task with an error: it is not scheduled, or was last seen running on a node that is down."""
+    state = task["Status"]["State"]
+    return state in _UNPLACED or state == task["DesiredState"] == "running"
 
 
 def _up_to_date(stack: str) -> dict[str, str]:

@@ -14,7 +14,11 @@ _FAILED = ("failed", "rejected", "orphaned")
 _HOPEFUL = ("running", "complete", "starting")
 _NOT_STARTED = 128
 """Exit code of a container that its node could not start."""
+_WAITING = "update in progress: "
+"""The start of the message of an update that waits; the reason follows."""
 _SHORT_ID = 12
+_STATES_MAX = 3
+"""Slots that a reason names."""
 
 Task = Mapping[str, Any]
 
@@ -42,12 +46,18 @@ class Look:
     states: tuple[str, ...] = ()
     """A line for each slot: "1/3: starting"."""
     troubles: tuple[str, ...] = ()
-    """Those of the lines that name an error."""
+    """What the update waits for, and those of the lines that name an error."""
     reason: str = ""
     """Why it failed, or what the update says."""
     rolling_back: bool = False
     refused_by: frozenset[str] = frozenset()
     """Nodes that could not run a task of a slot that is stuck."""
+    update_waits_for: str = ""
+    """What an update waits for besides its tasks: a volume on a node that the new constraints exclude."""
+
+    def why_waiting(self) -> str:
+        """What keeps the service from converging."""
+        return ", ".join((self.troubles or self.states)[:_STATES_MAX]) or "it has no task"
 
 
 def judge(
@@ -70,25 +80,39 @@ def judge(
     wanted = int(replicated.get("Replicas", 1)) if replicated is not None else nodes
     runs_once = _runs_once(service)
     running = sum(
-        any(_runs(task) for task in slot) or (runs_once and _completed(_latest(slot)))
+        any(runs(task) for task in slot) or (runs_once and _completed(_latest(slot)))
         for slot in slots.values()
     )
     update = service.get("UpdateStatus") or {}
-    is_done = running >= wanted and sum(map(_runs, tasks)) <= wanted
+    is_done = running >= wanted and sum(map(runs, tasks)) <= wanted
     found = _Slots(slots)
     verdict, reason = _verdict(update, found, is_done=is_done, rollback_asked=rollback_asked)
     latest = sorted((_latest(slot) for slot in slots.values()), key=_slot_key)
     states = {_state_line(task, wanted): task for task in latest}
+    errors = [line for line, task in states.items() if _error(task)]
+    waits_for = _update_wait(update)
     return Look(
         verdict=verdict,
         wanted=wanted,
         running=running,
         states=tuple(states),
-        troubles=tuple(line for line, task in states.items() if _error(task)),
+        troubles=(waits_for, *errors) if waits_for else tuple(errors),
         reason=reason or str(update.get("Message", "")),
         rolling_back=str(update.get("State", "")).startswith("rollback"),
         refused_by=found.refused_by() if verdict is Verdict.STUCK else frozenset(),
+        update_waits_for=waits_for,
     )
+
+
+def without_past_update(service: Mapping[str, Any]) -> Mapping[str, Any]:
+    """A service that the command has not changed: an update that failed earlier is not its failure."""
+    state = (service.get("UpdateStatus") or {}).get("State", "")
+    return {**service, "UpdateStatus": None} if state in _ENDED_BADLY else service
+
+
+def _update_wait(update: Mapping[str, Any]) -> str:
+    message = str(update.get("Message", ""))
+    return message.removeprefix(_WAITING) if message.startswith(_WAITING) else ""
 
 
 _ENDED_BADLY = {
@@ -146,6 +170,11 @@ class _Slots:
         return frozenset(str(task["NodeID"]) for task in refusals if task.get("NodeID"))
 
 
+def has_failed(task: Task) -> bool:
+    """Whether the task failed, was rejected or is orphaned."""
+    return task["Status"]["State"] in _FAILED
+
+
 def last_failure(tasks: Sequence[Task]) -> str:
     """Why the newest of the tasks that failed did so; empty when none did.
 
@@ -166,8 +195,10 @@ def _latest(tasks: Sequence[Task]) -> Task:
     return max(tasks, key=lambda task: str(task["CreatedAt"]))
 
 
-def _runs(task: Task) -> bool:
-    return bool(task["Status"]["State"] == "running" and task["DesiredState"] == "running")
+def runs(task: Task) -> bool:
+    """Whether the task counts as running. The manager gives it an error if its node is down or it is unhealthy."""
+    status = task["Status"]
+    return bool(status["State"] == task["DesiredState"] == "running" and not status.get("Err"))
 
 
 def _runs_once(service: Mapping[str, Any]) -> bool:
@@ -206,7 +237,7 @@ def _slot_key(task: Task) -> tuple[int, str]:
 
 
 def _error(task: Task) -> str:
-    return "" if task["Status"]["State"] == "running" else str(task["Status"].get("Err", ""))
+    return str(task["Status"].get("Err", ""))
 
 
 def _state_line(task: Task, wanted: int) -> str:
