@@ -6,25 +6,24 @@ from collections.abc import Awaitable, Callable, Iterable
 from aiohttp import web
 
 from common.clock import Clock
-from common.engine_api.http import flag
-from common.errors import InvalidInputError
 from common.events import EventLog
 from manager.api.events import Events
 from manager.api.images import Images
 from manager.api.interfaces import LocalEngine, SwarmNode
 from manager.api.logs import Logs
+from manager.api.manager_access import takes_stale
 from manager.api.network_verify import NetworkVerify
 from manager.api.networks import Networks
 from manager.api.nodes import Nodes
+from manager.api.problems import Problems
 from manager.api.secrets_and_configs import CONFIGS, SECRETS, SecretsAndConfigs
 from manager.api.services import Services
 from manager.api.snapshots import Snapshots
 from manager.api.swarm import Swarm
 from manager.api.system import System
 from manager.api.tasks import Tasks
+from manager.api.volumes import Volumes
 
-STALE_PARAMETER = "stale"
-STALE_HEADER = "X-Swarmd-Stale"
 _Handler = Callable[[web.Request], Awaitable[web.StreamResponse]]
 
 
@@ -37,6 +36,7 @@ def routes(
     logs = Logs(node, clock)
     snapshots = Snapshots(node, clock)
     services = Services(node, engine, clock, rng)
+    volumes = Volumes(node, clock, rng)
     networks = Networks(node, engine, clock, rng)
     secrets, configs = SecretsAndConfigs(node, SECRETS, rng), SecretsAndConfigs(node, CONFIGS, rng)
     return [
@@ -61,6 +61,7 @@ def routes(
         web.get("/plugins", system.plugins),
         # brings the state up to date itself, if it has to
         web.post("/services/create", services.create),
+        web.get("/swarmd/problems", Problems(node, clock).list),
         *about_the_cluster(
             node,
             [
@@ -70,6 +71,13 @@ def routes(
                 web.get("/swarm/snapshot", snapshots.save),
                 web.get("/swarmd/networks/verify", NetworkVerify(node, engine, clock).verify),
                 web.get("/swarmd/images", Images(node).list),
+                # volumes
+                web.get("/swarmd/volumes", volumes.list),
+                web.post("/swarmd/volumes/{name}/move", volumes.move),
+                web.post("/swarmd/volumes/{name}/use", volumes.use),
+                web.get("/swarmd/volume-moves/{id}", volumes.inspect_move),
+                web.delete("/swarmd/volume-moves/{id}", volumes.cancel_move),
+                web.get("/swarmd/services/{id}/warnings", volumes.warnings),
                 # nodes
                 web.get("/nodes", nodes.list),
                 web.get("/nodes/{id}", nodes.inspect),
@@ -115,20 +123,9 @@ def about_the_cluster(node: SwarmNode, routes: Iterable[web.RouteDef]) -> list[w
 
 def _current(node: SwarmNode, handler: _Handler) -> _Handler:
     async def current(request: web.Request) -> web.StreamResponse:
-        stale = _takes_stale(request)
+        stale = takes_stale(request)
         if node.manager is not None and not stale:
             await node.manager.store.up_to_date()
         return await handler(request)
 
     return current
-
-
-def _takes_stale(request: web.Request) -> bool:
-    if request.method not in ("GET", "HEAD"):
-        return False
-    if STALE_PARAMETER in request.query:
-        return flag(request, STALE_PARAMETER)
-    text = request.headers.get(STALE_HEADER, "false").lower()
-    if text not in ("true", "false"):
-        raise InvalidInputError(f"invalid value {text!r} for header {STALE_HEADER}")
-    return text == "true"

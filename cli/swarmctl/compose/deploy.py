@@ -1,18 +1,21 @@
 """Deploys a plan: services start when those that they depend on are there; it is done when all have converged."""
 
-from collections.abc import Mapping, Sequence
+import re
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from dataclasses import dataclass, field
 from typing import Any, Final
 
 import click
 
 from cli.swarmctl.client import ApiError, CannotConnectError, Client
+from cli.swarmctl.compose import shared_volumes
 from cli.swarmctl.compose.cluster import Cluster, in_stack
 from cli.swarmctl.compose.plan import Action, Plan, Step
 from cli.swarmctl.compose.screen import Screen
-from cli.swarmctl.compose.stack import NAMESPACE_LABEL, Json, Stack
+from cli.swarmctl.compose.stack import NAMESPACE_LABEL, Stack
 from cli.swarmctl.flags.filters import query
-from cli.swarmctl.output.convergence import Look, Task, Verdict, judge
+from cli.swarmctl.output.convergence import Look, Task, Verdict, judge, runs, without_past_update
 from cli.swarmctl.output.progress import (
     POLL_SECONDS,
     RECONNECT_SECONDS,
@@ -20,13 +23,12 @@ from cli.swarmctl.output.progress import (
     Patience,
     able_nodes,
 )
+from cli.swarmctl.volume_copies import volume_copies
 from common.depends_on import Condition, Dependency
 from common.stopwatch import Stopwatch
 
 LOG_LINES: Final = 10
 """Shown of a service that did not converge."""
-STATES_MAX: Final = 3
-"""Tasks of a service whose states the reason names."""
 UNPLACED_SECONDS: Final = 60.0
 """How long a service may wait for a node that can take it, where the user sets no bound."""
 _UNPLACED: Final = ("new", "pending")
@@ -55,8 +57,10 @@ class Seen:
 
     def satisfies(self, condition: Condition) -> bool:
         """Whether a service that depends on it may start. A task with a healthcheck runs once it is healthy."""
-        wanted = "complete" if condition is Condition.COMPLETED else "running"
-        is_there = any(task["Status"]["State"] == wanted for task in self.tasks)
+        if condition is Condition.COMPLETED:
+            is_there = any(task["Status"]["State"] == "complete" for task in self.tasks)
+        else:
+            is_there = any(map(runs, self.tasks))
         return is_there or self.look.wanted == 0
 
     def lacks_node(self) -> str:
@@ -67,9 +71,9 @@ class Seen:
             (
                 str(task["Status"]["Err"])
                 for task in self.tasks
-                if task["Status"]["State"] in _UNPLACED and task["Status"].get("Err")
+                if task["Status"].get("Err") and _has_no_usable_node(task)
             ),
-            "",
+            self.look.update_waits_for,
         )
 
 
@@ -81,6 +85,8 @@ class _Progress:
     """Services that wait for others."""
     changed: frozenset[str]
     """Services that this deployment creates or updates: their tasks are watched for a while."""
+    moving: dict[str, list[str]]
+    """Services whose new constraints are not sent yet, with those that share their volumes and must move with them."""
     unfinished: set[str]
     patience: Mapping[str, Patience]
     begun: float
@@ -119,24 +125,44 @@ class Deployment:
         steps = {
             step.name: step for step in self.plan.of(Action.CREATE, Action.UPDATE, noun="service")
         }
+        steps = shared_volumes.most_constrained_first(steps, self.plan.specs)
+        moving = shared_volumes.moving_together(steps, self.plan.specs)
         if waits:
             try:
-                self._follow(steps)
+                self._follow(steps, moving)
             except KeyboardInterrupt:
                 self.screen.close()
                 click.echo(_INTERRUPTED, err=True)
                 raise
         else:
             for name in in_order(self.stack.dependencies, list(steps)):
-                self._apply(steps[name])
+                self._apply_service(steps[name], moving)
+            self._warn_about_unchanged(steps)
         for step in removals:
             if step.noun != "service":
                 self._remove(step, waits=waits)
 
-    def _apply(self, step: Step) -> None:
+    def _apply(self, step: Step) -> list[str]:
         self.screen.say(f"{_VERBS[step.action]} {step.noun} {step.name}")
+        with self._explaining(step):
+            return self.cluster.apply(step)
+
+    def _apply_service(self, step: Step, moving: dict[str, list[str]]) -> None:
+        """Applies a step and prints its warnings, except about services whose new constraints follow at once."""
+        warnings = self._apply(step)
+        following = [name for name in moving.pop(step.name, ()) if name in moving]
+        self.screen.warn(one for one in warnings if not shared_volumes.mentions(one, following))
+
+    def _warn_about_unchanged(self, changed: Collection[str]) -> None:
+        """Prints the warnings that an update would have returned."""
+        for name, spec in self.plan.specs.items():
+            if name not in changed and shared_volumes.named_volumes(spec):
+                self.screen.warn(self.cluster.warnings_of(name))
+
+    @contextmanager
+    def _explaining(self, step: Step) -> Iterator[None]:
         try:
-            self.cluster.apply(step)
+            yield
         except ApiError as error:
             reason = f"failed to {step.action.value} {step.noun} {step.name}: {error}"
             if _OLDER_MANAGER in str(error):
@@ -155,11 +181,12 @@ class Deployment:
 
     # ------------------------------------------------------------------------------------- waiting
 
-    def _follow(self, steps: Mapping[str, Step]) -> None:
+    def _follow(self, steps: Mapping[str, Step], moving: dict[str, list[str]]) -> None:
         """Applies the steps of services as their dependencies allow, until all services have converged."""
         progress = _Progress(
             todo=dict(steps),
             changed=frozenset(steps),
+            moving=moving,
             unfinished=set(self.plan.specs),
             patience={
                 name: Patience(self.stopwatch, lambda: able_nodes(self.client))
@@ -178,14 +205,14 @@ class Deployment:
             if progress.unfinished:
                 self.stopwatch.sleep(POLL_SECONDS)
         self.screen.close()
+        self._warn_about_unchanged(steps)
         if progress.failed:
             self._fail(progress.failed, sorted(progress.todo.keys() - progress.failed))
 
     def _advance(self, progress: "_Progress", seen: dict[str, Seen]) -> None:
         """One look at all services, and what follows from it."""
         waiting = {name: self._waits_for(name, seen, progress.todo) for name in progress.todo}
-        for name in [name for name, others in waiting.items() if not others]:
-            self._apply(progress.todo.pop(name))
+        for name in self._apply_ready([name for name in waiting if not waiting[name]], progress):
             del waiting[name]
             seen.pop(name, None)  # as it was before
         for name in seen.keys() & progress.unfinished - progress.todo.keys():
@@ -208,6 +235,29 @@ class Deployment:
         }
         self.screen.show(looks, waiting, ended)
 
+    def _apply_ready(self, ready: Sequence[str], progress: "_Progress") -> list[str]:
+        """Applies the steps of services whose dependencies are met; returns the services that are now deployed.
+
+        Services that share a volume get their new constraints together, or the managers would give each its own copy.
+        For one that still waits for a dependency, the rest of its update follows later.
+        """
+        moving, deployed = progress.moving, list(ready)
+        for name in ready:
+            self._apply_service(progress.todo[name], moving)
+            del progress.todo[name]  # only now: after a connection error it is tried again
+        for name in [name for name in moving if not moving.keys() >= set(moving[name])]:
+            step = progress.todo[name]
+            if shared_volumes.changes_only_placement(step):
+                self._apply_service(step, moving)
+                del progress.todo[name]
+                deployed.append(name)
+            else:
+                self.screen.say(f"Updating the constraints of service {name}")
+                with self._explaining(step):
+                    progress.todo[name] = self.cluster.apply_constraints(step)
+                del moving[name]
+        return deployed
+
     def _without_node(self, name: str, seen: Mapping[str, Seen], progress: "_Progress") -> str:
         """Why no node can take a service, once it has been so for too long."""
         reason = seen[name].lacks_node()
@@ -216,7 +266,16 @@ class Deployment:
             return ""
         lasts = self.stopwatch.read() - progress.unplaced.setdefault(name, self.stopwatch.read())
         is_over = not self.wait_seconds and lasts >= UNPLACED_SECONDS
+        if is_over and self._is_volume_moving(reason):
+            del progress.unplaced[name]
+            return ""
         return f"{reason}, for {lasts:.0f} seconds" if is_over else ""
+
+    def _is_volume_moving(self, reason: str) -> bool:
+        """Whether the volume that the reason names is being moved, which takes as long as its size requires."""
+        named = re.search(r"\bvolume (\S+)", reason)
+        copies = volume_copies(self.client, name=named[1]) if named else []
+        return any(copy["State"] == "moving" for copy in copies)
 
     def _give_up(
         self,
@@ -229,9 +288,7 @@ class Deployment:
             if name in waiting:
                 why = f"waits for {', '.join(waiting[name])}"
             else:
-                look = seen[name].look if name in seen else None
-                states = (look.troubles or look.states) if look else ()
-                why = ", ".join(states[:STATES_MAX]) or "it has no task"
+                why = seen[name].look.why_waiting() if name in seen else "it has no task"
             progress.failed[name] = f"not converged after {self.wait_seconds:g} seconds: {why}"
         progress.unfinished.clear()
 
@@ -255,7 +312,7 @@ class Deployment:
             )
             name = service["Spec"]["Name"]
             if name in self.plan.specs:
-                judged = service if name in changed else _without_past_update(service)
+                judged = service if name in changed else without_past_update(service)
                 seen[name] = Seen(
                     judge(judged, own, covered), own, "Global" in service["Spec"]["Mode"]
                 )
@@ -305,11 +362,10 @@ class Deployment:
         return text.decode(errors="replace").splitlines()[-LOG_LINES:]
 
 
-def _without_past_update(service: Json) -> Json:
-    """A service that stays as it is: an update that failed before is no failure of this deployment."""
-    state = (service.get("UpdateStatus") or {}).get("State", "")
-    is_past = state in ("paused", "rollback_paused", "rollback_completed")
-    return {**service, "UpdateStatus": None} if is_past else service
+def _has_no_usable_node(task: Task) -> bool:
+    """For a task with an error: it is not scheduled, or was last seen running on a node that is down."""
+    state = task["Status"]["State"]
+    return state in _UNPLACED or state == task["DesiredState"] == "running"
 
 
 def _up_to_date(stack: str) -> dict[str, str]:

@@ -1,4 +1,4 @@
-"""Commands that answer for the whole swarm: status, node drain, and lists of all nodes."""
+"""Commands that answer for the whole swarm: status, and lists of all nodes."""
 
 import json
 from typing import Any
@@ -18,77 +18,69 @@ NODES = [
     }
     for name in ("w10", "w2")
 ]
-SERVICE = {
-    "ID": "s1",
-    "Spec": {"Name": "web", "Mode": {"Replicated": {}}},
-    "ServiceStatus": {"RunningTasks": 2, "DesiredTasks": 2},
-}
 
 
 @pytest.fixture(autouse=True)
 def swarm(api: UnixApi) -> UnixApi:
     api.answer("GET /nodes", NODES)
-    api.answer("GET /services", [SERVICE])
-    api.answer("GET /services/s1", SERVICE)
-    api.answer("GET /services/web", SERVICE)
     return api
 
 
-def test_status_without_problems(run: Run) -> None:
+def problems(api: UnixApi, *listed: dict[str, Any], nodes: int = 2, more: int = 0) -> None:
+    summary = {"Nodes": nodes, "Services": 1, "RunningTasks": 2, "Problems": len(listed) + more}
+    api.answer("GET /swarmd/problems", {"Problems": listed, "Summary": summary})
+
+
+def test_status_without_problems(api: UnixApi, run: Run) -> None:
+    problems(api)
     assert run("status") == (0, "No problems: nodes: 2, services: 1, running tasks: 2\n", "")
+    assert run("status", "--format", "json") == (0, "", "")
+    problems(api, nodes=0)
     assert run("status", "web") == (0, "No problems: services: 1, running tasks: 2\n", "")
+    assert json.loads(api.requests[-1].query["filters"]) == {"service": {"web": True}}
 
 
-def test_status_says_why_and_exits_with_1(api: UnixApi, run: Run) -> None:
-    api.answer(
-        "GET /services", [SERVICE | {"ServiceStatus": {"RunningTasks": 1, "DesiredTasks": 2}}]
-    )
-    api.answer("GET /tasks", [_task("pending", "no node")])
-    code, out, _ = run("status", "web")
-    assert code == 1
-    assert out.splitlines()[1].split(maxsplit=3) == [
-        "service",
-        "web",
-        "1/2",
-        "running   web.1: no node",
+def test_status_has_a_line_for_each_reason_and_exits_with_1(api: UnixApi, run: Run) -> None:
+    node = {"Type": "node", "ID": "n", "Name": "m1", "Kind": "unreachable", "State": "lost"}
+    service = {"Type": "service", "ID": "s", "Name": "web", "Kind": "pending", "State": "0/2"}
+    problems(api, node | {"Reasons": []}, service | {"Reasons": ["web.1: a", "web.2: b"]}, more=7)
+    code, out, err = run("status")
+    assert (code, err) == (1, "7 more problems are not shown\n")
+    assert [" ".join(line.split()) for line in out.splitlines()] == [
+        "TYPE NAME STATE REASON",
+        "node m1 lost",
+        "service web 0/2 web.1: a",
+        "service web 0/2 web.2: b",
     ]
-    assert run("status", "--format", "{{.Name}}: {{.Reason}}")[1] == "web: web.1: no node\n"
+    assert run("status", "--format", "{{.Kind}}:{{.Reason}}")[1].startswith(
+        "unreachable:\npending:web.1"
+    )
 
 
-def _task(state: str, error: str = "") -> dict[str, Any]:
-    status = {"State": state, "Err": error, "Timestamp": "2020-01-01T00:00:00Z"}
-    return {
-        "ID": "t1",
-        "ServiceID": "s1",
-        "Slot": 1,
-        "CreatedAt": "2020-01-01T00:00:00Z",
-        "DesiredState": "running",
-        "Status": status,
-    }
-
-
-def test_drain_waits_until_a_node_has_no_tasks(
-    api: UnixApi, run: Run, monkeypatch: pytest.MonkeyPatch
+@pytest.mark.parametrize(
+    ("message", "shown"),
+    [
+        ("page not found", "upgrade it to swarmd 0.2.0"),
+        ("service x not found", "service x not found"),
+    ],
+)
+def test_status_tells_an_old_manager_from_an_unknown_service(
+    api: UnixApi, run: Run, message: str, shown: str
 ) -> None:
-    monkeypatch.setattr("cli.swarmctl.commands.node.POLL_SECONDS", 0.0)
-    api.answer("GET /nodes/w2", NODES[1])
-    api.answer("POST /nodes/w2-id/update", Answer(status=200))
-    api.answer("GET /tasks", [_task("running")], [_task("running")], [_task("shutdown")])
-    code, out, err = run("node", "drain", "w2", "nope")
-    assert (code, out) == (1, "w2 has no tasks\n")
-    assert err.splitlines()[0] == "w2: waiting for web.1"
-    assert err.count("waiting") == 1
-    assert api.sent("POST /nodes/w2-id/update").json["Availability"] == "drain"
+    api.answer("GET /swarmd/problems", Answer(status=404, body={"message": message}))
+    code, out, err = run("status", "x")
+    assert (code, out, shown in err) == (1, "", True)
 
 
 def test_lists_cover_all_nodes(api: UnixApi, run: Run) -> None:
     api.answer("GET /volumes", {"Volumes": [{"Name": "data", "Driver": "local"}]})
+    api.answer("GET /system/df", {"Volumes": [{"Name": "data", "UsageData": {"Size": 2000}}]})
     code, out, err = run("volume", "ls", "--all-nodes")
     assert (code, err) == (0, "")
     assert [line.split() for line in out.splitlines()] == [
-        ["NODE", "DRIVER", "VOLUME", "NAME"],
-        ["w2", "local", "data"],
-        ["w10", "local", "data"],
+        ["NODE", "DRIVER", "VOLUME", "NAME", "SIZE", "SERVICES", "STATE"],
+        ["w2", "local", "data", "2kB"],
+        ["w10", "local", "data", "2kB"],
     ]
     asked = [item.headers["X-Swarmd-Node"] for item in api.requests if item.path == "/volumes"]
     assert sorted(asked) == ["w10-id", "w2-id"]
