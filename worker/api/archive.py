@@ -34,7 +34,7 @@ class Archive:
         """``GET /containers/{id}/archive``."""
         async with self._engine.files.get(self._id(request), _path(request)) as reading:
             headers = {STAT_HEADER: _encoded(reading.head), "Content-Type": _TAR}
-            return await _send(request, reading, headers)
+            return await send_archive(request, reading, headers)
 
     async def put(self, request: web.Request) -> web.Response:
         """``PUT /containers/{id}/archive``."""
@@ -50,12 +50,14 @@ class Archive:
     async def changes(self, request: web.Request) -> web.StreamResponse:
         """``GET /containers/{id}/changes``."""
         async with self._engine.files.changes(self._id(request)) as reading:
-            return await _send(request, reading, {"Content-Type": "application/json"})
+            return await send_archive(request, reading, {"Content-Type": "application/json"})
 
     async def export(self, request: web.Request) -> web.StreamResponse:
         """``GET /containers/{id}/export``."""
         async with self._engine.files.export(self._id(request)) as reading:
-            return await _send(request, reading, {"Content-Type": "application/octet-stream"})
+            return await send_archive(
+                request, reading, {"Content-Type": "application/octet-stream"}
+            )
 
     def _id(self, request: web.Request) -> str:
         return self._engine.find(request.match_info["id"]).id
@@ -72,9 +74,10 @@ def _encoded(stat: Any) -> str:  # noqa: ANN401 - JSON
     return base64.b64encode(json.dumps(stat).encode()).decode()
 
 
-async def _send(
+async def send_archive(
     request: web.Request, reading: Reading, headers: dict[str, str]
 ) -> web.StreamResponse:
+    """Streams a helper's output as the response."""
     response = web.StreamResponse(headers=headers)
     response.enable_chunked_encoding()
     await response.prepare(request)

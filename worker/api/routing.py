@@ -22,6 +22,7 @@ from worker.api.machine import memory_bytes, node_of
 from worker.api.stats import Stats
 from worker.api.system_df import SystemDf
 from worker.api.transfers import Transfers
+from worker.api.volume_archives import VolumeArchives
 from worker.api.volumes import Volumes
 from worker.build.context.contexts import Contexts
 from worker.build.interfaces import Builder
@@ -54,6 +55,7 @@ def routes(
     attach, exec_ = Attach(engine), Execs(engine)
     stats = Stats(engine, clock, memory_bytes=memory_bytes())
     archive, commits = Archive(engine), Commits(engine, images)
+    volume_archives = VolumeArchives(volumes, engine, clock)
     pruning = Pruning(images, clock)
     system_df = SystemDf(engine, images, volumes, parts.builder, clock)
     contexts = Contexts(images)
@@ -120,5 +122,7 @@ def routes(
         web.post("/volumes/create", volume.create),
         web.post("/volumes/prune", volume.prune),
         web.get("/volumes/{name}", volume.inspect, allow_head=False),
+        web.get("/volumes/{name}/export", volume_archives.export, allow_head=False),
+        web.post("/volumes/{name}/import", volume_archives.import_),
         web.delete("/volumes/{name}", volume.remove),
     ]

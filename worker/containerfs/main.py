@@ -64,6 +64,8 @@ class Helper:
                 self._compare()
             case Work.EXPORT:
                 self._export()
+            case Work.EXPORT_VOLUME | Work.IMPORT_VOLUME:
+                self._volume()
             case _:
                 self._at_path(tree_path(self._order.path))
 
@@ -87,6 +89,22 @@ class Helper:
         packer = Packer(self._out.write, _ids(running))
         packer.tree(root, "", with_root=False)
         packer.finish()
+
+    def _volume(self) -> None:
+        directory = self._order.path
+        os.environ["SQLITE_TMPDIR"] = str(Path(directory).parent)
+        # Imported here: they load SQLite, which reads that variable and which no other request needs.
+        from worker.containerfs.volume_export import VolumeExport  # noqa: PLC0415
+        from worker.containerfs.volume_import import import_volume  # noqa: PLC0415
+        from worker.volumes.transfer.limits import limit_process  # noqa: PLC0415
+
+        limit_process()
+        if self._order.work is Work.IMPORT_VOLUME:
+            import_volume(directory, _rewindable(self._given))
+            return
+        export = VolumeExport(directory)
+        self._say({"warnings": export.check()})
+        export.write(self._out.write)
 
     def _at_path(self, path: TreePath) -> None:
         running = Running(self._order.pid) if self._order.pid else None
@@ -177,6 +195,12 @@ class _Rewindable:
         if len(self._first) < _MAGIC_BYTES_MAX:
             self._first += data
         return data
+
+    def readinto(self, buffer: memoryview) -> int:
+        """As of a file; isal's gzip reader needs it."""
+        data = self.read(len(buffer))
+        buffer[: len(data)] = data
+        return len(data)
 
     def seek(self, _position: int) -> int:
         """Goes back to the beginning, which only little has been read of."""

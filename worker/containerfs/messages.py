@@ -16,6 +16,8 @@ class Work(StrEnum):
     EXPORT = "export"
     CHANGES = "changes"
     LAYER = "layer"
+    EXPORT_VOLUME = "export-volume"
+    IMPORT_VOLUME = "import-volume"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -33,18 +35,18 @@ class TreeMount:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class TreeOrder:
-    """One request about one container's files."""
+    """One request about one container's files, or about the volume whose directory is ``path``."""
 
     work: Work
-    container: str
+    container: str = ""
     """How messages call it."""
     pid: int = 0
     """Of its first process; 0 when it does not run."""
-    lower: tuple[str, ...]
+    lower: tuple[str, ...] = ()
     """Its image's layers, topmost first."""
-    upper: str
+    upper: str = ""
     overlay_work: str = ""
-    place: str
+    place: str = ""
     """A directory that stays empty: what is mounted there only the helper sees."""
     root_read_only: bool = False
     mounts: tuple[TreeMount, ...] = ()

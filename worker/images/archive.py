@@ -261,4 +261,10 @@ def entries(meter: Meter, *, entries_max: int) -> Iterator[tarfile.TarInfo]:
 
 def _next(archive: tarfile.TarFile, meter: Meter) -> tarfile.TarInfo | None:
     meter.begin_entry()
-    return archive.next()
+    member = archive.next()
+    if member is not None and {"size", "GNU.sparse.realsize"} <= member.pax_headers.keys():
+        # A sparse file with 8 GiB of data or more: tarfile confuses its two sizes.
+        member.size = int(member.pax_headers["GNU.sparse.realsize"])
+        stored = sum(size for _, size in cast("list[tuple[int, int]]", member.sparse or ()))
+        archive.offset = member.offset_data + stored + -stored % _BLOCK
+    return member

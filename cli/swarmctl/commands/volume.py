@@ -3,7 +3,7 @@
 import click
 
 from cli.swarmctl.client import current_client
-from cli.swarmctl.commands import volume_lists, volume_moves
+from cli.swarmctl.commands import volume_archives, volume_lists, volume_moves
 from cli.swarmctl.flags import arguments
 from cli.swarmctl.flags.command_line import NodeGroup, as_click, not_yet
 from cli.swarmctl.output.table import each, exit_on_failure, inspect_each
@@ -42,6 +42,8 @@ def create(name: str, driver: str, labels: tuple[str, ...], options: tuple[str, 
 create.params += [not_yet(f"--{flag}", "volumes of the cluster") for flag in _CLUSTER]
 
 
+command.add_command(volume_archives.export)
+command.add_command(volume_archives.import_)
 command.add_command(as_click(volume_lists.ls))
 command.add_command(volume_moves.move)
 command.add_command(volume_moves.use)

@@ -28,7 +28,7 @@ from common.plain_text import plain
 @click.option("-q", "--quiet", is_flag=True, help="suppress the load output")
 def load(path: Path | None, *, quiet: bool) -> None:
     """Load an image from a tar archive (docker save or OCI layout) or STDIN."""
-    with _source(path) as file:
+    with open_archive(path) as file:
         is_shown = sys.stdout.isatty() and not quiet
         sent = WatchedFile(file, sys.stdout) if is_shown else file
         for text in _texts(current_client().upload("/images/load", sent, quiet="1")):
@@ -48,7 +48,7 @@ def import_image(
     given = {"fromSrc": "-", "repo": reference or ""} | ({"message": message} if message else {})
     if changes:
         given["changes"] = "\n".join(changes)
-    with _source(None if source == "-" else Path(source)) as file:
+    with open_archive(None if source == "-" else Path(source)) as file:
         for text in _texts(current_client().upload("/images/create", file, **given)):
             click.echo(text)
 
@@ -61,26 +61,37 @@ def import_image(
 @click.option("--platform", help="save only the given platform (e.g. linux/arm64)")
 def save(names: tuple[str, ...], output: Path | None, platform: str | None) -> None:
     """Save one or more images to a tar archive."""
+    check_output(output)
+    asked = {"platform": platform_json(platform)} if platform else {}
+    with current_client().download("/images/get", names=names, **asked) as (_, chunks):
+        write_archive(chunks, output)
+
+
+def check_output(output: Path | None) -> None:
+    """Refuses a terminal, and a file in a directory that does not exist."""
     if output is None and sys.stdout.isatty():
         raise click.ClickException(
             "cowardly refusing to save to a terminal. Use the -o flag or redirect"
         )
     if output is not None and not output.parent.is_dir():
         raise click.ClickException(f"invalid output path: there is no directory {output.parent}")
-    asked = {"platform": platform_json(platform)} if platform else {}
-    with current_client().download("/images/get", names=names, **asked) as (_, chunks):
-        if output is None:
-            sys.stdout.buffer.writelines(chunks)
-            sys.stdout.flush()
-        elif output.exists() and not output.is_file():  # a pipe, or /dev/null
-            with output.open("wb") as file:
-                file.writelines(chunks)
-        else:
-            with replacing(output) as file:
-                file.writelines(chunks)
 
 
-def _source(path: Path | None) -> IO[bytes]:
+def write_archive(chunks: Iterable[bytes], output: Path | None) -> None:
+    """Writes to standard output, or to a file that appears only when it is complete."""
+    if output is None:
+        sys.stdout.buffer.writelines(chunks)
+        sys.stdout.flush()
+    elif output.exists() and not output.is_file():  # a pipe, or /dev/null
+        with output.open("wb") as file:
+            file.writelines(chunks)
+    else:
+        with replacing(output) as file:
+            file.writelines(chunks)
+
+
+def open_archive(path: Path | None) -> IO[bytes]:
+    """Opens a file, or standard input unless it is a terminal."""
     if path is None:
         if sys.stdin.isatty():
             raise click.UsageError("no archive: name a file or pipe one in")

@@ -47,7 +47,7 @@ def open_entry(directory: int, name: bytes, flags: int) -> int:
 
 
 def reopen(held: int) -> int:
-    """Opens the regular file behind an O_PATH descriptor for reading, so that it cannot be swapped for a device."""
+    """Opens the file behind an O_PATH descriptor for reading; by name it could have been swapped for a device."""
     return os.open(f"/proc/self/fd/{held}", os.O_RDONLY | os.O_NOATIME)
 
 

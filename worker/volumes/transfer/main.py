@@ -7,8 +7,6 @@ An error goes to standard error.
 
 import json
 import os
-import resource
-import signal
 import socket
 import sqlite3
 import struct
@@ -23,18 +21,13 @@ sys.path.append(str(Path(__file__).resolve().parents[3]))
 from common.codec import CodecError
 from common.error_lines import error_line
 from common.errors import InvalidInputError, SwarmdError, SystemFailureError
-from worker.kernel import syscalls
-from worker.kernel.fs.directory_trees import DEPTH_MAX
 from worker.volumes.transfer import inodes, messages
+from worker.volumes.transfer.limits import limit_process
 from worker.volumes.transfer.receiver import Receiver
 from worker.volumes.transfer.sender import Sender
 
-MEMORY_BYTES_MAX: Final = 1024**3
-"""Of address space."""
 STALL_SECONDS_MAX: Final = 600
 """How long the source may send nothing during a pass."""
-_CAPABILITIES: Final = sum(1 << number for number in (0, 1, 2, 3, 4, 21, 31))
-"""CHOWN, DAC_OVERRIDE, DAC_READ_SEARCH, FOWNER, FSETID, SYS_ADMIN (for trusted.* attributes) and SETFCAP."""
 
 
 def _send(connection: socket.socket, directory: str) -> None:
@@ -89,21 +82,10 @@ def _as_swarmd_errors() -> Iterator[None]:
         raise SystemFailureError(f"cannot copy the volume: {reason}") from error
 
 
-def _confine() -> None:
-    syscalls.die_with_parent(signal.SIGKILL)
-    resource.setrlimit(resource.RLIMIT_AS, (MEMORY_BYTES_MAX, MEMORY_BYTES_MAX))
-    _, files_max = resource.getrlimit(resource.RLIMIT_NOFILE)
-    resource.setrlimit(resource.RLIMIT_NOFILE, (files_max, files_max))
-    sys.setrecursionlimit(4 * DEPTH_MAX)
-    kept = _CAPABILITIES & syscalls.capabilities()[0]
-    syscalls.set_capabilities(effective=kept, permitted=kept, inheritable=0)
-    syscalls.set_no_new_privileges()
-
-
 def main() -> int:
     """Runs one side; returns the exit code."""
     role, directory = sys.argv[1:]
-    _confine()
+    limit_process()
     try:
         (_send if role == "send" else _receive)(socket.socket(fileno=0), directory)
     except SwarmdError as error:

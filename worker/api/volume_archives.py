@@ -1,0 +1,81 @@
+"""Handlers that export a volume as a tar archive and import one."""
+
+import asyncio
+import json
+import secrets
+from typing import Final
+
+from aiohttp import web
+
+from common.clock import Clock
+from common.engine_api.http import json_response
+from common.errors import ConflictError, NotFoundError
+from worker.api.archive import send_archive
+from worker.containerfs.helper import a_helper
+from worker.containerfs.messages import TreeOrder, Work
+from worker.containers.engine import LocalEngine
+from worker.containers.files_access import Reading
+from worker.volumes.local import LocalVolumes, Volume
+
+WARNINGS_HEADER: Final = "X-Swarmd-Warnings"
+"""A JSON array of sentences."""
+HELPERS_MAX: Final = 4
+"""Concurrent exports, and concurrent imports; further ones wait."""
+_WRITERS_SHOWN_MAX: Final = 3
+
+
+class VolumeArchives:
+    """Handlers of ``/volumes/{name}/export`` and ``/volumes/{name}/import``."""
+
+    def __init__(self, volumes: LocalVolumes, engine: LocalEngine, clock: Clock) -> None:
+        self._volumes, self._engine, self._clock = volumes, engine, clock
+        # Separate limits, because an export may be piped into an import on the same node.
+        self._exports, self._imports = (asyncio.Semaphore(HELPERS_MAX) for _ in range(2))
+
+    async def export(self, request: web.Request) -> web.StreamResponse:
+        """``GET /volumes/{name}/export``; a failure after the headers closes the connection."""
+        name = request.match_info["name"]
+        if self._volumes.get(name).options:
+            raise ConflictError(
+                f"volume {name} has driver options, so its data is not stored on this node",
+                hint="back it up where it is stored",
+            )
+        order = TreeOrder(work=Work.EXPORT_VOLUME, path=self._volumes.path(name))
+        async with self._exports, a_helper(order) as helper:
+            warnings = [*(await helper.line())["warnings"], *self._warn_of_writers(name)]
+            headers = {"Content-Type": "application/x-tar", WARNINGS_HEADER: json.dumps(warnings)}
+            return await send_archive(request, Reading(pieces=helper.pieces()), headers)
+
+    async def import_(self, request: web.Request) -> web.Response:
+        """``POST /volumes/{name}/import``: creates the volume or fills an empty one, all or nothing."""
+        name = request.match_info["name"]
+        await self._volumes.check_install(self._record(name))
+        async with self._imports, self._volumes.staging(f"import-{secrets.token_hex(8)}") as staged:
+            async with a_helper(TreeOrder(work=Work.IMPORT_VOLUME, path=staged)) as helper:
+                await helper.feed(aiter(request.content.iter_any()))
+                await helper.end()
+            await self._volumes.install(staged, self._record(name))
+        return json_response({"Name": name}, status=201)
+
+    def _record(self, name: str) -> Volume:
+        try:
+            return self._volumes.get(name)
+        except NotFoundError:
+            return Volume(name=name, created_at=self._clock.now(), is_kept=True)
+
+    def _warn_of_writers(self, name: str) -> list[str]:
+        writers = sorted(
+            container.config.name
+            for container in map(self._engine.get, self._volumes.users(name))
+            if container is not None
+            and container.is_active
+            and any(mount.name == name and not mount.read_only for mount in container.mounts)
+        )
+        if not writers:
+            return []
+        return [
+            (
+                f"volume {name} is mounted read-write by {', '.join(writers[:_WRITERS_SHOWN_MAX])}, so the archive"
+                " may be inconsistent; stop the containers that write to it for a consistent one"
+            )
+        ]
