@@ -136,10 +136,11 @@ integration() {
 bench() {
     need_root bench
     # shellcheck disable=SC2086 # a list of words
-    need $integration_needs wrk
+    need $integration_needs rsync wrk
     need_python
     need_docker_client
     need_registry
+    need_sshd
     "$venv/bin/python" -m integration.bench "$@"
 }
 

@@ -22,6 +22,7 @@ MODULES: Mapping[str, str] = {
     "growth": "integration.bench.growth",
     "build": "integration.bench.build",
     "sharing": "integration.bench.sharing",
+    "volumes": "integration.bench.volumes",
 }
 """Modules with a function ``measure``, imported when they are to run."""
 

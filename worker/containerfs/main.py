@@ -100,7 +100,7 @@ class Helper:
 
         limit_process()
         if self._order.work is Work.IMPORT_VOLUME:
-            import_volume(directory, _rewindable(self._given))
+            import_volume(directory, _decompressed(self._given))
             return
         export = VolumeExport(directory)
         self._say({"warnings": export.check()})
@@ -145,7 +145,7 @@ class Helper:
         extractor = Extractor(directory, how)
         with bad_archive():
             meter = Meter(
-                plain(_rewindable(self._given)),
+                _decompressed(self._given),
                 bytes_max=DEFAULT_LIMITS.archive_bytes,
                 hashed=False,
             )
@@ -215,6 +215,11 @@ class _Rewindable:
 
 def _rewindable(source: IO[bytes]) -> IO[bytes]:
     return cast("IO[bytes]", _Rewindable(source))
+
+
+def _decompressed(source: IO[bytes]) -> IO[bytes]:
+    """The outer wrapper hides that a gzip reader claims to be seekable, which it is not on a pipe."""
+    return _rewindable(plain(_rewindable(source)))
 
 
 def _give_up_rights(*more: int) -> None:

@@ -16,7 +16,6 @@ from common.errors import InvalidInputError, SystemFailureError
 from worker.containerfs.extract import entry_path
 from worker.containerfs.pax import metadata_of
 from worker.images.archive import Meter, bad_archive, content_of, entries
-from worker.images.compression import plain
 from worker.kernel.fs.directory_trees import DEPTH_MAX, open_beneath
 from worker.volumes.transfer import inodes
 from worker.volumes.transfer.messages import Metadata
@@ -37,7 +36,7 @@ _OF_THE_ARCHIVE: Final = frozenset(
 
 
 def import_volume(directory: str, archive: IO[bytes]) -> None:
-    """Extracts an archive, compressed or not. Free space limits its size.
+    """Extracts an archive from a decompressed stream. Free space limits its size.
 
     Raises:
         SwarmdError: the archive is invalid or truncated, or does not fit; the directory then holds a part of it.
@@ -46,7 +45,7 @@ def import_volume(directory: str, archive: IO[bytes]) -> None:
     os.fchmod(root, 0o755)  # unless the archive has an entry for it
     spool = os.open("..", os.O_TMPFILE | os.O_RDWR, 0o600, dir_fd=root)
     with os.fdopen(spool, "w+b") as directories, bad_archive():
-        meter = Meter(plain(archive), bytes_max=sys.maxsize, hashed=False)
+        meter = Meter(archive, bytes_max=sys.maxsize, hashed=False)
         extractor = _Extractor(root, meter, directories)
         for entry in entries(meter, entries_max=sys.maxsize):
             extractor.add(entry)
