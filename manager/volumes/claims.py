@@ -136,6 +136,16 @@ def is_abandoned(state: State, copy: VolumeCopy) -> bool:
     return node is None or node.has_abandoned_volumes
 
 
+def same_directory(state: State, copy: VolumeCopy) -> VolumeCopy | None:
+    """The same volume, reported by a host that has left the swarm and joined it as a new node."""
+    for other in state.volumes.on_same_host(copy):
+        if other.facts is None or other.stale or is_abandoned(state, other):
+            continue
+        if copy.facts is None or copy.facts.created_at == other.facts.created_at:
+            return other
+    return None
+
+
 def is_evacuated(node: Node) -> bool:
     """Whether the node is drained, and its volumes are to move."""
     return node.spec.availability is Availability.DRAIN and not leaves_volumes(node.spec.labels)

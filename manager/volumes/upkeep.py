@@ -12,6 +12,7 @@ from manager.volumes.claims import (
     is_abandoned,
     is_missing,
     is_void,
+    same_directory,
     tasks_mounting,
 )
 
@@ -59,17 +60,12 @@ def _confirm_or_release(state: State, copy: VolumeCopy) -> Verdict:
 
 
 def _on_rejoined_host(state: State, copy: VolumeCopy) -> VolumeCopy | None:
-    """The same directory, reported by a host that has left the swarm and joined it as a new node."""
+    """The record that takes over from one on a node that is given up, or from a stale one on a node that is down."""
     node = state.nodes.get(copy.node_id)
     is_down = node is None or node.status.state is NodeState.DOWN
     if not is_down or copy.move_id or not (copy.stale or is_abandoned(state, copy)):
         return None
-    for other in state.volumes.on_same_host(copy):
-        if other.facts is None or other.stale or is_abandoned(state, other):
-            continue
-        if copy.facts is None or copy.facts.created_at == other.facts.created_at:
-            return other
-    return None
+    return same_directory(state, copy)
 
 
 def _handed_over(old: VolumeCopy, new: VolumeCopy) -> tuple[Change, ...]:

@@ -19,6 +19,7 @@ from manager.volumes.claims import (
     is_single,
     live_users,
     pinned_volume,
+    same_directory,
     tracks_volumes,
 )
 from manager.volumes.groups import suits_all
@@ -40,7 +41,7 @@ def abandonment_warnings(state: State, node: Node) -> list[str]:
     found = []
     for copy in state.volumes.on_node(node.id):
         services = sorted({user.service.spec.name for user in live_users(state, copy)})
-        if services and copy.is_created:
+        if services and copy.is_created and same_directory(state, copy) is None:
             found.append(f"{_loss(state, copy)} when {and_more(services)} starts on another node")
     if len(found) > WARNINGS_MAX:
         found[WARNINGS_MAX:] = [
