@@ -131,7 +131,7 @@ VOLUME_PIN: Final = Label(
     "run tasks on the node that has their named volumes; set it to false for caches",
     default="true",
     flag="volume-pin",
-    manual="data.md#volumes",
+    manual="volumes.md",
 )
 VOLUME_KEEP_ANONYMOUS: Final = Label(
     "swarmd.volume.keep-anonymous",
@@ -149,7 +149,7 @@ DRAIN_VOLUMES: Final = Label(
     default="move",
     flag="volumes",
     commands=("node drain",),
-    manual="data.md#volumes",
+    manual="volumes.md",
 )
 
 # ---------------------------------------------------------------------------------------- containers
