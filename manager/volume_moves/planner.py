@@ -64,7 +64,7 @@ def evacuate(state: State, node: Node, now: float, new_id: NewId) -> Verdict:
     moves = state.volumes.moves_of_node(node.id)
     has_turn = sum(one.is_active and one.source_id == node.id for one in moves) < MOVES_PER_NODE_MAX
     needed: set[str] = set()
-    for group in groups_on(state, node.id):
+    for group in groups_on(state, node.id) if _may_need_moves(state, node) else ():
         cause = cause_of_move(group, node)
         if cause is None or any(copy.move_id for copy in group.copies):
             continue
@@ -78,6 +78,12 @@ def evacuate(state: State, node: Node, now: float, new_id: NewId) -> Verdict:
         if copy.blocked and copy.name not in needed:
             changes.append(Update(object=replace(copy, blocked="")))
     return Verdict(changes=tuple(changes), look_again_at=again)
+
+
+def _may_need_moves(state: State, node: Node) -> bool:
+    """A quick check for the usual case, in which every service may stay."""
+    names = {user.service for copy in state.volumes.on_node(node.id) for user in copy.users}
+    return is_evacuated(node) or not suits_all(filter(None, map(state.service_named, names)), node)
 
 
 def cause_of_move(group: VolumeGroup, node: Node) -> MoveCause | None:

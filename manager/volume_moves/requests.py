@@ -49,7 +49,7 @@ def source_of_move(state: State, name: str, source: Node | None) -> VolumeCopy:
             hint=f"`swarmctl volume use {name} {host}` makes it the current one",
         )
     found = (
-        [copy for copy in current if live_users(state, copy)]
+        [copy for copy in current if any(live_users(state, copy))]
         or [copy for copy in current if has_data(copy)]
         or current
     )

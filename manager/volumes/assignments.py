@@ -99,7 +99,7 @@ def _volume(state: State, copy: VolumeCopy) -> AssignedVolume:
     return AssignedVolume(
         name=copy.name,
         services=tuple(services[:SERVICES_MAX]),
-        is_claimed=bool(services) and bool(live_users(state, copy)),
+        is_claimed=bool(services) and any(live_users(state, copy)),
         stale="" if stale is None else stale_text(stale),
         is_replaceable=stale is not None and stale.reason is StaleReason.MOVED,
         is_expired=stale is not None and stale.is_expired,

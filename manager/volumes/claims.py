@@ -75,22 +75,30 @@ def pinned_volume(service: Service, slot: int, name: str) -> NamedVolume | None:
     return next((one for one in volumes if one.name == name and one.is_pinned), None)
 
 
-def live_users(state: State, copy: VolumeCopy) -> list[LiveUser]:
+def live_users(state: State, copy: VolumeCopy) -> Iterator[LiveUser]:
     """The slots that follow this copy today, whether they have a task or not."""
-    found = []
     for user in copy.users:
         service = state.service_named(user.service)
         volume = None if service is None else pinned_volume(service, user.slot, copy.name)
         if service is not None and volume is not None:
-            found.append(LiveUser(service, user.slot, volume))
-    return found
+            yield LiveUser(service, user.slot, volume)
+
+
+def tasks_of_users(state: State, copy: VolumeCopy) -> Iterator[Task]:
+    """The tasks of the copy's slots on its node that mount it, in any state."""
+    slots = {(user.service, user.slot) for user in copy.users}
+    for task in state.tasks_of_node(copy.node_id):
+        if (task.service_name, task.slot) in slots and _mounts(task, (copy.name,)):
+            yield task
 
 
 def tasks_mounting(state: State, node_id: str, names: Collection[str]) -> Iterator[Task]:
     """The tasks of a node that mount one of the volumes, in any state."""
-    for task in state.tasks_of_node(node_id):
-        if any(volume.name in names for volume in volumes_of_task(task)):
-            yield task
+    return (task for task in state.tasks_of_node(node_id) if _mounts(task, names))
+
+
+def _mounts(task: Task, names: Collection[str]) -> bool:
+    return any(volume.name in names for volume in volumes_of_task(task))
 
 
 def may_run(task: Task) -> bool:
@@ -111,7 +119,7 @@ def is_void(state: State, copy: VolumeCopy) -> bool:
         return False
     return not any(
         has_had_container(task) or (may_run(task) and task.desired_state <= TaskState.RUNNING)
-        for task in tasks_mounting(state, copy.node_id, (copy.name,))
+        for task in tasks_of_users(state, copy)
     )
 
 

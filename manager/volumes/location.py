@@ -89,7 +89,11 @@ class Locator:
         anchors = [self._anchor(service, task, volume) for volume in volumes]
         located = _combine(state, service, task, anchors)
         claims = (_claim(state, service, task, one) for one in anchors if one.bond != Bond.EXTERNAL)
-        is_shared = any(len(state.volumes.services_mounting(one.name)) > 1 for one in anchors)
+        is_shared = any(
+            (one.bond is not Bond.CLAIMED and not _joins_others(located, one))
+            and len(state.volumes.services_mounting(one.name)) > 1
+            for one in anchors
+        )
         return replace(
             located,
             claims=tuple(claims),
@@ -106,6 +110,12 @@ class Locator:
         if key not in self._unclaimed:
             self._unclaimed[key] = anchor_without_claim(state, service, task.spec, volume)
         return self._unclaimed[key]
+
+
+def _joins_others(located: Located, anchor: Anchor) -> bool:
+    """Whether the task can only use a copy that other services have claimed already."""
+    nodes = located.location.nodes
+    return anchor.bond is Bond.SHARED and nodes == frozenset(copy.node_id for copy in anchor.copies)
 
 
 def _claim(state: State, service: Service, task: Task, anchor: Anchor) -> ClaimVolume:

@@ -13,7 +13,7 @@ from manager.volumes.claims import (
     is_missing,
     is_void,
     same_directory,
-    tasks_mounting,
+    tasks_of_users,
 )
 
 STALE_SECONDS = 7 * 24 * 3600.0
@@ -54,7 +54,7 @@ def _delete(copy: VolumeCopy) -> Delete:
 def _confirm_or_release(state: State, copy: VolumeCopy) -> Verdict:
     if is_void(state, copy):
         return Verdict(changes=(_delete(copy),))
-    if any(map(has_had_container, tasks_mounting(state, copy.node_id, (copy.name,)))):
+    if any(map(has_had_container, tasks_of_users(state, copy))):
         return Verdict(changes=(Update(object=changed(copy, is_created=True)),))
     return Verdict()
 
