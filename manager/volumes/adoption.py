@@ -75,10 +75,8 @@ def _missing_claims(state: State, service: Service, task: Task) -> Iterator[Clai
     for volume in pinned_volumes(service, task):
         if volume.options_digest or state.volumes.claimed(volume.name, user) is not None:
             continue
-        if any(map(has_options, state.volumes.named(volume.name))):
-            continue
         copy = state.volumes.copy(volume.name, task.node_id)
-        if copy is None or not (copy.stale or active_move(state, copy)):
+        if copy is None or not (copy.stale or has_options(copy) or active_move(state, copy)):
             yield ClaimVolume(name=volume.name, node_id=task.node_id, user=user)
 
 

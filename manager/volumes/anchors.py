@@ -39,7 +39,7 @@ class Bond(Enum):
     FREE = auto()
     """It is not tied: it may get a new volume on any node."""
     EXTERNAL = auto()
-    """The content comes from elsewhere, and the slot makes no claim."""
+    """The mount has driver options: the content comes from elsewhere, and the slot makes no claim."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -81,8 +81,11 @@ def anchor_without_claim(
     incoming = {move.target_id for move in state.volumes.moves_of(name) if move.is_active}
     free = Anchor(name=name, bond=Bond.FREE, excluded=frozenset(unusable | incoming))
     current = [copy for copy in copies if not copy.stale and not is_abandoned(state, copy)]
-    if volume.options_digest or any(map(has_options, current)):
+    if volume.options_digest:
         return replace(free, bond=Bond.EXTERNAL, excluded=frozenset())
+    if external := _nodes(filter(has_options, current)):
+        # On any other node the task gets a local volume, which it then follows.
+        return replace(free, preferred=external)
     if is_replaced_while_down(service):
         current = [copy for copy in current if why_unusable(state.nodes[copy.node_id]) != DOWN]
     if is_single(service, volume):

@@ -46,7 +46,7 @@ class VolumeCommands:
                 await self._world.poke_disks(task.node_id)
 
     async def disk(self, node_id: str, name: str, *rows: str) -> None:
-        """Creates a volume by hand; ``removed`` removes it, and ``lost`` deletes its directory."""
+        """Creates a volume by hand, with ``nfs`` options or rows; ``removed`` removes it, and ``lost`` deletes its directory."""
         disk = self._disks.of(node_id)
         if rows == ("removed",):
             del disk[name]
@@ -54,6 +54,7 @@ class VolumeCommands:
             disk[name].is_missing, disk[name].rows = True, []
         else:
             disk[name] = FakeVolume(created_at=self._world.clock.now(), rows=list(rows))
+            disk[name].options_digest = "nfs" if rows == ("nfs",) else ""
         await self._world.poke_disks(node_id)
 
     async def rejoin(self, old_id: str, new_id: str, hostname: str = "") -> None:
