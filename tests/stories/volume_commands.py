@@ -46,7 +46,7 @@ class VolumeCommands:
                 await self._world.poke_disks(task.node_id)
 
     async def disk(self, node_id: str, name: str, *rows: str) -> None:
-        """Creates a volume by hand, with ``nfs`` options or rows; ``removed`` removes it, and ``lost`` deletes its directory."""
+        """Creates a volume by hand, with rows or as ``nfs``. ``removed`` removes it; ``lost`` loses its directory."""
         disk = self._disks.of(node_id)
         if rows == ("removed",):
             del disk[name]
