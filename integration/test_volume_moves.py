@@ -178,7 +178,7 @@ def test_no_copy_is_pruned_without_a_manager_and_a_stale_one_can_be_removed(clus
     created = stale.docker("create", "--name", "mine", "-v", "db:/data", "hello:1")
     assert "volume db on this node is stale" in created.stderr
     stale.docker("rm", "mine")
-    cluster["m1"].ctl("service", "scale", "--detach", "db=0")
+    cluster["m1"].ctl("service", "update", "--detach", "--replicas", "0", "db")
     wait_for("the task to go", lambda: not current.engine.get("/containers/json"))
     current.docker("container", "prune", "--force")
     cluster.stop("m1")

@@ -11,7 +11,8 @@ from worker.volumes.local import LocalVolumes, Volume
 RECHECK_SECONDS: Final = 2.0
 """Between two checks of the empty and the missing volumes: nothing announces a write or a mount."""
 RECHECKS_PER_SECOND_MAX: Final = 100
-"""With more volumes than this allows, the interval grows."""
+LISTED_PER_SECOND_MAX: Final = 1000
+"""With more empty volumes, or more volumes with data, than these rates allow, the interval grows."""
 
 
 class Inventory:
@@ -28,7 +29,7 @@ class Inventory:
         """The interval for ``take(recheck=True)``; None while no volume is empty or missing."""
         if not self._empty:
             return None
-        return max(RECHECK_SECONDS, len(self._empty) / RECHECKS_PER_SECOND_MAX)
+        return max(RECHECK_SECONDS, len(self._empty) / RECHECKS_PER_SECOND_MAX, len(self._filled) / LISTED_PER_SECOND_MAX)
 
     async def take(self, *, recheck: bool) -> VolumeInventory:
         """The current inventory. ``recheck`` also reads the volumes that were empty or missing before.

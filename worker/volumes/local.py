@@ -604,7 +604,7 @@ class LocalVolumes:
             return
         self._held.pop(name, None)
         volume = self._volumes.get(name)
-        if volume is not None and volume.is_anonymous and not volume.is_kept:
+        if volume and volume.is_anonymous and not (volume.is_kept or self.assigned.get(name)):
             await self._remove(volume)
 
     def _announce(self, volume: Volume) -> None:
