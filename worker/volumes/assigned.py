@@ -5,18 +5,21 @@ They are stored outside the volumes' directory, which may be a disk of its own t
 
 import asyncio
 import logging
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 
 from common.aio.isolated_task import run_whole
 from common.codec import CodecError, decode, encode
-from common.files import replace_durably
+from common.files import replace_durably, sync_directory
 from common.model.volume import MovePhase
 from common.protocol.volume_messages import AssignedMove, AssignedVolume, VolumeAssignments
 from worker.volumes.volume import Volume
 
 NODE_REMOVED = "this node was removed from the swarm"
+_FROZEN = ".frozen"
+"""The suffix that the file gets when a full disk has no room to record a freeze: a rename needs none. After a restart
+all volumes that such a file lists are frozen, until a manager sends assignments."""
 _log = logging.getLogger(__name__)
 
 
@@ -49,6 +52,9 @@ class AssignedVolumes:
         self._state = self._saved = _State()
         self._moving: dict[str, AssignedMove] = {}
         self._saving = asyncio.Lock()
+        self._is_all_frozen = False
+        self._needs_write = False
+        """The last write has failed, and may have renamed the file."""
 
     def load(self, path: Path | None) -> None:
         """Reads the file; without one nothing is stored. Blocks.
@@ -57,13 +63,17 @@ class AssignedVolumes:
             OSError: the disk failed.
         """
         self._path = path
-        if self._path is None or not self._path.exists():
+        if path is None:
             return
+        self._is_all_frozen = not path.exists() and path.with_suffix(_FROZEN).exists()
         try:
-            self._set(decode(_State, self._path.read_bytes()))
+            found = path.with_suffix(_FROZEN) if self._is_all_frozen else path
+            self._set(decode(_State, found.read_bytes()))
+        except FileNotFoundError:
+            return
         except CodecError as error:
-            _log.warning("ignoring the damaged file %s: %s", self._path, error)
-        self._saved = self._state
+            _log.warning("ignoring the damaged file %s: %s", path, error)
+        self._saved, self._needs_write = self._state, self._is_all_frozen
 
     async def save(self) -> None:
         """Writes the file if anything has changed.
@@ -72,10 +82,29 @@ class AssignedVolumes:
             OSError: the disk is full or failed.
         """
         async with self._saving:
-            state = self._state
-            if self._path is not None and state is not self._saved and state != self._saved:
-                await run_whole(asyncio.to_thread(replace_durably, self._path, encode(state)))
-            self._saved = state
+            state, path = self._state, self._path
+            if (
+                self._is_all_frozen
+            ):  # nothing is known about the freeze that the file's name stands for
+                return
+            is_frozen = any(map(self.is_frozen, self._moving))
+            if path is not None and (self._needs_write or state != self._saved):
+                self._needs_write = True
+                await run_whole(asyncio.to_thread(_write, path, state, is_frozen=is_frozen))
+            self._saved, self._needs_write = state, False
+
+    async def save_freeze(self, names: Iterable[str]) -> None:
+        """Makes sure that these frozen volumes are still frozen after a restart, even on a full disk.
+
+        Raises:
+            OSError: the disk failed.
+        """
+        try:
+            await self.save()
+        except OSError:
+            is_renamed = self._path is not None and not self._path.exists()
+            if not (is_renamed and all(name in self._saved.volumes for name in names)):
+                raise
 
     # -------------------------------------------------------------------------------- queries
 
@@ -130,6 +159,8 @@ class AssignedVolumes:
 
     def is_frozen(self, name: str) -> bool:
         """Whether a move copies the final state of the volume from this node."""
+        if self._is_all_frozen:
+            return name in self._state.volumes
         move = self._moving.get(name)
         return (
             move is not None and move.phase is MovePhase.SYNCING and move.source_id == self.node_id
@@ -141,7 +172,7 @@ class AssignedVolumes:
         self, node_id: str, assignments: VolumeAssignments, existing: Mapping[str, Volume]
     ) -> None:
         """Replaces the assignments."""
-        before = self._state
+        before, self._is_all_frozen = self._state, False
         volumes = {volume.name: volume for volume in assignments.volumes}
         held = {
             name: existing[name].created_at if name in existing else before.held[name]
@@ -193,9 +224,24 @@ class AssignedVolumes:
         }
         stale = {name: AssignedVolume(name=name, stale=why) for name, why in reasons.items() if why}
         self._set(_State(left_behind=stale))
+        self._is_all_frozen = False
 
     def _set(self, state: _State) -> None:
         self._state = state
         self._moving = {
             name: move for move in state.moves.values() if is_active(move) for name in move.volumes
         }
+
+
+def _write(path: Path, state: _State, *, is_frozen: bool) -> None:
+    """Replaces the file; if that fails, its name still says whether a volume is frozen."""
+    frozen = path.with_suffix(_FROZEN)
+    try:
+        replace_durably(path, encode(state))
+    except OSError:
+        old, new = (path, frozen) if is_frozen else (frozen, path)
+        if old.exists() and (is_frozen or not new.exists()):
+            old.replace(new)
+            sync_directory(path.parent)
+        raise
+    frozen.unlink(missing_ok=True)

@@ -29,7 +29,11 @@ class Inventory:
         """The interval for ``take(recheck=True)``; None while no volume is empty or missing."""
         if not self._empty:
             return None
-        return max(RECHECK_SECONDS, len(self._empty) / RECHECKS_PER_SECOND_MAX, len(self._filled) / LISTED_PER_SECOND_MAX)
+        return max(
+            RECHECK_SECONDS,
+            len(self._empty) / RECHECKS_PER_SECOND_MAX,
+            len(self._filled) / LISTED_PER_SECOND_MAX,
+        )
 
     async def take(self, *, recheck: bool) -> VolumeInventory:
         """The current inventory. ``recheck`` also reads the volumes that were empty or missing before.

@@ -147,6 +147,27 @@ async def test_the_source_stays_frozen_across_a_restart_until_the_move_ends(tmp_
         await a.run_container("mine", "db", is_task=False)
 
 
+async def test_a_source_with_a_full_disk_is_frozen_across_a_restart(tmp_path):
+    claimed = AssignedVolume(name="db", is_claimed=True)
+    async with volume_nodes(tmp_path) as (a, b, _):
+        await a.volumes.create("db")
+        a.assign(claimed)
+        await a.volumes.save_assignments()
+        (a.directory / "agent" / "volumes.new").symlink_to("/dev/full")
+        a.assign(claimed, replace(MOVE, phase=SYNCING))
+        at(SYNCING, b)
+        await reaches(b, TransferStage.INSTALLED)
+
+        await a.restart()
+        with pytest.raises(UnavailableError, match="being moved"):
+            await a.run_container("mine", "db", is_task=False)
+        a.assign(claimed)
+        await a.volumes.save_assignments()
+        await a.restart()
+        await a.run_container("mine", "db", is_task=False)
+        assert a.volumes.assigned.get("db") == claimed
+
+
 async def test_a_move_continues_under_a_new_leader(tmp_path):
     async with volume_nodes(tmp_path) as (a, b, _):
         await copied(a, b)

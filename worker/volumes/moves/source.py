@@ -101,7 +101,7 @@ class MoveSource:
         while True:
             await volumes.changed.until(lambda: self._phase is MovePhase.SYNCING)
             try:
-                await volumes.assigned.save()
+                await volumes.assigned.save_freeze(names)
             except OSError as error:
                 raise ConflictError(
                     f"the source node cannot record the move on its disk: {error.strerror or error}"
