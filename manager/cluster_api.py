@@ -94,7 +94,7 @@ class ManagerRoutes:
         self._volume_relay = VolumeRelay(
             manager.dial_backs,
             lambda: manager.store.state.moves,
-            manager.dispatcher.ask_to_send_volumes,
+            self._ask_source,
         )
 
     def routes(self) -> list[ClusterRoute]:
@@ -216,6 +216,9 @@ class ManagerRoutes:
         async with closed_when_expired(inbound.close, caller, self._clock):
             return await serve(inbound)
         raise AssertionError("it has returned or raised")
+
+    def _ask_source(self, node_id: str, request_id: str, move_id: str) -> None:
+        self._manager.dispatcher.ask_to_send_volumes(node_id, request_id, move_id)
 
     async def _volumes(self, request: web.Request, caller: Caller) -> web.StreamResponse:
         """The target of a move opens a stream to its source, which it cannot reach itself."""

@@ -24,6 +24,7 @@ from common.errors import SwarmdError, SystemFailureError, UnavailableError
 from common.events import EventLog
 from manager.api.interfaces import LocalState
 from manager.raft.membership import Peer, RaftStatus
+from tests.cli.swarmd.node.test_swarm_node import FakeWorker
 from tests.support.fake_clock import FakeClock, settle
 from tests.support.raft_status import status_of
 
@@ -76,7 +77,7 @@ class FakeLiving(Lifecycle):
         self.clock = FakeClock()
         deps = MemberDependencies(
             data_root=data_root,
-            worker=cast("Any", None),
+            worker=cast("Any", FakeWorker()),
             api=LocalApi(),
             addresses=_no_addresses,
             events=EventLog(self.clock),
