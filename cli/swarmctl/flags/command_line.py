@@ -69,7 +69,7 @@ class Command(click.Command):
 
 
 def _split(word: str) -> tuple[str, str, str]:
-    if word.startswith("--") or (word[1:2].isalpha() and word[2:3] == "="):
+    if word.startswith("--") or (word[:1] == "-" and word[1:2].isalpha() and word[2:3] == "="):
         return word.partition("=")
     return word, "", ""
 

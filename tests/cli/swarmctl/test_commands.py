@@ -220,6 +220,7 @@ WRONG = {
     "a gateway of no subnet": (["network", "create", "--gateway", "10.0.0.1", "n"], "no matching subnet"),
     "credential specs": (["service", "update", "--credential-spec", "x", "web"], "not available yet"),
     "a scale without a number": (["service", "scale", "web"], "invalid scale specifier 'web'"),
+    "a scale with a short name": (["service", "scale", "db=x"], "invalid scale specifier 'db=x'"),
     "a scale below nothing": (["service", "scale", "web=-1"], "invalid scale specifier 'web=-1'"),
     "a rollback with other flags": (["service", "update", "--rollback", "--image", "x", "web"], "--rollback"),
     "a filter without a value": (["service", "ls", "-f", "name"], "use key=value"),
