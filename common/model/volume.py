@@ -27,6 +27,8 @@ class StaleReason(StrEnum):
     """Its node was given up, and a task started elsewhere without the data."""
     REPLACED = "replaced"
     """The user chose another copy."""
+    INHERITED = "inherited"
+    """It was stale already when its host joined."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -55,6 +57,8 @@ class VolumeFacts:
     """A service's data was here, and its directory has disappeared without ``volume rm``."""
     move_id: str = ""
     """The move that installed it, until the agent knows the outcome of that move."""
+    was_stale: bool = False
+    """It was stale when the host last left a swarm, and no manager has assigned it since."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

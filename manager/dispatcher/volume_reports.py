@@ -10,6 +10,8 @@ from common.model.node import node_name
 from common.model.volume import (
     MovePhase,
     MoveProgress,
+    Staleness,
+    StaleReason,
     TransferStage,
     VolumeCopy,
     VolumeFacts,
@@ -24,6 +26,7 @@ from manager.volumes.claims import may_run, tasks_mounting, tracks_volumes
 
 _NAME: Final = re.compile(r"[a-zA-Z0-9][a-zA-Z0-9_.-]{1,254}")
 _TOKEN_CHARS_MAX: Final = 64
+_INHERITED: Final = Staleness(reason=StaleReason.INHERITED, since=0.0, successor="")
 
 
 def inventory_updates(state: State, node_id: str, inventory: VolumeInventory) -> list[StatusUpdate]:
@@ -65,7 +68,10 @@ def _record(node_id: str, facts: VolumeFacts, state: State) -> Change | None:
     copy, host = state.volumes.copy(facts.name, node_id), node_name(node)
     if copy is None:
         new = VolumeCopy(id=copy_id(facts.name, node_id), name=facts.name, node_id=node_id)
-        return Create(object=changed(new, node_name=host, facts=facts, is_created=True))
+        stale = _INHERITED if facts.was_stale else None
+        return Create(
+            object=changed(new, node_name=host, facts=facts, is_created=True, stale=stale)
+        )
     if (copy.facts, copy.node_name) == (facts, host):
         return None
     return Update(object=changed(copy, node_name=host, facts=facts, is_created=True))

@@ -46,6 +46,8 @@ def stale_text(stale: Staleness) -> str:
             return f"its node was given up, and its service started without it on {stale.successor}"
         case StaleReason.REPLACED:
             return f"the copy on {stale.successor} was chosen instead"
+        case StaleReason.INHERITED:
+            return "it was stale when its host last left a swarm"
 
 
 def is_moving_to(state: State, task: Task, node_id: str) -> bool:

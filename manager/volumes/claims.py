@@ -147,7 +147,7 @@ def is_abandoned(state: State, copy: VolumeCopy) -> bool:
 def same_directory(state: State, copy: VolumeCopy) -> VolumeCopy | None:
     """The same volume, reported by a host that has left the swarm and joined it as a new node."""
     for other in state.volumes.on_same_host(copy):
-        if other.facts is None or other.stale or is_abandoned(state, other):
+        if other.facts is None or (other.stale and not copy.stale) or is_abandoned(state, other):
             continue
         if copy.facts is None or copy.facts.created_at == other.facts.created_at:
             return other

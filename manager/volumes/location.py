@@ -272,8 +272,8 @@ def missing_text(state: State, copy: VolumeCopy) -> str:
     """What to do about a volume that has disappeared."""
     host = host_of(state, copy)
     return (
-        f"volume {copy.name} has disappeared from node {host}: restore its directory and restart "
-        f"swarmd there, or start without the data with `swarmctl volume rm --node {host} {copy.name}`"
+        f"volume {copy.name} has disappeared from node {host}: restore its directory, "
+        f"or start without the data with `swarmctl volume rm --node {host} {copy.name}`"
     )
 
 

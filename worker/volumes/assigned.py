@@ -135,6 +135,11 @@ class AssignedVolumes:
         found = self.get(name)
         return found.stale if found else ""
 
+    def was_stale(self, name: str) -> bool:
+        """Whether managers of an earlier membership have called the volume stale."""
+        found = self._state.left_behind.get(name)
+        return found is not None and found.stale != NODE_REMOVED
+
     def is_expired(self, name: str) -> bool:
         """Whether the volume is a stale copy that is to be removed."""
         found = self.get(name)

@@ -82,6 +82,7 @@ class Inventory:
             has_data=volume.name in self._filled and not volume.options,
             options_digest=options_digest(volume.options),
             move_id=volume.move_id,
+            was_stale=self._volumes.assigned.was_stale(volume.name),
         )
 
     def _missing(self) -> Iterator[VolumeFacts]:

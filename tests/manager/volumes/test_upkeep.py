@@ -6,6 +6,8 @@ import pytest
 
 from common.model.node import NodeState
 from common.model.volume import Staleness, StaleReason, VolumeUser
+from common.protocol.volume_messages import VolumeInventory
+from manager.dispatcher.volume_reports import inventory_updates
 from manager.volumes import upkeep
 from tests.support.builders import applied
 from tests.support.volume_builders import DB, copy, new_node, tracking
@@ -61,3 +63,12 @@ def test_a_node_cannot_inherit_a_claim_by_its_host_name_alone() -> None:
 def test_claims_of_removed_services_are_bounded() -> None:
     users = [VolumeUser(service=f"review-{number}", slot=1) for number in range(100)]
     assert after(tracking(copy("n1", *users)), "data@n1", 1.0).users == tuple(users[-64:])
+
+
+def test_a_copy_that_was_moved_after_a_restored_snapshot_does_not_get_the_claim() -> None:
+    state = tracking(copy("gone", DB, node_name="n2"))
+    facts = replace(copy("n2").facts, was_stale=True)
+    (update,) = inventory_updates(state, "n2", VolumeInventory(volumes=(facts,)))
+    applied(state, [update.change(state)])
+    assert after(state, "data@gone", 1.0).users == (DB,)
+    assert state.copies["data@n2"].stale.reason is StaleReason.INHERITED

@@ -105,6 +105,7 @@ async def test_a_removed_node_keeps_its_copies_as_stale_until_a_manager_assigns_
         await a.restart()
         a.assign()
         assert (await pruned(a), status(a)["State"]) == ((), "stale")
+        assert a.volumes.assigned.was_stale("db") is (assigned is STALE)
 
         a.assign(CLAIMED)
         assert status(a)["State"] == "current"
