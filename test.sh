@@ -31,7 +31,7 @@ die() { printf 'test.sh: %s\n' "$*" >&2; exit 1; }
 
 # shellcheck source=scripts/requirements.sh
 . "$here/scripts/requirements.sh"
-integration_needs="$requirements busybox crun curl iptables ps runc skopeo ssh systemd-analyze wireguard-go"
+integration_needs="$requirements busybox crun curl iptables ps rsync runc skopeo ssh systemd-analyze wireguard-go"
 
 need_python() {
     stamp=$venv/.test
@@ -136,7 +136,7 @@ integration() {
 bench() {
     need_root bench
     # shellcheck disable=SC2086 # a list of words
-    need $integration_needs rsync wrk
+    need $integration_needs wrk
     need_python
     need_docker_client
     need_registry

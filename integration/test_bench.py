@@ -11,6 +11,7 @@ from integration.bench import (
     runtime,
     sharing,
     swarmctl,
+    volumes,
 )
 from integration.bench.dispatcher import QUICK, measure
 from integration.bench.rows import QUICK_VARIABLE
@@ -109,3 +110,10 @@ def test_creating_services_is_measured(monkeypatch: pytest.MonkeyPatch) -> None:
     names = ("ping", "service create", "service create, 3 managers")
     assert rows.keys() == {f"{name}, {number}" for name in names for number in clients}
     assert min(rows.values()) > 0
+
+
+def test_volume_moves_are_measured_beside_rsync(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv(QUICK_VARIABLE, "1")
+    rows = list(volumes.measure())
+    assert [row.peer for row in rows] == ["rsync", "rsync", None, None] * 2
+    assert min(row.value for row in rows if row.unit == "s") > 0

@@ -28,7 +28,8 @@ MIB = 1 << 20
 PAGE = 4096
 LARGE_FILES = 8
 FILES_PER_DIRECTORY = 1000
-SAMPLE_SECONDS = 0.2
+SAMPLES = 3
+MEMORY_POLL_SECONDS = 0.2
 MOVE_SECONDS_MAX = 900
 IMAGE = "swarmd-bench:1"
 SERVICE = """
@@ -92,7 +93,7 @@ def measure() -> Iterator[Row]:
             host.ctl("image", "import", str(archive), IMAGE)
         with _sshd(cluster["w1"], cluster.directory / "ssh") as ssh:
             for kind, workload in enumerate(workloads):
-                names = [f"bench-{kind}-{number}" for number in range(1 if quick else 3)]
+                names = [f"bench-{kind}-{number}" for number in range(1 if quick else SAMPLES)]
                 yield from _rows(
                     workload.name, [_sample(cluster, ssh, workload, name) for name in names]
                 )
@@ -239,7 +240,7 @@ def _move(cluster: Cluster, name: str, node: str) -> Cost:
             subprocess.run, [*command, "volume", "move", name, node],
             stdout=subprocess.DEVNULL, check=True, timeout=MOVE_SECONDS_MAX,
         )  # fmt: skip
-        while not wait([moving], SAMPLE_SECONDS).done:
+        while not wait([moving], MEMORY_POLL_SECONDS).done:
             extra = max(extra, *(now - then for now, then in zip(memory(), before, strict=True)))
         moving.result()
     return Cost(

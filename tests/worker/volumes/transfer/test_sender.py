@@ -1,0 +1,50 @@
+"""Many passes in one process, in which unchanged files count as settled and are skipped."""
+
+import os
+import random
+import time
+from collections import deque
+from types import SimpleNamespace
+
+import pytest
+
+from tests.support.file_trees import describe, mutate
+from worker.volumes.transfer import sender
+from worker.volumes.transfer.receiver import Receiver
+
+TICK_SECONDS = 0.011
+"""Longer than a tick of the kernel's clock for timestamps."""
+
+
+@pytest.mark.parametrize("seed", range(int(os.environ.get("SEEDS", "4"))))
+def test_skipping_settled_files_misses_no_change(tmp_path, monkeypatch, seed):
+    monkeypatch.setattr(sender, "SETTLE_SECONDS", TICK_SECONDS)
+    rng, queue = random.Random(seed), deque()
+    source, target = tmp_path / "source", tmp_path / "target"
+    source.mkdir()
+    target.mkdir()
+    roots = [os.open(path, os.O_RDONLY) for path in (source, target)]
+    is_racing = False
+
+    def send(operation, _payload_bytes=0):
+        queue.append(operation)
+        if is_racing and rng.random() < 0.3:
+            mutate(source, rng)
+
+    sending = sender.Sender(roots[0], SimpleNamespace(send=send, flush=lambda: None))
+    receiving = Receiver(roots[1], iter(queue.popleft, None), lambda _: None)
+    for _ in range(20):
+        for _ in range(rng.choice((1, 4, 40))):
+            mutate(source, rng)
+        time.sleep(TICK_SECONDS)
+        is_racing = rng.random() < 0.4
+        sending.run_pass(is_final=False)
+        receiving.run_pass()
+        if not is_racing:
+            assert describe(target) == describe(source)
+    is_racing = False
+    sending.run_pass(is_final=True)
+    receiving.run_pass()
+    assert describe(target, with_atime=True) == describe(source, with_atime=True)
+    for root in roots:
+        os.close(root)
