@@ -3,6 +3,7 @@
 import errno
 import os
 import stat
+import struct
 from collections.abc import Mapping
 from typing import Final
 
@@ -18,6 +19,7 @@ XATTR_BYTES_MAX: Final = 256 * 1024
 DIRECTORY: Final = os.O_RDONLY | os.O_DIRECTORY | os.O_NOATIME
 HELD: Final = os.O_PATH | os.O_NOFOLLOW
 DIGEST_BYTES: Final = 16
+_ACCESS_ACL: Final = b"system.posix_acl_access"
 _HOST_LABEL: Final = "security.selinux"
 """Assigned by each host's own policy, so it is neither copied nor compared."""
 _RESOLVE: Final = syscalls.RESOLVE_BENEATH | NO_LINKS | NO_MOUNTS
@@ -79,7 +81,16 @@ def read_metadata(file: int | str, status: os.stat_result) -> Metadata:
     )
     if metadata.xattrs and metadata.xattr_bytes > XATTR_BYTES_MAX:
         raise TooLargeError(f"a file has more than {XATTR_BYTES_MAX} bytes of extended attributes")
+    if acl := metadata.xattrs.get(_ACCESS_ACL):
+        metadata.mode = metadata.mode & ~0o777 | _permissions_of(acl)
     return metadata
+
+
+def _permissions_of(acl: bytes) -> int:
+    """The permission bits that an ACL implies. A chmod after the stat must not leave the two contradicting."""
+    bits: dict[int, int] = {tag: rights for tag, rights, _ in struct.iter_unpack("<HHI", acl[4:])}
+    owner, group, mask, other = 0x01, 0x04, 0x10, 0x20
+    return bits[owner] << 6 | bits.get(mask, bits[group]) << 3 | bits[other]
 
 
 def _xattr_names(file: int | str) -> list[bytes]:
