@@ -139,12 +139,15 @@ UNKNOWN = -1
 def tree_size(path: str) -> int:
     """Bytes of the files below a directory. Hard links count once; other mounts do not count.
 
-    A tree that is too deep or too wide has the size ``UNKNOWN``.
+    A tree that is too deep or too wide has the size ``UNKNOWN``; one that has just been removed is empty.
 
     Raises:
         OSError: the disk failed.
     """
-    root = os.open(path, os.O_PATH | os.O_DIRECTORY | os.O_CLOEXEC)
+    try:
+        root = os.open(path, os.O_PATH | os.O_DIRECTORY | os.O_CLOEXEC)
+    except FileNotFoundError:
+        return 0
     try:
         return _size_below(root)
     finally:

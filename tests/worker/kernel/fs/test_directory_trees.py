@@ -108,6 +108,10 @@ def test_a_file_with_two_names_counts_once(tmp_path: Path) -> None:
     assert tree_size(str(tmp_path)) == 1010
 
 
+def test_a_tree_that_was_removed_before_it_is_measured_is_empty(tmp_path: Path) -> None:
+    assert tree_size(str(tmp_path / "gone")) == 0
+
+
 def test_a_tree_is_removed_however_deep_and_no_link_is_followed(tmp_path: Path) -> None:
     (tmp_path / "kept").mkdir()
     (tmp_path / "kept/f").touch()
