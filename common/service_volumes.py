@@ -16,7 +16,7 @@ from common.volume_labels import is_pinned
 _ANY_SLOT: Final = "#"
 """Stands for the slot in the name of a volume; no real name contains it."""
 _PER_NODE_OR_TASK: Final = re.compile(r"\{\{\s*\.(Node\.|Task\.(ID|Name))")
-_NUMBERS: Final = re.compile(r"[0-9#]+")
+_NAME: Final = re.compile(r"[a-zA-Z0-9][a-zA-Z0-9_.-]{1,254}")
 _NO_OPTIONS: Final = VolumeOptions()
 _LOCAL: Final = Driver()
 
@@ -65,14 +65,19 @@ def volumes_of_task(task: Task) -> list[NamedVolume]:
     return _volumes(task.spec, facts)
 
 
+def is_volume_name(name: str) -> bool:
+    """Whether a node would accept the name."""
+    return bool(_NAME.fullmatch(name))
+
+
 def volume_keys(service: Service) -> list[str]:
-    """The keys under which an index finds the service: names, and ``slot_pattern`` of names with a slot."""
-    return [slot_pattern(name) if _ANY_SLOT in name else name for name in _any_slot_names(service)]
+    """The keys under which an index finds the service: names, and for a name with a slot the text up to it."""
+    return ["".join(name.partition(_ANY_SLOT)[:2]) for name in _any_slot_names(service)]
 
 
-def slot_pattern(name: str) -> str:
-    """A key that the names of all slots have in common."""
-    return _NUMBERS.sub(_ANY_SLOT, name)
+def slot_keys(name: str) -> list[str]:
+    """The ``volume_keys`` of services for which the name could be that of a slot."""
+    return [name[:start] + _ANY_SLOT for start, char in enumerate(name) if char in "123456789"]
 
 
 def slot_of_volume(service: Service, name: str) -> int | None:
@@ -123,6 +128,10 @@ def _mounted(spec: TaskSpec, facts: Facts) -> Iterator[NamedVolume]:
             name = expand(mount.source, facts)
             expanded = {key: expand(value, facts) for key, value in driver.options.items()}
         except InvalidInputError:  # the agent rejects the task with this error
+            continue
+        if not is_volume_name(
+            name.replace(_ANY_SLOT, "1") if facts.task_slot == _ANY_SLOT else name
+        ):
             continue
         yield NamedVolume(
             name=name,

@@ -1,7 +1,6 @@
 """Turns the volume reports of agents into updates of the store. Pure."""
 
 import math
-import re
 from functools import partial
 from typing import Final
 
@@ -18,13 +17,13 @@ from common.model.volume import (
     copy_id,
 )
 from common.protocol.volume_messages import MoveReports, VolumeInventory
+from common.service_volumes import is_volume_name
 from manager.dispatcher.status_reports import TEXT_CHARS_MAX
 from manager.dispatcher.status_writer import StatusUpdate
 from manager.store.changes import Change, Create, Delete, Update
 from manager.store.state import State
-from manager.volumes.claims import may_run, tasks_mounting, tracks_volumes
+from manager.volumes.claims import live_users, may_run, tasks_mounting, tracks_volumes
 
-_NAME: Final = re.compile(r"[a-zA-Z0-9][a-zA-Z0-9_.-]{1,254}")
 _TOKEN_CHARS_MAX: Final = 64
 _INHERITED: Final = Staleness(reason=StaleReason.INHERITED, since=0.0, successor="")
 
@@ -36,7 +35,10 @@ def inventory_updates(state: State, node_id: str, inventory: VolumeInventory) ->
     listed = {facts.name: facts for facts in inventory.volumes if _is_valid(facts)}
     changes = {name: partial(_record, node_id, facts) for name, facts in listed.items()}
     for copy in state.volumes.on_node(node_id):
-        is_kept = inventory.is_truncated and bool(copy.users or copy.stale)
+        # Only records that managers have made important outlast a truncated inventory: that bounds their number.
+        is_kept = inventory.is_truncated and (
+            bool(copy.users) or copy.stale not in (None, _INHERITED)
+        )
         if copy.name not in listed and not is_kept:
             changes[copy.name] = partial(_forget, copy.id)
     return [
@@ -57,7 +59,7 @@ def progress_updates(state: State, node_id: str, reports: MoveReports) -> list[S
 
 def _is_valid(facts: VolumeFacts) -> bool:
     are_short = max(len(facts.options_digest), len(facts.move_id)) <= _TOKEN_CHARS_MAX
-    return are_short and math.isfinite(facts.created_at) and bool(_NAME.fullmatch(facts.name))
+    return are_short and math.isfinite(facts.created_at) and is_volume_name(facts.name)
 
 
 def _record(node_id: str, facts: VolumeFacts, state: State) -> Change | None:
@@ -74,13 +76,15 @@ def _record(node_id: str, facts: VolumeFacts, state: State) -> Change | None:
         )
     if (copy.facts, copy.node_name) == (facts, host):
         return None
-    return Update(object=changed(copy, node_name=host, facts=facts, is_created=True))
+    is_recreated = copy.facts is not None and copy.facts.created_at != facts.created_at
+    stale = None if is_recreated else copy.stale
+    return Update(object=changed(copy, node_name=host, facts=facts, is_created=True, stale=stale))
 
 
 def _forget(key: str, state: State) -> Change | None:
     copy = state.copies.get(key)
-    if copy is None:
-        return None
+    if copy is None or (copy.facts is None and any(live_users(state, copy))):
+        return None  # it is claimed, and no task has created it yet
     if any(map(may_run, tasks_mounting(state, copy.node_id, (copy.name,)))):
         # A task is about to create it; what was reported of an earlier volume no longer applies.
         emptied = changed(copy, facts=None, is_created=False)

@@ -67,7 +67,7 @@ def decide(view: ServiceView, now: float, new_id: NewId) -> Verdict:
     missing = view.service.spec.mode.replicas - len(slots)
     excess = _excess(slots, view.service.spec.mode.replicas, view) if missing < 0 else []
     victims = [slots.get(number) for number in excess[-REMOVED_PER_LOOK_MAX:]]
-    filled = list(islice(_free(slots, leaving), min(max(missing, 0), CREATED_PER_LOOK_MAX)))
+    filled = list(islice(_free(slots, leaving, view), min(max(missing, 0), CREATED_PER_LOOK_MAX)))
     is_cut = missing > len(filled) or len(excess) > len(victims)
     given_up = set(excess)
     kept = [slot for number, slot in sorted(slots.occupied.items()) if number not in given_up]
@@ -119,9 +119,11 @@ def _excess(slots: _Slots, replicas: int, view: ServiceView) -> list[int]:
     return surplus((*steady, *map(standing, slots.occupied.values())), replicas)
 
 
-def _free(slots: _Slots, leaving: Mapping[int, tuple[Task, ...]]) -> Iterator[Slot]:
+def _free(
+    slots: _Slots, leaving: Mapping[int, tuple[Task, ...]], view: ServiceView
+) -> Iterator[Slot]:
     """Free slots, the lowest number first; old tasks of a slot are kept."""
-    for number in count(1):
+    for number in count(1 if view.volumes is None else view.volumes.first_slot()):
         if number not in slots:
             slot = slots.dead.get(number) or Slot(number=number, leaving=leaving.get(number, ()))
             yield slot

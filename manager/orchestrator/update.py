@@ -10,9 +10,7 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from heapq import nsmallest
 
-from common.host_ports import ports_at_of
 from common.model.container_spec import MountType
-from common.model.endpoint import PublishMode
 from common.model.node import Node
 from common.model.policies import FailureAction, UpdateOrder
 from common.model.service import Service, UpdateState, UpdateStatus
@@ -38,6 +36,7 @@ from manager.orchestrator.tasks import (
 )
 from manager.store.changes import Change, Update
 from manager.store.verdict import NewId, Verdict, soonest
+from manager.volumes.anchors import tasks_per_node_max
 
 TAKEN_PER_LOOK_MAX = 500
 """The most slots per reconciliation, to keep it short; the next one follows at once."""
@@ -395,16 +394,9 @@ def _take(slot: Slot, order: UpdateOrder, view: ServiceView, now: float, new_id:
 
 def _needs_its_place(slot: Slot, view: ServiceView) -> bool:
     """Whether the new task is tied to the node of the old one, and cannot be scheduled there beside it."""
-    spec = view.service.spec.task_template
-    ports = (*view.service.endpoint.ports, *ports_at_of(spec))
-    is_limited = spec.placement is not None and spec.placement.max_replicas == 1
-    has_port = any(port.publish_mode is PublishMode.HOST and port.published_port for port in ports)
-    volumes = view.volumes
-    return (
-        (is_limited or has_port)
-        and volumes is not None
-        and any(map(volumes.has_claim, slot.wanted))
-    )
+    service, volumes = view.service, view.volumes
+    is_alone = tasks_per_node_max(service.spec.task_template, service.endpoint.ports) == 1
+    return is_alone and volumes is not None and any(map(volumes.has_claim, slot.wanted))
 
 
 def _has_data_on_its_node(task: Task) -> bool:

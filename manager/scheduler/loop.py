@@ -2,7 +2,7 @@
 
 import asyncio
 import logging
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from typing import Never
 
 from common.aio.isolated_task import run_isolated
@@ -28,6 +28,8 @@ LOADED_AT_ONCE = 200
 """Objects processed between two checks of the time, at the start."""
 RETRY_SECONDS = 0.5
 """The pause after the store was unavailable."""
+REFUSED_SECONDS = 0.05
+"""The pause after the claims of a task were refused twice in a row."""
 
 log = logging.getLogger(__name__)
 
@@ -47,13 +49,17 @@ async def _follow(store: Store, clock: Clock) -> Never:
     scheduler, turn = Scheduler(store.state), _Turn(clock)
     async with store.watch(Node, Task, *VOLUME_KINDS) as watch:
         seen = await _load_all(scheduler, store.state, turn)
+        refused: set[str] = set()
         while True:
             for committed in await _next_commits(watch, scheduler, clock):
                 if committed.index > seen:
                     for changed in committed.changed:
                         scheduler.observe(changed.old, changed.new)
                 await turn.yield_when_over()
-            await _propose_decisions(store, scheduler, _decisions(scheduler, clock, turn))
+            decisions = _decisions(scheduler, clock, turn)
+            again, refused = refused, await _propose_decisions(store, scheduler, decisions, refused)
+            if again & refused:
+                await clock.sleep(REFUSED_SECONDS)
             await _propose_explanations(store, scheduler.next_explanations(clock.now()))
             await turn.yield_when_over()
 
@@ -113,9 +119,13 @@ def _decisions(scheduler: Scheduler, clock: Clock, turn: _Turn) -> list[Decision
 
 
 async def _propose_decisions(
-    store: Store, scheduler: Scheduler, decisions: Sequence[Decision]
-) -> None:
-    """Proposes entries concurrently; the decisions of a refused entry are reverted."""
+    store: Store, scheduler: Scheduler, decisions: Sequence[Decision], isolated: Collection[str]
+) -> set[str]:
+    """Proposes entries concurrently; the decisions of a refused entry are reverted.
+
+    Returns the refused tasks that had claims. As ``isolated`` they get entries of their own, and hold up no other task.
+    """
+    refused: set[str] = set()
 
     async def propose(entry: Sequence[Decision]) -> None:
         changes: list[Change] = [decision.change for decision in entry]
@@ -126,10 +136,15 @@ async def _propose_decisions(
             log.debug("%d assignments are decided again: %s", len(entry), refusal)
             for decision in entry:
                 scheduler.refused(decision, store.state.tasks.get(decision.task.id))
+            refused.update(decision.task.id for decision in entry if decision.claims)
 
     async with asyncio.TaskGroup() as group:
-        for entry in _entries(decisions):
+        for entry in _entries([one for one in decisions if one.task.id not in isolated]):
             group.create_task(propose(entry))
+        for decision in decisions if isolated else ():
+            if decision.task.id in isolated:
+                group.create_task(propose((decision,)))
+    return refused
 
 
 def _entries(decisions: Sequence[Decision]) -> Iterator[Sequence[Decision]]:

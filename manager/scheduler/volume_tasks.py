@@ -5,7 +5,7 @@ from collections.abc import Iterable
 from common.model.cluster import Cluster
 from common.model.node import Node
 from common.model.service import Service
-from common.model.task import Task
+from common.model.task import Task, TaskState
 from common.model.volume import VolumeCopy, VolumeMove
 from common.service_volumes import mounts_volumes, volumes_of_task
 from manager.store.changes import StoredObject
@@ -57,6 +57,8 @@ class VolumeTasks:
                 self._mark((name,))
             case VolumeMove() as move if not isinstance(old, VolumeMove) or old.phase != move.phase:
                 self._mark(move.volumes)
+            case Task() as task if task.status.state is TaskState.ASSIGNED:
+                self._mark(_names(task))  # it may have taken the place of another replica
             case Node() | Cluster():
                 self._is_all_unlocated = True
             case Service():

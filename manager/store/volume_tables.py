@@ -4,7 +4,7 @@ from collections.abc import Collection, Mapping
 
 from common.model.service import Service
 from common.model.volume import VolumeCopy, VolumeMove, VolumeUser, copy_id
-from common.service_volumes import slot_of_volume, slot_pattern, volume_keys
+from common.service_volumes import slot_keys, slot_of_volume, volume_keys
 from manager.store.indexes import ObjectsByKey, ObjectsByKeys
 
 
@@ -54,8 +54,7 @@ class VolumeTables:
 
     def services_mounting(self, name: str) -> list[Service]:
         """The services whose specs refer to a volume."""
-        pattern = slot_pattern(name)
-        per_slot = self._mounting.of(pattern) if pattern != name else ()
+        per_slot = (service for key in slot_keys(name) for service in self._mounting.of(key))
         return [
             *self._mounting.of(name),
             *(service for service in per_slot if slot_of_volume(service, name) is not None),

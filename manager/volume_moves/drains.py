@@ -36,7 +36,7 @@ def drain_warnings(state: State, old: Node, new: Node, now: float) -> list[str]:
         return [] if old.has_abandoned_volumes else abandonment_warnings(state, new)
     if not is_evacuated(new) or is_evacuated(old):
         return []
-    spread = (group for group in groups_on(state, new.id) if can_use_other_copies(state, group))
+    spread = (group for group in groups_on(state, new.id) if can_use_other_copies(group))
     return [
         f"volume {and_more(group.names)} stays on {node_name(new)}: "
         f"{and_more([one.spec.name for one in group.services])} will use the copies of other nodes"

@@ -11,22 +11,20 @@ from manager.store.changes import Change, Update
 from manager.store.state import State
 from manager.store.verdict import NewId, Verdict, soonest
 from manager.volume_moves import transitions
-from manager.volume_moves.checks import (
-    copy_obstacle,
-    source_obstacle,
-    target_obstacle,
-    why_not_ready,
-)
+from manager.volume_moves.checks import target_obstacle, why_not_ready
 from manager.volumes.claims import (
     has_data,
     is_evacuated,
+    is_missing,
     may_run,
     name_of_node,
+    single_writers,
     suits,
     why_unusable,
 )
 from manager.volumes.groups import VolumeGroup, group_of, groups_on, suits_all
 from manager.volumes.location import Locator
+from manager.volumes.obstacles import copy_obstacle, source_obstacle
 
 MOVES_PER_NODE_MAX = 2
 """Automatic moves from one node at a time."""
@@ -36,6 +34,8 @@ RETRY_SECONDS_MAX = 300.0
 FAILURE_WINDOW_SECONDS = 3600.0
 BLOCKED_SECONDS = 5.0
 """How often a blocked move is planned again."""
+BLOCKED_PER_LOOK = 20
+"""With more blocked moves on a node that interval grows."""
 SETTLE_SECONDS = 60.0
 """How long the next move of a service waits for the task that the last one has stopped."""
 SPLIT_SECONDS = 5.0
@@ -64,6 +64,7 @@ def evacuate(state: State, node: Node, now: float, new_id: NewId) -> Verdict:
     moves = state.volumes.moves_of_node(node.id)
     has_turn = sum(one.is_active and one.source_id == node.id for one in moves) < MOVES_PER_NODE_MAX
     needed: set[str] = set()
+    blocked = 0
     for group in groups_on(state, node.id) if _may_need_moves(state, node) else ():
         cause = cause_of_move(group, node)
         if cause is None or any(copy.move_id for copy in group.copies):
@@ -72,11 +73,17 @@ def evacuate(state: State, node: Node, now: float, new_id: NewId) -> Verdict:
         waits = not has_turn or _waits_for_other_move(state, group, now)
         found = Plan() if waits else plan(state, group, cause, now)
         has_turn = has_turn and not found.target_id  # the next one is planned with this one's load
-        changes += _carry_out(found, group, cause, new_id)
-        again = soonest(again, now + (BLOCKED_SECONDS if found.blocked else WAIT_SECONDS))
-    for copy in state.volumes.on_node(node.id):
-        if copy.blocked and copy.name not in needed:
-            changes.append(Update(object=replace(copy, blocked="")))
+        # A long verdict is split into entries: the changes that start a move must be in the first one.
+        place = 0 if found.target_id else len(changes)
+        changes[place:place] = _carry_out(found, group, cause, new_id)
+        blocked += bool(found.blocked)
+        again = again if found.blocked else now + WAIT_SECONDS
+    if blocked:
+        again = soonest(again, now + BLOCKED_SECONDS * (1 + blocked // BLOCKED_PER_LOOK))
+    freed = (
+        one for one in state.volumes.on_node(node.id) if one.blocked and one.name not in needed
+    )
+    changes += [Update(object=replace(copy, blocked="")) for copy in freed]
     return Verdict(changes=tuple(changes), look_again_at=again)
 
 
@@ -109,7 +116,7 @@ def plan(state: State, group: VolumeGroup, cause: MoveCause, now: float) -> Plan
     has_room = False
     for node in _by_load(state, group):
         why = why_not_ready(node) or target_obstacle(state, group, node, staying)
-        has_room = has_room or not why
+        has_room = has_room or (not why and _has_usable_copies(state, group, node))
         if why := why or copy_obstacle(state, group, node) or obstacle:
             refusals.append(f"{node_name(node)}: {why}")
         elif failure := _recent_failure(state, group, node, now):
@@ -118,7 +125,7 @@ def plan(state: State, group: VolumeGroup, cause: MoveCause, now: float) -> Plan
             return Plan(target_id=node.id, staying=staying)
     if failures:
         return Plan(blocked=failures[0])
-    if has_room and can_use_other_copies(state, group):
+    if has_room and can_use_other_copies(group):
         return Plan(leaves_data=True)
     shown = "; ".join(sorted(refusals)[:REASONS_MAX]) or "there is no other node"
     more = f"; {len(refusals) - REASONS_MAX} more" if len(refusals) > REASONS_MAX else ""
@@ -171,23 +178,38 @@ def _carry_out(
     if found.target_id:
         return transitions.start(new_id(), group, found.target_id, cause, found.staying)
     if found.leaves_data:
-        return [Update(object=replace(copy, users=(), blocked="")) for copy in group.copies]
+        names = {service.spec.name for service in group.services}
+        return [
+            Update(
+                object=replace(
+                    copy,
+                    users=tuple(one for one in copy.users if one.service not in names),
+                    blocked="",
+                )
+            )
+            for copy in group.copies
+        ]
     outdated = (copy for copy in group.copies if found.blocked not in ("", copy.blocked))
     return [Update(object=replace(copy, blocked=found.blocked)) for copy in outdated]
 
 
-def can_use_other_copies(state: State, group: VolumeGroup) -> bool:
-    """Whether the users are replicas with one copy per node, or readers of which other nodes have a copy."""
-    return all(
-        not user.is_single
-        or (not user.volume.writes and _has_other_copy(state, group, user.volume.name))
-        for user in group.users
-    )
+def can_use_other_copies(group: VolumeGroup) -> bool:
+    """Whether the users are replicas with one copy per node, or readers."""
+    return not any(user.is_single and user.volume.writes for user in group.users)
 
 
-def _has_other_copy(state: State, group: VolumeGroup, name: str) -> bool:
-    copies = state.volumes.named(name)
-    return any(one.node_id != group.node_id and has_data(one) and not one.stale for one in copies)
+def _has_usable_copies(state: State, group: VolumeGroup, node: Node) -> bool:
+    """Whether the users could run on the node without their own copies: single readers need data there."""
+    for user in group.users:
+        copy = state.volumes.copy(user.volume.name, node.id)
+        is_usable = copy is not None and not copy.stale and not is_missing(copy)
+        if user.is_single and (
+            copy is None or not has_data(copy) or any(single_writers(state, copy.name))
+        ):
+            return False
+        if copy is not None and not is_usable and not user.is_dormant:
+            return False
+    return True
 
 
 def _separated(state: State, group: VolumeGroup, source: Node) -> tuple[str, ...]:

@@ -6,7 +6,7 @@ from dataclasses import replace
 from common.errors import ConflictError, InvalidInputError, NotFoundError
 from common.model.node import Node, node_name
 from common.model.volume import MoveCause, Staleness, StaleReason, VolumeCopy, VolumeUser, copy_id
-from common.service_volumes import slot_of_volume
+from common.service_volumes import slot_of_volume, volumes_of_service
 from common.wording import and_more
 from manager.store.changes import Change, Create, Update
 from manager.store.state import State
@@ -82,9 +82,51 @@ def use(
         NotFoundError: the node has no copy, and an empty one was not asked for.
         ConflictError: a move is in progress, or the copy has no data of its own.
     """
+    _check_usable(state, name, node, may_be_empty=may_be_empty)
+    changes: list[Change] = []
+    warnings = _excluded_services(state, name, node)
+    for one in _used_together(state, name, node):
+        if one != name:
+            _check_usable(state, one, node, may_be_empty=False)
+            warnings.append(
+                f"volume {one} is used together with {name}: its copy on {node_name(node)} is used too"
+            )
+        more_changes, more_warnings = _choose(state, one, node, now)
+        changes += more_changes
+        warnings += more_warnings
+    return changes, warnings
+
+
+def _excluded_services(state: State, name: str, node: Node) -> list[str]:
+    """Warns about the services that cannot use the node's copy.
+
+    Raises:
+        ConflictError: none can.
+    """
+    services = state.volumes.services_mounting(name)
+    excluded = sorted(one.spec.name for one in services if not suits(one.spec.task_template, node))
+    text = f"the constraints of {and_more(excluded)} exclude node {node_name(node)}"
+    if excluded and len(excluded) == len(services):
+        raise ConflictError(text, hint="choose another node, or change the constraints first")
+    return [f"{text}: nothing changes there"] if excluded else []
+
+
+def _used_together(state: State, name: str, node: Node) -> list[str]:
+    """The volume, and the stale copies on the node that its services mount too: they are of the same age."""
+    names = [name]
+    for known in names:
+        for slot in _single_slots(state, known, node):
+            service = state.service_named(slot.service)
+            for volume in volumes_of_service(service, slot.slot) if service else ():
+                copy = state.volumes.copy(volume.name, node.id)
+                if copy is not None and copy.stale and volume.is_pinned and copy.name not in names:
+                    names.append(copy.name)
+    return names
+
+
+def _choose(state: State, name: str, node: Node, now: float) -> tuple[list[Change], list[str]]:
     host, copies = node_name(node), state.volumes.named(name)
     chosen = state.volumes.copy(name, node.id)
-    _check_usable(state, name, node, may_be_empty=may_be_empty)
     slots = list(_single_slots(state, name, node))
     services = {slot.service for slot in slots}
     stale = Staleness(reason=StaleReason.REPLACED, since=now, successor=host)

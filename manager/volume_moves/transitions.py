@@ -24,9 +24,10 @@ from common.model.volume import (
 from manager.store.changes import Change, Create, Delete, Update
 from manager.store.state import State
 from manager.store.verdict import Verdict
-from manager.volume_moves.checks import copy_obstacle, source_obstacle, target_obstacle
+from manager.volume_moves.checks import target_obstacle
 from manager.volumes.claims import is_evacuated, may_run, name_of_node, tasks_mounting
 from manager.volumes.groups import VolumeGroup, group_of, suits_all
+from manager.volumes.obstacles import copy_obstacle, source_obstacle
 
 STALL_SECONDS = 3600.0
 """How long a move may copy without reporting progress."""

@@ -1,6 +1,7 @@
 """What each agent is sent about its volumes and moves."""
 
 from collections.abc import Iterable, Iterator
+from dataclasses import replace
 
 from common.model.cluster import Cluster
 from common.model.node import share_address
@@ -14,10 +15,10 @@ from common.protocol.volume_messages import (
     VolumeAssignments,
 )
 from common.service_labels import PULL
-from common.service_volumes import mounts_volumes, volume_keys, volumes_of_task
+from common.service_volumes import volume_keys, volumes_of_task
 from manager.store.state import State
 from manager.store.watch import Changed
-from manager.volumes.claims import follows_volumes, live_users, tasks_mounting
+from manager.volumes.claims import follows_volumes, live_users, pinned_volume, tasks_mounting
 
 SERVICES_MAX = 8
 """The services that are named with each volume."""
@@ -89,14 +90,14 @@ def copies_of_changed_service(state: State, changed: Changed) -> Iterator[Volume
     if len(services) > 1 and services[0].spec is services[1].spec:
         return
     for service in services:
-        if mounts_volumes(service.spec.task_template):
-            yield from state.volumes.of_service(service.spec.name)
-            for name in volume_keys(service):
-                yield from state.volumes.named(name)
+        yield from state.volumes.of_service(service.spec.name)
+        for name in volume_keys(service):
+            yield from state.volumes.named(name)
 
 
 def _volume(state: State, copy: VolumeCopy) -> AssignedVolume:
-    services = sorted({one.spec.name for one in state.volumes.services_mounting(copy.name)})
+    mounting = state.volumes.services_mounting(copy.name) or _rolling_back_to(state, copy)
+    services = sorted({service.spec.name for service in mounting})
     stale = copy.stale
     return AssignedVolume(
         name=copy.name,
@@ -106,6 +107,16 @@ def _volume(state: State, copy: VolumeCopy) -> AssignedVolume:
         is_replaceable=stale is not None and stale.reason is StaleReason.MOVED,
         is_expired=stale is not None and stale.is_expired,
     )
+
+
+def _rolling_back_to(state: State, copy: VolumeCopy) -> Iterator[Service]:
+    """The services whose rollback would return to the copy."""
+    for user in copy.users:
+        service = state.service_named(user.service)
+        if service is not None and service.previous_spec is not None:
+            previous = replace(service, spec=service.previous_spec)
+            if pinned_volume(previous, user.slot, copy.name) is not None:
+                yield service
 
 
 def _move(state: State, move: VolumeMove, node_id: str) -> AssignedMove:

@@ -10,7 +10,7 @@ from common.model.node import Availability, Node, NodeState, node_name
 from common.model.service import Replicated, Service
 from common.model.task import Task, TaskSpec, TaskState
 from common.model.volume import VolumeCopy, VolumeMove, VolumeUser
-from common.service_volumes import NamedVolume, volumes_of_service, volumes_of_task
+from common.service_volumes import NamedVolume, slot_of_volume, volumes_of_service, volumes_of_task
 from common.volume_labels import is_pinned, leaves_volumes
 from manager.store.state import State
 
@@ -26,11 +26,13 @@ class LiveUser:
     service: Service
     slot: int
     volume: NamedVolume
+    is_dormant: bool
+    """The service was scaled down to one replica, and a lower slot has the copy that it uses."""
 
     @property
     def is_single(self) -> bool:
-        """Whether no other replica uses a volume of this name."""
-        return is_single(self.service, self.volume)
+        """Whether this is the one copy that the service wants."""
+        return is_single(self.service, self.volume) and not self.is_dormant
 
 
 def tracks_volumes(state: State) -> bool:
@@ -77,11 +79,36 @@ def pinned_volume(service: Service, slot: int, name: str) -> NamedVolume | None:
 
 def live_users(state: State, copy: VolumeCopy) -> Iterator[LiveUser]:
     """The slots that follow this copy today, whether they have a task or not."""
+    first_slots: dict[str, int] = {}
     for user in copy.users:
         service = state.service_named(user.service)
         volume = None if service is None else pinned_volume(service, user.slot, copy.name)
         if service is not None and volume is not None:
-            yield LiveUser(service, user.slot, volume)
+            may_be_dormant = user.slot > 1 and not volume.is_per_slot and is_single(service, volume)
+            if may_be_dormant and service.id not in first_slots:
+                first_slots[service.id] = min(claimed_slots(state, service, copy.name))
+            is_dormant = may_be_dormant and user.slot > first_slots[service.id]
+            yield LiveUser(service, user.slot, volume, is_dormant)
+
+
+def claimed_slots(state: State, service: Service, name: str) -> Iterator[int]:
+    """The slots of a service that have claimed a copy of a volume."""
+    for copy in state.volumes.of_service(service.spec.name):
+        if copy.name == name:
+            yield from (user.slot for user in copy.users if user.service == service.spec.name)
+
+
+def single_writers(state: State, name: str) -> Iterator[Service]:
+    """The services that write to a volume and want one copy of it."""
+    for service in state.volumes.services_mounting(name):
+        volume = mounted_volume(service, name)
+        if volume is not None and volume.writes and is_single(service, volume):
+            yield service
+
+
+def mounted_volume(service: Service, name: str) -> NamedVolume | None:
+    """The volume of that name, if any slot of the service follows it."""
+    return pinned_volume(service, slot_of_volume(service, name) or 1, name)
 
 
 def tasks_of_users(state: State, copy: VolumeCopy) -> Iterator[Task]:

@@ -3,8 +3,7 @@
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 
-from common.features import VOLUMES, supports
-from common.model.node import Availability, Node
+from common.model.node import Node
 from common.model.service import Service
 from common.model.volume import VolumeCopy, VolumeUser
 from common.service_volumes import volumes_of_service
@@ -30,12 +29,6 @@ class VolumeGroup:
     def services(self) -> list[Service]:
         """The services that use them."""
         return list({user.service.id: user.service for user in self.users}.values())
-
-    @property
-    def slots(self) -> list[tuple[Service, int]]:
-        """The slots that use them."""
-        slots = {(user.service.id, user.slot): (user.service, user.slot) for user in self.users}
-        return list(slots.values())
 
 
 def group_of(state: State, first: VolumeCopy) -> VolumeGroup:
@@ -68,9 +61,15 @@ def suits_all(services: Iterable[Service], node: Node) -> bool:
     return all(suits(service.spec.task_template, node) for service in services)
 
 
-def takes_volumes(node: Node) -> bool:
-    """Whether volumes can move to the node, at least once it is ready."""
-    return node.spec.availability is Availability.ACTIVE and supports(node, VOLUMES)
+def services_of_groups(state: State, copies: Iterable[VolumeCopy]) -> list[Service]:
+    """The services that would move with these copies."""
+    return [service for copy in copies for service in group_of(state, copy).services]
+
+
+def can_meet(state: State, service: Service, copies: Iterable[VolumeCopy]) -> bool:
+    """Whether any node satisfies the constraints of a service and of all that use these copies."""
+    services = [service, *services_of_groups(state, copies)]
+    return any(suits_all(services, node) for node in state.nodes.values())
 
 
 def _copies_of(state: State, user: LiveUser, node_id: str) -> Iterator[VolumeCopy]:

@@ -1,14 +1,14 @@
 """Where the volumes of a task let it run, and what it claims there."""
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 
-from common.features import VOLUMES, supports
-from common.model.node import Node, NodeState
+from common.features import VOLUMES
+from common.model.node import Node, NodeState, node_name
 from common.model.service import Service
 from common.model.task import Task
 from common.model.volume import MoveCause, MovePhase, VolumeCopy
-from common.service_volumes import NamedVolume, volumes_of_service
+from common.service_volumes import NamedVolume, volumes_of_service, volumes_of_task
 from common.wording import and_more
 from manager.store.changes import ClaimVolume
 from manager.store.state import State
@@ -30,7 +30,8 @@ from manager.volumes.claims import (
     user_of,
     why_unusable,
 )
-from manager.volumes.groups import group_of, suits_all, takes_volumes
+from manager.volumes.groups import can_meet, group_of, services_of_groups, suits_all
+from manager.volumes.obstacles import copy_obstacle, source_obstacle, unsuitable_target
 
 NEIGHBOURS_MAX = 64
 """How many services that are connected by shared volumes a first placement considers."""
@@ -81,9 +82,11 @@ class Locator:
         """Where a task that has no node yet may run."""
         state = self._state
         service, cluster = state.services.get(task.service_id), state.cluster()
-        volumes = [] if service is None else pinned_volumes(service, task)
-        if service is None or cluster is None or not volumes or VOLUMES not in cluster.features:
+        if service is None or cluster is None or VOLUMES not in cluster.features:
             return Located()
+        volumes = pinned_volumes(service, task)
+        if not volumes:
+            return Located(location=_without_stale_copies(state, task))
         if not cluster.has_adopted_volumes:
             return Located(location=_waiting("the swarm is recording where its volumes are"))
         anchors = [self._anchor(service, task, volume) for volume in volumes]
@@ -103,7 +106,7 @@ class Locator:
     def _anchor(self, service: Service, task: Task, volume: NamedVolume) -> Anchor:
         state = self._state
         claimed = state.volumes.claimed(volume.name, user_of(task))
-        anchor = None if claimed is None else anchor_of_claim(state, service, volume, claimed)
+        anchor = None if claimed is None else anchor_of_claim(state, service, task, volume, claimed)
         if anchor is not None:
             return anchor
         key = service.id, task.spec_version, volume.name
@@ -115,7 +118,7 @@ class Locator:
 def _joins_others(located: Located, anchor: Anchor) -> bool:
     """Whether the task can only use a copy that other services have claimed already."""
     nodes = located.location.nodes
-    return anchor.bond is Bond.SHARED and nodes == frozenset(copy.node_id for copy in anchor.copies)
+    return anchor.bond is Bond.SHARED and nodes == _nodes_of(anchor)
 
 
 def _claim(state: State, service: Service, task: Task, anchor: Anchor) -> ClaimVolume:
@@ -136,6 +139,14 @@ def _claim(state: State, service: Service, task: Task, anchor: Anchor) -> ClaimV
     )
 
 
+def _without_stale_copies(state: State, task: Task) -> Location:
+    """A task that follows no volume still cannot run on a stale copy."""
+    copies = (copy for one in volumes_of_task(task) for copy in state.volumes.named(one.name))
+    stale = [copy for copy in copies if copy.stale]
+    names = and_more(sorted({copy.name for copy in stale}))
+    return Location(excluded=frozenset(copy.node_id for copy in stale), reason=names)
+
+
 def _waiting(reason: str) -> Location:
     return Location(nodes=frozenset(), reason=reason)
 
@@ -146,10 +157,9 @@ def _combine(state: State, service: Service, task: Task, anchors: Sequence[Ancho
             return Located(location=_waiting(reason))
     tied = [anchor for anchor in anchors if anchor.copies]
     if tied and not _meets(state, task, tied):
-        gathering = _gathering(state, service, tied)
-        if gathering is not None:
-            return gathering
-        tied = _without_separated(state, task, tied)
+        tied = _without_separated(state, service, tied)
+        if tied and not _meets(state, task, tied):
+            return _gathering(state, service, tied)
     free = [anchor for anchor in anchors if anchor not in tied]
     excluded = frozenset[str]().union(*(anchor.excluded for anchor in free))
     if tied:
@@ -186,52 +196,70 @@ def _meets(state: State, task: Task, anchors: Sequence[Anchor]) -> bool:
     return any(suits(task.spec, node) for node in nodes)
 
 
-def _without_separated(state: State, task: Task, anchors: Sequence[Anchor]) -> list[Anchor]:
-    """Drops the shared copies from which constraints separate the task: it gets its own."""
+def _without_separated(state: State, service: Service, anchors: Sequence[Anchor]) -> list[Anchor]:
+    """Drops the shared copies from whose users constraints separate the task: it gets its own."""
     kept = [anchor for anchor in anchors if anchor.bond is not Bond.SHARED]
-    is_with_own = bool(kept) and not any(
-        suits(task.spec, node) for node in _common_nodes(state, kept)
-    )
     for anchor in anchors:
-        if anchor.bond is Bond.SHARED and (is_with_own or _meets(state, task, [*kept, anchor])):
+        copies = [one.copies[0] for one in (*kept, anchor)]
+        if anchor.bond is Bond.SHARED and can_meet(state, service, copies):
             kept.append(anchor)
     return kept
 
 
-def _gathering(state: State, service: Service, anchors: Sequence[Anchor]) -> Located | None:
-    """Waits for a move, if the volumes can meet on a node that suits all their users."""
-    if any(anchor.bond is Bond.FOUND or len(anchor.copies) > 1 for anchor in anchors):
-        return None
+def _gathering(state: State, service: Service, anchors: Sequence[Anchor]) -> Located:
+    """Waits for the move that brings the task's volumes to one node that suits all their users."""
     # The copies that others use stay where they are, if possible.
-    copies = [one.copies[0] for one in sorted(anchors, key=lambda one: one.bond is Bond.CLAIMED)]
-    services = [service, *(one for copy in copies for one in group_of(state, copy).services)]
-    first = [state.nodes[copy.node_id] for copy in copies]
-    ready = (node for node in state.nodes.values() if node.status.state is NodeState.READY)
-    for node in (*first, *sorted(ready, key=lambda node: len(state.tasks_of_node(node.id)))):
-        away = [copy for copy in copies if copy.node_id != node.id]
-        if away and suits_all(services, node) and _can_all_move(state, away, node):
-            copy = away[0]
-            reason = copy.blocked or _moving_text(state, copy, node.id)
-            return Located(location=_waiting(reason), gather=(copy, node.id))
-    return None
+    ordered = sorted(anchors, key=lambda anchor: anchor.bond is not Bond.SHARED)
+    services = [service, *services_of_groups(state, (one.copies[0] for one in ordered))]
+    first = [state.nodes[copy.node_id] for anchor in ordered for copy in anchor.copies]
+    others = sorted(state.nodes.values(), key=lambda node: len(state.tasks_of_node(node.id)))
+    refusal = ""
+    for node in (*first, *others):
+        away = [one.copies[0] for one in ordered if node.id not in _nodes_of(one)]
+        if not away or not suits_all(services, node):
+            continue
+        why = next(filter(None, (_gathering_obstacle(state, copy, node) for copy in away)), "")
+        if not why:
+            return Located(
+                location=_waiting(_gathering_text(state, away[0], node)), gather=(away[0], node.id)
+            )
+        refusal = refusal or why
+    where = and_more([f"{one.name} is on {host_of(state, one.copies[0])}" for one in anchors])
+    why = refusal or "no node satisfies the constraints of all services that use them"
+    return Located(location=_waiting(f"volume {where}, and has to move first: {why}"))
 
 
-def _can_all_move(state: State, copies: Iterable[VolumeCopy], target: Node) -> bool:
-    return takes_volumes(target) and all(
-        supports(state.nodes[copy.node_id], VOLUMES)
-        and ((there := state.volumes.copy(copy.name, target.id)) is None or not there.users)
-        for copy in copies
+def _nodes_of(anchor: Anchor) -> frozenset[str]:
+    return frozenset(copy.node_id for copy in anchor.copies)
+
+
+def _gathering_obstacle(state: State, copy: VolumeCopy, target: Node) -> str:
+    for node in (state.nodes[copy.node_id], target):
+        if node.status.state is NodeState.DOWN:
+            return f"node {node_name(node)} is down"
+    group = group_of(state, copy)
+    why = unsuitable_target(target) or copy_obstacle(state, group, target)
+    return source_obstacle(state, group) or (
+        why and f"node {node_name(target)} cannot take it: {why}"
+    )
+
+
+def _gathering_text(state: State, copy: VolumeCopy, target: Node) -> str:
+    if (move := active_move(state, copy)) is not None:
+        return _moving_text(state, copy, move.target_id)
+    host = node_name(target)
+    return (
+        f"volume {copy.name} has to move from {host_of(state, copy)} to {host}; if that does not "
+        f"start, `swarmctl volume move {copy.name} {host}` says why"
     )
 
 
 def _on_copies(
     state: State, task: Task, anchors: Sequence[Anchor], excluded: frozenset[str]
 ) -> Location:
-    nodes = _common_nodes(state, anchors)
-    if not nodes:
-        where = and_more([f"{one.name} is on {host_of(state, one.copies[0])}" for one in anchors])
-        return _waiting(f"volume {where}: bring them together with `swarmctl volume move`")
-    found = [_on_node(state, task, anchors, node, excluded) for node in nodes]
+    found = [
+        _on_node(state, task, anchors, node, excluded) for node in _common_nodes(state, anchors)
+    ]
     usable = [location for location in found if location.nodes]
     if not usable:
         return found[0]

@@ -6,13 +6,16 @@ from dataclasses import dataclass
 from common.model.service import Service
 from common.model.task import Task
 from common.model.volume import VolumeCopy, VolumeMove, VolumeUser
+from common.service_volumes import volumes_of_service
 from manager.store.state import State
 from manager.store.watch import Changed
 from manager.volumes.claims import (
     active_move,
+    claimed_slots,
     has_options,
     host_of,
     name_of_node,
+    pinned_volume,
     pinned_volumes,
     suits,
     user_of,
@@ -27,6 +30,14 @@ class PlacedTasks:
 
     state: State
     service: Service
+
+    def first_slot(self) -> int:
+        """The lowest slot number to fill. Scaling down removes the highest, so none goes below the oldest data."""
+        volumes = volumes_of_service(self.service, 1)
+        if any(volume.is_per_slot for volume in volumes):
+            return 1
+        slots = (claimed_slots(self.state, self.service, volume.name) for volume in volumes)
+        return min((slot for found in slots for slot in found), default=1)
 
     def holds(self, task: Task) -> bool:
         """Whether the task stays on its node, even if that is drained or unsuitable, until its volumes move."""
@@ -58,8 +69,11 @@ class PlacedTasks:
         return ""
 
     def _copy(self, task: Task) -> VolumeCopy | None:
-        """A copy on the task's node that its slot has claimed."""
+        """A copy on the task's node that its slot has claimed, and that the service still follows."""
         for volume in pinned_volumes(self.service, task):
+            is_outdated = task.spec is not self.service.spec.task_template
+            if is_outdated and pinned_volume(self.service, task.slot, volume.name) is None:
+                continue
             copy = self.state.volumes.claimed(volume.name, user_of(task))
             if copy is not None and copy.node_id == task.node_id and not has_options(copy):
                 return copy

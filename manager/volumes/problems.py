@@ -5,7 +5,6 @@ from dataclasses import dataclass
 from enum import StrEnum
 
 from common.model.volume import StaleReason, VolumeCopy
-from common.service_volumes import slot_of_volume
 from manager.store.state import State
 from manager.volumes.assignments import stale_text
 from manager.volumes.claims import (
@@ -13,8 +12,8 @@ from manager.volumes.claims import (
     host_of,
     is_missing,
     live_users,
+    mounted_volume,
     name_of_node,
-    pinned_volume,
 )
 from manager.volumes.location import missing_text
 
@@ -56,9 +55,7 @@ def copy_state(state: State, copy: VolumeCopy) -> tuple[CopyState, str]:
     if copy.users:
         return CopyState.CURRENT, ""
     services = state.volumes.services_mounting(copy.name)
-    follows = (
-        pinned_volume(one, slot_of_volume(one, copy.name) or 1, copy.name) for one in services
-    )
+    follows = (mounted_volume(one, copy.name) for one in services)
     return CopyState.UNUSED if all(follows) else CopyState.UNPINNED, ""
 
 

@@ -32,7 +32,7 @@ def decide(state: State, copy: VolumeCopy, now: float) -> Verdict:
     if not copy.is_created and not copy.stale:
         return _confirm_or_release(state, copy)
     if copy.node_id not in state.nodes:
-        forget_at = copy.updated_at + REMOVED_NODE_SECONDS if copy.users or copy.stale else now
+        forget_at = copy.updated_at + REMOVED_NODE_SECONDS if _is_worth_remembering(copy) else now
         is_due = forget_at <= now and not copy.move_id
         return (
             Verdict(changes=(_delete(copy),))
@@ -45,6 +45,12 @@ def decide(state: State, copy: VolumeCopy, now: float) -> Verdict:
         users = tuple(user for user in copy.users if user not in dropped)
         return Verdict(changes=(Update(object=changed(copy, users=users)),))
     return _expire(state, copy, now)
+
+
+def _is_worth_remembering(copy: VolumeCopy) -> bool:
+    return (
+        bool(copy.users) if copy.stale is None else copy.stale.reason is not StaleReason.INHERITED
+    )
 
 
 def _delete(copy: VolumeCopy) -> Delete:
@@ -76,18 +82,26 @@ def _handed_over(old: VolumeCopy, new: VolumeCopy) -> tuple[Change, ...]:
 def _expire(state: State, copy: VolumeCopy, now: float) -> Verdict:
     """The source of a move outlasts its week while the copy that replaced it is unavailable."""
     stale = copy.stale
-    if stale is None or stale.reason is not StaleReason.MOVED or stale.is_expired:
+    if stale is None or stale.reason is not StaleReason.MOVED:
         return Verdict()
     if now < stale.since + STALE_SECONDS:
         return Verdict(look_again_at=stale.since + STALE_SECONDS)
-    if any(_may_be_lost(state, other) for other in state.volumes.named(copy.name)):
+    # An agent that is away must not find an old order when it returns.
+    others = state.volumes.named(copy.name)
+    is_expired = _is_ready(state, copy) and not any(_may_be_lost(state, one) for one in others)
+    if is_expired == stale.is_expired:
         return Verdict(look_again_at=now + RECHECK_SECONDS)
-    return Verdict(changes=(Update(object=changed(copy, stale=changed(stale, is_expired=True))),))
+    return Verdict(
+        changes=(Update(object=changed(copy, stale=changed(stale, is_expired=is_expired))),)
+    )
+
+
+def _is_ready(state: State, copy: VolumeCopy) -> bool:
+    node = state.nodes.get(copy.node_id)
+    return node is not None and node.status.state is NodeState.READY
 
 
 def _may_be_lost(state: State, copy: VolumeCopy) -> bool:
     if copy.stale is not None:
         return copy.stale.reason is StaleReason.ABANDONED
-    node = state.nodes.get(copy.node_id)
-    is_away = node is None or node.status.state is NodeState.DOWN
-    return bool(copy.users) and (is_away or is_missing(copy))
+    return is_missing(copy) or not _is_ready(state, copy)

@@ -20,6 +20,7 @@ from manager.volumes.claims import (
     live_users,
     pinned_volume,
     same_directory,
+    single_writers,
     tracks_volumes,
 )
 from manager.volumes.groups import suits_all
@@ -70,6 +71,12 @@ def _about_volume(state: State, service: Service, volume: NamedVolume) -> Iterat
         return
     if is_single(service, volume):
         yield from _about_sharing(state, service, volume)
+        filled = sorted(host_of(state, copy) for copy in copies if has_data(copy))
+        if len(filled) > 1 and not any(single_writers(state, volume.name)):
+            yield (
+                f"volume {volume.name} has separate copies on {and_more(filled)}: service "
+                f"{service.spec.name} reads the one on its node"
+            )
     elif isinstance(service.spec.mode, Replicated) and not _is_tied_to_one_node(service):
         yield (
             f"service {service.spec.name} has {service.spec.mode.replicas} replicas, and every node "
@@ -107,7 +114,7 @@ def _about_sharing(state: State, service: Service, volume: NamedVolume) -> Itera
         first, second = sorted((service.spec.name, other.spec.name))
         both = f"services {first} and {second} mount volume {volume.name}"
         theirs = _claimed_by(other, copies)
-        if own and theirs and not {one.id for one in own} & {one.id for one in theirs}:
+        if own and theirs and own[0] is not theirs[0]:
             hosts = and_more(sorted(host_of(state, copy) for copy in (own[0], theirs[0])))
             yield f"{both} but run on different nodes, {hosts}: each has its own copy"
         elif not any(suits_all((service, other), node) for node in state.nodes.values()):
@@ -115,8 +122,12 @@ def _about_sharing(state: State, service: Service, volume: NamedVolume) -> Itera
 
 
 def _claimed_by(service: Service, copies: Iterable[VolumeCopy]) -> list[VolumeCopy]:
+    """The copies that the service has claimed, that of its lowest slot first."""
     name = service.spec.name
-    return [copy for copy in copies if any(user.service == name for user in copy.users)]
+    slots = {
+        (user.slot, copy.id): copy for copy in copies for user in copy.users if user.service == name
+    }
+    return list({copy.id: copy for _, copy in sorted(slots.items())}.values())
 
 
 def _is_tied_to_one_node(service: Service) -> bool:

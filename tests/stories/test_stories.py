@@ -13,7 +13,7 @@ import pytest
 from tests.stories.telling import Scene, Teller, scenes, written
 from tests.support.world import world
 
-STORIES = sorted(Path(__file__).parent.glob("*.txt"))
+STORIES = sorted(Path(__file__).parent.rglob("*.txt"))
 
 
 @pytest.mark.parametrize("path", STORIES, ids=lambda path: path.stem)

@@ -32,7 +32,7 @@ class _State:
     moves: Mapping[str, AssignedMove] = field(default_factory=dict)
     """Without their images, which have registry credentials."""
     held: Mapping[str, float] = field(default_factory=dict)
-    """The creation time of each claimed volume that this node has had. Only these can be missing."""
+    """The creation time of each claimed or stale volume that this node has had. Only these can be missing."""
     recreated: tuple[str, ...] = ()
     """Volumes that were created after their name was assigned as stale: the assignment is about another copy."""
     left_behind: Mapping[str, AssignedVolume] = field(default_factory=dict)
@@ -120,7 +120,7 @@ class AssignedVolumes:
 
     @property
     def held(self) -> Mapping[str, float]:
-        """The creation time of each claimed volume that this node has had."""
+        """The creation time of each claimed or stale volume that this node has had."""
         return self._state.held
 
     def get(self, name: str) -> AssignedVolume | None:
@@ -182,7 +182,7 @@ class AssignedVolumes:
         held = {
             name: existing[name].created_at if name in existing else before.held[name]
             for name, volume in volumes.items()
-            if volume.is_claimed and (name in existing or name in before.held)
+            if (volume.is_claimed or volume.stale) and (name in existing or name in before.held)
         }
         self._set(
             _State(

@@ -4,7 +4,15 @@ from dataclasses import replace
 
 import pytest
 
-from common.model.volume import MovePhase, MoveProgress, TransferStage, VolumeFacts, VolumeMove
+from common.model.volume import (
+    MovePhase,
+    MoveProgress,
+    Staleness,
+    StaleReason,
+    TransferStage,
+    VolumeFacts,
+    VolumeMove,
+)
 from common.protocol.volume_messages import MoveReports, VolumeInventory
 from manager.dispatcher.volume_reports import inventory_updates, progress_updates
 from manager.volumes.assignments import is_moving_to, volume_assignments
@@ -110,3 +118,26 @@ def test_only_the_target_learns_the_image_and_only_while_it_copies() -> None:
     assert [name for name in state.nodes if is_moving_to(state, running, name)] == ["n2"]
     ended = tracking(db, running, replace(MOVE, phase=MovePhase.FAILED))
     assert not is_moving_to(ended, running, "n2")
+
+
+def test_the_volume_that_a_rollback_needs_is_protected() -> None:
+    renamed = replace(mounting("other"), previous_spec=mounting("data").spec)
+    (volume,) = volume_assignments(tracking(renamed, copy("n1", DB)), "n1").volumes
+    assert (volume.name, volume.services) == ("data", ("db",))
+    assert volume_assignments(tracking(mounting("other"), copy("n1", DB)), "n1").volumes == ()
+
+
+def test_truncated_inventories_cannot_pile_up_records() -> None:
+    state = tracking()
+    for name in ("one", "two"):
+        found = reported(state, "n2", replace(DATA, name=name, was_stale=True), is_truncated=True)
+    assert found == {"two@n2": ()}
+
+
+def test_a_stale_copy_stays_stale_while_it_is_missing_and_not_once_it_is_created_again() -> None:
+    state = tracking(copy("n1", stale=Staleness(reason=StaleReason.MOVED, since=0, successor="n2")))
+    reported(state, "n1", replace(DATA, is_missing=True))
+    reported(state, "n1", DATA)
+    assert state.copies["data@n1"].stale is not None
+    reported(state, "n1", replace(DATA, created_at=2.0))
+    assert state.copies["data@n1"].stale is None

@@ -6,6 +6,7 @@ import pytest
 
 from common.errors import StaleVersionError
 from common.model.volume import MovePhase, Staleness, StaleReason, VolumeMove, VolumeUser
+from common.service_volumes import volumes_of_service
 from manager.store.changes import ClaimVolume, Delete
 from manager.store.snapshot import Copies, pack_snapshot, unpack_snapshot
 from tests.support.builders import NOW, applied
@@ -102,3 +103,8 @@ def test_a_deleted_copy_leaves_no_claim() -> None:
 def test_services_are_found_by_the_names_of_their_slots(name, expected) -> None:
     state = tracking(mounting("v2", name="plain"), mounting("kv1-SLOT", name="slots"))
     assert [service.id for service in state.volumes.services_mounting(name)] == expected
+
+
+@pytest.mark.parametrize("name", ["x" * 50_000, "a/b", "x", "a#"])
+def test_a_name_that_no_node_accepts_is_never_claimed(name) -> None:
+    assert volumes_of_service(mounting(name), 1) == []

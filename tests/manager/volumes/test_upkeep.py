@@ -36,6 +36,12 @@ EXPIRY = {
         2 * WEEK,
         False,
     ),
+    "not while its own node is down": (
+        replace(MOVED, is_expired=True),
+        [copy("n2", DB), new_node("n1", state=NodeState.DOWN)],
+        2 * WEEK,
+        False,
+    ),
     "never an abandoned copy": (replace(MOVED, reason=StaleReason.ABANDONED), [], 99 * WEEK, False),
     "never a replaced copy": (replace(MOVED, reason=StaleReason.REPLACED), [], 99 * WEEK, False),
 }
