@@ -518,7 +518,7 @@ class WorkerNode:
         Raises:
             SystemFailureError: the disk failed.
         """
-        await self._volumes.leave_swarm(is_removed=True)
+        await self._volumes.membership.leave(is_removed=True)
 
     async def forget_tasks(self) -> None:
         """Removes the containers of all tasks, and the agent's state. No agent may run.
@@ -546,7 +546,7 @@ class WorkerNode:
         await self._cluster_networks.forget_cluster()
         StateFile(self._state_path).clear()
         lease_file(self._state_path).unlink(missing_ok=True)
-        await self._volumes.leave_swarm(is_removed=False)
+        await self._volumes.membership.leave(is_removed=False)
         if failures:
             raise SystemFailureError(f"{len(failures)} containers cannot be removed: {failures[0]}")
 

@@ -66,7 +66,7 @@ class VolumeSync:
         for move_id, target in self._targets.items():
             target.move = self._moves.get(move_id, target.move)
         self._is_reporting = True
-        self._volumes.assign(self._node_id, message)
+        self._volumes.membership.assign(self._node_id, message)
 
     async def report(self, channel: Channel) -> Never:
         """Sends the inventory and the progress of moves during a session, once its manager has sent assignments."""
@@ -147,12 +147,12 @@ class VolumeSync:
         self._start(
             [move for move in moves.values() if move.source_id == self._node_id], group, links
         )
-        await self._volumes.save_assignments()
+        await self._volumes.membership.save()
         if ended:
             await asyncio.wait(ended)
         is_done = True
         try:
-            await self._volumes.end_moves(keeps_unlisted=True)
+            await self._volumes.membership.end_moves(keeps_unlisted=True)
         except SwarmdError as error:
             _log.warning("cannot complete a move: %s", error)
             is_done = False

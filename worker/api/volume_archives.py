@@ -49,12 +49,15 @@ class VolumeArchives:
     async def import_(self, request: web.Request) -> web.Response:
         """``POST /volumes/{name}/import``: creates the volume or fills an empty one, all or nothing."""
         name = request.match_info["name"]
-        await self._volumes.check_install(self._record(name))
-        async with self._imports, self._volumes.staging(f"import-{secrets.token_hex(8)}") as staged:
+        await self._volumes.staging.check_install(self._record(name))
+        async with (
+            self._imports,
+            self._volumes.staging.directory(f"import-{secrets.token_hex(8)}") as staged,
+        ):
             async with a_helper(TreeOrder(work=Work.IMPORT_VOLUME, path=staged)) as helper:
                 await helper.feed(aiter(request.content.iter_any()))
                 await helper.end()
-            await self._volumes.install(staged, self._record(name))
+            await self._volumes.staging.install(staged, self._record(name))
         return json_response({"Name": name}, status=201)
 
     def _record(self, name: str) -> Volume:

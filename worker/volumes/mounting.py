@@ -26,7 +26,7 @@ _SECRET_WORDS = ("password=", "pass=")
 
 
 class MountOptions:
-    """Implements ``worker.volumes.local.Mounting`` in the calling thread's mount namespace. Its methods block."""
+    """Implements ``worker.volumes.disk.Mounting`` in the calling thread's mount namespace. Its methods block."""
 
     def mount(self, options: Mapping[str, str], directory: str) -> None:
         """Mounts the options on a directory; does nothing for a volume without options.

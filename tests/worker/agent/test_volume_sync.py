@@ -83,12 +83,12 @@ async def test_an_assigned_volume_is_not_pruned_until_the_node_leaves(tmp_path):
     async with volume_nodes(tmp_path) as (a, *_):
         await a.volumes.create("db")
         a.assign(CLAIMED)
-        await a.volumes.save_assignments()
+        await a.volumes.membership.save()
         await a.restart()
         assert await pruned(a) == ()
         assert status(a) == {"State": "current", "Services": ["pg"]}
 
-        await a.volumes.leave_swarm(is_removed=False)
+        await a.volumes.membership.leave(is_removed=False)
         await a.restart()
         assert await pruned(a) == ("db",)
 
@@ -100,8 +100,8 @@ async def test_a_removed_node_keeps_its_copies_as_stale_until_a_manager_assigns_
     async with volume_nodes(tmp_path) as (a, *_):
         await a.volumes.create("db")
         a.assign(assigned)
-        await a.volumes.leave_swarm(is_removed=True)
-        await a.volumes.leave_swarm(is_removed=False)
+        await a.volumes.membership.leave(is_removed=True)
+        await a.volumes.membership.leave(is_removed=False)
         await a.restart()
         a.assign()
         assert (await pruned(a), status(a)["State"]) == ((), "stale")
@@ -123,7 +123,7 @@ async def test_registry_credentials_are_not_stored(tmp_path):
     )
     async with volume_nodes(tmp_path) as (a, *_):
         a.assign(move)
-        await a.volumes.save_assignments()
+        await a.volumes.membership.save()
     stored = (a.directory / "agent" / "volumes").read_bytes()
     assert b"m1" in stored
     assert b"hunter2" not in stored
@@ -231,4 +231,4 @@ async def test_an_import_does_not_replace_a_stale_copy(tmp_path):
         a.write("db", "rows")
         a.assign(STALE)
         with pytest.raises(ConflictError, match="not empty"):
-            await a.volumes.check_install(Volume(name="db", created_at=1.0))
+            await a.volumes.staging.check_install(Volume(name="db", created_at=1.0))

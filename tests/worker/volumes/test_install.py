@@ -12,9 +12,9 @@ RECORD = Volume(name="db", created_at=7.0, labels={"a": "1"})
 
 
 async def install(volumes, record=RECORD, data=b"new"):
-    async with volumes.staging("key") as staged:
+    async with volumes.staging.directory("key") as staged:
         write(staged, "file", data)
-        await volumes.install(staged, record)
+        await volumes.staging.install(staged, record)
 
 
 async def test_an_installed_volume_survives_a_restart(tmp_path):

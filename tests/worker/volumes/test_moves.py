@@ -123,7 +123,7 @@ async def test_the_final_pass_waits_until_the_source_is_frozen(tmp_path):
         await send(control, Request(move_id="m1", volume="db"))
         await receive(control, SourceStatus)
         at(SYNCING, a)
-        await a.volumes.save_assignments()
+        await a.volumes.membership.save()
         assert not b.volumes.find("db")
 
         a.write("db", "written during shutdown")
@@ -142,7 +142,7 @@ async def test_the_source_stays_frozen_across_a_restart_until_the_move_ends(tmp_
         with pytest.raises(UnavailableError, match="being moved"), a.volumes.writing(["db"]):
             pass
         with pytest.raises(ConflictError, match="being moved"):
-            await a.volumes.check_install(Volume(name="db", created_at=1.0))
+            await a.volumes.staging.check_install(Volume(name="db", created_at=1.0))
         a.assign()
         await a.run_container("mine", "db", is_task=False)
 
@@ -152,7 +152,7 @@ async def test_a_source_with_a_full_disk_is_frozen_across_a_restart(tmp_path):
     async with volume_nodes(tmp_path) as (a, b, _):
         await a.volumes.create("db")
         a.assign(claimed)
-        await a.volumes.save_assignments()
+        await a.volumes.membership.save()
         (a.directory / "agent" / "volumes.new").symlink_to("/dev/full")
         a.assign(claimed, replace(MOVE, phase=SYNCING))
         at(SYNCING, b)
@@ -162,7 +162,7 @@ async def test_a_source_with_a_full_disk_is_frozen_across_a_restart(tmp_path):
         with pytest.raises(UnavailableError, match="being moved"):
             await a.run_container("mine", "db", is_task=False)
         a.assign(claimed)
-        await a.volumes.save_assignments()
+        await a.volumes.membership.save()
         await a.restart()
         await a.run_container("mine", "db", is_task=False)
         assert a.volumes.assigned.get("db") == claimed
@@ -337,7 +337,7 @@ async def test_a_hostile_node_gets_nothing(tmp_path, node_id, request_):
         for name in ("db", "secret"):
             await a.volumes.create(name)
         a.assign(MOVE, ended, others)
-        b.volumes.assign("b", VolumeAssignments(moves=(MOVE,)))
+        b.volumes.membership.assign("b", VolumeAssignments(moves=(MOVE,)))
         hostile = c if node_id == "c" else b
         stream = await (hostile.direct("a", "a") if node_id else b.relayed("m1"))
 

@@ -139,7 +139,7 @@ class MoveTarget:
             raise ConflictError("the target node restarted during the move")
         for name in self.move.volumes:
             try:
-                await self._volumes.check_install(
+                await self._volumes.staging.check_install(
                     Volume(name=name, created_at=0.0, move_id=self.move.id)
                 )
             except ConflictError as error:
@@ -147,7 +147,7 @@ class MoveTarget:
         await self._begin_copying()
         await self._pull_images()
         for number, name in enumerate(self.move.volumes):
-            directory = self._volumes.staging(f"{self.move.id}-{number}")
+            directory = self._volumes.staging.directory(f"{self.move.id}-{number}")
             self._staged[name] = await staging.enter_async_context(directory)
 
     async def _begin_copying(self) -> None:
@@ -321,7 +321,7 @@ class MoveTarget:
                 is_kept=True,
                 move_id=self.move.id,
             )
-            await self._volumes.install(self._staged[name], volume)
+            await self._volumes.staging.install(self._staged[name], volume)
 
     def _on_progress(self, name: str, progress: Progress) -> None:
         self._trees[name] = progress

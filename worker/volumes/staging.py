@@ -1,0 +1,90 @@
+"""Staging directories for moves and imports, and their atomic installation as volumes."""
+
+from collections.abc import AsyncIterator, Sequence
+from contextlib import asynccontextmanager
+from typing import Protocol
+
+from common.aio.isolated_task import run_whole
+from common.errors import ConflictError
+from worker.volumes.disk import Content, VolumeDisk
+from worker.volumes.records import VolumeRecords, on_disk
+from worker.volumes.volume import Volume, check_name
+
+
+class VolumeUsers(Protocol):
+    """The containers that use the volumes."""
+
+    def running(self, name: str) -> Sequence[str]:
+        """The running containers that use a volume."""
+        ...
+
+    def is_idle(self, name: str) -> bool:
+        """Whether no container runs with the volume, and nothing is being copied into it."""
+        ...
+
+
+class Staging:
+    """A tree is written to a ``directory``, and becomes a volume through ``install``."""
+
+    def __init__(self, disk: VolumeDisk, records: VolumeRecords, users: VolumeUsers) -> None:
+        self._disk, self._records, self._users = disk, records, users
+
+    @asynccontextmanager
+    async def directory(self, key: str) -> AsyncIterator[str]:
+        """An empty directory on the volumes' file system, for ``install``; removed on exit and at start-up.
+
+        ``key`` is part of a file name; a second context with the same key waits for the first.
+
+        Raises:
+            SystemFailureError: the disk failed.
+        """
+        async with self._records.lock(f".{key}"):
+            try:
+                yield await run_whole(on_disk(self._disk.stage, key))
+            finally:
+                await run_whole(on_disk(self._disk.unstage, key))
+
+    async def check_install(self, volume: Volume) -> None:
+        """Checks that ``install`` would accept the volume now.
+
+        Raises:
+            InvalidInputError: the name is invalid.
+            ConflictError: the existing volume of that name cannot be replaced.
+            SystemFailureError: the disk failed.
+        """
+        name = volume.name
+        check_name(name)
+        if not volume.move_id:
+            self._records.refuse_moving(name, "import")
+        existing = self._records.find(name)
+        if existing is None:
+            return
+        if existing.move_id:
+            raise ConflictError(f"volume {name} belongs to a move whose outcome is not known yet")
+        if existing.options:
+            raise ConflictError(f"volume {name} already exists and has driver options")
+        if not self._users.is_idle(name):
+            raise ConflictError(
+                f"volume {name} is in use - [{', '.join(self._users.running(name))}]"
+            )
+        if volume.move_id and self._records.assigned.is_replaceable(name):
+            return
+        if (await on_disk(self._disk.contents, (name,)))[name] is Content.DATA:
+            raise ConflictError(f"volume {name} already exists and is not empty")
+
+    async def install(self, staged: str, volume: Volume) -> None:
+        """Makes a staging directory the volume with this record, atomically and durably.
+
+        It replaces an empty volume, and for a move also a replaceable stale copy, unless a running container uses it.
+        After a crash either the old volume or the new one exists. Cancellation waits until it has finished.
+
+        Raises:
+            InvalidInputError: the name is invalid.
+            ConflictError: the existing volume of that name cannot be replaced.
+            SystemFailureError: the disk failed.
+        """
+        async with self._records.lock(volume.name):
+            check_name(volume.name)
+            await self._records.reload(volume.name)
+            await self.check_install(volume)
+            await run_whole(self._records.install(staged, volume))
