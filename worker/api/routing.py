@@ -11,7 +11,7 @@ from worker.api.archive import Archive
 from worker.api.attach import Attach
 from worker.api.build import Builds
 from worker.api.buildkit.client_context import KeptContexts
-from worker.api.buildkit.control import BuildKit
+from worker.api.buildkit.endpoints import BuildKitEndpoints
 from worker.api.commit import Commits
 from worker.api.containers import Containers
 from worker.api.exec import Execs
@@ -63,14 +63,14 @@ def routes(
     contexts = Contexts(images)
     kept = KeptContexts(parts.build_contexts)
     builds = Builds(parts.builder, contexts, kept, clock, events)
-    buildkit = BuildKit(parts.builder, contexts, kept, clock)
+    buildkit = BuildKitEndpoints(parts.builder, contexts, kept, clock)
     return [
         web.post("/build", builds.build),
         web.post("/build/cancel", builds.cancel),
         web.post("/build/session", builds.sessions.serve),
         web.post("/build/prune", builds.prune),
-        web.post("/grpc", buildkit.serve),
-        web.post("/session", buildkit.sessions.serve),
+        web.post("/grpc", buildkit.grpc),
+        web.post("/session", buildkit.session),
         web.get("/images/json", image.list, allow_head=False),
         web.post("/images/create", image.create),
         web.post("/images/load", image.load),

@@ -7,13 +7,15 @@ import shutil
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
 from pathlib import Path
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from common.dockerignore import dockerignore_patterns
-from worker.api.buildkit.session import Session
 from worker.build.context.synced import SyncedFiles
 from worker.build.interfaces import Progress, Step
 from worker.images.spool import in_thread
+
+if TYPE_CHECKING:
+    from worker.api.buildkit.session import Session  # loads gRPC
 
 CONTEXTS_MAX: Final = 16
 """Directories that are kept for the next build; of more, those go that were used the longest time ago."""
@@ -66,7 +68,7 @@ class ClientContext:
 
     def __init__(
         self,
-        session: Session,
+        session: "Session",
         directory: str,
         dockerfiles: str,
         tree: SyncedFiles,

@@ -1,0 +1,40 @@
+"""A feature that is not in use costs no memory: the daemon imports its modules on first use."""
+
+import subprocess
+import sys
+
+PROGRAM = """
+import asyncio, random, sys
+from pathlib import Path
+
+import cli.swarmd.main
+from common.clock import SystemClock
+from common.events import EventLog
+from worker.node import WorkerNode, WorkerOptions
+
+async def assemble():
+    root, clock = Path(sys.argv[1]), SystemClock()
+    options = WorkerOptions(
+        data_root=root / "data", exec_root=root / "run", cgroup_parent="/idle", bridge="idle0", version="0"
+    )
+    worker = WorkerNode(options, EventLog(clock), clock, random.Random(0))
+    assert worker.routes() and worker.volume_sync
+
+asyncio.run(assemble())
+print(*sys.modules)
+"""
+LOADED_ON_FIRST_USE = {
+    "google.protobuf", "grpclib", "h2", "worker.api.buildkit.control", "worker.api.buildkit.session",
+    "worker.volumes.moves.source", "worker.volumes.moves.target", "worker.volumes.transfer.session", "xxhash",
+    "worker.containerfs.volume_export", "worker.containerfs.volume_import",
+}  # fmt: skip
+NEVER_LOADED = {"cli.lab", "cli.swarmctl", "click", "pyroute2", "rich"}
+
+
+def test_an_idle_daemon_has_not_imported_unused_features(tmp_path):
+    command = [sys.executable, "-c", PROGRAM, tmp_path]
+    loaded = set(
+        subprocess.run(command, check=True, stdout=subprocess.PIPE, text=True).stdout.split()
+    )
+    assert "worker.api.routing" in loaded
+    assert loaded & (LOADED_ON_FIRST_USE | NEVER_LOADED) == set()

@@ -1,0 +1,41 @@
+"""Handlers of ``POST /grpc`` and ``POST /session``. The first request loads gRPC and protobuf, which take 5 MiB."""
+
+import asyncio
+import importlib
+from typing import TYPE_CHECKING
+
+from aiohttp import web
+
+from common.clock import Clock
+from worker.api.buildkit.client_context import KeptContexts
+from worker.build.context.contexts import Contexts
+from worker.build.interfaces import Builder
+
+if TYPE_CHECKING:
+    from worker.api.buildkit.control import BuildKit
+
+
+class BuildKitEndpoints:
+    """Passes requests to one ``BuildKit``, which is created on first use."""
+
+    def __init__(
+        self, builder: Builder, contexts: Contexts, kept: KeptContexts, clock: Clock
+    ) -> None:
+        self._arguments = (builder, contexts, kept, clock)
+        self._buildkit: BuildKit | None = None
+
+    async def grpc(self, request: web.Request) -> web.StreamResponse:
+        """``POST /grpc``."""
+        return await (await self._load()).serve(request)
+
+    async def session(self, request: web.Request) -> web.StreamResponse:
+        """``POST /session``."""
+        return await (await self._load()).sessions.serve(request)
+
+    async def _load(self) -> "BuildKit":
+        if self._buildkit is None:  # in a thread: the import would stall Raft and heartbeats
+            await asyncio.to_thread(importlib.import_module, "worker.api.buildkit.control")
+        from worker.api.buildkit.control import BuildKit  # noqa: PLC0415 - see the module
+
+        self._buildkit = self._buildkit or BuildKit(*self._arguments)
+        return self._buildkit
