@@ -43,6 +43,8 @@ def without_kept_back(value: Any) -> Any:
                 unlock_key="",
                 longest_cert_seconds=DEFAULT_CERT_EXPIRY_SECONDS,
                 has_had_ingress=False,
+                features=(),
+                has_adopted_volumes=False,
             )
         case Node():
             description = replace(
@@ -51,14 +53,27 @@ def without_kept_back(value: Any) -> Any:
                 wireguard_key=b"",
                 disk_fault="",
                 image_port=0,
+                features=(),
             )
-            return replace(value, description=description, number=0, spec_version=0)
+            return replace(
+                value,
+                description=description,
+                number=0,
+                spec_version=0,
+                has_abandoned_volumes=False,
+            )
         case Task():
             ports = value.status.port_status and replace(value.status.port_status, at_addresses=())
             status = replace(value.status, places=(), port_status=ports)
             spec = with_registry_auth(value.spec, "")
             return replace(
-                value, networks=(), why_stopped="", update_order=None, status=status, spec=spec
+                value,
+                networks=(),
+                why_stopped="",
+                update_order=None,
+                status=status,
+                spec=spec,
+                waits_for_writers=False,
             )
         case Service():
             spec, previous = without_kept_back(value.spec), without_kept_back(value.previous_spec)

@@ -27,6 +27,7 @@ _NAMING: Final[Mapping[str, Mapping[str, str]]] = {
     "volume": {
         "volume*": "inspect rm",
         "swarm-volume node": "move use",
+        "swarm-volume": "export import",
         "": "create ls prune",
     },
     "network": {

@@ -8,7 +8,7 @@ import pytest
 
 from common.engine_api.http import LIST_PART_ITEMS
 from common.model.container_spec import ContainerSpec, Mount
-from common.model.node import NodeState, NodeStatus
+from common.model.node import NodeState, NodeStatus, node_name
 from common.model.service import Service, ServiceSpec
 from common.model.task import TaskSpec, TaskState
 from manager.orchestrator.node_loss import NOT_REPLACED
@@ -119,7 +119,8 @@ async def test_says_why_a_task_with_a_volume_is_not_replaced(swarm: ApiSwarm) ->
     assert "Err" not in (await swarm.get(f"/tasks/{task.id}"))["Status"]
     down = replace(swarm.store.state.nodes[NODE_ID], status=NodeStatus(state=NodeState.DOWN))
     await swarm.store.propose([Update(object=down)])
-    assert (await swarm.get(f"/tasks/{task.id}"))["Status"]["Err"] == NOT_REPLACED
+    shown = (await swarm.get(f"/tasks/{task.id}"))["Status"]["Err"]
+    assert shown == f"{NOT_REPLACED}: volume data is on node {node_name(down)}"
 
 
 async def test_there_is_no_such_task(swarm: ApiSwarm) -> None:
