@@ -20,16 +20,18 @@ from aiohttp.typedefs import Middleware
 
 from common.engine_api.hijack import Hijacked, hijacked_response, take_over
 from common.errors import UnavailableError
-from common.model.node import NodeState
+from common.model.node import NodeState, node_name
 from common.protocol.byte_stream import ByteStream
 from manager.api.interfaces import SwarmNode
 from manager.api.manager_access import manager_of
+from manager.api.volumes import forget_on_removed_node
 
 NODE: Final = "X-Swarmd-Node"
 SELF: Final = "self"
 _OF_A_NODE: Final = re.compile(
     r"(/v\d+\.\d+)?/(containers|exec|images|volumes|networks|events|info|version|commit|build|system|_ping)(/|$)"
 )
+_VOLUME: Final = re.compile(r"(/v\d+\.\d+)?/volumes/(?P<name>[^/]+)")
 _PER_CONNECTION: Final = frozenset(
     {"connection", "keep-alive", "transfer-encoding", "expect", NODE.lower()}
 )
@@ -50,11 +52,14 @@ def node_proxy(node: SwarmNode) -> Middleware:
         if wanted == node.node_id:
             return await handler(request)
         manager = manager_of(node)
+        volume = _VOLUME.fullmatch(request.path) if request.method == "DELETE" else None
+        if volume and await forget_on_removed_node(manager.store, volume["name"], wanted):
+            return web.Response(status=204)
         found = manager.store.state.find_node(wanted)
         if found.id == node.node_id:
             return await handler(request)
         if found.status.state in (NodeState.DOWN, NodeState.DISCONNECTED):
-            raise UnavailableError(f"node {wanted} is {found.status.state.value}")
+            raise UnavailableError(f"node {node_name(found)} is {found.status.state.value}")
         return await proxied(request, await manager.tunnels.open(found.id))
 
     return proxy

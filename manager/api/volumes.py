@@ -14,13 +14,15 @@ from common.engine_json import parse
 from common.errors import ConflictError, InvalidInputError, NotFoundError
 from common.ids import id_source
 from common.model.fields import called
+from common.model.node import node_name
 from common.model.volume import MovePhase, VolumeCopy, VolumeMove
 from manager.api.interfaces import SwarmNode
 from manager.api.manager_access import manager_of, state_of
 from manager.api.parse.raw import body_object
 from manager.api.version_check import update_in_sequence
-from manager.store.changes import Change
+from manager.store.changes import Change, Delete
 from manager.store.state import State
+from manager.store.store import Store
 from manager.volume_moves import requests, transitions
 from manager.volumes.claims import active_move, host_of, live_users, name_of_node, tracks_volumes
 from manager.volumes.problems import copy_state, services_of
@@ -118,6 +120,20 @@ class Volumes:
         state = state_of(self._node)
         service = state.find_service(request.match_info["id"])
         return json_response({"Warnings": service_warnings(state, service)})
+
+
+async def forget_on_removed_node(store: Store, name: str, node: str) -> bool:
+    """``volume rm`` for a node that was removed, by its name or id: deletes the record. False if there is none."""
+    state = store.state
+    gone = [
+        Delete(table="volume", id=copy.id, basis=copy.version)
+        for copy in state.volumes.named(name)
+        if copy.node_id not in state.nodes and node in (copy.node_id, copy.node_name)
+    ]
+    if not gone or any(node_name(one) == node for one in state.nodes.values()):
+        return False
+    await store.propose(gone)
+    return True
 
 
 async def _body(request: web.Request, state: State) -> _Request:

@@ -112,13 +112,14 @@ def plan(state: State, group: VolumeGroup, cause: MoveCause, now: float) -> Plan
         return Plan()
     obstacle = source_obstacle(state, group)
     failures: list[str] = []
-    refusals: list[str] = []
+    refusals: list[tuple[bool, str]] = []
     has_room = False
     for node in _by_load(state, group):
         why = why_not_ready(node) or target_obstacle(state, group, node, staying)
         has_room = has_room or (not why and _has_usable_copies(state, group, node))
+        is_unsuitable = bool(why)  # the nodes that would do but for a copy are named first
         if why := why or copy_obstacle(state, group, node) or obstacle:
-            refusals.append(f"{node_name(node)}: {why}")
+            refusals.append((is_unsuitable, f"{node_name(node)}: {why}"))
         elif failure := _recent_failure(state, group, node, now):
             failures.append(failure)
         else:
@@ -127,7 +128,9 @@ def plan(state: State, group: VolumeGroup, cause: MoveCause, now: float) -> Plan
         return Plan(blocked=failures[0])
     if has_room and can_use_other_copies(group):
         return Plan(leaves_data=True)
-    shown = "; ".join(sorted(refusals)[:REASONS_MAX]) or "there is no other node"
+    shown = (
+        "; ".join(text for _, text in sorted(refusals)[:REASONS_MAX]) or "there is no other node"
+    )
     more = f"; {len(refusals) - REASONS_MAX} more" if len(refusals) > REASONS_MAX else ""
     return Plan(blocked=obstacle or f"no other node can take it ({shown}{more})")
 

@@ -163,7 +163,7 @@ def _check_usable(state: State, name: str, node: Node, *, may_be_empty: bool) ->
         )
     if chosen is not None and (is_missing(chosen) or has_options(chosen)):
         raise ConflictError(f"the content of volume {name} is not on node {host}")
-    if chosen is not None and may_be_empty and has_data(chosen):
+    if chosen is not None and may_be_empty and chosen.facts is not None and has_data(chosen):
         raise ConflictError(
             f"volume {name} on node {host} is not empty",
             hint=f"leave out --empty, or remove it first with `swarmctl volume rm --node {host} {name}`",

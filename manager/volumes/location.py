@@ -36,7 +36,8 @@ from manager.volumes.obstacles import copy_obstacle, source_obstacle, unsuitable
 NEIGHBOURS_MAX = 64
 """How many services that are connected by shared volumes a first placement considers."""
 _WAYS_OUT = {
-    DOWN: ": bring it back, or start without the data with `swarmctl node rm {}`",
+    DOWN: ": bring it back, choose another copy with `swarmctl volume use`, "
+    "or start without the data with `swarmctl node rm {}`",
     DRAINED: ": make it active again, or move the data with `swarmctl node drain {}`",
 }
 

@@ -46,11 +46,16 @@ def copy_obstacle(state: State, group: VolumeGroup, target: Node) -> str:
     for name in group.names:
         if any(_arrives(move, group, target) for move in state.volumes.moves_of(name)):
             return f"another copy of volume {name} is moving there"
+        if user := next(filter(may_run, tasks_mounting(state, target.id, (name,))), None):
+            return f"service {user.service_name} runs there with its own copy of volume {name}"
         copy = state.volumes.copy(name, target.id)
         if copy is None or (copy.stale is not None and copy.stale.reason is StaleReason.MOVED):
             continue
         if copy.users or copy.stale or copy.move_id or has_data(copy) or has_options(copy):
-            return f"it has {'a stale' if copy.stale else 'its own'} copy of volume {name}"
+            removal = f"swarmctl volume rm --node {node_name(target)} {name}"
+            return (
+                f"it has {'a stale' if copy.stale else 'its own'} copy, which `{removal}` removes"
+            )
     return ""
 
 

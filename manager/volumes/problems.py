@@ -4,6 +4,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from enum import StrEnum
 
+from common.model.node import NodeState
 from common.model.volume import StaleReason, VolumeCopy
 from manager.store.state import State
 from manager.volumes.assignments import stale_text
@@ -14,6 +15,7 @@ from manager.volumes.claims import (
     live_users,
     mounted_volume,
     name_of_node,
+    same_directory,
 )
 from manager.volumes.location import missing_text
 
@@ -90,9 +92,16 @@ def _problem(state: State, copy: VolumeCopy) -> tuple[str, str, str] | None:
             f"its service started on {stale.successor} without the data on {host}: choose the copy "
             f"to keep with `swarmctl volume use {copy.name} NODE`"
         )
+        if copy.node_id not in state.nodes:
+            reason += f" ({host} has to join again for that)"
         return "volume-abandoned", f"stale on {host}", reason
     if stale is None and is_missing(copy):
         return "volume-missing", "missing", missing_text(state, copy)
+    node = state.nodes.get(copy.node_id)
+    is_down = node is not None and node.status.state is NodeState.DOWN
+    if is_down and copy.users and same_directory(state, copy) is not None:
+        reason = f"its host has joined as a new node: `swarmctl node rm {copy.node_id}` gives that one the volume"
+        return "volume-rejoined", f"waits for {host_of(state, copy)}", reason
     if copy.blocked:
         return "volume-blocked", f"cannot leave {host_of(state, copy)}", copy.blocked
     return None

@@ -75,7 +75,7 @@ def _on_rejoined_host(state: State, copy: VolumeCopy) -> VolumeCopy | None:
 
 
 def _handed_over(old: VolumeCopy, new: VolumeCopy) -> tuple[Change, ...]:
-    stale = None if new.users or new.move_id else old.stale
+    stale = None if new.users or new.move_id else new.stale or old.stale
     return _delete(old), Update(object=changed(new, users=(*old.users, *new.users), stale=stale))
 
 

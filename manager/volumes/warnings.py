@@ -7,7 +7,7 @@ from common.model.node import Node, node_name
 from common.model.service import Replicated, Service
 from common.model.volume import VolumeCopy
 from common.service_volumes import NamedVolume, volumes_of_service
-from common.volume_labels import PIN
+from common.volume_labels import PIN, keeps_anonymous_volumes
 from common.wording import and_more
 from manager.store.state import State
 from manager.volumes.claims import (
@@ -18,6 +18,7 @@ from manager.volumes.claims import (
     is_abandoned,
     is_single,
     live_users,
+    may_run,
     pinned_volume,
     same_directory,
     single_writers,
@@ -34,7 +35,20 @@ def service_warnings(state: State, service: Service) -> list[str]:
     """What the user may not expect of the service's volumes."""
     volumes = volumes_of_service(service, 1) if tracks_volumes(state) else []
     found = [text for volume in volumes for text in _about_volume(state, service, volume)]
-    return found[:WARNINGS_MAX]
+    return [*_about_anonymous(state, service), *found][:WARNINGS_MAX]
+
+
+def _about_anonymous(state: State, service: Service) -> list[str]:
+    if not keeps_anonymous_volumes(service.spec.labels):
+        return []
+    nodes = (
+        state.nodes.get(task.node_id)
+        for task in state.tasks_of_service(service.id)
+        if may_run(task)
+    )
+    left = sorted({node_name(one) for one in nodes if one and not suits_all((service,), one)})
+    loss = "any anonymous volumes stay there, and it gets empty ones"
+    return [f"service {service.spec.name} leaves {and_more(left)}: {loss}"] if left else []
 
 
 def abandonment_warnings(state: State, node: Node) -> list[str]:
@@ -83,9 +97,19 @@ def _about_volume(state: State, service: Service, volume: NamedVolume) -> Iterat
             f"has its own copy of volume {volume.name}: use shared storage, put {{{{.Task.Slot}}}} in "
             f"its name, or set the label {PIN}=false if it is a cache"
         )
+    if not is_single(service, volume) and (hosts := _excluded_hosts(state, service, copies)):
+        yield (
+            f"volume {volume.name} has data on {and_more(hosts)}, which the constraints exclude: it "
+            "stays there unless a replica takes it to a node without a copy"
+        )
     for copy in _claimed_by(service, copies):
         if is_abandoned(state, copy):
             yield _loss(state, copy)
+
+
+def _excluded_hosts(state: State, service: Service, copies: Iterable[VolumeCopy]) -> list[str]:
+    nodes = (state.nodes.get(copy.node_id) for copy in copies if has_data(copy))
+    return sorted(node_name(node) for node in nodes if node and not suits_all((service,), node))
 
 
 def _about_options(state: State, volume: NamedVolume, copies: list[VolumeCopy]) -> Iterator[str]:

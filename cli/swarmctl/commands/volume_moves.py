@@ -1,6 +1,7 @@
 """swarmctl volume move and use: change the node on which services find a volume."""
 
 from typing import Any, Final
+from urllib.parse import quote
 
 import click
 
@@ -56,7 +57,7 @@ def use(volume: str, node: str, *, empty: bool) -> None:
     The copies on other nodes become stale.
     """
     body = {"Node": node_id(node), "Empty": empty}
-    show_warnings(_post(current_client(), f"/swarmd/volumes/{volume}/use", body))
+    show_warnings(_post(current_client(), f"/swarmd/volumes/{quote(volume, safe='')}/use", body))
     echo(volume)
 
 

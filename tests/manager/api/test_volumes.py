@@ -5,8 +5,11 @@ from dataclasses import replace
 import pytest
 
 from common.model.node import NodeState
+from common.volume_labels import KEEP_ANONYMOUS
+from manager.api.volumes import forget_on_removed_node
 from manager.store.changes import Update
 from tests.support.api_swarm import ApiSwarm, service_body
+from tests.support.builders import task
 from tests.support.volume_builders import DB, TRACKING, copy, mounting, new_node
 
 MOVE = "/swarmd/volumes/data/move"
@@ -87,3 +90,19 @@ async def test_giving_up_a_node_says_which_volume_will_be_empty(swarm: ApiSwarm,
         answer = await swarm.call("POST", f"/nodes/n1/update?version={version}", json=spec)
     text = "the data of volume data stays on n1: the volume will be empty when db starts on another node"
     assert answer == (200, {"Warnings": [text]})
+
+
+async def test_the_record_of_a_copy_on_a_removed_node_can_be_deleted(swarm: ApiSwarm) -> None:
+    await swarm.add(copy("gone", node_name="w9"), copy("former", node_name="n1"))
+    assert not await forget_on_removed_node(swarm.store, "data", "n1")
+    assert await forget_on_removed_node(swarm.store, "data", "w9")
+    assert await forget_on_removed_node(swarm.store, "data", "former")
+    assert list(swarm.store.state.copies) == ["data@n1"]
+
+
+async def test_a_service_that_leaves_its_anonymous_volumes_gets_a_warning(swarm: ApiSwarm) -> None:
+    app = mounting(name="app", constraints=["node.id==n2"])
+    app = replace(app, spec=replace(app.spec, labels={KEEP_ANONYMOUS: "true"}))
+    await swarm.add(app, task(of=app, node_id="n1"))
+    (warning,) = (await swarm.get("/swarmd/services/app/warnings"))["Warnings"]
+    assert warning.startswith("service app leaves n1: any anonymous volumes stay there")

@@ -62,8 +62,14 @@ TARGETS = {
     ),
     "has a full disk": ([large("n2", disk_fault="almost full")], "almost full"),
     "is old": ([node("n2")], "it runs a release that cannot move volumes"),
-    "has data of that name": ([copy("n2")], "it has its own copy of volume data"),
-    "has abandoned data": ([copy("n2", stale=ABANDONED)], "it has a stale copy of volume data"),
+    "has data of that name": (
+        [copy("n2")],
+        "it has its own copy, which `swarmctl volume rm --node n2 data` removes",
+    ),
+    "has abandoned data": (
+        [copy("n2", stale=ABANDONED)],
+        "it has a stale copy, which `swarmctl volume rm --node n2 data` removes",
+    ),
 }
 
 
