@@ -483,7 +483,7 @@ class WorkerNode:
     async def run_agent(
         self, node_id: str, connect: Connect, blobs: NodeBlobs, sources: "SourceLinks"
     ) -> Never:
-        """Runs the agent until cancelled; containers go on. ``blobs`` and ``sources`` lead to other nodes."""
+        """Runs the agent until cancelled; containers keep running. ``blobs`` and ``sources`` lead to other nodes."""
         async with self._cluster_networks.dataplane(node_id) as dataplane:
             machine = AgentDependencies(
                 containers=self._engine,

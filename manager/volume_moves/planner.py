@@ -235,11 +235,18 @@ def _by_load(state: State, group: VolumeGroup) -> list[Node]:
 
 
 def _recent_failure(state: State, group: VolumeGroup, target: Node, now: float) -> str:
-    """A failed move that rules out the target for now. One that stopped the users rules out every target."""
+    """A failed move that rules out the target for now. One that stopped the users rules out every target.
+
+    Only automatic attempts count, and only since the user last changed the node or one of the services.
+    """
+    source = state.nodes[group.node_id]
+    since = max(one.spec_version for one in (source, *group.services))
     failed = [
         move
         for move in state.volumes.moves_of(group.names[0])
         if move.phase is MovePhase.FAILED
+        and move.cause is not MoveCause.USER
+        and move.version > since
         and move.source_id == group.node_id
         and (move.target_id == target.id or move.stopped_at)
         and now - move.ended_at < FAILURE_WINDOW_SECONDS

@@ -81,9 +81,24 @@ def test_a_drain_whose_only_candidate(objects, why) -> None:
     assert found == (blocked if why else Plan(target_id="n2"))
 
 
+FAILED = replace(
+    MOVE, version=50, cause=MoveCause.DRAIN, phase=MovePhase.FAILED, ended_at=NOW, error="disk full"
+)
+
+
+@pytest.mark.parametrize(
+    "earlier",
+    [[replace(FAILED, cause=MoveCause.USER)], [FAILED, replace(large("n1"), spec_version=60)]],
+    ids=["a user's move", "an earlier drain"],
+)
+def test_a_drain_is_not_delayed_by_the_failure_of(earlier) -> None:
+    state = with_database(*earlier)
+    group = group_of(state, state.copies["data@n1"])
+    assert plan(state, group, MoveCause.DRAIN, NOW) == Plan(target_id="n2")
+
+
 def test_retries_back_off_after_failures() -> None:
-    failed = replace(MOVE, phase=MovePhase.FAILED, ended_at=NOW, error="disk full")
-    state = with_database(*(replace(failed, id=f"m{number}") for number in range(4)))
+    state = with_database(*(replace(FAILED, id=f"m{number}") for number in range(4)))
     group = group_of(state, state.copies["data@n1"])
     retry = Plan(blocked="the move to n2 failed and will be retried: disk full")
     assert plan(state, group, MoveCause.DRAIN, NOW + 15) == retry

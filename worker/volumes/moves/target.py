@@ -57,7 +57,7 @@ class SourceLinks(Protocol):
         """A stream to the node at ``host:port``, whose certificate is verified.
 
         Raises:
-            SwarmdError: it cannot be reached, or is another node.
+            SwarmdError: it cannot be reached, or its certificate names a different node.
             OSError: the same.
         """
         ...
