@@ -240,7 +240,7 @@ def _recent_failure(state: State, group: VolumeGroup, target: Node, now: float) 
     Only automatic attempts count, and only since the user last changed the node or one of the services.
     """
     source = state.nodes[group.node_id]
-    since = max(one.spec_version for one in (source, *group.services))
+    since = max((source.spec_version, *(one.spec_version for one in group.services)))
     failed = [
         move
         for move in state.volumes.moves_of(group.names[0])
