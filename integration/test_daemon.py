@@ -17,6 +17,7 @@ import pytest
 
 from integration.certificates import Authority
 from integration.conftest import make_host
+from integration.encrypted_hosts import in_namespace
 from integration.host import ADDRESS, REPOSITORY, Host, wait_for
 from integration.links import inside, run
 from integration.walk import below
@@ -432,6 +433,30 @@ def test_a_doorkeeper_that_is_killed_has_a_successor(host: Host) -> None:
     wait_for("another doorkeeper", lambda: number.read_text() not in ("", killed))
     loopback = "http://127.0.0.1:8080/"
     wait_for("the page", lambda: host.inside("curl", "-sS", loopback, check=False).stdout)
+
+
+def test_a_new_userland_proxy_gets_a_port_that_is_released_late(host: Host) -> None:
+    """A killed process closes its sockets one by one: its successor may start before the last."""
+    host.create_hello()
+    with in_namespace(host.namespace, socket.AF_INET, socket.SOCK_STREAM) as holder:
+        holder.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+
+        def has_port() -> bool:
+            with contextlib.suppress(OSError):
+                holder.bind(("0.0.0.0", 8080))
+                holder.listen()
+                return True
+            return False
+
+        host.pause()
+        os.kill(int((host.exec_root / "doorkeeper.pid").read_text()), signal.SIGKILL)
+        wait_for("the port", has_port)
+        host.resume()
+        wait_for("the refusal", lambda: "a published port was lost" in host.log.read_text())
+    loopback = "http://127.0.0.1:8080/"
+    wait_for(
+        "the page", lambda: host.inside("curl", "-sS", loopback, check=False).stdout, seconds=10
+    )
 
 
 # ------------------------------------------------------------------------------------ reboot

@@ -55,6 +55,8 @@ RENEW_SECONDS = 0.1
 RENEW_TRIES_MAX = 5
 PROXY_RESTART_SECONDS = 1.0
 """Pause between two starts of the userland proxy, if it ends repeatedly."""
+PROXY_ATTEMPTS_MAX = 3
+"""A killed proxy may still have its ports when its successor starts."""
 _NUMBERS = {Protocol.TCP: socket.IPPROTO_TCP, Protocol.UDP: socket.IPPROTO_UDP}
 _QUIET_POLLS = 2
 """Checks in a row that must find no connection: a packet in transit is tracked by the second one."""
@@ -218,16 +220,25 @@ class PublishedPorts:
         """
         while True:
             await self._proxy.lost()
-            try:
-                async with self._lock:
-                    faults = await self._apply(self._wanted) if self._in_kernel is not None else ()
-                for fault in faults:
-                    _log.warning("a published port was lost", extra={"reason": fault.reason})
-            except SwarmdError:
-                _log.exception(
-                    "the userland proxy is not running: published ports work by nftables rules only"
-                )
-            await self._clock.sleep(PROXY_RESTART_SECONDS)
+            for _ in range(PROXY_ATTEMPTS_MAX):
+                is_complete = await self._restore_proxy()
+                await self._clock.sleep(PROXY_RESTART_SECONDS)
+                if is_complete:
+                    break
+
+    async def _restore_proxy(self) -> bool:
+        """Whether the proxy runs again with all ports."""
+        try:
+            async with self._lock:
+                faults = await self._apply(self._wanted) if self._in_kernel is not None else ()
+        except SwarmdError:
+            _log.exception(
+                "the userland proxy is not running: published ports work by nftables rules only"
+            )
+            return False
+        for fault in faults:
+            _log.warning("a published port was lost", extra={"reason": fault.reason})
+        return not faults
 
     async def _renew_all(self) -> bool:
         try:
