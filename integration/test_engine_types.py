@@ -21,7 +21,16 @@ from tests.support.archives import docker_archive, file, tar
 from worker.api.routing import routes as node_routes
 
 TYPES = Types()
-OWN = ("/swarmd/", "/swarm/snapshot", "/build/session", "/build/cancel", "/grpc", "/session")
+OWN = (
+    "/swarmd/",
+    "/swarm/snapshot",
+    "/build/session",
+    "/build/cancel",
+    "/grpc",
+    "/session",
+    "/volumes/{name}/export",
+    "/volumes/{name}/import",
+)
 """Routes that Docker does not have, or does not describe."""
 LINES = "lines "
 
