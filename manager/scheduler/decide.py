@@ -29,8 +29,6 @@ def decide(group: Group, cluster: Cluster, now: float) -> list[AssignTask]:
 def decide_preferred(group: Group, cluster: Cluster, now: float) -> list[AssignTask]:
     """Assigns at most one task to each node that its volumes prefer."""
     preferred = group.requirement.site.volumes.preferred
-    if not preferred:
-        return []
     return _assignments(group, _until_repeated(_among(preferred, group, cluster, now)))
 
 

@@ -151,7 +151,7 @@ def _entries(decisions: Sequence[Decision]) -> Iterator[Sequence[Decision]]:
     """Splits decisions into entries; an assignment stays with its claims."""
     start = changes = 0
     for end, decision in enumerate(decisions):
-        size = 1 + len(decision.claims)
+        size = 1 + len(decision.claims) if decision.claims else 1
         if changes + size > MAX_CHANGES_PER_ENTRY:
             yield decisions[start:end]
             start, changes = end, 0

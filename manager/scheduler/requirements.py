@@ -87,12 +87,9 @@ class Requirements:
 
     def of(self, task: Task) -> Requirement:
         """The requirements of a task."""
-        requirement = self._of_spec(task)
         if task.service_labels and keeps_anonymous_volumes(task.service_labels):
-            return replace(requirement, site=replace(requirement.site, features=(VOLUMES,)))
-        return requirement
-
-    def _of_spec(self, task: Task) -> Requirement:
+            plain = self.of(replace(task, service_labels={}))
+            return replace(plain, site=replace(plain.site, features=(VOLUMES,)))
         spec, joins = task.spec, bool(task.networks)
         ports = (*task.ports, *ports_at_of(spec))
         if not ports and not joins and spec.placement is None and spec.resources is None:

@@ -74,7 +74,8 @@ class Scheduler:
             self.cluster.node_changed(
                 old if isinstance(old, Node) else None, new if isinstance(new, Node) else None
             )
-        self._with_volumes.observe(old, new)
+        if self._with_volumes.tasks:
+            self._with_volumes.observe(old, new)
 
     def refused(self, decision: Decision, stored: Task | None) -> None:
         """Reverts a decision that was not committed, and retries the task as it is stored now."""
@@ -95,8 +96,9 @@ class Scheduler:
                 self._unassigned.add(new, self.cluster.requirement_of(new))
         elif old is not None and old.status.state == PENDING:
             self._unassigned.discard(old.id)
-            self._with_volumes.discard(old.id)
             self._preassigned.discard(old)
+            if self._with_volumes.tasks:
+                self._with_volumes.discard(old.id)
 
     # ------------------------------------------------------------------------------ what to do next
 
@@ -132,13 +134,15 @@ class Scheduler:
         """
         self.awaits_commit = False
         self._wake_fitting()
-        self._locate()
+        if self._with_volumes.tasks:
+            self._locate()
         if self._preassigned.has_ready:
             return self._decide_preassigned()
         group = self._unassigned.next_group(GROUP_MAX)
         if group is None:
             return []
-        if changes := decide_preferred(group, self.cluster, now):
+        preferred = group.key[2].site.volumes.preferred
+        if preferred and (changes := decide_preferred(group, self.cluster, now)):
             return self._expect_all(group, changes)
         is_full = self._full.get(group.requirement) == self.cluster.gains.end
         changes = [] if is_full else decide(group, self.cluster, now)
@@ -172,7 +176,7 @@ class Scheduler:
         for task, change in zip(group.tasks, changes, strict=False):
             self.cluster.expect(task, change, group.requirement)
             self._unassigned.discard(task.id)
-            found = self._with_volumes.discard(task.id)
+            found = self._with_volumes.discard(task.id) if self._with_volumes.tasks else None
             if found is None:
                 decisions.append(Decision(task, change))
                 continue

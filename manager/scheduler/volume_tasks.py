@@ -22,7 +22,8 @@ class VolumeTasks:
 
     def __init__(self, state: State) -> None:
         self._state = state
-        self._tasks: dict[str, Task] = {}
+        self.tasks: dict[str, Task] = {}
+        """By id. Usually empty: the scheduler's hot path checks that before it calls anything."""
         self._by_volume: ObjectsByKeys[str, Task] = ObjectsByKeys(_names)
         self._located: dict[str, Located] = {}
         self._unlocated: dict[str, None] = {}  # an ordered set
@@ -31,17 +32,17 @@ class VolumeTasks:
     @property
     def has_unlocated(self) -> bool:
         """Whether ``locate`` has work."""
-        return bool(self._unlocated) or self._is_all_unlocated
+        return bool(self.tasks) and (bool(self._unlocated) or self._is_all_unlocated)
 
     def add(self, task: Task) -> None:
         """Adds or updates a task."""
-        self._by_volume.note(self._tasks.get(task.id), task)
-        self._tasks[task.id] = task
+        self._by_volume.note(self.tasks.get(task.id), task)
+        self.tasks[task.id] = task
         self._unlocated[task.id] = None
 
     def discard(self, task_id: str) -> Located | None:
         """Removes a task; returns its last location."""
-        task = self._tasks.pop(task_id, None)
+        task = self.tasks.pop(task_id, None)
         if task is None:
             return None
         self._by_volume.note(task, None)
@@ -50,8 +51,6 @@ class VolumeTasks:
 
     def observe(self, old: StoredObject | None, new: StoredObject | None) -> None:
         """Takes in a committed change."""
-        if not self._tasks:
-            return
         match new or old:
             case VolumeCopy(name=name):
                 self._mark((name,))
@@ -72,12 +71,12 @@ class VolumeTasks:
         """Locates the tasks that need it."""
         if not self.has_unlocated:
             return []
-        ids = self._tasks if self._is_all_unlocated else self._unlocated
+        ids = self.tasks if self._is_all_unlocated else self._unlocated
         self._unlocated, self._is_all_unlocated = {}, False
         locator = Locator(self._state)
         for task_id in ids:
-            self._located[task_id] = locator.locate(self._tasks[task_id])
-        return [(self._tasks[task_id], self._located[task_id].location) for task_id in ids]
+            self._located[task_id] = locator.locate(self.tasks[task_id])
+        return [(self.tasks[task_id], self._located[task_id].location) for task_id in ids]
 
     def _mark(self, names: Iterable[str]) -> None:
         for name in names:
