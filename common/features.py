@@ -10,10 +10,12 @@ from common.model.node import Node
 
 VOLUMES: Final = "volumes"
 """Managers read volume copies and moves in the log; agents report, protect and transfer volumes."""
+ROLLOUTS: Final = "rollouts"
+"""Managers keep revisions of services, releases of stacks and tags; agents run the digest of a task's revision."""
 
-SUPPORTED: Final = (VOLUMES,)
+SUPPORTED: Final = (VOLUMES, ROLLOUTS)
 """The features of this release."""
-_FEATURES_BY_VERSION: Final = {"0.2.0": (VOLUMES,)}
+_FEATURES_BY_VERSION: Final = {"0.2.0": (VOLUMES, ROLLOUTS)}
 
 
 def reported_features(node: Node) -> tuple[str, ...]:

@@ -122,6 +122,69 @@ DISCONNECT_REPLACE: Final = Label(
     manual="nodes.md#one-writer-for-a-volume",
 )
 
+# ------------------------------------------------------------------------------------------ rollouts
+
+UPDATE_DEADLINE: Final = Label(
+    "swarmd.update.deadline",
+    _SERVICE,
+    values.duration_between(min_seconds=1, max_hours=168),
+    "how long a new task may make no progress before the update or rollback fails",
+    default="10m",
+    flag="update-deadline",
+    manual="services.md#the-progress-deadline",
+)
+UPDATE_MESSAGE: Final = Label(
+    "swarmd.update.message",
+    _SERVICE,
+    values.TEXT,
+    "describes the next revision in `service history`; used only when it changes",
+    flag="message",
+    manual="services.md#revisions",
+)
+CANARY: Final = Label(
+    "swarmd.update.canary",
+    _SERVICE,
+    values.INTEGER,
+    "number of new tasks that run beside the old ones until the update is promoted",
+    default="0",
+    flag="canary",
+    manual="services.md#canaries",
+)
+PROMOTE_AFTER: Final = Label(
+    "swarmd.update.promote-after",
+    _SERVICE,
+    values.duration_between(min_seconds=0, max_hours=168),
+    "promote the update once its canaries have been healthy for this long",
+    default="never",
+    flag="promote-after",
+    manual="services.md#canaries",
+)
+UPDATE_ACTION: Final = Label(
+    "swarmd.update.action",
+    _SERVICE,
+    structured("`pause`, `resume`, `promote`, `restart` or `rollback:REVISION`"),
+    "runs the swarmctl command of that name, for other clients; the label is not stored",
+    manual="services.md#with-other-clients",
+)
+REBALANCE: Final = Label(
+    "swarmd.rebalance",
+    _SERVICE,
+    one_of("auto", "manual"),
+    "whether tasks move to nodes that have joined or come back",
+    default="manual",
+    manual="services.md#rebalancing",
+)
+DRAIN_DEADLINE: Final = Label(
+    "swarmd.drain.deadline",
+    (Target.NODE,),
+    values.duration_between(min_seconds=0, max_hours=168),
+    "how long after the start of a drain the remaining tasks are stopped at once",
+    default="5m",
+    flag="deadline",
+    commands=("node drain",),
+    manual="nodes.md#drain-a-node",
+)
+
 # ------------------------------------------------------------------------------------------- volumes
 
 VOLUME_PIN: Final = Label(

@@ -4,7 +4,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from enum import StrEnum
 
-from common.model.fields import NOT_IN_JSON, Bytes, called
+from common.model.fields import NOT_IN_JSON, Bytes, Timestamp, called
 from common.model.meta import Stored
 from common.model.network import OVERLAY
 from common.model.placement import Platform
@@ -140,6 +140,8 @@ class Node(Stored):
     has_abandoned_volumes: bool = field(default=False, metadata=NOT_IN_JSON)
     """It was drained while it was down: its tasks start elsewhere without their volumes. Set by the API; cleared when
     the node registers or is no longer drained."""
+    drained_at: Timestamp = field(default=0.0, metadata=NOT_IN_JSON)
+    """When its drain started, from which the deadline counts; 0.0 if it is not drained, or by release 0.1.0."""
 
 
 def node_name(node: Node) -> str:

@@ -1,4 +1,4 @@
-"""A service: spec, endpoint and update status."""
+"""A service: spec, revisions, endpoint and update status."""
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field
@@ -6,8 +6,9 @@ from enum import StrEnum
 
 from common.codec import tagged
 from common.model.endpoint import Endpoint, EndpointSpec
-from common.model.fields import Timestamp
+from common.model.fields import NOT_IN_JSON, Timestamp
 from common.model.meta import Stored
+from common.model.placement import Platform
 from common.model.policies import UpdateConfig
 from common.model.task import NetworkAttachmentConfig, TaskSpec
 
@@ -87,18 +88,86 @@ class JobStatus:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class PinnedImage:
+    """What the tag of a revision's image was resolved to."""
+
+    digest: str = ""
+    """Of the manifest or index; "" if it is not known, or if the label ``swarmd.pull`` leaves it to the nodes."""
+    platforms: tuple[Platform, ...] = ()
+    missing: str = ""
+    """The error, if neither a registry nor a node had the image."""
+    is_late: bool = False
+    """It was resolved after tasks of the revision had been created; these have no digest."""
+
+
+class Outcome(StrEnum):
+    """How the rollout of a revision ended."""
+
+    PENDING = "pending"
+    """Not every replica has run it for the monitor period yet."""
+    SUCCEEDED = "succeeded"
+    FAILED = "failed"
+    SUPERSEDED = "superseded"
+    """The next revision came while it was pending."""
+    UNTESTED = "untested"
+    """The next revision came while the service had no tasks."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Revision:
+    """One release of a service: a task template with its image. Labels and the number of replicas create none."""
+
+    number: int
+    """1, 2, …; a rollback gets a new number, too."""
+    version: int = 0
+    """The Raft index of the latest attempt to roll it out; its tasks have it as ``spec_version``. The store replaces 0."""
+    spec: ServiceSpec | None = None
+    """The service's last spec with this revision; None for the current revision, whose spec is ``Service.spec``."""
+    image: PinnedImage = field(default_factory=PinnedImage)
+    created_at: Timestamp = 0.0
+    message: str = ""
+    outcome: Outcome = Outcome.PENDING
+    reason: str = ""
+    """Why it failed."""
+    restores: int = 0
+    """For a rollback, the number of the revision that it returns to."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Rollout:
+    """The latest attempt to roll out the current revision."""
+
+    started_at: Timestamp = 0.0
+    canaries: int = 0
+    """The number of new tasks that run beside old ones until the promotion."""
+    promote_after_seconds: float | None = None
+    promoted_at: Timestamp = 0.0
+    is_scaled: bool = False
+    """The number of replicas has changed since it started."""
+    waits_for: str = ""
+    """What it waits for besides its tasks: a volume that has to move."""
+    canaries_ready_at: Timestamp = 0.0
+    """When all canaries had run for the monitor period."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class Service(Stored):
     """A stored service."""
 
     spec: ServiceSpec
-    """Written by the API for the user; by the orchestrator only to roll back to ``previous_spec``."""
+    """As the user sent it. It, the revisions and the rollout are written by ``manager.orchestrator.transitions``."""
     previous_spec: ServiceSpec | None = None
-    """What a rollback returns to."""
+    """The spec before the last update, as Docker shows it. Rollbacks use ``revisions``."""
     spec_version: int = 0
     """Raft index at which ``spec`` was last written (not the object's own ``version``, which every write moves)."""
     previous_spec_version: int = 0
     endpoint: Endpoint = field(default_factory=Endpoint)
     """Written by the allocator."""
     update_status: UpdateStatus | None = None
-    """Written by the orchestrator; set to None by the API when the user changes the spec."""
+    """As Docker shows it: None after a create, and after an update that replaces no tasks."""
     job_status: JobStatus | None = None
+    revisions: tuple[Revision, ...] = field(default=(), metadata=NOT_IN_JSON)
+    """Oldest first. Empty if release 0.1.0 wrote the service: read them through ``common.revisions``."""
+    rollout: Rollout = field(default_factory=Rollout, metadata=NOT_IN_JSON)
+    undo_spec: ServiceSpec | None = field(default=None, metadata=NOT_IN_JSON)
+    """The spec before the last change, if that created no revision."""

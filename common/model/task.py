@@ -2,7 +2,7 @@
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
-from enum import IntEnum
+from enum import IntEnum, StrEnum
 from typing import Final
 
 from common.model.container_spec import ContainerSpec, Driver
@@ -134,6 +134,28 @@ class TaskStatus:
     """What its node knows better: addresses that it gives itself, and what a container is called by now."""
     image_from: str = ""
     """Where its node got the image: names of nodes, "m1, w2", or the registry's host; "" where it had it."""
+    start_period_seconds: float = field(default=0.0, metadata=NOT_IN_JSON)
+    """The start period of its healthcheck, which may come from the image; reported with STARTING."""
+    needs_predecessor_stopped: bool = field(default=False, metadata=NOT_IN_JSON)
+    """It is pending, and would fit on the node of the task that it replaces if that one had stopped."""
+
+
+class ReplaceReason(StrEnum):
+    """Why a task that has not failed is replaced."""
+
+    UPDATE = "update"
+    DRAIN = "drain"
+    REBALANCE = "rebalance"
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Replacement:
+    """Marks a task as the successor of another one in its slot."""
+
+    task_id: str
+    reason: ReplaceReason
+    started_at: Timestamp = 0.0
+    """When the first successor was created; those that follow a failed one keep it."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -147,7 +169,7 @@ class Task(Stored):
     """1, 2, … for replicated services; 0 for global ones, whose slot is the node."""
     spec: TaskSpec = field(default_factory=TaskSpec)
     spec_version: int = 0
-    """``Service.spec_version`` that this task was made from."""
+    """``Revision.version`` that this task was created from; ``Service.spec_version`` in release 0.1.0."""
     ports: tuple[PortConfig, ...] = ()
     """Published ports of its service, as allocated. Written by the allocator when it makes the task PENDING."""
     node_id: str = called("NodeID", default="")
@@ -174,6 +196,15 @@ class Task(Stored):
     waits_for_writers: bool = field(default=False, metadata=NOT_IN_JSON)
     """Even with ``start-first`` it does not start beside a task of its slot that has files of their volumes open for
     writing. The orchestrator stops that task when this one reports that it waits."""
+    revision: int = field(default=0, metadata=NOT_IN_JSON)
+    """``Revision.number``; 0 from managers of release 0.1.0."""
+    image_digest: str = field(default="", metadata=NOT_IN_JSON)
+    """The digest that its revision has pinned the image's tag to; "" if there is none."""
+    replacement: Replacement | None = field(default=None, metadata=NOT_IN_JSON)
+    progress_at: Timestamp = field(default=0.0, metadata=NOT_IN_JSON)
+    """When it last reached a further state on its node, or its pull advanced. Written by the store."""
+    move_to: str = field(default="", metadata=NOT_IN_JSON)
+    """The id of the node that a rebalance has chosen for its successor. The orchestrator clears it if the move fails."""
 
     @property
     def places(self) -> tuple[NetworkAttachment, ...]:

@@ -21,6 +21,7 @@ from common.model.network import Network
 from common.model.node import Node
 from common.model.secret import Secret
 from common.model.service import Replicated, Service
+from common.revisions import current_revision
 from manager.api.service_uses import is_image
 from manager.store.changes import StoredObject
 from manager.store.store import Store
@@ -180,10 +181,21 @@ def events_of(changed: Changed) -> Iterator[Told]:
         action = "create"
     elif changed.new is None:
         action = "remove"
+    elif _is_only_an_outcome(changed.old, changed.new):
+        return
     else:
         action = "update"
     kind = type(item).__name__.lower()
     yield kind, action, item.id, {"name": _name(item), **_differences(changed.old, changed.new)}
+
+
+def _is_only_an_outcome(old: StoredObject, new: StoredObject) -> bool:
+    """Whether a revision was judged without an update, which changes nothing that Docker's clients see."""
+    if not (isinstance(old, Service) and isinstance(new, Service)):
+        return False
+    before, after = current_revision(old), current_revision(new)
+    is_same = (old.spec, old.update_status) == (new.spec, new.update_status)
+    return is_same and before.version == after.version and before.outcome is not after.outcome
 
 
 def _events_of_network(network: Network, changed: Changed) -> Iterator[Told]:

@@ -81,7 +81,7 @@ class Nodes:
             if spec.role is not node.spec.role:
                 _check_role(store.state, node, spec.role, manager.managers())
             check_in_sequence(node, version)
-            changed = with_spec(node, spec, abandons=abandons)
+            changed = with_spec(node, spec, self._clock.now(), abandons=abandons)
             warnings = drain_warnings(store.state, node, changed, self._clock.now())
             return _changes(store.state, node, changed)
 

@@ -16,6 +16,7 @@ from manager.api.network_verify import NetworkVerify
 from manager.api.networks import Networks
 from manager.api.nodes import Nodes
 from manager.api.problems import Problems
+from manager.api.rollouts import ACTIONS, Rollouts
 from manager.api.secrets_and_configs import CONFIGS, SECRETS, SecretsAndConfigs
 from manager.api.services import Services
 from manager.api.snapshots import Snapshots
@@ -36,6 +37,7 @@ def routes(
     logs = Logs(node, clock)
     snapshots = Snapshots(node, clock)
     services = Services(node, engine, clock, rng)
+    rollouts = Rollouts(node, clock)
     volumes = Volumes(node, clock, rng)
     networks = Networks(node, engine, clock, rng)
     secrets, configs = SecretsAndConfigs(node, SECRETS, rng), SecretsAndConfigs(node, CONFIGS, rng)
@@ -89,6 +91,8 @@ def routes(
                 web.post("/services/{id}/update", services.update),
                 web.delete("/services/{id}", services.remove),
                 web.get("/services/{id}/logs", logs.of_service),
+                web.get("/swarmd/services/{id}/revisions", rollouts.revisions),
+                web.post(f"/swarmd/services/{{id}}/{{action:{'|'.join(ACTIONS)}}}", rollouts.act),
                 # tasks
                 web.get("/tasks", tasks.list),
                 web.get("/tasks/{id}", tasks.inspect),

@@ -8,10 +8,14 @@ from aiohttp import web
 
 from common.engine_api.application import requested_version
 from common.errors import InvalidInputError
-from common.model.service import Service, ServiceSpec
+from common.features import ROLLOUTS, is_enabled
+from common.labels.table import PULL
+from common.model.service import PinnedImage, Service, ServiceSpec
 from common.model.task import with_registry_auth
 from common.registry_auth import AUTH_HEADER, decode_credentials
 from manager.api.interfaces import LocalEngine
+from manager.orchestrator.spec_changes import auth_of, image_of
+from manager.store.state import State
 
 VERSION_OF_CLIENTS_THAT_RESOLVE: Final = (1, 30)
 """From this version on clients resolve digests by ``GET /distribution/{name}/json``, and warn themselves."""
@@ -40,18 +44,23 @@ async def with_registry_facts(
     template = with_registry_auth(spec.task_template, auth)
     if template is not spec.task_template:
         spec = replace(spec, task_template=template)
-    image = _image_of(spec)
-    is_new = before is None or image != _image_of(before.spec)
+    image = image_of(spec)
+    is_new = before is None or image != image_of(before.spec)
     if requested_version(request) >= VERSION_OF_CLIENTS_THAT_RESOLVE or not is_new or "@" in image:
         return spec, []
     resolved = await engine.resolve_image(image, auth)
     return (_with_image(spec, resolved), []) if resolved else (spec, [_no_digest(image)])
 
 
-def auth_of(spec: ServiceSpec) -> str:
-    """The credentials of a spec; "" is none."""
-    container = spec.task_template.container_spec
-    return container.registry_auth if container is not None else ""
+async def pinned_image(
+    spec: ServiceSpec, state: State, engine: LocalEngine
+) -> tuple[PinnedImage, list[str]]:
+    """What the tag of a spec's image means now, and the warnings for the client."""
+    image = image_of(spec)
+    if "@" in image or PULL.name in spec.labels or not is_enabled(state.cluster(), ROLLOUTS):
+        return PinnedImage(), []
+    resolved = await engine.resolve_image(image, auth_of(spec))
+    return PinnedImage(digest=resolved.partition("@")[2]), []
 
 
 def _sent_auth(headers: Mapping[str, str]) -> str | None:
@@ -73,11 +82,6 @@ def _kept_auth(query: Mapping[str, str], service: Service) -> str:
             raise InvalidInputError("service does not have a previous spec")
         case _:
             raise InvalidInputError("unsupported registryAuthFrom value")
-
-
-def _image_of(spec: ServiceSpec) -> str:
-    container = spec.task_template.container_spec
-    return container.image if container is not None else ""
 
 
 def _with_image(spec: ServiceSpec, image: str) -> ServiceSpec:

@@ -3,7 +3,7 @@
 import asyncio
 import logging
 import random  # noqa: TID251 - only named as a type
-from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from typing import Any
@@ -11,8 +11,6 @@ from typing import Any
 from aiohttp import web
 
 from common.clock import Clock
-from common.depends_on import known_dependencies
-from common.disconnect import STOP_AFTER_LABEL, stop_after_seconds
 from common.engine_api.filters import Filters
 from common.engine_api.http import (
     filters,
@@ -25,50 +23,56 @@ from common.engine_api.http import (
 from common.errors import (
     ConflictError,
     InvalidInputError,
-    NotImplementedHereError,
     OutcomeUnknownError,
     SwarmdError,
 )
 from common.ids import id_source
-from common.model.endpoint import Endpoint
+from common.labels.table import UPDATE_ACTION
 from common.model.node import NodeState
 from common.model.service import (
     Global,
     GlobalJob,
+    PinnedImage,
     Replicated,
     ReplicatedJob,
     Service,
     ServiceSpec,
-    UpdateState,
-    UpdateStatus,
 )
-from common.model.task import TaskSpec, TaskState, with_registry_auth
+from common.model.task import TaskState
 from common.random_names import unused_name
-from manager.allocator.published_ports import port_conflict, requested_ports
 from manager.allocator.service_networks import lacks_virtual_ips
-from manager.api.defaults import task_template_with_defaults, with_defaults
 from manager.api.filters import SERVICE_FILTERS, shows_service
 from manager.api.interfaces import LocalEngine, RunningManager, SwarmNode
 from manager.api.manager_access import manager_of, state_of
-from manager.api.parse.references import check_named_exist, with_network_ids
+from manager.api.parse.references import with_network_ids
 from manager.api.parse.service_spec import parse_service_spec
 from manager.api.render.objects import ServiceStatus, render_service
-from manager.api.service_images import auth_of, with_registry_facts
+from manager.api.rollouts import (
+    Action,
+    acted,
+    changes_of,
+    check_rollout_labels,
+    revision_field,
+    split_action,
+)
+from manager.api.service_checks import check_service
+from manager.api.service_images import pinned_image, with_registry_facts
 from manager.api.service_uses import USE_FILTERS, resolved_uses, uses
 from manager.api.version_check import check_in_sequence, update_in_sequence
-from manager.orchestrator.dependencies import circle
+from manager.orchestrator import transitions
+from manager.orchestrator.defaults import with_defaults
 from manager.orchestrator.tasks import is_allocated
-from manager.store.changes import Change, Create, Delete, Update
+from manager.store.changes import Change, Create, Delete
 from manager.store.state import State
 from manager.store.store import Store
 from manager.store.watch import WatchLaggedError
 from manager.volumes.warnings import service_warnings
 
-LEASE_PERIODS_MIN = 3
-"""The shortest lease in heartbeat periods, so that one late heartbeat does not end it."""
 ALLOCATION_WAIT_SECONDS = 1.0
 """How long a response waits for the allocation; afterwards it is sent without."""
-MANUAL_ROLLBACK = "manually requested rollback"
+
+_Transition = Callable[[State, Service], tuple[Service, list[str]]]
+"""Gives the service to store, and the warnings for the client."""
 
 log = logging.getLogger("swarmd.api")
 
@@ -110,12 +114,18 @@ class Services:
         """``POST /services/create``."""
         manager = manager_of(self._node)
         spec = parse_service_spec(await read_json(request))
+        if UPDATE_ACTION.name in spec.labels:
+            raise InvalidInputError(f"{UPDATE_ACTION.name} applies to an existing service")
         spec, warnings = await with_registry_facts(spec, request, self._engine)
-        service = await self._committed(manager, spec)
-        warnings = [*warnings, *await _warnings(manager.store, service.id)]
-        return json_response({"ID": service.id, "Warnings": warnings}, status=201)
+        image, about_image = await pinned_image(spec, manager.store.state, self._engine)
+        service = await self._committed(manager, spec, image)
+        warnings = [*warnings, *about_image, *await _warnings(manager.store, service.id)]
+        answer = {"ID": service.id, "Warnings": warnings}
+        return json_response(answer | revision_field(manager.store.state, service), status=201)
 
-    async def _committed(self, manager: RunningManager, spec: ServiceSpec) -> Service:
+    async def _committed(
+        self, manager: RunningManager, spec: ServiceSpec, image: PinnedImage
+    ) -> Service:
         """The new service once it is committed.
 
         The commit shows that this manager led all the while, so a leader asks the others beforehand only if it would
@@ -124,16 +134,16 @@ class Services:
         store = manager.store
         if manager.leads:
             try:
-                return await self._commit(store, spec, only_this_epoch=True)
+                return await self._commit(store, spec, image, only_this_epoch=True)
             except OutcomeUnknownError:
                 raise
             except SwarmdError as error:
                 log.debug("a service is checked again", extra={"reason": error})
         await store.up_to_date()
-        return await self._commit(store, spec)
+        return await self._commit(store, spec, image)
 
     async def _commit(
-        self, store: Store, spec: ServiceSpec, *, only_this_epoch: bool = False
+        self, store: Store, spec: ServiceSpec, image: PinnedImage, *, only_this_epoch: bool = False
     ) -> Service:
         taken = store.state.service_holding_name
         if not spec.name:
@@ -141,11 +151,9 @@ class Services:
         elif taken(spec.name) is not None:
             raise _name_taken(spec.name)
         spec = self._with_network_ids(store.state, spec)
-        _check_ports(store.state, spec)
-        _check_lease(store.state, spec)
-        _check_dependencies(store.state, spec)
-        check_named_exist(store.state, spec.task_template.container_spec)
-        service = Service(id=self._new_id(), spec=spec)
+        check_rollout_labels(store.state, spec.labels)
+        check_service(store.state, spec)
+        service = transitions.created(self._new_id(), spec, self._clock.now(), image)
         try:
             await store.propose([Create(object=service)], only_this_epoch=only_this_epoch)
         except ConflictError:
@@ -159,31 +167,48 @@ class Services:
         is_rollback = _is_rollback(request.query)
         body = await read_json(request)
         before = store.state.find_service(request.match_info["id"])
-        requested: ServiceSpec | None = None
-        warnings: Sequence[str] = ()
-        if not is_rollback:
-            spec = parse_service_spec(body)
-            requested, warnings = await with_registry_facts(spec, request, self._engine, before)
+        if is_rollback:
+            return await self._update(store, before, version, self._action(Action("rollback")))
+        spec = parse_service_spec(body)
+        check_rollout_labels(store.state, spec.labels)
+        spec, warnings = await with_registry_facts(spec, request, self._engine, before)
+        spec = self._with_network_ids(
+            store.state, replace(spec, name=spec.name or before.spec.name)
+        )
+        if (action := split_action(spec, before)) is not None:
+            return await self._update(store, before, version, self._action(action))
+        redeploys, image = flag(request, "redeploy"), None
+        if transitions.resolves_image(before, spec, redeploys=redeploys):
+            image, about_image = await pinned_image(spec, store.state, self._engine)
+            warnings += about_image
+
+        def transition(state: State, service: Service) -> tuple[Service, list[str]]:
+            tasks, now = state.tasks_of_service(service.id), self._clock.now()
+            after = transitions.updated(service, spec, tasks, now, image=image, redeploys=redeploys)
+            check_service(state, after.spec, own_id=service.id)
+            return after, warnings
+
+        return await self._update(store, before, version, transition)
+
+    def _action(self, action: Action) -> _Transition:
+        return lambda state, service: acted(state, service, action, self._clock.now())
+
+    async def _update(
+        self, store: Store, before: Service, version: int, transition: _Transition
+    ) -> web.Response:
+        answer: dict[str, Any] = {}
 
         def decide() -> list[Change]:
             service = store.state.find_service(before.id)
-            if requested is None:
-                changed = _rolled_back(service, self._clock.now())
-                check_named_exist(store.state, changed.spec.task_template.container_spec)
-            else:
-                spec = self._with_network_ids(store.state, requested)
-                changed = _updated(service, replace(spec, name=spec.name or service.spec.name))
-                _check_ports(store.state, spec, own_id=service.id)
-                _check_lease(store.state, spec)
-                _check_dependencies(store.state, changed.spec)
-                check_named_exist(store.state, spec.task_template.container_spec)
-            check_in_sequence(
-                service, version
-            )  # after this check the kept credentials belong to the present spec
-            return [Update(object=changed), *_restart_dependents(store.state, service, changed)]
+            after, warnings = transition(store.state, service)
+            # After this check, the credentials and the image were looked up for the present spec.
+            check_in_sequence(service, version)
+            answer.update(revision_field(store.state, after), Warnings=warnings)
+            return changes_of(store.state, service, after, self._clock.now())
 
         await update_in_sequence(store, decide)
-        return json_response({"Warnings": [*warnings, *await _warnings(store, before.id)]})
+        answer["Warnings"] = [*answer["Warnings"], *await _warnings(store, before.id)]
+        return json_response(answer)
 
     def _with_network_ids(self, state: State, spec: ServiceSpec) -> ServiceSpec:
         own = self._engine.own_networks
@@ -256,112 +281,11 @@ async def _until_allocated(store: Store, service_id: str) -> Sequence[str]:
     return (f"service {service.spec.name} waits: {service.endpoint.err}",)
 
 
-def _check_ports(state: State, spec: ServiceSpec, *, own_id: str = "") -> None:
-    requested = requested_ports(spec)
-    if not requested:
-        return
-    others = {
-        service.id: service
-        for port in requested
-        if port.published_port
-        for service in state.services_with_port(port.protocol, port.published_port)
-    }
-    conflict = port_conflict(requested, others.values(), state.tasks_of_service, own_id)
-    if conflict is not None:
-        raise InvalidInputError(conflict)
-
-
-def _check_dependencies(state: State, spec: ServiceSpec) -> None:
-    needed = [one.service for one in known_dependencies(spec.labels)]
-    names = circle(spec.name, needed, state.service_named)
-    if names:
-        raise InvalidInputError(f"services depend on each other: {' → '.join(names)}")
-
-
-def _restart_dependents(state: State, before: Service, after: Service) -> Iterable[Change]:
-    """Restarts the services that asked for it (``restart: true`` in compose files) when this one gets new tasks."""
-    if before.spec.task_template == after.spec.task_template:
-        return
-    for service in state.services_depending_on(after.spec.name):
-        dependencies = known_dependencies(service.spec.labels)
-        if any(one.restart and one.service == after.spec.name for one in dependencies):
-            task = service.spec.task_template
-            task = replace(task, force_update=task.force_update + 1)
-            yield Update(object=_updated(service, replace(service.spec, task_template=task)))
-
-
-def _check_lease(state: State, spec: ServiceSpec) -> None:
-    """Refuses a lease that would expire between heartbeats."""
-    cluster, lease = state.cluster(), stop_after_seconds(spec.labels)
-    if cluster is None or lease is None:
-        return
-    shortest = LEASE_PERIODS_MIN * cluster.spec.dispatcher.heartbeat_period_seconds
-    if lease < shortest:
-        raise InvalidInputError(
-            f"{STOP_AFTER_LABEL} must not be shorter than {LEASE_PERIODS_MIN} heartbeats "
-            f"of a node ({shortest:g}s)"
-        )
-
-
 def _is_rollback(query: Mapping[str, str]) -> bool:
     rollback = query.get("rollback", "")
     if rollback not in ("", "none", "previous"):
         raise InvalidInputError(f"unrecognized rollback option {rollback}")
     return rollback == "previous"
-
-
-def _updated(service: Service, spec: ServiceSpec) -> Service:
-    if type(spec.mode) is not type(service.spec.mode):
-        raise NotImplementedHereError("service mode change is not allowed")
-    if spec.name != service.spec.name:
-        raise NotImplementedHereError("renaming services is not supported")
-    present = with_registry_auth(service.spec.task_template, auth_of(spec))
-    if _means_the_same(spec.task_template, present):
-        # Clients that read with defaults send them back, which must not restart all tasks.
-        spec = replace(spec, task_template=present)
-    changed = replace(service, spec=spec, endpoint=_untold(service), update_status=None)
-    if _goes_on_with_the_last(service, spec):
-        return changed
-    return replace(changed, previous_spec=service.spec, previous_spec_version=service.spec_version)
-
-
-def _untold(service: Service) -> Endpoint:
-    """Its endpoint, whose error the allocator writes anew if it stands with another spec."""
-    return replace(service.endpoint, err="") if service.endpoint.err else service.endpoint
-
-
-def _goes_on_with_the_last(service: Service, spec: ServiceSpec) -> bool:
-    """Whether an update changes nothing, or repeats one that has not completed.
-
-    ``previous_spec`` is then kept: a rollback must not return to the spec that is being rolled out or has failed.
-    """
-    if spec == service.spec:
-        return True
-    status = service.update_status
-    if status is None or status.state not in (UpdateState.UPDATING, UpdateState.PAUSED):
-        return False
-    present = service.spec.task_template
-    requested = with_registry_auth(spec.task_template, auth_of(service.spec))
-    return replace(requested, force_update=present.force_update) == present
-
-
-def _means_the_same(one: TaskSpec, other: TaskSpec) -> bool:
-    return task_template_with_defaults(one) == task_template_with_defaults(other)
-
-
-def _rolled_back(service: Service, now: float) -> Service:
-    if service.previous_spec is None:
-        raise InvalidInputError(f"service {service.id} does not have a previous spec")
-    return replace(
-        service,
-        spec=service.previous_spec,
-        endpoint=_untold(service),
-        previous_spec=service.spec,
-        previous_spec_version=service.spec_version,
-        update_status=UpdateStatus(
-            state=UpdateState.ROLLBACK_STARTED, started_at=now, message=MANUAL_ROLLBACK
-        ),
-    )
 
 
 def service_status(state: State, service: Service) -> ServiceStatus:

@@ -9,6 +9,7 @@ from collections.abc import Callable, Collection, Iterable
 from common.depends_on import Condition, known_dependencies
 from common.model.service import Replicated, Service
 from common.model.task import Task, TaskState
+from common.revisions import current_revision
 from manager.orchestrator.update import is_under_way
 from manager.store.indexes import dependencies_of
 
@@ -67,7 +68,7 @@ def _live(tasks: Iterable[Task]) -> Iterable[TaskState]:
 
 def _has_completed(service: Service, tasks: Collection[Task]) -> bool:
     """Whether each replica, or each node's task, has ended well with the present spec."""
-    present = [task for task in tasks if task.spec_version == service.spec_version]
+    present = [task for task in tasks if task.spec_version == current_revision(service).version]
     done = {
         (task.slot, task.node_id if not task.slot else "")
         for task in present

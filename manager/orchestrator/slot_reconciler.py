@@ -9,6 +9,7 @@ from common.model.node import Node
 from common.model.policies import UpdateOrder
 from common.model.service import UpdateState
 from common.model.task import Task, TaskState
+from common.revisions import current_revision
 from common.volume_labels import keeps_anonymous_volumes
 from manager.orchestrator.node_loss import is_leaving, is_lost, takes_no_tasks, why_stopped
 from manager.orchestrator.restart import is_settled, start_at
@@ -307,4 +308,6 @@ def _is_steady(task: Task, view: ServiceView) -> bool:
         node = view.nodes.get(task.node_id)
         if takes_no_tasks(node) or view.eviction(task):
             return False
-    return task.spec_version == view.service.spec_version or not is_dirty(task, view.service, node)
+    return task.spec_version == current_revision(view.service).version or not is_dirty(
+        task, view.service, node
+    )

@@ -69,6 +69,11 @@ def ended_by_itself(task: Task) -> bool:
     return task.status.state in _OWN_ENDS
 
 
+def has_failed(task: Task) -> bool:
+    """Whether the task failed or was rejected."""
+    return task.status.state in (TaskState.FAILED, TaskState.REJECTED)
+
+
 def was_assigned(task: Task) -> bool:
     """Whether the task was assigned to a node."""
     return task.status.state >= TaskState.ASSIGNED

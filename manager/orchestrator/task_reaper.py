@@ -6,6 +6,7 @@ from dataclasses import dataclass
 from common.model.node import Node
 from common.model.service import Service
 from common.model.task import Task, TaskState
+from common.revisions import current_revision
 from manager.orchestrator.restart import last_refusals, policy_of
 from manager.orchestrator.slots import (
     Slot,
@@ -89,7 +90,7 @@ def _needed(slot: Slot, service: Service) -> set[str]:
         needed.add(max(slot.past, key=age).id)
     if not slot.wanted and slot.last_tried is not None:
         needed.add(slot.last_tried.id)
-    version = service.spec_version
+    version = current_revision(service).version
     is_passed_over = slot.wanted and all(task.spec_version != version for task in slot.wanted)
     judged = (
         is_under_way(service) or is_passed_over

@@ -9,6 +9,7 @@ from common.model.node import Node
 from common.model.policies import UpdateConfig, UpdateOrder
 from common.model.service import Service, UpdateState
 from common.model.task import Task, TaskSpec, TaskState, TaskStatus, with_registry_auth
+from common.revisions import current_revision
 
 COMPARED_MAX = 1024
 """The cache size for comparisons of specs."""
@@ -22,7 +23,10 @@ def new_task(
     service: Service, *, task_id: str, now: float, slot: int = 0, node_id: str = ""
 ) -> Task:
     """Creates a task from the present spec; ``node_id`` only for global services."""
+    revision = current_revision(service)
     return Task(
+        revision=revision.number,
+        image_digest=revision.image.digest,
         id=task_id,
         created_at=now,
         service_id=service.id,
@@ -31,7 +35,7 @@ def new_task(
         slot=slot,
         node_id=node_id,
         spec=service.spec.task_template,
-        spec_version=service.spec_version,
+        spec_version=revision.version,
         desired_state=TaskState.RUNNING,
         status=TaskStatus(timestamp=now, state=TaskState.NEW, message="created"),
         update_order=update_order(service),
@@ -45,8 +49,11 @@ def is_dirty(task: Task, service: Service, node: Node | None) -> bool:
     for the image's registry are for tasks that still need them: one that waits for its image, or never got it, is
     replaced by one that has the new ones.
     """
-    if task.spec_version == service.spec_version:
+    revision = current_revision(service)
+    if task.spec_version == revision.version:
         return False
+    if revision.image.digest not in ("", task.image_digest) and not revision.image.is_late:
+        return True
     template = service.spec.task_template
     are_equal, differ_in_placement_only = _WITH_IMAGE if has_image(task) else _WITHOUT_IMAGE
     if not are_equal(task.spec, template):

@@ -15,6 +15,7 @@ from common.model.node import Node
 from common.model.policies import FailureAction, UpdateOrder
 from common.model.service import Service, UpdateState, UpdateStatus
 from common.model.task import Task, TaskState, was_refused
+from common.revisions import current_revision
 from manager.orchestrator.restart import REFUSALS_MAX, is_passed_on
 from manager.orchestrator.slot_reconciler import prepare, remove, start_task, stop_and_fill
 from manager.orchestrator.slots import (
@@ -167,7 +168,7 @@ def _former_tries(slots: Sequence[Slot], progress: _Progress, service: Service) 
         for slot in slots
         if not _is_untouched(slot)
         for task in slot.past
-        if task.spec_version == service.spec_version
+        if task.spec_version == current_revision(service).version
         and (ended_by_itself(task) or slot.key in given_up)
     ]
 
@@ -179,7 +180,7 @@ def _progress(view: ServiceView, slots: Sequence[Slot]) -> _Progress:
     given_up: list[Slot] = []
     is_overlapping = False
     for slot in slots:
-        version = service.spec_version
+        version = current_revision(service).version
         tries = [] if _is_untouched(slot) else tries_of_version(slot, version)
         if tries:
             reached.append(_reached(slot, tries, view))
@@ -202,7 +203,7 @@ def _progress(view: ServiceView, slots: Sequence[Slot]) -> _Progress:
 
 
 def _reached(slot: Slot, tries: Sequence[Task], view: ServiceView) -> _Reached:
-    tasks, version = slot.tasks, view.service.spec_version
+    tasks, version = slot.tasks, current_revision(view.service).version
     own = [task for task in tasks if task.spec_version == version]
     before = next(task for task in reversed(tasks) if task.spec_version != version)
     judged = _judged(tries, view.nodes)

@@ -11,11 +11,13 @@ from common.errors import ConflictError, InvalidInputError, NotFoundError, Stale
 from common.model.cluster import Cluster
 from common.model.config import Config
 from common.model.copy import changed
+from common.model.image_tag import ImageTag
 from common.model.meta import Stored
 from common.model.network import Network
 from common.model.node import Node, node_name
 from common.model.secret import Secret
-from common.model.service import Service
+from common.model.service import Revision, Service
+from common.model.stack import Stack
 from common.model.task import Task, TaskState, TaskStatus
 from common.model.volume import Staleness, StaleReason, VolumeCopy, VolumeMove, copy_id
 from manager.store.changes import (
@@ -94,6 +96,8 @@ class _Draft:
             Network: _Table(state.networks),
             VolumeCopy: self.copies,
             VolumeMove: self.moves,
+            Stack: _Table(state.stacks),
+            ImageTag: _Table(state.image_tags),
         }
         self._names: dict[tuple[type, str], str | None] = {}
         self._statuses: dict[tuple[TaskState, str], TaskStatus] = {}
@@ -175,7 +179,8 @@ def _create(draft: _Draft, change: Create) -> None:
     if isinstance(new, Service):
         _take_name(draft, new)
         _check_references(draft, new, None)
-        draft.put(changed(new, **stamp, spec_version=draft.index))
+        revisions = _stamped(new, draft.index)
+        draft.put(changed(new, **stamp, spec_version=draft.index, revisions=revisions))
     elif isinstance(new, (Secret, Config, Network)):
         _take_name(draft, new)
         draft.put(changed(new, **stamp))
@@ -202,7 +207,8 @@ def _update(draft: _Draft, change: Update) -> None:
             _take_name(draft, new)
             draft.rename(new, old.spec.name, new.spec.name)
         _check_references(draft, new, old)
-        draft.put(changed(new, **stamp, spec_version=_spec_version(draft, old, new)))
+        version, revisions = _spec_version(draft, old, new), _stamped(new, draft.index)
+        draft.put(changed(new, **stamp, spec_version=version, revisions=revisions))
         return
     if isinstance(new, Node) and isinstance(old, Node):
         draft.put(changed(new, **stamp, spec_version=_spec_version(draft, old, new)))
@@ -239,6 +245,14 @@ def _stored(draft: _Draft, kind: type[StoredObject], object_id: str, basis: int)
 
 def _spec_version(draft: _Draft, old: Service | Node, new: Service | Node) -> int:
     return old.spec_version if new.spec == old.spec else draft.index
+
+
+def _stamped(service: Service, index: int) -> tuple[Revision, ...]:
+    """The revisions; a new attempt to roll out the last one gets the index as its version."""
+    revisions = service.revisions
+    if not revisions or revisions[-1].version:
+        return revisions
+    return (*revisions[:-1], changed(revisions[-1], version=index))
 
 
 def _take_name(draft: _Draft, item: Named) -> None:
@@ -323,14 +337,17 @@ def _assign(draft: _Draft, change: AssignTask) -> None:
         node_id=node.id,  # the node's own string, shared by its tasks
         status=status,
         generic_resources=change.generic_resources,
+        progress_at=draft.at,
     )
 
 
 def _explain(draft: _Draft, change: ExplainTask) -> None:
     old = _task_at(draft, change.task_id, change.basis, None)
-    if old.status.err != change.err:
-        status = changed(old.status, err=change.err, timestamp=draft.at, applied_at=draft.at)
-        _write(draft, old, status=status)
+    status = changed(
+        old.status, err=change.err, needs_predecessor_stopped=change.needs_predecessor_stopped
+    )
+    if status != old.status:
+        _write(draft, old, status=changed(status, timestamp=draft.at, applied_at=draft.at))
 
 
 def _desire(draft: _Draft, change: SetDesiredState) -> None:
@@ -352,7 +369,16 @@ def _observe(draft: _Draft, change: ObserveTask) -> None:
         old,
         status=changed(seen, applied_at=draft.at),
         running_at=draft.at if runs_first else old.running_at,
+        progress_at=draft.at if _is_progress(old.status, seen) else old.progress_at,
     )
+
+
+def _is_progress(old: TaskStatus, new: TaskStatus) -> bool:
+    """A further state, or a pull that advances. The first message after an error is only a retry."""
+    if new.state is not old.state:
+        return True
+    is_pulling = new.state is TaskState.PREPARING and not (old.err or new.err)
+    return is_pulling and new.message != old.message
 
 
 def _task_at(draft: _Draft, task_id: str, basis: int, state: TaskState | None) -> Task:

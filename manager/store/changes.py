@@ -13,15 +13,29 @@ from common.model.cluster import Cluster
 from common.model.config import Config
 from common.model.endpoint import PortConfig
 from common.model.fields import Timestamp
+from common.model.image_tag import ImageTag
 from common.model.network import Network
 from common.model.node import Node
 from common.model.resources import GenericResource
 from common.model.secret import Secret
 from common.model.service import Service
+from common.model.stack import Stack
 from common.model.task import NetworkAttachment, Task, TaskState, TaskStatus
 from common.model.volume import VolumeCopy, VolumeMove, VolumeUser
 
-StoredObject = Cluster | Node | Service | Task | Secret | Config | Network | VolumeCopy | VolumeMove
+StoredObject = (
+    Cluster
+    | Node
+    | Service
+    | Task
+    | Secret
+    | Config
+    | Network
+    | VolumeCopy
+    | VolumeMove
+    | Stack
+    | ImageTag
+)
 KINDS: Mapping[str, type[StoredObject]] = {
     "cluster": Cluster,
     "node": Node,
@@ -32,6 +46,8 @@ KINDS: Mapping[str, type[StoredObject]] = {
     "network": Network,
     "volume": VolumeCopy,
     "volume_move": VolumeMove,
+    "stack": Stack,
+    "image_tag": ImageTag,
 }
 """The class of the objects in each table."""
 
@@ -101,6 +117,7 @@ class ExplainTask:
     task_id: str
     basis: int
     err: str
+    needs_predecessor_stopped: bool = False
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -173,3 +190,4 @@ class Entry:
 tagged(Cluster, Node, Service, Task, Secret, Config, Network)
 tagged(Create, Update, Delete, AllocateTask, AssignTask, ExplainTask, SetDesiredState, ObserveTask)
 tagged(VolumeCopy, VolumeMove, ClaimVolume)
+tagged(Stack, ImageTag)

@@ -320,6 +320,7 @@ class _Sharing:
             service_id=self._one(item.service_id),
             service_name=self._one(item.service_name),
             node_id=self._one(item.node_id),
+            image_digest=self._one(item.image_digest),
             service_labels=self._labels_of(item),
             status=item.status if _is_own(item.status) else self._one(item.status),
         )

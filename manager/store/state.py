@@ -8,11 +8,13 @@ from common.matches import listed
 from common.model.cluster import Cluster
 from common.model.config import Config
 from common.model.endpoint import Protocol
+from common.model.image_tag import ImageTag
 from common.model.meta import Stored
 from common.model.network import Network
 from common.model.node import Node
 from common.model.secret import Secret
 from common.model.service import Service
+from common.model.stack import Stack
 from common.model.task import Task, TaskState, task_name
 from common.model.volume import VolumeCopy, VolumeMove
 from manager.store.changes import StoredObject
@@ -61,6 +63,10 @@ class State:
         self._networks: dict[str, Network] = {}
         self._copies: dict[str, VolumeCopy] = {}
         self._moves: dict[str, VolumeMove] = {}
+        self._stacks: dict[str, Stack] = {}
+        self._image_tags: dict[str, ImageTag] = {}
+        self.stacks: Mapping[str, Stack] = self._stacks
+        self.image_tags: Mapping[str, ImageTag] = self._image_tags
         self.copies: Mapping[str, VolumeCopy] = self._copies
         self.moves: Mapping[str, VolumeMove] = self._moves
         self.volumes = VolumeTables(self._copies)
@@ -286,6 +292,8 @@ class State:
             "network": [*self._networks.values()],
             "volume": [*self._copies.values()],
             "volume_move": [*self._moves.values()],
+            "stack": [*self._stacks.values()],
+            "image_tag": [*self._image_tags.values()],
         }
         return known | {table: rows for table, rows in since.items() if rows}
 
@@ -324,12 +332,21 @@ class State:
                 case VolumeMove():
                     self.volumes.note_move(*_put(self._moves, item))
                 case _:
-                    _put(self._clusters, item)
+                    self._put_unindexed(item)
         self.index = index
 
     def become(self, other: "State") -> None:
         """Takes over the content of ``other``, which must not be used afterwards. Only the state machine calls this."""
         self.__dict__.update(other.__dict__)
+
+    def _put_unindexed(self, item: Changed) -> None:
+        match item.new or item.old:
+            case Stack():
+                _put(self._stacks, item)
+            case ImageTag():
+                _put(self._image_tags, item)
+            case _:
+                _put(self._clusters, item)
 
     def _put_task(self, item: Changed) -> None:
         old, new = _put(self._tasks, item)

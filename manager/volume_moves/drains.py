@@ -3,6 +3,7 @@
 from dataclasses import replace
 from itertools import islice
 
+from common.labels.table import DRAIN_DEADLINE
 from common.model.node import Availability, Node, NodeSpec, NodeState, node_name
 from common.model.volume import MoveCause
 from common.volume_labels import DRAIN_VOLUMES, leaves_volumes
@@ -13,8 +14,11 @@ from manager.volumes.claims import is_evacuated
 from manager.volumes.groups import groups_on
 from manager.volumes.warnings import WARNINGS_MAX, abandonment_warnings
 
+_OF_ONE_DRAIN = (DRAIN_VOLUMES, DRAIN_DEADLINE.name)
+"""Labels that are removed when the drain ends."""
 
-def with_spec(node: Node, spec: NodeSpec, *, abandons: bool = False) -> Node:
+
+def with_spec(node: Node, spec: NodeSpec, now: float, *, abandons: bool = False) -> Node:
     """The node after a user's update.
 
     Only a drain that starts while the node is down, or one that ``abandons``, gives up its volumes: a node that fails
@@ -22,12 +26,13 @@ def with_spec(node: Node, spec: NodeSpec, *, abandons: bool = False) -> Node:
     """
     was_drained = node.spec.availability is Availability.DRAIN
     if spec.availability is not Availability.DRAIN:
-        labels = {key: text for key, text in spec.labels.items() if key != DRAIN_VOLUMES}
+        labels = {key: text for key, text in spec.labels.items() if key not in _OF_ONE_DRAIN}
         spec = replace(spec, labels=labels) if was_drained else spec
-        return replace(node, spec=spec, has_abandoned_volumes=False)
+        return replace(node, spec=spec, has_abandoned_volumes=False, drained_at=0.0)
     gives_up = node.status.state is NodeState.DOWN and (abandons or not was_drained)
     has_abandoned = (node.has_abandoned_volumes or gives_up) and not leaves_volumes(spec.labels)
-    return replace(node, spec=spec, has_abandoned_volumes=has_abandoned)
+    since = (node.drained_at or node.updated_at) if was_drained else now
+    return replace(node, spec=spec, has_abandoned_volumes=has_abandoned, drained_at=since)
 
 
 def drain_warnings(state: State, old: Node, new: Node, now: float) -> list[str]:

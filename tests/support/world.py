@@ -109,7 +109,9 @@ class World:
         new = replace(old, status=status)
         if state is NodeState.READY:
             new = replace(new, has_abandoned_volumes=False)
-        await self.store.propose([Update(object=with_spec(new, spec) if spec != old.spec else new)])
+        if spec != old.spec:
+            new = with_spec(new, spec, self.clock.now())
+        await self.store.propose([Update(object=new)])
 
     async def remove_node(self, name: str) -> None:
         orphans = [

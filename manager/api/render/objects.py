@@ -16,6 +16,7 @@ from common.model.node import ManagerStatus, Node, NodeState
 from common.model.secret import Secret
 from common.model.service import Service, ServiceSpec, UpdateStatus
 from common.model.task import NetworkAttachment, Task, TaskSpec, TaskState, task_name
+from common.revisions import awaits_promotion, current_revision
 from manager.allocator.service_networks import publishes_on_every_node
 from manager.api.parse.service_spec import CONTAINER_RUNTIME
 from manager.health.slots import why_unreachable
@@ -215,12 +216,30 @@ def render_service(service: Service, status: ServiceStatus | None = None) -> Jso
             "JobIteration": {"Index": service.job_status.job_iteration},
             "LastExecution": rfc3339(service.job_status.last_execution),
         }
+    result["SwarmdRollout"] = _rollout(service)
     if status is not None:
         result["ServiceStatus"] = {
             "RunningTasks": status.running,
             "DesiredTasks": status.desired,
             "CompletedTasks": status.completed,
         }
+    return result
+
+
+def _rollout(service: Service) -> Json:
+    """The current revision, and how far its rollout is."""
+    revision, rollout = current_revision(service), service.rollout
+    result: Json = {"Revision": revision.number, "Outcome": revision.outcome.value}
+    optional = {
+        "Reason": revision.reason,
+        "Restores": revision.restores,
+        "Digest": revision.image.digest,
+        "WaitsFor": rollout.waits_for,
+    }
+    result.update((key, value) for key, value in optional.items() if value)
+    if awaits_promotion(service):
+        result["Canaries"] = rollout.canaries
+        result["CanariesReady"] = bool(rollout.canaries_ready_at)
     return result
 
 
@@ -260,6 +279,10 @@ class TaskRenderer:
         result["Status"] = self._status(task)
         result["DesiredState"] = task.desired_state.name.lower()
         result["NetworksAttachments"] = [self._attachment(attachment) for attachment in task.places]
+        if task.revision:
+            result["SwarmdRevision"] = task.revision
+        if task.move_to:
+            result["SwarmdMoveTo"] = task.move_to
         if task.generic_resources:
             result["GenericResources"] = render(task.generic_resources)
         if task.job_iteration is not None:

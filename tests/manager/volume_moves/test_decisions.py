@@ -186,7 +186,9 @@ DRAINS = {
 )
 def test_which_drain_gives_up_the_volumes(state, before, labels, abandons, expected) -> None:
     old = new_node("n1", state=state, availability=before)
-    new = with_spec(old, replace(old.spec, availability=DRAIN, labels=labels), abandons=abandons)
+    new = with_spec(
+        old, replace(old.spec, availability=DRAIN, labels=labels), 1.0, abandons=abandons
+    )
     assert new.has_abandoned_volumes is expected
-    active = with_spec(new, replace(new.spec, availability=ACTIVE))
+    active = with_spec(new, replace(new.spec, availability=ACTIVE), 2.0)
     assert (active.has_abandoned_volumes, DRAIN_VOLUMES in active.spec.labels) == (False, False)

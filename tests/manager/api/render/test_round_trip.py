@@ -16,8 +16,8 @@ from common.model.container_spec import FileTarget
 from common.model.node import NodeSpec
 from common.model.service import ServiceSpec
 from common.model.task import TaskSpec
-from manager.api.defaults import with_defaults
 from manager.api.render.objects import service_spec, task_template
+from manager.orchestrator.defaults import with_defaults
 
 TEXT = st.text("ab-_./{}é", min_size=1, max_size=4)
 SECONDS = st.integers(0, 10**6).map(lambda millis: millis / 1000)

@@ -1,0 +1,43 @@
+"""Renders the revisions of a service and the state of its rollout."""
+
+from collections import Counter
+from collections.abc import Iterable
+from typing import Any
+
+from common.engine_json import render, rfc3339
+from common.model.service import Revision, Service
+from common.model.task import Task
+from common.revisions import revision_of_task, revisions_of, spec_of
+from manager.api.render.objects import service_spec
+from manager.orchestrator.slots import is_running
+from manager.orchestrator.spec_changes import image_of
+
+Json = dict[str, Any]
+
+
+def render_revisions(service: Service, tasks: Iterable[Task], *, with_specs: bool) -> list[Json]:
+    """The history of a service, oldest first."""
+    found = (revision_of_task(service, task) for task in tasks if is_running(task))
+    running = Counter(revision.number for revision in found if revision is not None)
+    return [
+        _revision(service, revision)
+        | {"RunningTasks": running[revision.number]}
+        | ({"Spec": service_spec(spec_of(service, revision))} if with_specs else {})
+        for revision in revisions_of(service)
+    ]
+
+
+def _revision(service: Service, revision: Revision) -> Json:
+    image = image_of(spec_of(service, revision))
+    return {
+        "Revision": revision.number,
+        "Current": revision.spec is None,
+        "CreatedAt": rfc3339(revision.created_at),
+        "Image": image,
+        "Digest": revision.image.digest or image.partition("@")[2],
+        "Platforms": [render(platform) for platform in revision.image.platforms],
+        "Message": revision.message,
+        "Outcome": revision.outcome.value,
+        "Reason": revision.reason,
+        "Restores": revision.restores,
+    }

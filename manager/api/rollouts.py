@@ -1,0 +1,176 @@
+"""``/swarmd/services/{id}/…``: the history of a service, and the commands that control its rollout."""
+
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass, replace
+from typing import Any, Final
+
+from aiohttp import web
+
+from common.clock import Clock
+from common.depends_on import known_dependencies
+from common.engine_api.http import flag, json_response
+from common.errors import ConflictError, InvalidInputError
+from common.features import ROLLOUTS, is_enabled
+from common.labels.table import UPDATE_ACTION
+from common.model.service import Service, ServiceSpec
+from common.numbers import digits
+from common.revisions import current_revision, last_good_revision
+from common.rollout_labels import SERVICE_LABELS
+from manager.api.interfaces import SwarmNode
+from manager.api.manager_access import manager_of, state_of
+from manager.api.render.revisions import render_revisions
+from manager.api.service_checks import check_service
+from manager.api.version_check import update_in_sequence
+from manager.orchestrator import transitions
+from manager.orchestrator.spec_changes import Difference, difference
+from manager.store.changes import Change, Update
+from manager.store.state import State
+
+ACTIONS: Final = ("pause", "resume", "promote", "restart", "rollback")
+
+
+@dataclass(frozen=True, slots=True)
+class Action:
+    """A command for the rollout of a service."""
+
+    name: str
+    revision: int = 0
+    """The target of a rollback; 0: the last good one."""
+
+
+class Rollouts:
+    """The handlers of revisions and rollouts."""
+
+    def __init__(self, node: SwarmNode, clock: Clock) -> None:
+        self._node, self._clock = node, clock
+
+    async def revisions(self, request: web.Request) -> web.Response:
+        """``GET /swarmd/services/{id}/revisions``."""
+        state = state_of(self._node)
+        service = state.find_service(request.match_info["id"])
+        tasks = state.tasks_of_service(service.id)
+        return json_response(render_revisions(service, tasks, with_specs=flag(request, "spec")))
+
+    async def act(self, request: web.Request) -> web.Response:
+        """``POST /swarmd/services/{id}/{action}``."""
+        store = manager_of(self._node).store
+        name, target = request.match_info["action"], request.query.get("to")
+        action = parse_action(name if target is None else f"{name}:{target}")
+        require_feature(store.state, f"service {name}")
+        answer: dict[str, Any] = {}
+
+        def decide() -> list[Change]:
+            before = store.state.find_service(request.match_info["id"])
+            now = self._clock.now()
+            after, warnings = acted(store.state, before, action, now)
+            answer.update(revision_field(store.state, after), Warnings=warnings)
+            return changes_of(store.state, before, after, now)
+
+        await update_in_sequence(store, decide)
+        return json_response(answer)
+
+
+def parse_action(text: str) -> Action:
+    """Parses "pause" or "rollback:3".
+
+    Raises:
+        InvalidInputError: it is no action.
+    """
+    name, colon, number = text.partition(":")
+    revision = digits(number) if name == "rollback" else None
+    if name not in ACTIONS or (colon and not revision):
+        raise InvalidInputError(
+            f'invalid action "{text[:100]}"',
+            hint="use pause, resume, promote, restart, or rollback:N with a revision of 1 or more",
+        )
+    return Action(name, revision or 0)
+
+
+def split_action(spec: ServiceSpec, service: Service) -> Action | None:
+    """The action that an update requests by label.
+
+    Raises:
+        InvalidInputError: it is invalid, or the update changes something else, too.
+    """
+    text = spec.labels.get(UPDATE_ACTION.name)
+    if text is None:
+        return None
+    action = parse_action(text)
+    labels = {key: value for key, value in spec.labels.items() if key != UPDATE_ACTION.name}
+    if difference(service.spec, replace(spec, labels=labels)) is not Difference.NONE:
+        raise InvalidInputError(
+            f"{UPDATE_ACTION.name} cannot be combined with other changes",
+            hint="send it in an update of its own",
+        )
+    return action
+
+
+def acted(state: State, service: Service, action: Action, now: float) -> tuple[Service, list[str]]:
+    """The service after an action, and the warnings for the client."""
+    tasks = state.tasks_of_service(service.id)
+    match action.name:
+        case "pause":
+            return transitions.paused(service), []
+        case "resume":
+            return transitions.resumed(service, now), []
+        case "promote":
+            return transitions.promoted(service, now), []
+        case "restart":
+            return transitions.restarted(service, tasks, now), []
+        case _:
+            after = transitions.rolled_back(service, tasks, now, to=action.revision)
+            check_service(state, after.spec, own_id=service.id)
+            return after, list(_rollback_warnings(service, after))
+
+
+def _rollback_warnings(before: Service, after: Service) -> Iterator[str]:
+    number, good = current_revision(after).number, last_good_revision(after)
+    if number == current_revision(before).number and good is not None:
+        yield (
+            f"only the last change of replicas, labels or update settings was undone: service {after.spec.name} "
+            f"still runs revision {number}. To return to the release before it, run "
+            f"`swarmctl service rollback --to {good.number} {after.spec.name}`"
+        )
+
+
+def changes_of(state: State, before: Service, after: Service, now: float) -> list[Change]:
+    """Stores a service, and restarts those that asked for it (``restart: true`` in compose files) on a new revision."""
+    changes: list[Change] = [Update(object=after)]
+    if current_revision(before).number == current_revision(after).number:
+        return changes
+    name = after.spec.name
+    for service in state.services_depending_on(name):
+        if any(
+            one.restart and one.service == name for one in known_dependencies(service.spec.labels)
+        ):
+            tasks = state.tasks_of_service(service.id)
+            restarted = transitions.restarted(service, tasks, now, f"restart after {name}")
+            changes.append(Update(object=restarted))
+    return changes
+
+
+def revision_field(state: State, service: Service) -> dict[str, int]:
+    """The revision for a response. Until the feature is enabled, an older leader may reset the numbers."""
+    if not is_enabled(state.cluster(), ROLLOUTS):
+        return {}
+    return {"SwarmdRevision": current_revision(service).number}
+
+
+def check_rollout_labels(state: State, labels: Mapping[str, str]) -> None:
+    """Refuses labels that a leader of an older release would ignore."""
+    for name in SERVICE_LABELS if labels else ():
+        if name in labels:
+            require_feature(state, f"the label {name}")
+
+
+def require_feature(state: State, what: str) -> None:
+    """Refuses a request until every manager keeps revisions.
+
+    Raises:
+        ConflictError: one does not.
+    """
+    if not is_enabled(state.cluster(), ROLLOUTS):
+        raise ConflictError(
+            f"{what} needs the feature {ROLLOUTS}, which this swarm has not enabled yet",
+            hint="upgrade swarmd on all managers; `swarmctl status` names them",
+        )

@@ -1,0 +1,60 @@
+"""Checks a service's spec against the rest of the swarm: ports, leases, dependencies, secrets and configs."""
+
+from common.depends_on import known_dependencies
+from common.disconnect import STOP_AFTER_LABEL, stop_after_seconds
+from common.errors import InvalidInputError
+from common.model.service import ServiceSpec
+from manager.allocator.published_ports import port_conflict, requested_ports
+from manager.api.parse.references import check_named_exist
+from manager.orchestrator.dependencies import circle
+from manager.store.state import State
+
+LEASE_PERIODS_MIN = 3
+"""The shortest lease in heartbeat periods, so that one late heartbeat does not end it."""
+
+
+def check_service(state: State, spec: ServiceSpec, *, own_id: str = "") -> None:
+    """Checks the spec of a new service, or a new spec of the service ``own_id``.
+
+    Raises:
+        InvalidInputError: it conflicts with another service, or names something that does not exist.
+    """
+    _check_ports(state, spec, own_id=own_id)
+    _check_lease(state, spec)
+    _check_dependencies(state, spec)
+    check_named_exist(state, spec.task_template.container_spec)
+
+
+def _check_ports(state: State, spec: ServiceSpec, *, own_id: str = "") -> None:
+    requested = requested_ports(spec)
+    if not requested:
+        return
+    others = {
+        service.id: service
+        for port in requested
+        if port.published_port
+        for service in state.services_with_port(port.protocol, port.published_port)
+    }
+    conflict = port_conflict(requested, others.values(), state.tasks_of_service, own_id)
+    if conflict is not None:
+        raise InvalidInputError(conflict)
+
+
+def _check_dependencies(state: State, spec: ServiceSpec) -> None:
+    needed = [one.service for one in known_dependencies(spec.labels)]
+    names = circle(spec.name, needed, state.service_named)
+    if names:
+        raise InvalidInputError(f"services depend on each other: {' → '.join(names)}")
+
+
+def _check_lease(state: State, spec: ServiceSpec) -> None:
+    """Refuses a lease that would expire between heartbeats."""
+    cluster, lease = state.cluster(), stop_after_seconds(spec.labels)
+    if cluster is None or lease is None:
+        return
+    shortest = LEASE_PERIODS_MIN * cluster.spec.dispatcher.heartbeat_period_seconds
+    if lease < shortest:
+        raise InvalidInputError(
+            f"{STOP_AFTER_LABEL} must not be shorter than {LEASE_PERIODS_MIN} heartbeats "
+            f"of a node ({shortest:g}s)"
+        )

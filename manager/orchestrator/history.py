@@ -1,0 +1,68 @@
+"""Maintains the earlier revisions of a service: closes, amends and trims them."""
+
+from collections.abc import Collection
+from dataclasses import replace
+from typing import Final
+
+from common.codec import encode
+from common.model.service import Outcome, Revision, Service, ServiceSpec
+from common.model.task import Task, with_registry_auth
+from common.revisions import last_good_revision, revisions_of
+from manager.orchestrator.slots import age, has_failed, is_running, is_wanted
+from manager.orchestrator.spec_changes import auth_of
+
+REVISIONS_MAX: Final = 10
+"""Per service, including the current one. The last good revision is kept in addition."""
+HISTORY_BYTES_MAX: Final = 512 * 1024
+"""Each write of a service carries its history, so fewer revisions are kept of very large specs."""
+REASON_LENGTH_MAX: Final = 500
+
+
+def closed(revision: Revision, spec: ServiceSpec, tasks: Collection[Task]) -> Revision:
+    """The current revision as an earlier one; a pending one gets the outcome that its tasks show."""
+    if revision.outcome is not Outcome.PENDING:
+        return replace(revision, spec=spec)
+    own = [task for task in tasks if task.spec_version == revision.version]
+    failure = max(filter(has_failed, own), key=age, default=None)
+    if failure is not None and not any(is_running(task) and is_wanted(task) for task in own):
+        reason = (failure.status.err or failure.status.message)[:REASON_LENGTH_MAX]
+        return replace(revision, spec=spec, outcome=Outcome.FAILED, reason=reason)
+    has_tasks = bool(own) or any(map(is_wanted, tasks))
+    return replace(
+        revision, spec=spec, outcome=Outcome.SUPERSEDED if has_tasks else Outcome.UNTESTED
+    )
+
+
+def amended(service: Service, spec: ServiceSpec) -> tuple[Revision, ...]:
+    """The revisions after a change within the current one.
+
+    A rollback keeps the number of replicas that the service was scaled to, and credentials that were renewed.
+    """
+    revisions = revisions_of(service)
+    is_scaled = spec.mode != service.spec.mode
+    old_auth, new_auth = auth_of(service.spec), auth_of(spec)
+    if not is_scaled and old_auth == new_auth:
+        return revisions
+
+    def amend(earlier: ServiceSpec) -> ServiceSpec:
+        if is_scaled:
+            earlier = replace(earlier, mode=spec.mode)
+        if old_auth and auth_of(earlier) == old_auth:
+            template = with_registry_auth(earlier.task_template, new_auth)
+            earlier = replace(earlier, task_template=template)
+        return earlier
+
+    return tuple(replace(one, spec=amend(one.spec)) if one.spec else one for one in revisions)
+
+
+def trimmed(service: Service) -> Service:
+    """The service without its oldest revisions, beyond the limits."""
+    *earlier, current = service.revisions
+    good = last_good_revision(service)
+    kept, size = [current], 0
+    for revision in reversed(earlier):
+        size += len(encode(revision))
+        fits = len(kept) < REVISIONS_MAX and size <= HISTORY_BYTES_MAX
+        if fits or revision is good:
+            kept.append(revision)
+    return replace(service, revisions=tuple(reversed(kept)))

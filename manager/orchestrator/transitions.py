@@ -1,0 +1,412 @@
+"""The transitions of a service: create, update, scale, roll back, pause, resume, promote, fail and succeed.
+
+Each takes a service and returns the one to store. The API, the control loops and the simulation all call these; nothing
+else writes ``spec``, ``revisions`` or ``rollout``.
+"""
+
+from collections.abc import Collection
+from dataclasses import replace
+from typing import Final
+
+from common.errors import ConflictError, InvalidInputError, NotImplementedHereError
+from common.labels.table import UPDATE_MESSAGE
+from common.model.service import (
+    Outcome,
+    PinnedImage,
+    Replicated,
+    Revision,
+    Rollout,
+    Service,
+    ServiceSpec,
+    UpdateState,
+    UpdateStatus,
+)
+from common.model.task import Task, TaskState
+from common.revisions import (
+    awaits_promotion,
+    current_revision,
+    is_paused,
+    is_rollback,
+    is_under_way,
+    last_good_revision,
+    revision_numbered,
+    revisions_of,
+    spec_of,
+)
+from common.rollout_labels import canary_count, promote_after_seconds
+from manager.orchestrator.history import amended, closed, trimmed
+from manager.orchestrator.slots import has_failed, is_wanted
+from manager.orchestrator.spec_changes import Difference, auth_of, difference, normalized, summary
+from manager.orchestrator.tasks import has_image
+
+IN_PROGRESS: Final = "update in progress"
+MANUAL_ROLLBACK: Final = "manually requested rollback"
+MESSAGE_LENGTH_MAX: Final = 500
+_UNKNOWN: Final = PinnedImage()
+Tasks = Collection[Task]
+
+
+def created(
+    service_id: str, spec: ServiceSpec, now: float, image: PinnedImage = _UNKNOWN
+) -> Service:
+    """A new service with its first revision."""
+    message = spec.labels.get(UPDATE_MESSAGE.name, "created")[:MESSAGE_LENGTH_MAX]
+    first = Revision(number=1, image=image, created_at=now, message=message)
+    return Service(id=service_id, spec=spec, revisions=(first,), rollout=Rollout(started_at=now))
+
+
+def resolves_image(service: Service, spec: ServiceSpec, *, redeploys: bool = False) -> bool:
+    """Whether ``updated`` needs to know what the image's tag means now: not for replicas, labels or placement."""
+    return redeploys or difference(service.spec, spec) in (Difference.NONE, Difference.TASKS)
+
+
+def updated(  # noqa: PLR0913 - the inputs of one update
+    service: Service,
+    spec: ServiceSpec,
+    tasks: Tasks,
+    now: float,
+    *,
+    image: PinnedImage | None = None,
+    redeploys: bool = False,
+) -> Service:
+    """The service after a client has sent a spec.
+
+    Args:
+        service: As it is stored.
+        spec: The new spec.
+        tasks: The service's tasks.
+        now: The time.
+        image: What the tag means now, if ``resolves_image``; None keeps the revision's image.
+        redeploys: Treat it like the same spec sent again, although replicas or labels change.
+
+    Raises:
+        NotImplementedHereError: the name or the mode changes.
+    """
+    if type(spec.mode) is not type(service.spec.mode):
+        raise NotImplementedHereError("service mode change is not allowed")
+    if spec.name != service.spec.name:
+        raise NotImplementedHereError("renaming services is not supported")
+    spec = normalized(spec, service.spec)
+    changes, current = difference(service.spec, spec), current_revision(service)
+    if changes is Difference.TASKS:
+        return _released(service, spec, tasks, now, image or _UNKNOWN)
+    if image is not None and _is_another(image, current, tasks):
+        return _released(service, spec, tasks, now, image)
+    if changes is Difference.PLACEMENT:
+        return _released(service, spec, tasks, now, current.image)
+    after = _within_revision(service, spec)
+    if image is not None and not current.image.digest:
+        after = _with_current(after, image=image)
+    if (redeploys or changes is Difference.NONE) and _can_be_retried(service, tasks):
+        return _retried(after, now)
+    lacks_image = any(is_wanted(task) and not has_image(task) for task in tasks)
+    if auth_of(spec) != auth_of(service.spec) and lacks_image:
+        return _with_current(after, version=0)  # such tasks are replaced, to pull with these
+    return after
+
+
+def scaled(service: Service, replicas: int) -> Service:
+    """The service with another number of replicas."""
+    return _within_revision(service, replace(service.spec, mode=Replicated(replicas=replicas)))
+
+
+def restarted(service: Service, tasks: Tasks, now: float, message: str = "restart") -> Service:
+    """A new revision that replaces all tasks by equal ones, with the same image."""
+    template = service.spec.task_template
+    spec = replace(
+        service.spec, task_template=replace(template, force_update=template.force_update + 1)
+    )
+    after = _released(service, spec, tasks, now, current_revision(service).image)
+    if awaits_promotion(service) or current_revision(service).outcome is Outcome.FAILED:
+        return _with_current(after, message=message)
+    return _with_current(replace(after, rollout=Rollout(started_at=now)), message=message)
+
+
+def rolled_back(
+    service: Service, tasks: Tasks, now: float, *, to: int = 0, cause: str = MANUAL_ROLLBACK
+) -> Service:
+    """The service after a rollback that a user or a stack has asked for.
+
+    Without ``to`` it returns to the last good revision. If the current revision is good and the last change created no
+    revision, that change is undone instead, as Docker does.
+
+    Raises:
+        InvalidInputError: there is nothing to return to.
+    """
+    if not to and _undoes_settings(service) and service.undo_spec is not None:
+        after = _within_revision(service, service.undo_spec)
+        status = UpdateStatus(
+            state=UpdateState.ROLLBACK_COMPLETED,
+            started_at=now,
+            completed_at=now,
+            message="rollback completed",
+        )
+        return replace(after, update_status=status)
+    target = _numbered(service, to) if to else _rollback_target(service)
+    return _restored(service, target, tasks, now, cause)
+
+
+def _undoes_settings(service: Service) -> bool:
+    """Whether a rollback would only undo a change of replicas, labels or update settings."""
+    is_failed = current_revision(service).outcome is Outcome.FAILED
+    is_unfinished = current_revision(service).outcome is Outcome.PENDING and (
+        is_under_way(service) or is_paused(service)
+    )
+    return service.undo_spec is not None and not is_failed and not is_unfinished
+
+
+def paused(service: Service) -> Service:
+    """Pauses the rollout at a user's request; pausing it again changes nothing.
+
+    Raises:
+        ConflictError: none is in progress.
+    """
+    if is_paused(service):
+        return service
+    if not is_under_way(service):
+        raise ConflictError(f"service {service.spec.name} has no update in progress")
+    return _paused(service, "by the user")
+
+
+def resumed(service: Service, now: float) -> Service:
+    """Resumes a paused rollout; earlier failures no longer count. One that is in progress is left as it is.
+
+    Raises:
+        ConflictError: there is neither.
+    """
+    if is_under_way(service):
+        return service
+    if not is_paused(service):
+        raise ConflictError(f"service {service.spec.name} has no paused update")
+    return _retried(service, now)
+
+
+def promoted(service: Service, now: float) -> Service:
+    """Lets the rollout go beyond its canaries; promoting it again changes nothing.
+
+    Raises:
+        ConflictError: it has no canaries, or they are not ready.
+    """
+    name, rollout = service.spec.name, service.rollout
+    if rollout.promoted_at and (is_under_way(service) or _has_succeeded(service)):
+        return service
+    if is_paused(service):
+        raise ConflictError(
+            f"the update of service {name} is paused", hint="resume it or roll it back"
+        )
+    if not awaits_promotion(service):
+        raise ConflictError(f"service {name} has no canaries to promote")
+    if not rollout.canaries_ready_at:
+        raise ConflictError(
+            f"the canaries of service {name} are not ready yet",
+            hint="they must be healthy for the monitor period",
+        )
+    return replace(service, rollout=replace(rollout, promoted_at=now))
+
+
+def pinned(service: Service, number: int, image: PinnedImage) -> Service:
+    """Records the image of a revision that had none when it was created; an existing digest is kept."""
+    revisions = tuple(
+        replace(one, image=replace(image, is_late=True))
+        if one.number == number and not one.image.digest
+        else one
+        for one in revisions_of(service)
+    )
+    return replace(service, revisions=revisions)
+
+
+# -------------------------------------------------------------------------- decided by the rollout
+
+
+def started(service: Service, now: float) -> Service:
+    """The current revision has tasks to replace."""
+    status = UpdateStatus(state=UpdateState.UPDATING, started_at=now, message=IN_PROGRESS)
+    rollout = replace(service.rollout, started_at=now)
+    return replace(service, update_status=status, rollout=rollout)
+
+
+def failed(service: Service, tasks: Tasks, now: float, cause: str, *, rolls_back: bool) -> Service:
+    """The rollout has failed: it is rolled back if possible and wanted, else paused. A rollback is only paused."""
+    after = _with_current(service, outcome=Outcome.FAILED, reason=_short(_reason(cause)))
+    target = last_good_revision(after)
+    if not rolls_back or is_rollback(service) or target is None:
+        return _paused(after, cause)
+    back = _restored(after, target, tasks, now, f"update rolled back {_short(cause)}")
+    return replace(back, previous_spec=None, previous_spec_version=0)
+
+
+def completed(service: Service, now: float, failure: str = "") -> Service:
+    """The rollout has reached every slot; ``failure`` is the cause that the failure action ``continue`` has ignored."""
+    state, message = UpdateState.COMPLETED, "update completed"
+    if is_rollback(service):
+        state, message = UpdateState.ROLLBACK_COMPLETED, "rollback completed"
+    status = replace(
+        service.update_status or UpdateStatus(), state=state, message=message, completed_at=now
+    )
+    after = replace(service, update_status=status, rollout=replace(service.rollout, waits_for=""))
+    if failure:
+        return _with_current(after, outcome=Outcome.FAILED, reason=_short(_reason(failure)))
+    return succeeded(after)
+
+
+def succeeded(service: Service) -> Service:
+    """Every replica has run the current revision for the monitor period."""
+    return _with_current(service, outcome=Outcome.SUCCEEDED, reason="")
+
+
+# ------------------------------------------------------------------------------------------- steps
+
+
+def _released(
+    service: Service, spec: ServiceSpec, tasks: Tasks, now: float, image: PinnedImage
+) -> Service:
+    """The service with a new revision."""
+    *earlier, current = revisions_of(service)
+    message = spec.labels.get(UPDATE_MESSAGE.name, "")
+    if not message or message == service.spec.labels.get(UPDATE_MESSAGE.name):
+        message = summary(service.spec, spec)
+    new = Revision(number=current.number + 1, image=image, created_at=now, message=_short(message))
+    rollout = Rollout(
+        started_at=now,
+        canaries=canary_count(spec.labels),
+        promote_after_seconds=promote_after_seconds(spec.labels),
+    )
+    after = replace(
+        _with_spec(service, spec),
+        revisions=(*earlier, closed(current, service.spec, tasks), new),
+        rollout=rollout,
+        undo_spec=None,
+        update_status=None,
+    )
+    return trimmed(after)
+
+
+def _restored(service: Service, target: Revision, tasks: Tasks, now: float, cause: str) -> Service:
+    after = _released(service, spec_of(service, target), tasks, now, target.image)
+    after = _with_current(after, restores=target.number, message=f"rollback to {target.number}")
+    return replace(
+        after, rollout=Rollout(started_at=now), update_status=_rollback_status(now, cause)
+    )
+
+
+def _within_revision(service: Service, spec: ServiceSpec) -> Service:
+    """The service with a spec that needs no other tasks. An unfinished rollout is left as it is."""
+    is_unfinished = is_under_way(service) or is_paused(service)
+    is_scaled = service.rollout.is_scaled or spec.mode != service.spec.mode
+    has_changed = difference(service.spec, spec) is not Difference.NONE
+    return replace(
+        _with_spec(service, spec),
+        revisions=amended(service, spec),
+        rollout=replace(service.rollout, is_scaled=is_scaled),
+        undo_spec=service.spec if has_changed else service.undo_spec,
+        update_status=service.update_status if is_unfinished else None,
+    )
+
+
+def _with_spec(service: Service, spec: ServiceSpec) -> Service:
+    """The allocator writes the endpoint's error again if it still applies."""
+    endpoint = replace(service.endpoint, err="") if service.endpoint.err else service.endpoint
+    return replace(
+        service,
+        spec=spec,
+        endpoint=endpoint,
+        previous_spec=service.spec,
+        previous_spec_version=service.spec_version,
+    )
+
+
+def _retried(service: Service, now: float) -> Service:
+    """A new attempt at the current revision."""
+    status = UpdateStatus(state=UpdateState.UPDATING, started_at=now, message=IN_PROGRESS)
+    if is_rollback(service):
+        status = _rollback_status(now, "rollback in progress")
+    rollout = replace(service.rollout, started_at=now, canaries_ready_at=0.0)
+    after = replace(service, update_status=status, rollout=rollout, undo_spec=None)
+    return _with_current(after, version=0, outcome=Outcome.PENDING, reason="")
+
+
+def _paused(service: Service, cause: str) -> Service:
+    state, what = UpdateState.PAUSED, "update"
+    if is_rollback(service):
+        state, what = UpdateState.ROLLBACK_PAUSED, "rollback"
+    status = service.update_status or UpdateStatus()
+    status = replace(status, state=state, message=f"{what} paused {_short(cause)}")
+    return replace(service, update_status=status, rollout=replace(service.rollout, waits_for=""))
+
+
+def _with_current(service: Service, **fields: object) -> Service:
+    *earlier, current = revisions_of(service)
+    return replace(service, revisions=(*earlier, replace(current, **fields)))  # type: ignore[arg-type]
+
+
+def _rollback_status(now: float, message: str) -> UpdateStatus:
+    return UpdateStatus(state=UpdateState.ROLLBACK_STARTED, started_at=now, message=message)
+
+
+def _reason(cause: str) -> str:
+    return cause.removeprefix("due to ")
+
+
+def _short(text: str) -> str:
+    return text if len(text) <= MESSAGE_LENGTH_MAX else f"{text[: MESSAGE_LENGTH_MAX - 1]}…"
+
+
+# --------------------------------------------------------------------------------------- questions
+
+
+def _is_another(image: PinnedImage, current: Revision, tasks: Tasks) -> bool:
+    """Whether a tag now means an image that the tasks are not known to run."""
+    if not image.digest:
+        return False
+    if image.digest != current.image.digest:
+        return True
+    return current.image.is_late and any(is_wanted(task) and not task.revision for task in tasks)
+
+
+def _can_be_retried(service: Service, tasks: Tasks) -> bool:
+    """Whether the rollout is paused or has failed, or the restart policy has given up a slot of a new service."""
+    outcome = current_revision(service).outcome
+    if is_paused(service) or outcome is Outcome.FAILED:
+        return True
+    if outcome is not Outcome.PENDING or is_under_way(service):
+        return False
+    alive = (task for task in tasks if is_wanted(task) or task.status.state is TaskState.COMPLETE)
+    filled = {task.slot or task.node_id for task in alive}
+    return any(
+        has_failed(task)
+        and task.desired_state < TaskState.REMOVE
+        and (task.slot or task.node_id) not in filled
+        for task in tasks
+    )
+
+
+def _has_succeeded(service: Service) -> bool:
+    return current_revision(service).outcome is Outcome.SUCCEEDED
+
+
+def _numbered(service: Service, number: int) -> Revision:
+    found = revision_numbered(service, number)
+    if found is None:
+        known = ", ".join(str(one.number) for one in revisions_of(service))
+        raise InvalidInputError(
+            f"service {service.spec.name} has no revision {number}", hint=f"its history has {known}"
+        )
+    return found
+
+
+def _rollback_target(service: Service) -> Revision:
+    """A rollback that is repeated after a failed update must not undo the good release before it, too."""
+    *earlier, current = revisions_of(service)
+    refusal = f"service {service.spec.name} does not have a previous spec"
+    choose = "choose a revision of `swarmctl service history` with `service rollback --to N`"
+    if current.restores and earlier[-1].outcome in (Outcome.FAILED, Outcome.SUPERSEDED):
+        if _has_succeeded(service):
+            raise InvalidInputError(
+                f"{refusal}: it was already rolled back to revision {current.restores}", hint=choose
+            )
+        return revision_numbered(service, current.restores) or current
+    target = last_good_revision(service)
+    if target is None:
+        failures = ": all earlier revisions have failed" if earlier else ""
+        raise InvalidInputError(refusal + failures, hint=choose if earlier else None)
+    return target
