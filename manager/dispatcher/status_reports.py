@@ -22,6 +22,8 @@ CONTAINER_BYTES_MAX: Final = 64 * 1024
 """The maximum size of the container and port status in a report; a larger one is dropped."""
 MOMENT_MAX: Final = 253_402_300_800.0
 """The year 10000. Timestamps after it, or before 1970, cannot be formatted and are dropped."""
+START_PERIOD_SECONDS_MAX: Final = 24 * 3600.0
+"""The longest start period in a report: it postpones the progress deadline of a rollout."""
 PLACES_MAX: Final = 64
 """The most network attachments in a report."""
 WIREGUARD_KEY_BYTES: Final = 32
@@ -125,6 +127,12 @@ def _bounded(status: TaskStatus) -> TaskStatus:
         status = changed(status, places=sound)
     if not 0.0 <= status.timestamp < MOMENT_MAX:
         status = changed(status, timestamp=0.0)
+    if not 0.0 <= (seconds := status.start_period_seconds) <= START_PERIOD_SECONDS_MAX:
+        status = changed(
+            status, start_period_seconds=START_PERIOD_SECONDS_MAX if seconds > 0.0 else 0.0
+        )
+    if status.needs_predecessor_stopped:  # only the scheduler sets it
+        status = changed(status, needs_predecessor_stopped=False)
     if len(encode((status.container_status, status.port_status))) > CONTAINER_BYTES_MAX:
         status = changed(status, container_status=None, port_status=None)
     if len(status.image_from) > IMAGE_FROM_CHARS_MAX:

@@ -15,6 +15,7 @@ from common.model.placement import Platform
 from common.model.task import Task, TaskState
 from common.oci import ImageIndex, parse_manifest
 from common.protocol.image_messages import NOT_FOR_WORKERS, FindImage, ImageFound
+from common.task_image import task_image
 from manager.images.catalog import Catalog
 from manager.images.grants import Grant, Grants, needs_image
 from manager.images.keeping import version_key
@@ -142,7 +143,7 @@ class ImageFinder:
         if container is None:
             raise UnavailableError(f"task {task.id} has no image")
         key = version_key(task.service_id, task.spec_version)
-        return container.image, container.registry_auth, key
+        return task_image(task), container.registry_auth, key
 
     def _is_valid(self, node_id: str, task_id: str) -> bool:
         """Whether a node needs the image of a task, or one that it keeps, or that a user pulls there."""

@@ -16,6 +16,7 @@ from common.protocol.volume_messages import (
 )
 from common.service_labels import PULL
 from common.service_volumes import volume_keys, volumes_of_task
+from common.task_image import task_image
 from manager.store.state import State
 from manager.store.watch import Changed
 from manager.volumes.claims import follows_volumes, live_users, pinned_volume, tasks_mounting
@@ -139,9 +140,10 @@ def _images(state: State, move: VolumeMove) -> tuple[MoveImage, ...]:
         container = task.spec.container_spec
         runs = task.status.state is task.desired_state is TaskState.RUNNING
         if runs and container is not None and _follows(state, task, move):
-            images[container.image] = MoveImage(
+            image = task_image(task)
+            images[image] = MoveImage(
                 task_id=task.id,
-                image=container.image,
+                image=image,
                 registry_auth=container.registry_auth,
                 pull_policy=task.service_labels.get(PULL, ""),
             )

@@ -5,6 +5,7 @@ import random
 from collections.abc import AsyncIterator, Collection, Mapping, Sequence
 from contextlib import asynccontextmanager
 from pathlib import Path
+from typing import Any
 
 from common.aio.doorbell import Doorbell
 from common.model.container_spec import ContainerSpec
@@ -139,6 +140,7 @@ class World:
         networks: Sequence[str] = (),
         labels: Mapping[str, str] | None = None,
         auth: str = "",
+        **fields: Any,
     ) -> None:
         spec = TaskSpec(
             container_spec=ContainerSpec(image=image, registry_auth=auth),
@@ -146,7 +148,7 @@ class World:
         )
         task = Task(
             id=task_id, service_id="s1", service_name="web", slot=1, spec=spec, ports=tuple(ports),
-            service_labels=labels or {},
+            service_labels=labels or {}, **fields,
         )  # fmt: skip
         await self.store.propose([Create(object=task)])
         await self._assign(task_id)

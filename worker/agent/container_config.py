@@ -12,6 +12,7 @@ from common.model.node import NodeDescription
 from common.model.resources import GenericResource, ResourceRequirements
 from common.model.task import NetworkAttachment, Task, task_name
 from common.run_options import Device, run_options
+from common.task_image import task_image
 from common.template import expand_spec, facts_of
 from common.volume_labels import keeps_anonymous_volumes
 from worker.containers.record import (
@@ -56,6 +57,7 @@ def container_of(
         name=task_name(task),
         spec=replace(
             spec,
+            image=task_image(task),
             env=(*spec.env, *_resource_env(task.generic_resources)),
             registry_auth="",  # it is not the container's
         ),

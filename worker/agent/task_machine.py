@@ -352,9 +352,16 @@ def _become(view: TaskView, state: TaskState, message: str, *, err: str = "") ->
             container_status=_container_status(view),
             port_status=view.port_status,
             places=_places(view),
+            start_period_seconds=_start_period_seconds(view, state),
             applied_at=0.0,
         )
     )
+
+
+def _start_period_seconds(view: TaskView, state: TaskState) -> float:
+    """The start period of the container's healthcheck, which may come from the image; only while STARTING."""
+    check = view.container.healthcheck if view.container is not None else None
+    return check.start_period_seconds if check and state is TaskState.STARTING else 0.0
 
 
 def _places(view: TaskView) -> tuple[NetworkAttachment, ...]:

@@ -14,7 +14,9 @@ from common.model.container_spec import ContainerSpec
 from common.model.endpoint import HostPort, PortConfig, PublishMode
 from common.model.node import NodeDescription
 from common.model.task import PortStatus, Task, TaskState, TaskStatus
+from common.rollout_labels import update_deadline_seconds
 from common.service_labels import PullPolicy, drain_seconds, pull_policy
+from common.task_image import task_image
 from common.template import facts_of
 from worker.agent.container_config import container_of, with_host_ports, with_slot_volumes
 from worker.agent.dataplane_sync import DataplaneSync
@@ -60,6 +62,8 @@ PROGRESS_SECONDS: Final = 5.0
 """After which the managers are told how far a download is; then twice as long each time, up to the longest: each of
 them writes it down."""
 PROGRESS_SECONDS_MAX: Final = 60.0
+PROGRESS_REPORTS_PER_DEADLINE: Final = 4
+"""An advancing pull is reported at least this often within the progress deadline of its service."""
 _LOG_EVERY: Final = 60
 _log = logging.getLogger(__name__)
 
@@ -388,10 +392,12 @@ class TaskRunner:
 
     async def _tell_progress(self) -> Never:
         """Reports what the task waits for, while its image is pulled."""
-        seconds = PROGRESS_SECONDS
+        deadline = update_deadline_seconds(self.task.service_labels if self.task else {})
+        longest = min(max(deadline / PROGRESS_REPORTS_PER_DEADLINE, 1.0), PROGRESS_SECONDS_MAX)
+        seconds = min(PROGRESS_SECONDS, longest)
         while True:
             await self._deps.clock.sleep(seconds)
-            seconds = min(2 * seconds, PROGRESS_SECONDS_MAX)
+            seconds = min(2 * seconds, longest)
             if self._progress not in ("", self.status.message):
                 self.status = replace(self.status, message=self._progress, err="")
                 self._deps.report(self.task_id, self.status)
@@ -404,7 +410,7 @@ class TaskRunner:
         self._progress = ""
         if self.task is not None and self._spec is not None:
             origin = await self._deps.images.ensure(
-                self._spec.image,
+                task_image(self.task),
                 policy=_pull_policy(self.task),
                 auth=self._spec.registry_auth,
                 task_id=self.task_id,

@@ -54,10 +54,13 @@ class Lookup:
         raise NotFoundError(f"No such image: {name.tagged().familiar if name else text}")
 
     def _by_digest(self, name: Reference) -> str | None:
-        """``web:1@sha256:…`` names the image with that id or manifest, if ``web`` names it too."""
+        """``web:1@sha256:…`` names the image with that id or manifest, if ``web`` names it too.
+
+        An image without any name matches as well: its tag has moved to a newer image, and services still run it.
+        """
         for image_id in self._of_digest.get(name.digest, ()) if name.digest else ():
-            same = map(parse_reference, self.names_of(image_id))
-            if any(known.familiar_name == name.familiar_name for known in same):
+            same = [*map(parse_reference, self.names_of(image_id))]
+            if not same or any(known.familiar_name == name.familiar_name for known in same):
                 return image_id
         return None
 

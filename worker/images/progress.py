@@ -48,6 +48,8 @@ class PullSummary:
         self._origin, self._tell = origin, tell
         self._bytes: dict[str, int] = {}
         """What has come of each layer that was not here."""
+        self._extracted: dict[str, int] = {}
+        """How much is extracted of each layer that is downloaded and not yet complete."""
         self._complete: set[str] = set()
 
     def take(self, message: Message) -> None:
@@ -58,14 +60,22 @@ class PullSummary:
                 self._bytes[layer] = 0
             case "Downloading":
                 self._bytes[layer] = message["progressDetail"]["current"]
+            case "Download complete":
+                self._extracted[layer] = 0
+                return
+            case "Extracting" if layer in self._extracted:
+                self._extracted[layer] = message["progressDetail"]["current"]
             case "Pull complete":
                 self._complete.add(layer)
+                self._extracted.pop(layer, None)
             case _:
                 return
         origin = self._origin()
         place = f" from {origin}" if origin else ""
         layers = f"{len(self._complete)} of {len(self._bytes)} layers"
-        self._tell(f"pulling{place}: {layers}, {size_text(sum(self._bytes.values()))}")
+        extracted = sum(self._extracted.values())
+        rest = f", extracting {size_text(extracted)}" if extracted else ""
+        self._tell(f"pulling{place}: {layers}, {size_text(sum(self._bytes.values()))}{rest}")
 
 
 def _bar(current: int, total: int) -> str:

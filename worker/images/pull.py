@@ -212,7 +212,6 @@ class Puller:
     async def _bring(
         self, source: _Source, by_digest: Reference, platform: Platform, names: Iterable[Reference]
     ) -> str:
-        name = source.name
         bodies = await self._manifests(source, by_digest, platform)
         source.begin()
         manifest = parse_manifest(bodies[-1])
@@ -220,9 +219,7 @@ class Puller:
             raise InvalidInputError("invalid manifest: indexes within indexes")
         limits = self._store.limits
         source.pull.expect_config(manifest.config.digest, manifest.config.size)
-        config_json = await config_json_of(
-            source.registries, name, manifest.config, source.credentials, limits
-        )
+        config_json = await self._config_json(source, manifest.config)
         source.pull.add_config(manifest.config.digest, config_json)
         config = parse_config(config_json, layers_max=limits.layers)
         _check(config, manifest, limits)
@@ -250,6 +247,15 @@ class Puller:
             )
         self._checked.difference_update(arriving)
         return image_id
+
+    async def _config_json(self, source: _Source, blob: Descriptor) -> bytes:
+        """The stored config if the image is here under another name: no other node may have it."""
+        if self._store.has(blob.digest):
+            with suppress(NotFoundError):  # it has been removed just now
+                return await self._store.config_json(blob.digest)
+        return await config_json_of(
+            source.registries, source.name, blob, source.credentials, self._store.limits
+        )
 
     async def _manifests(
         self, source: _Source, by_digest: Reference, platform: Platform

@@ -2,8 +2,8 @@
 
 import asyncio
 import logging
-from collections.abc import Callable, Collection, Coroutine, Iterator
-from contextlib import AbstractContextManager, contextmanager
+from collections.abc import AsyncIterator, Callable, Collection, Coroutine, Iterator
+from contextlib import AbstractContextManager, asynccontextmanager, contextmanager
 from dataclasses import dataclass, field
 from typing import Any, Final, TypeVar
 
@@ -62,6 +62,7 @@ class ImageSupply:
     def __init__(self, store: ImageStore, registries: Registries, puller: Puller) -> None:
         self._store, self._registries, self._puller = store, registries, puller
         self._key_locks = KeyLocks()
+        self._listeners: dict[str, list[Callable[[str], None]]] = {}
         self._read_ahead = ReadAhead()
         self.swarm: Swarm | None = None
         """Set while this node is in a swarm."""
@@ -103,10 +104,10 @@ class ImageSupply:
             UnavailableError: the registry cannot be reached, and the image is not here.
             SwarmdError: the registry refuses, or has nothing that could run here; the disk is full.
         """
-        async with self._key_locks.one(image):
+        async with self._turn(image, tell) as tell_all:
             if self._will_do(image, policy):
                 return ""
-            wanted = _Wanted(image=image, policy=policy, auth=auth, tell=tell)
+            wanted = _Wanted(image=image, policy=policy, auth=auth, tell=tell_all)
             if not task_id or self.swarm is None or policy is PullPolicy.ALWAYS:
                 # "always" asks for what the tag is now
                 return await self._pull(wanted, self._registries)
@@ -115,6 +116,26 @@ class ImageSupply:
             except UnavailableError as error:
                 # Nodes that reach the registry have taken over meanwhile, if there are any.
                 return await self._pull_for(task_id, wanted, NoRegistry(error))
+
+    @asynccontextmanager
+    async def _turn(
+        self, image: str, tell: Callable[[str], None]
+    ) -> AsyncIterator[Callable[[str], None]]:
+        """Holds the image's lock; yields a callback that reports progress to all callers that wait for the image."""
+        listeners = self._listeners.setdefault(image, [])
+        listeners.append(tell)
+
+        def tell_all(text: str) -> None:
+            for listener in listeners:
+                listener(text)
+
+        try:
+            async with self._key_locks.one(image):
+                yield tell_all
+        finally:
+            listeners.remove(tell)
+            if not listeners:
+                del self._listeners[image]
 
     async def _pull_for(self, task_id: str, wanted: "_Wanted", registries: Registries) -> str:
         """Pulls the image of a task, from other nodes first."""

@@ -89,3 +89,15 @@ def _kept(status: TaskStatus) -> TaskStatus:
     change = update.change(state)
     assert isinstance(change, ObserveTask)
     return change.status
+
+
+@pytest.mark.parametrize(
+    ("reported", "stored"),
+    [(90.0, 90.0), (float("nan"), 0.0), (-1.0, 0.0), (float("inf"), 86_400.0), (1e9, 86_400.0)],
+)
+def test_a_start_period_is_bounded(reported: float, stored: float) -> None:
+    assert _kept(TaskStatus(start_period_seconds=reported)).start_period_seconds == stored
+
+
+def test_an_agent_cannot_have_a_predecessor_stopped() -> None:
+    assert not _kept(TaskStatus(needs_predecessor_stopped=True)).needs_predecessor_stopped

@@ -5,6 +5,7 @@ from pathlib import Path
 import pytest
 
 from common.errors import NotFoundError, UnavailableError
+from common.labels.table import UPDATE_DEADLINE
 from common.model.task import TaskState
 from common.service_labels import PULL, PullPolicy
 from tests.support.agent_world import World
@@ -14,6 +15,7 @@ from worker.agent.task_machine import PULL_ATTEMPTS_MAX
 from worker.agent.task_runner import PROGRESS_SECONDS, PROGRESS_SECONDS_MAX, WORK_AT_ONCE
 
 REFUSED = UnavailableError("Get https://reg.example:5000/v2/: connection refused")
+DIGEST = f"sha256:{'d' * 64}"
 
 
 @pytest.fixture
@@ -138,3 +140,39 @@ async def test_slow_pulls_hold_up_no_container_whose_image_is_here(world: World)
         await world.assign("quick", image="hello:2")
         assert world.state("slow0") is TaskState.PREPARING
         assert world.state("quick") is TaskState.RUNNING
+
+
+@pytest.mark.parametrize(
+    ("image", "labels", "expected"),
+    [
+        ("hello:1", {}, f"hello:1@{DIGEST}"),
+        ("hello:1", {PULL: "missing"}, "hello:1"),
+        (f"hello@sha256:{'e' * 64}", {}, f"hello@sha256:{'e' * 64}"),
+    ],
+)
+async def test_a_task_runs_the_digest_of_its_revision(
+    world: World, image: str, labels: dict[str, str], expected: str
+) -> None:
+    async with world.running(), world.agent():
+        world.containers.images.add(expected)
+        await world.assign("t1", image, labels=labels, image_digest=DIGEST)
+        assert [asked.image for asked in world.images.asked] == [expected]
+        assert world.containers.of("t1").config.spec.image == expected
+
+
+async def test_an_advancing_pull_makes_progress_within_the_deadline_and_a_stalled_one_does_not(
+    world: World,
+) -> None:
+    def idle_seconds() -> float:
+        return world.clock.now() - world.store.state.tasks["t1"].progress_at
+
+    async with world.running(), world.agent():
+        world.images.slow.add("hello:1")
+        await world.assign("t1", labels={UPDATE_DEADLINE.name: "20s"})
+        for second in range(100):
+            world.images.tell(f"second {second}")
+            await world.clock.advance(1)
+            assert idle_seconds() <= 10
+        for _ in range(30):
+            await world.clock.advance(1)
+        assert idle_seconds() > 20

@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from common.model.container_spec import ContainerSpec
+from common.model.container_spec import ContainerSpec, HealthConfig
 from common.model.task import (
     ContainerStatus,
     NetworkAttachment,
@@ -514,3 +514,12 @@ def test_a_task_whose_files_are_still_to_come(
     state: TaskState, seen: Container | None, expected: Decision
 ) -> None:
     assert decide(replace(view(state, seen), may_have_files=False)) == expected
+
+
+def test_the_start_period_of_the_healthcheck_is_reported_with_starting() -> None:
+    checked = replace(container(), healthcheck=HealthConfig(start_period_seconds=90.0))
+    ready = TaskStatus(state=TaskState.READY)
+    decision = decide(TaskView(task=task(), status=ready, container=checked, now=NOW))
+    assert isinstance(decision, Become)
+    assert decision.status.state is TaskState.STARTING
+    assert decision.status.start_period_seconds == 90.0

@@ -35,3 +35,12 @@ def test_sizes() -> None:
         "1.235MB",
         "1e+04TB",
     ]
+
+
+def test_a_long_extraction_is_progress() -> None:
+    said: list[str] = []
+    summary = PullSummary(lambda: "", said.append)
+    summary.take(moved("Downloading", "a", 5_000_000, 5_000_000))
+    summary.take(started("Download complete", "a"))
+    summary.take(moved("Extracting", "a", 2_000_000, 5_000_000))
+    assert said[-1] == "pulling: 0 of 1 layers, 5MB, extracting 2MB"

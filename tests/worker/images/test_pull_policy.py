@@ -1,5 +1,6 @@
 """When a node asks a registry for an image, and what it does when none answers."""
 
+import asyncio
 from pathlib import Path
 
 import pytest
@@ -280,3 +281,39 @@ async def test_without_managers_the_registry_says_what_a_tag_is(node: Node) -> N
 
     assert await node.names.resolve_image(NAME, "") == f"{NAME}@{swarm.digest}"
     assert node.registry.asked["manifest"] == 1
+
+
+async def test_all_tasks_that_wait_for_one_pull_see_its_progress(node: Node) -> None:
+    pinned = f"{NAME}@{node.registry.add('1', [OLD])}"
+    first: list[str] = []
+    second: list[str] = []
+    await asyncio.gather(
+        *(
+            node.supply.ensure(pinned, policy=None, auth="", tell=to.append)
+            for to in (first, second)
+        )
+    )
+    assert first == second != []
+
+
+async def test_a_pinned_image_is_found_after_its_tag_has_moved(node: Node) -> None:
+    [old] = await node.store.load(chunks(docker_archive([OLD], tags=["hello:1"])))
+    pinned = f"hello:1@{node.store.inspect(old.id).stored.manifest}"
+    await node.store.load(chunks(docker_archive([NEW], tags=["hello:1"])))
+
+    assert await node.supply.ensure(pinned, policy=None, auth="") == ""
+    assert node.layers(pinned) == (digest(OLD),)
+
+
+async def test_an_image_that_only_this_node_has_under_another_name_can_be_pulled(
+    node: Node,
+) -> None:
+    swarm = InSwarm(node, is_local=True)
+    await node.supply.ensure("hello:1", policy=None, auth="", task_id="t1")
+    await node.store.tag("hello:1", parse_reference("other:1"))
+    await node.store.remove("hello:1", force=False, is_running=lambda _: False)
+    swarm.nodes.nodes = {}
+
+    await node.supply.ensure(f"hello@{swarm.digest}", policy=None, auth="", task_id="t2")
+
+    assert node.layers(f"hello@{swarm.digest}") == (digest(OLD),)
