@@ -178,7 +178,9 @@ class Manager:
         sharing = self.dispatcher.images
         if not self.leads:
             return None
-        return SwarmImages(catalog=sharing.catalog, connected=sharing.connected())
+        return SwarmImages(
+            catalog=sharing.catalog, connected=sharing.connected(), is_settled=sharing.is_settled()
+        )
 
     def managers(self) -> Mapping[str, ManagerStatus]:
         """The status of each manager by node id, as this manager sees it."""

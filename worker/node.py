@@ -21,6 +21,7 @@ from common.errors import SwarmdError, SystemFailureError
 from common.events import EventLog
 from common.files import replace_durably
 from common.ids import container_id_source, id_source
+from common.image_lookup import ImageLookup
 from common.image_reference import Reference
 from common.model.network import Network
 from common.model.node import NodeDescription, TlsInfo
@@ -35,6 +36,7 @@ from worker.agent.lease import lease_file
 from worker.agent.network_attachments import NetworkAttachments
 from worker.agent.session import Connect
 from worker.agent.state_file import StateFile
+from worker.agent.tag_reporter import TagReporter
 from worker.agent.volume_sync import VolumeSync
 from worker.api import NodeParts, routes
 from worker.api.interfaces import ApiDependencies
@@ -61,6 +63,7 @@ from worker.images.held import HeldContent
 from worker.images.kept import KeptImages
 from worker.images.named_images import NamedImages
 from worker.images.progress import size_text
+from worker.images.prune_guard import needed_ids
 from worker.images.pull import Puller
 from worker.images.pull_policy import ImageSupply, Swarm
 from worker.images.push import Pusher
@@ -69,7 +72,7 @@ from worker.images.registry.settings import RegistrySettings
 from worker.images.sharing.interfaces import NodeBlobs
 from worker.images.sharing.rate import ShareRate
 from worker.images.sharing.server import BlobServer
-from worker.images.store import ImageStore
+from worker.images.store import Image, ImageStore
 from worker.kernel.net import netlink
 from worker.kernel.net.established import Established
 from worker.kernel.nft.nftables import Netfilter
@@ -196,9 +199,9 @@ class WorkerNode:
         self._image_supply = ImageSupply(self._images, self._registries, puller)
         self._named_images = NamedImages(self._images, self._registries, puller, self._image_supply)
         self._kept_images = KeptImages(self._image_supply.has, self._bring_image, clock)
-        self._images.is_kept = self._kept_images.is_kept
+        self._tags = TagReporter(self._images, clock)
         held = HeldContent(self._images, puller.readable, self._kept_images.keep)
-        self.image_requests = ImageRequests(held, clock, id_source(rng))
+        self.image_requests = ImageRequests(held, clock, id_source(rng), self._tags)
         """Asks the managers about images, and tells them what is here."""
         self._images.on_change = puller.readable.on_change = self.image_requests.changed.ring
         self._share_rate = ShareRate(options.share_rate, clock)
@@ -266,6 +269,7 @@ class WorkerNode:
         self._runtimes.settled("")
         self._make_directories()
         self._engine_id = self._load_engine_id()
+        self._images.find_needed, self._images.share_tags = self._needed_images, self._share_tags
         async with contextlib.AsyncExitStack() as stack:
             stack.callback(self._netfilter.close)
             stack.callback(self._network.close)
@@ -401,6 +405,7 @@ class WorkerNode:
                     self._disk.fault,
                     *self._network.firewall_faults,
                     self._image_supply.fault,
+                    self._tags.fault if self._is_in_swarm() else "",
                 )
                 if fault
             ),
@@ -416,8 +421,12 @@ class WorkerNode:
             ("Images to other nodes", size_text(self._share_rate.given_bytes)),
         )
 
-    async def resolve_image(self, image: str, auth: str) -> str:
-        """The image with its digest from the registry; "" if the registry does not answer within seconds."""
+    async def resolve_image(self, image: str, auth: str) -> ImageLookup:
+        """What the tag of a service's image means now.
+
+        Raises:
+            UnavailableError: the leader does not answer.
+        """
         return await self._named_images.resolve_image(image, auth)
 
     async def image_manifest(self, name: Reference, registry_auth: str) -> tuple[str, bytes]:
@@ -428,6 +437,19 @@ class WorkerNode:
         """
         found = await self._registries.manifest(name, decode_credentials(registry_auth))
         return found.descriptor.digest, found.body
+
+    def _is_in_swarm(self) -> bool:
+        """Also while the agent does not run yet: after a restart, or in a locked swarm."""
+        return self._agent is not None or self._state_path.exists()
+
+    async def _share_tags(self, names: Sequence[str]) -> None:
+        if self._is_in_swarm():
+            await self.image_requests.share_tags(names)
+
+    async def _needed_images(self, images: Sequence[Image]) -> Collection[str]:
+        if not self._is_in_swarm():
+            return ()
+        return await needed_ids(images, self.image_requests.find_needed, self._kept_images.is_kept)
 
     async def _bring_image(self, image: str) -> None:
         await self._image_supply.ensure(image, policy=PullPolicy.MISSING, auth="", task_id=image)
@@ -501,6 +523,7 @@ class WorkerNode:
                 volumes=self.volume_sync,
             )
             self.volume_sync.begin(node_id)
+            self.image_requests.expect_session()
             self._agent = agent = Agent(node_id, connect, machine)
             self._image_supply.swarm = Swarm(managers=self.image_requests, nodes=blobs)
             try:

@@ -2,6 +2,11 @@
 
 ```
  agent ── HeldImages ──────────▶ leader      what this node has: everything first, then changes
+       ── ChangeTags ──────────▶             tags that were built, loaded, set, pushed or removed here
+       ◀─ TagsChanged
+       ── ImagesReported ──────▶             the first report of images and tags is complete
+       ── FindNeeded ──────────▶             before a prune: which of these images do services need?
+       ◀─ NeededFound
        ── FindImage, FindBlob ─▶             for a task of this node: which bytes it needs, and which nodes have them
        ◀─ ImageFound, BlobFound
        ── PullEnded ───────────▶             of an image that a user of this manager pulls by name
@@ -21,9 +26,13 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 
 from common.codec import tagged
+from common.model.placement import Platform
 
 PROTOCOL_OF_IMAGES = 5
 """The first protocol version with these messages."""
+PROTOCOL_OF_TAGS = 7
+"""The first with ``ChangeTags``, ``ImagesReported`` and ``FindNeeded``; its agents run ``Task.image_digest``."""
+TAG_CHANGES_PER_MESSAGE_MAX = 50
 LAYER_KEY_BYTES = 8
 """Layers are told by the first bytes of their digests: they are only a hint where to ask, and the leader knows many."""
 IMAGES_PER_MESSAGE_MAX = 200
@@ -56,6 +65,8 @@ class HeldImage:
     is_local: bool = False
     """No registry is known to have it: it was loaded, built or committed."""
     created: float = 0.0
+    platform: Platform | None = None
+    """None from agents of release 0.1.0."""
 
 
 # ------------------------------------------------------------------------ from the agent
@@ -72,6 +83,40 @@ class HeldImages:
     """Keys (``layer_key``) of compressed layers that other nodes can get here; each was verified."""
     removed_layers: bytes = b""
     """Keys of those that are gone, or whose download has failed."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class TagChange:
+    """The latest change of a tag on a node."""
+
+    name: str
+    """As "docker.io/library/web:1"."""
+    digest: str = ""
+    """Of the manifest of its image; "": the tag was removed, or replaced by a pull."""
+    is_pushed: bool = False
+    age_seconds: float = 0.0
+    """0.0 while the client that changed it still waits. An age does not depend on the clocks of other nodes."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ChangeTags:
+    """Reports changed tags. Answered with ``TagsChanged``."""
+
+    request_id: str
+    changes: tuple[TagChange, ...]
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ImagesReported:
+    """The node has reported all its images and tags in this session."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class FindNeeded:
+    """Which of these images services need. Answered with ``NeededFound``."""
+
+    request_id: str
+    images: tuple[HeldImage, ...]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -144,6 +189,33 @@ class ImageFound:
     """What to do if the registry does not give it, either."""
     is_on_manager: bool = False
     """Of an image asked for by name: a manager has it, too; else workers alone say that it has the name."""
+    platforms: tuple[Platform, ...] = ()
+    warning: str = ""
+    """Why the registry has not confirmed the digest; without a digest, its error."""
+    is_cached: bool = False
+    is_missing: bool = False
+    is_conflict: bool = False
+    """As in ``common.image_lookup.ImageLookup``."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class TagsChanged:
+    """The answer to ``ChangeTags``."""
+
+    request_id: str
+    is_stored: bool = False
+    """False: the node has to report them again."""
+    is_supported: bool = True
+    """False until all managers can store tags."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class NeededFound:
+    """The answer to ``FindNeeded``."""
+
+    request_id: str
+    image_ids: tuple[str, ...] | None = None
+    """None: the leader cannot tell now."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -199,11 +271,31 @@ class KeepImages:
     """As "docker.io/library/web@sha256:…"."""
 
 
-ImageRequest = HeldImages | FindImage | PullEnded | FindBlob | MayServe | ManifestSent
-ImageAnswer = ImageFound | BlobFound | ServeDecision | SendManifest | SendBlob | KeepImages
+ImageRequest = (
+    HeldImages
+    | FindImage
+    | PullEnded
+    | FindBlob
+    | MayServe
+    | ManifestSent
+    | ChangeTags
+    | ImagesReported
+    | FindNeeded
+)
+ImageAnswer = (
+    ImageFound
+    | BlobFound
+    | ServeDecision
+    | SendManifest
+    | SendBlob
+    | KeepImages
+    | TagsChanged
+    | NeededFound
+)
 
 tagged(HeldImages, FindImage, PullEnded, FindBlob, MayServe, ManifestSent)
 tagged(ImageFound, BlobFound, ServeDecision, SendManifest, SendBlob, KeepImages)
+tagged(ChangeTags, ImagesReported, FindNeeded, TagsChanged, NeededFound)
 
 
 def told_names(names: Sequence[str]) -> tuple[str, ...]:

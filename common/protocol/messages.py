@@ -16,32 +16,38 @@ from common.model.node import NodeDescription, Role
 from common.model.secret import Secret
 from common.model.task import Task, TaskStatus
 from common.protocol.image_messages import (
+    PROTOCOL_OF_TAGS,
     BlobFound,
+    ChangeTags,
     FindBlob,
     FindImage,
+    FindNeeded,
     HeldImages,
     ImageFound,
+    ImagesReported,
     KeepImages,
     ManifestSent,
     MayServe,
+    NeededFound,
     PullEnded,
     SendBlob,
     SendManifest,
     ServeDecision,
+    TagsChanged,
 )
 from common.protocol.network_records import Record
 from common.protocol.volume_messages import (
-    PROTOCOL_OF_VOLUMES,
     MoveReports,
     SendVolumes,
     VolumeAssignments,
     VolumeInventory,
 )
 
-PROTOCOL_VERSION = PROTOCOL_OF_VOLUMES
+PROTOCOL_VERSION = PROTOCOL_OF_TAGS
 """What this code speaks. 1 (release 0.1.0) knows nothing of ``NodeTold``, secrets and configs, and is sent none; who
 speaks less than 3 does not know ``DialBack``, who speaks less than 4 nothing of networks of the cluster, who speaks
-less than 5 nothing of images that nodes give to each other (``image_messages``). Version 6 adds ``volume_messages``."""
+less than 5 nothing of images that nodes give to each other (``image_messages``). Version 6 adds ``volume_messages``,
+version 7 the messages about tags."""
 ATTACHMENTS_AT_ONCE_MAX = 64
 """``AttachNetwork`` of one node that may be without an answer."""
 PROTOCOL_OF_NETWORKS = 4
@@ -309,6 +315,9 @@ FromAgent = (
     | ManifestSent
     | VolumeInventory
     | MoveReports
+    | ChangeTags
+    | ImagesReported
+    | FindNeeded
 )
 FromManager = (
     SessionOpened
@@ -330,6 +339,8 @@ FromManager = (
     | KeepImages
     | VolumeAssignments
     | SendVolumes
+    | TagsChanged
+    | NeededFound
 )
 Message = FromAgent | FromManager
 

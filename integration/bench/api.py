@@ -4,7 +4,8 @@
 
 Ours is one manager, then three in network namespaces of this machine, asked at the leader. One manager is measured in
 turn with the daemon that listens on the socket in ``PEER_DOCKER_HOST``, if that is set. The services have no replicas:
-it is the API and the durable write that are measured. A client sends its next request when it has the answer.
+it is the API, the lookup of the image's tag and the durable write that are measured. The image is loaded on the leader.
+A client sends its next request when it has the answer.
 """
 
 import contextlib
@@ -42,6 +43,7 @@ def measure() -> Iterator[Row]:
     with lab(f"swarmd-api{os.getpid()}", MANAGERS) as cluster:
         cluster.start()
         cluster.form(managers=MANAGERS)
+        cluster.hosts[MANAGERS[0]].import_hello("1")
         leader = cluster.hosts[MANAGERS[0]].socket.removeprefix("unix://")
         yield from _rows(f"service create, {len(MANAGERS)} managers", _creation, [leader])
 
@@ -132,6 +134,7 @@ def _one_manager() -> Iterator[str]:
         host.make()
         host.start()
         host.init()
+        host.import_hello("1")
         yield host.socket.removeprefix("unix://")
     finally:
         host.remove()

@@ -27,6 +27,7 @@ from common.protocol.messages import FromAgent, FromManager, Message
 from integration.bench.sharing_node import LATENCY_SECONDS, Link, SimulatedNode, Surroundings
 from manager.images.sharing import AgentSession, ImageSharing
 from manager.store.state import State
+from manager.store.store import memory_store
 from tests.support.builders import node, state_of, template
 from tests.support.virtual_time import VirtualClock, run_virtually
 
@@ -170,7 +171,9 @@ class _Leader(ImageSharing):
                 raise NotFoundError("there is no registry")
             return digest_of(manifest), manifest
 
-        super().__init__(lambda: state, ask_registry, VirtualClock(), rng)
+        store = memory_store(VirtualClock(), rng)
+        store.state.become(state)
+        super().__init__(store, ask_registry, VirtualClock(), rng)
         self.seconds, self.messages = 0.0, 0
         self._free_at = 0.0
 

@@ -9,6 +9,7 @@ from common.engine_api.facts import EngineFacts
 from common.engine_api.filters import Filters
 from common.engine_api.network_report import NetworkReport
 from common.engine_api.network_request import WireNetwork
+from common.image_lookup import ImageLookup
 from common.model.cluster import ClusterSpec, RootCa
 from common.model.network import Network
 from common.model.node import Availability, ManagerStatus
@@ -246,15 +247,15 @@ class LocalEngine(Protocol):
         """The present facts about the engine."""
         ...
 
-    async def resolve_image(self, image: str, auth: str) -> str:
-        """Resolves an image to its digest ("x:1@sha256:…") through its registry, within a few seconds.
+    async def resolve_image(self, image: str, auth: str) -> ImageLookup:
+        """Asks the leader what a tag means now; it waits for a slow registry.
 
         Args:
             image: a reference without a digest.
             auth: the value of ``X-Registry-Auth``; "" for no credentials.
 
-        Returns:
-            "" when no registry has said it: the image is on this node alone, or none answered in time.
+        Raises:
+            UnavailableError: the leader does not answer.
         """
         ...
 

@@ -1,24 +1,40 @@
 """Registry credentials of a service and the digest of its image."""
 
-from collections.abc import Mapping
+import asyncio
+from collections import OrderedDict
+from collections.abc import Iterable, Mapping
 from dataclasses import replace
+from functools import lru_cache
 from typing import Final
 
 from aiohttp import web
 
+from common.clock import Clock
 from common.engine_api.application import requested_version
-from common.errors import InvalidInputError
+from common.errors import ConflictError, InvalidInputError, UnavailableError
 from common.features import ROLLOUTS, is_enabled
+from common.image_lookup import ImageLookup, unresolved_warning
+from common.image_reference import is_image_reference, parse_reference
 from common.labels.table import PULL
 from common.model.service import PinnedImage, Service, ServiceSpec
 from common.model.task import with_registry_auth
 from common.registry_auth import AUTH_HEADER, decode_credentials
-from manager.api.interfaces import LocalEngine
+from manager.api.interfaces import LocalEngine, RunningManager
+from manager.images.tags import overrides_registry
 from manager.orchestrator.spec_changes import auth_of, image_of
 from manager.store.state import State
 
 VERSION_OF_CLIENTS_THAT_RESOLVE: Final = (1, 30)
 """From this version on clients resolve digests by ``GET /distribution/{name}/json``, and warn themselves."""
+CREATE_SECONDS_MAX: Final = 5.0
+UNRESOLVED_SECONDS: Final = 2.0
+"""How long further new services do not ask a registry that has just failed; their first tasks do."""
+UNRESOLVED_MAX: Final = 1024
+_PINNED_LATER: Final = (
+    "Its first task resolves the tag for all tasks, to a cached image if necessary."
+)
+
+Pinned = tuple[PinnedImage, list[str]]
 
 
 async def with_registry_facts(
@@ -48,19 +64,124 @@ async def with_registry_facts(
     is_new = before is None or image != image_of(before.spec)
     if requested_version(request) >= VERSION_OF_CLIENTS_THAT_RESOLVE or not is_new or "@" in image:
         return spec, []
-    resolved = await engine.resolve_image(image, auth)
-    return (_with_image(spec, resolved), []) if resolved else (spec, [_no_digest(image)])
+    try:
+        found = await engine.resolve_image(image, auth)
+    except UnavailableError:
+        found = ImageLookup()
+    if not found.digest:
+        return spec, [_no_digest(image)]
+    pinned = f"{parse_reference(image).tagged().familiar}@{found.digest}"
+    return _with_image(spec, pinned), [found.warning] if found.warning else []
 
 
-async def pinned_image(
-    spec: ServiceSpec, state: State, engine: LocalEngine
-) -> tuple[PinnedImage, list[str]]:
-    """What the tag of a spec's image means now, and the warnings for the client."""
-    image = image_of(spec)
-    if "@" in image or PULL.name in spec.labels or not is_enabled(state.cluster(), ROLLOUTS):
-        return PinnedImage(), []
-    resolved = await engine.resolve_image(image, auth_of(spec))
-    return PinnedImage(digest=resolved.partition("@")[2]), []
+class ImagePinning:
+    """Resolves the tag of a spec's image for a new revision. Each method also returns the warnings for the client."""
+
+    def __init__(self, engine: LocalEngine, clock: Clock) -> None:
+        self._engine, self._clock = engine, clock
+        self._unresolved: OrderedDict[tuple[str, str], tuple[float, str]] = OrderedDict()
+        """By image and credentials: until when new services skip the lookup, and the warning."""
+
+    async def for_create(self, spec: ServiceSpec, manager: RunningManager) -> Pinned:
+        """For a new service. It waits only briefly: without a digest, the first task pins the image."""
+        state, key = manager.store.state, (image_of(spec), auth_of(spec))
+        name = _tag_to_pin(spec, state)
+        if name is None:
+            return PinnedImage(), []
+        tag, known = state.image_tags.get(name), manager.images()
+        if tag is None:
+            until, warning = self._unresolved.get(key, (0.0, ""))
+            if warning and self._clock.monotonic() < until:
+                return PinnedImage(), [warning]
+        elif overrides_registry(tag) and known and known.is_settled and tag.digest in known.catalog:
+            return PinnedImage(digest=tag.digest, platforms=known.catalog.platforms(tag.digest)), []
+        found = await self._look_up_briefly(*key)
+        if found.digest or found.is_missing or not found.warning:
+            return _pinned(found)
+        if tag is None and (in_use := _last_pinned(state.services.values(), name)) is not None:
+            return in_use, [_falls_back(found, in_use)]
+        warning = f"{found.warning}\n{_PINNED_LATER}"
+        self._unresolved[key] = self._clock.monotonic() + UNRESOLVED_SECONDS, warning
+        if len(self._unresolved) > UNRESOLVED_MAX:
+            self._unresolved.popitem(last=False)
+        return PinnedImage(), [warning]
+
+    async def _look_up_briefly(self, image: str, auth: str) -> ImageLookup:
+        try:
+            async with asyncio.timeout(CREATE_SECONDS_MAX):
+                return await self._engine.resolve_image(image, auth)
+        except TimeoutError:
+            reason = f"no answer within {CREATE_SECONDS_MAX:g} seconds"
+        except UnavailableError as error:
+            reason = error.message
+        return ImageLookup(warning=unresolved_warning(image, reason))
+
+    async def for_update(self, spec: ServiceSpec, state: State, before: Service) -> Pinned:
+        """For an update. It waits for a slow registry; without an answer, an unchanged tag keeps its digest.
+
+        Raises:
+            UnavailableError: the leader cannot be asked.
+            ConflictError: the service's tag is ambiguous, or its newest image is lost.
+        """
+        name = _tag_to_pin(spec, state)
+        if name is None:
+            return PinnedImage(), []
+        found = await self._engine.resolve_image(image_of(spec), auth_of(spec))
+        if not found.warning or (found.digest and not found.is_cached):
+            return _pinned(found)
+        if found.is_conflict and _tag_key(image_of(before.spec)) == name:
+            raise ConflictError(found.warning)
+        in_use = None if found.is_conflict else _last_pinned([before], name)
+        if in_use is None or (found.digest and name in state.image_tags):
+            return _pinned(found)
+        return in_use, [_falls_back(found, in_use)]
+
+
+def with_newest_tag(image: PinnedImage, spec: ServiceSpec, state: State) -> PinnedImage:
+    """Corrects a digest that was read from an outdated state, by a manager that has lost its leadership."""
+    tag = state.image_tags.get(_tag_to_pin(spec, state) or "")
+    if tag is None or not overrides_registry(tag) or image.digest in ("", tag.digest):
+        return image
+    return PinnedImage(digest=tag.digest)
+
+
+def _tag_to_pin(spec: ServiceSpec, state: State) -> str | None:
+    if PULL.name in spec.labels or not is_enabled(state.cluster(), ROLLOUTS):
+        return None
+    return _tag_key(image_of(spec))
+
+
+@lru_cache(maxsize=UNRESOLVED_MAX)
+def _tag_key(image: str) -> str | None:
+    """The full name of a tag; None for a digest or an image id."""
+    if "@" in image or image.startswith("sha256:") or not is_image_reference(image):
+        return None
+    return parse_reference(image).key
+
+
+def _pinned(found: ImageLookup) -> Pinned:
+    missing = found.warning if found.is_missing else ""
+    image = PinnedImage(digest=found.digest, platforms=found.platforms, missing=missing)
+    return image, [found.warning] if found.warning else []
+
+
+def _last_pinned(services: Iterable[Service], name: str) -> PinnedImage | None:
+    """The image that the latest current revision with this tag has pinned."""
+    revisions = (
+        service.revisions[-1]
+        for service in services
+        if service.revisions
+        and service.revisions[-1].image.digest
+        and _tag_key(image_of(service.spec)) == name
+    )
+    latest = max(revisions, key=lambda revision: revision.created_at, default=None)
+    return None if latest is None else replace(latest.image, is_late=False)
+
+
+def _falls_back(found: ImageLookup, image: PinnedImage) -> str:
+    if found.digest:
+        return found.warning.replace(found.digest, image.digest)
+    return f"{found.warning}\nUsing the image that this tag was last deployed with: {image.digest}"
 
 
 def _sent_auth(headers: Mapping[str, str]) -> str | None:

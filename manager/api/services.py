@@ -56,7 +56,7 @@ from manager.api.rollouts import (
     split_action,
 )
 from manager.api.service_checks import check_service
-from manager.api.service_images import pinned_image, with_registry_facts
+from manager.api.service_images import ImagePinning, with_newest_tag, with_registry_facts
 from manager.api.service_uses import USE_FILTERS, resolved_uses, uses
 from manager.api.version_check import check_in_sequence, update_in_sequence
 from manager.orchestrator import transitions
@@ -85,6 +85,7 @@ class Services:
     ) -> None:
         self._node, self._engine, self._clock, self._rng = node, engine, clock, rng
         self._new_id = id_source(rng)
+        self._images = ImagePinning(engine, clock)
 
     async def list(self, request: web.Request) -> web.StreamResponse:
         """``GET /services``."""
@@ -117,7 +118,7 @@ class Services:
         if UPDATE_ACTION.name in spec.labels:
             raise InvalidInputError(f"{UPDATE_ACTION.name} applies to an existing service")
         spec, warnings = await with_registry_facts(spec, request, self._engine)
-        image, about_image = await pinned_image(spec, manager.store.state, self._engine)
+        image, about_image = await self._images.for_create(spec, manager)
         service = await self._committed(manager, spec, image)
         warnings = [*warnings, *about_image, *await _warnings(manager.store, service.id)]
         answer = {"ID": service.id, "Warnings": warnings}
@@ -140,7 +141,7 @@ class Services:
             except SwarmdError as error:
                 log.debug("a service is checked again", extra={"reason": error})
         await store.up_to_date()
-        return await self._commit(store, spec, image)
+        return await self._commit(store, spec, with_newest_tag(image, spec, store.state))
 
     async def _commit(
         self, store: Store, spec: ServiceSpec, image: PinnedImage, *, only_this_epoch: bool = False
@@ -179,7 +180,7 @@ class Services:
             return await self._update(store, before, version, self._action(action))
         redeploys, image = flag(request, "redeploy"), None
         if transitions.resolves_image(before, spec, redeploys=redeploys):
-            image, about_image = await pinned_image(spec, store.state, self._engine)
+            image, about_image = await self._images.for_update(spec, store.state, before)
             warnings += about_image
 
         def transition(state: State, service: Service) -> tuple[Service, list[str]]:

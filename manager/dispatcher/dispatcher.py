@@ -12,6 +12,7 @@ from common.codec import encode
 from common.errors import NodeNotConnectedError, NotLeaderError, SwarmdError, UnavailableError
 from common.ids import id_source
 from common.model.cluster import Cluster
+from common.model.image_tag import ImageTag
 from common.model.network import Network
 from common.model.node import Node, NodeDescription
 from common.model.service import Service
@@ -90,7 +91,7 @@ class Dispatcher:
         """All network records, up to date while this manager leads."""
         self._endpoint_drain = self._new_endpoint_drain()
         self._ask_registry = ask_registry
-        self.images = self._new_images()
+        self.images = self._new_images(store)
         """The nodes' images, while this manager leads."""
         self._leads = False
 
@@ -105,7 +106,7 @@ class Dispatcher:
         self._liveness = self._new_liveness()
         self._leadership_check = LeadershipCheck(epoch_store or self._store, self._clock)
         self._registrations = RegistrationLimits()
-        self.images = self._new_images()
+        self.images = self._new_images(epoch_store or self._store)
         try:
             async with self._store.watch() as watch, asyncio.TaskGroup() as group:
                 self.records = RecordTable(self._store.state)
@@ -129,8 +130,8 @@ class Dispatcher:
     def _new_liveness(self) -> Liveness:
         return Liveness(self._store, self._writer, self._clock, self._sessions, self._on_down)
 
-    def _new_images(self) -> ImageSharing:
-        return ImageSharing(lambda: self._store.state, self._ask_registry, self._clock, self._rng)
+    def _new_images(self, store: Store) -> ImageSharing:
+        return ImageSharing(store, self._ask_registry, self._clock, self._rng)
 
     def _on_down(self, node_id: str) -> None:
         """Ends the session of a node that is down or removed; drains no longer wait for it."""
@@ -208,6 +209,8 @@ class Dispatcher:
             self._touch(seen.id, seen.node_id)
         elif isinstance(seen, Node):
             self._notify_node(seen, is_gone=item.new is None)
+        elif isinstance(item.new, (Service, ImageTag)):
+            self.images.note_written(item.new)
         elif isinstance(seen, Network) and seen.spec.ingress:
             for session in self._sessions.values():
                 session.networks_changed()

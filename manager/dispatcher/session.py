@@ -11,11 +11,15 @@ from common.model.node import NodeDescription
 from common.protocol.channel import Channel
 from common.protocol.image_messages import (
     PROTOCOL_OF_IMAGES,
+    PROTOCOL_OF_TAGS,
+    ChangeTags,
     FindBlob,
     FindImage,
+    FindNeeded,
     HeldImages,
     ImageAnswer,
     ImageRequest,
+    ImagesReported,
     ManifestSent,
     MayServe,
     PullEnded,
@@ -192,7 +196,7 @@ class Session:
         """
         images = self._owner.images
         if self._protocol >= PROTOCOL_OF_IMAGES:
-            images.open(self)
+            images.open(self, reports_end=self._protocol >= PROTOCOL_OF_TAGS)
         try:
             async with asyncio.TaskGroup() as group:
                 group.create_task(self._send_messages())
@@ -347,7 +351,15 @@ class Session:
             case LogLines() | LogEnd():
                 self._handle_log(message)
             case (
-                HeldImages() | FindImage() | PullEnded() | FindBlob() | MayServe() | ManifestSent()
+                HeldImages()
+                | FindImage()
+                | PullEnded()
+                | FindBlob()
+                | MayServe()
+                | ManifestSent()
+                | ChangeTags()
+                | ImagesReported()
+                | FindNeeded()
             ):
                 self._handle_image_request(message)
             case VolumeInventory() | MoveReports():

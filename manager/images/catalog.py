@@ -5,7 +5,9 @@ from dataclasses import replace
 from typing import Final
 
 from common.errors import InvalidInputError
+from common.image_lookup import PLATFORM_CHARS_MAX
 from common.image_reference import is_digest
+from common.model.placement import Platform
 from common.protocol.image_messages import (
     IMAGES_PER_MESSAGE_MAX,
     LAYER_KEY_BYTES,
@@ -88,6 +90,11 @@ class Catalog:
         """What nodes say of the images with a name or manifest."""
         return self._by_reference.get(reference, ())
 
+    def platforms(self, digest: str) -> tuple[Platform, ...]:
+        """The platform of the image with this manifest, if the nodes that have it agree on one."""
+        found = {one.platform for one in self.images_with(digest) if one.platform is not None}
+        return tuple(found) if len(found) == 1 else ()
+
     def has(self, node_id: str, digest: str) -> bool:
         """Whether a connected node has the image with this manifest."""
         return any(self.images.has(node_id, image) for image in self._by_reference.get(digest, ()))
@@ -111,7 +118,12 @@ def _noted(image: HeldImage) -> HeldImage:
     manifest = image.manifest if is_digest(image_id) and is_digest(image.manifest) else ""
     names = told_names([name for name in image.names if len(name) <= NAME_LENGTH_MAX])
     created = image.created if 0.0 <= image.created <= CREATED_MAX else 0.0
-    noted = replace(image, id=image_id, manifest=manifest, names=names, created=created)
+    platform = image.platform
+    if platform and max(len(platform.os), len(platform.architecture)) > PLATFORM_CHARS_MAX:
+        platform = None
+    noted = replace(
+        image, id=image_id, manifest=manifest, names=names, created=created, platform=platform
+    )
     return image if noted == image else noted
 
 

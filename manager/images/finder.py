@@ -1,32 +1,41 @@
 """Finds the image that a node needs, and notes that the node may have its blobs."""
 
 import logging
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from dataclasses import replace
-from typing import Final
+from typing import Final, TypeVar
 
 from common.aio.key_locks import KeyLocks
 from common.clock import Clock
 from common.constraints import runs_on
 from common.errors import ForbiddenError, SwarmdError, UnavailableError
+from common.features import ROLLOUTS, is_enabled
 from common.image_reference import Reference, parse_reference
-from common.model.node import Role
+from common.model.node import Role, node_name
 from common.model.placement import Platform
+from common.model.service import PinnedImage
 from common.model.task import Task, TaskState
 from common.oci import ImageIndex, parse_manifest
-from common.protocol.image_messages import NOT_FOR_WORKERS, FindImage, ImageFound
+from common.protocol.image_messages import IS_NOWHERE, NOT_FOR_WORKERS, FindImage, ImageFound
 from common.task_image import task_image
 from manager.images.catalog import Catalog
 from manager.images.grants import Grant, Grants, needs_image
-from manager.images.keeping import version_key
+from manager.images.interfaces import LeaderStore
 from manager.images.manifests import Manifest
+from manager.images.pins import LatePins
 from manager.images.pulls import Pulls
 from manager.images.resolver import ImageResolver, Resolved
 from manager.images.take_over import TakeOver
-from manager.store.state import State
 
 LOOK_AGAIN_SECONDS: Final = 0.2
+UNHEARD_SECONDS_MAX: Final = 25.0
+"""How long a request for an image that no node seems to have waits for nodes that have not reported theirs."""
+T = TypeVar("T")
 _log = logging.getLogger("swarmd.images")
+
+
+class NotForWorkersError(UnavailableError):
+    """A worker has asked for an image by name: it has to ask the registry itself."""
 
 
 class ImageFinder:
@@ -34,7 +43,7 @@ class ImageFinder:
 
     def __init__(
         self,
-        state: Callable[[], State],
+        store: LeaderStore,
         catalog: Catalog,
         resolver: ImageResolver,
         take_over: TakeOver,
@@ -42,10 +51,11 @@ class ImageFinder:
         clock: Clock,
     ) -> None:
         """``may_keep`` says whether a node is to get an image, "web@sha256:…", to keep it."""
-        self._state, self._catalog, self._resolver = state, catalog, resolver
+        self._store, self._catalog, self._resolver = store, catalog, resolver
         self._take_over, self._may_keep, self._clock = take_over, may_keep, clock
         self._key_locks = KeyLocks()
         self._pulls = Pulls()
+        self.pins = LatePins(store, clock)
         self.grants = Grants(self._is_valid)
 
     # ---------------------------------------------------------------------------- pulls by name
@@ -66,23 +76,37 @@ class ImageFinder:
         self.grants.prune(node_id)
 
     def _is_manager(self, node_id: str) -> bool:
-        node = self._state().nodes.get(node_id)
+        node = self._store.state.nodes.get(node_id)
         return node is not None and node.spec.role is Role.MANAGER
 
     # ----------------------------------------------------------------------------------- images
 
-    async def find(self, node_id: str, request: FindImage) -> ImageFound:
-        """The image or manifest that a node asks for.
+    async def find(
+        self, node_id: str, request: FindImage, wait_seconds: float = UNHEARD_SECONDS_MAX
+    ) -> ImageFound:
+        """The image or manifest that a node asks for; ``wait_seconds`` is for nodes that have not reported theirs.
 
         Raises:
             ForbiddenError: no task of the node needs it.
             SwarmdError: it cannot be had.
         """
-        image, registry_auth, key = self._wanted(node_id, request)
-        resolved = await self._resolve(node_id, parse_reference(image).tagged(), registry_auth, key)
-        if request.image and not self._resolver.is_free(resolved.name):
-            resolved = replace(resolved, is_local=False)  # a registry has to say who may have it
-        found = await self._manifest(resolved, registry_auth)
+        image, registry_auth, task = self._wanted(node_id, request)
+        name = parse_reference(image).tagged()
+        ends_at = self._clock.monotonic() + wait_seconds
+        if task is not None and not name.digest:
+            name = await self._pinned(node_id, task, name, registry_auth, ends_at)
+        if request.image and not name.digest:
+            await self._store.up_to_date()  # another leader may have stored a newer tag
+
+        async def look_up() -> tuple[Resolved, Manifest]:
+            resolved = await self._resolve(node_id, name, registry_auth)
+            if request.image and not self._resolver.is_free(resolved.name):
+                resolved = replace(
+                    resolved, is_local=False
+                )  # a registry has to say who may have it
+            return resolved, await self._manifest(resolved, registry_auth)
+
+        resolved, found = await self._patiently(name, look_up, ends_at)
         if request.manifest and request.manifest != found.digest:
             if request.manifest not in found.manifests:
                 raise ForbiddenError(f"{request.manifest} is no manifest of {image}")
@@ -97,70 +121,97 @@ class ImageFinder:
             is_local=resolved.is_local,
             # For the tasks of a rollout this would look at all its nodes, for each of them.
             is_on_manager=bool(request.image) and self._resolver.is_on_manager(resolved.name),
+            platforms=self._platforms(found),
+            warning=resolved.warning,
+            is_cached=resolved.is_cached,
         )
 
-    async def _resolve(
-        self, node_id: str, name: Reference, registry_auth: str, key: str
-    ) -> Resolved:
-        """As the resolver; a new leader may have to wait for the nodes that have the image.
+    async def _pinned(
+        self, node_id: str, task: Task, name: Reference, registry_auth: str, ends_at: float
+    ) -> Reference:
+        """The image of a task that has only a tag, by the digest of its revision."""
 
-        A tag could mean another image at its registry until then.
-        """
-        if name.digest and not self._take_over.is_over(node_id):
-            try:
-                resolved = await self._resolver.resolve(name, registry_auth, key)
-                await self._manifest(resolved, registry_auth)
-            except SwarmdError as error:
-                _log.info("nodes that have an image are awaited: %s", error)
-            else:
-                return resolved
-        while (name.digest or str(name)) not in self._catalog:
-            if self._take_over.is_over(node_id):
+        async def resolve() -> PinnedImage:
+            resolved = await self._resolve(node_id, name, registry_auth)
+            found = await self._manifest(resolved, registry_auth)
+            return PinnedImage(digest=found.digest, platforms=self._platforms(found))
+
+        digest = await self._patiently(name, lambda: self.pins.digest(task, resolve), ends_at)
+        return name.with_digest(digest)
+
+    def _platforms(self, found: Manifest) -> tuple[Platform, ...]:
+        return found.platforms if found.manifests else self._catalog.platforms(found.digest)
+
+    async def _resolve(self, node_id: str, name: Reference, registry_auth: str) -> Resolved:
+        """As the resolver. A new leader first waits for the nodes: one may have set the tag meanwhile."""
+        stores_tags = is_enabled(self._store.state.cluster(), ROLLOUTS)
+        while not name.digest and not self._take_over.is_over(node_id):
+            if not stores_tags and self._resolver.is_held(name):
                 break
             await self._clock.sleep(LOOK_AGAIN_SECONDS)
-        return await self._resolver.resolve(name, registry_auth, key)
+        return await self._resolver.resolve(name, registry_auth)
+
+    async def _patiently(
+        self, name: Reference, look_up: Callable[[], Awaitable[T]], ends_at: float
+    ) -> T:
+        """Looks an image up, and once more if a node that had not reported its images yet turns out to have it."""
+        was_held = self._resolver.is_held(name)
+        try:
+            return await look_up()
+        except SwarmdError as error:
+            if was_held and self._resolver.is_held(name):
+                raise
+            while not self._resolver.is_held(name):
+                node = self._take_over.unheard(self._store.state.nodes)
+                if node is None:
+                    raise
+                if self._clock.monotonic() >= ends_at:
+                    if error.hint == IS_NOWHERE:
+                        error.hint = f"node {node_name(node)} has not reported its images yet"
+                    raise
+                await self._clock.sleep(LOOK_AGAIN_SECONDS)
+        return await look_up()
 
     async def _manifest(self, image: Resolved, registry_auth: str) -> Manifest:
         return await self._resolver.manifest(image, image.name.digest, registry_auth)
 
-    def _wanted(self, node_id: str, request: FindImage) -> tuple[str, str, str]:
-        """The image, the credentials for its registry, and the key under which its digest is remembered."""
-        state = self._state()
+    def _wanted(self, node_id: str, request: FindImage) -> tuple[str, str, Task | None]:
+        """The image, the credentials for its registry, and the task that needs it."""
+        state = self._store.state
         if request.image:
             if not self._is_manager(node_id):
                 is_known = parse_reference(request.image).key in self._catalog
-                raise UnavailableError(
+                raise NotForWorkersError(
                     "only managers may ask for an image by its name",
                     hint=NOT_FOR_WORKERS if is_known else None,
                 )
-            return request.image, request.registry_auth, ""
+            return request.image, request.registry_auth, None
         if self._is_kept(node_id, request.task_id):
-            return request.task_id, "", ""
+            return request.task_id, "", None
         task = state.tasks.get(request.task_id)
         if task is None or not needs_image(state, node_id, task.id):
             raise ForbiddenError(f"task {request.task_id} is not one of this node, or has ended")
         container = task.spec.container_spec
         if container is None:
             raise UnavailableError(f"task {task.id} has no image")
-        key = version_key(task.service_id, task.spec_version)
-        return task_image(task), container.registry_auth, key
+        return task_image(task), container.registry_auth, task
 
     def _is_valid(self, node_id: str, task_id: str) -> bool:
         """Whether a node needs the image of a task, or one that it keeps, or that a user pulls there."""
         return (
             self._is_kept(node_id, task_id)
-            or needs_image(self._state(), node_id, task_id)
+            or needs_image(self._store.state, node_id, task_id)
             or (self._pulls.has(node_id, task_id) and self._is_manager(node_id))
         )
 
     def _is_kept(self, node_id: str, image: str) -> bool:
-        return self._may_keep(node_id, image) and node_id in self._state().nodes
+        return self._may_keep(node_id, image) and node_id in self._store.state.nodes
 
     # ------------------------------------------------------------------- after a change of leader
 
     def unknown_tasks(self, node_id: str) -> list[Task]:
         """Tasks that a node prepares without having asked this leader for their images."""
-        state = self._state()
+        state = self._store.state
         return [
             task
             for task in state.tasks_of_node(node_id)
@@ -181,14 +232,14 @@ class ImageFinder:
                     )
 
     async def _learn(self, node_id: str, task_id: str) -> None:
-        found = await self.find(node_id, FindImage(request_id="", task_id=task_id))
+        found = await self.find(node_id, FindImage(request_id="", task_id=task_id), 0.0)
         for digest in self._manifests_for(node_id, found.body):
             request = FindImage(request_id="", task_id=task_id, manifest=digest)
-            await self.find(node_id, request)
+            await self.find(node_id, request, 0.0)
 
     def _manifests_for(self, node_id: str, body: bytes) -> list[str]:
         """Those of an index that run on a node."""
-        parsed, node = parse_manifest(body), self._state().nodes.get(node_id)
+        parsed, node = parse_manifest(body), self._store.state.nodes.get(node_id)
         if not isinstance(parsed, ImageIndex) or node is None:
             return []
         return [

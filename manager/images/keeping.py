@@ -1,42 +1,34 @@
-"""Looks from time to time which images services need that no registry has, and decides which nodes keep them."""
+"""Decides which nodes keep the images that services need and no registry has: periodically, and for each new image."""
 
 import asyncio
 import logging
-from collections.abc import Callable, Collection, Iterator, Mapping
-from dataclasses import dataclass, field
+from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping
+from dataclasses import dataclass
 from itertools import islice
 from random import Random  # noqa: TID251 - only named as a type
 from typing import Final, Never
 from zlib import crc32
 
+from common.aio.doorbell import Doorbell
 from common.clock import Clock
 from common.constraints import node_satisfies, parse_constraints, runs_on
-from common.image_reference import Reference
 from common.model.node import Availability, Node, NodeState, Role
 from common.model.placement import Placement
-from common.model.service import Service
 from common.protocol.image_messages import HeldImage
 from manager.images.catalog import Catalog, digests_of
 from manager.images.copies import Copies, keepers
+from manager.images.needs import SERVICES_PER_TURN, Needs
 from manager.store.state import State
 
 LOOK_SECONDS: Final = 10.0
-SERVICES_PER_TURN: Final = 500
-"""Services that are looked at before the event loop's other tasks run: some milliseconds."""
+PAUSE_SECONDS: Final = 1.0
+"""The least time between two looks, when services get new images."""
 CHECKS_MAX: Final = 20_000
 """Nodes that are looked at in one round for further copies. What remains is for the next rounds."""
 
 Kept = Mapping[str, tuple[str, ...]]
 """By node: the images that it is to keep, as "docker.io/library/web@sha256:…"."""
-LocalImage = Callable[[str, str], Reference | None]
-"""The image with its digest that a service's version needs, if no registry has it: of the name and the key in
-``ImageResolver.resolve``."""
 _log = logging.getLogger("swarmd.images")
-
-
-def version_key(service_id: str, spec_version: int) -> str:
-    """The key for ``ImageResolver.resolve`` under which all tasks of a service's version get the same image."""
-    return f"{service_id} {spec_version}"
 
 
 @dataclass(slots=True)
@@ -49,10 +41,10 @@ class _Round:
     """Those of managers among them."""
     removed: Collection[tuple[str, str]]
     """Nodes and images that they were to keep, and that were removed there."""
+    needed: Mapping[str, list[Placement]]
+    """By image: where the services that need it may run."""
     checks: int = CHECKS_MAX
     """So many nodes may still be looked at."""
-    needed: dict[str, list[Placement]] = field(default_factory=dict)
-    """By image: where the services that need it may run."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -76,12 +68,16 @@ class ImageKeeping:
         self,
         state: Callable[[], State],
         catalog: Catalog,
-        local_image: LocalImage,
+        local_needs: Callable[[], Awaitable[Needs]],
         is_connected: Callable[[str], bool],
         clock: Clock,
         rng: Random,
     ) -> None:
-        self._state, self._catalog, self._local_image = state, catalog, local_image
+        """``local_needs`` gives the needs of services, with ``placements`` of the images that no registry has."""
+        self._state, self._catalog, self._local_needs = state, catalog, local_needs
+        self._digests: Collection[str] = ()
+        """All that services needed at the last look."""
+        self._doorbell = Doorbell(clock)
         self._is_connected, self._clock, self._rng = is_connected, clock, rng
         self._keepers: Mapping[str, _Keepers] = {}
         """By image."""
@@ -93,11 +89,17 @@ class ImageKeeping:
     async def run(self, keep: Callable[[Kept], None]) -> Never:
         """Tells ``keep`` after each look, until cancelled."""
         while True:
-            await self._clock.sleep(LOOK_SECONDS)
+            await self._clock.sleep(PAUSE_SECONDS)
+            await self._doorbell.wait(LOOK_SECONDS - PAUSE_SECONDS)
             try:
                 keep(await self.look())
             except Exception:  # noqa: BLE001 - the leader's other work goes on without further copies
                 _log.exception("it cannot be decided which nodes keep images")
+
+    def note_needed(self, digest: str) -> None:
+        """A service or a tag has this digest now: a new one is copied without waiting for the next round."""
+        if digest and digest not in self._digests:
+            self._doorbell.ring()
 
     def may_get(self, node_id: str, image: str) -> bool:
         """Whether a node may have an image because it keeps it.
@@ -117,7 +119,8 @@ class ImageKeeping:
 
     async def look(self) -> Kept:
         """Decides anew; what is well kept stays where it is."""
-        state = self._state()
+        needs = await self._local_needs()
+        state, self._digests = self._state(), needs.digests
         nodes = [
             node
             for node in state.nodes.values()
@@ -125,11 +128,7 @@ class ImageKeeping:
         ]
         managers = [node for node in nodes if node.spec.role is Role.MANAGER]
         removed, self._removed = self._removed, set()
-        this = _Round(nodes=nodes, managers=managers, removed=removed)
-        for number, service in enumerate([*state.services.values()]):
-            self._add_images(this, service)
-            if number % SERVICES_PER_TURN == 0:
-                await asyncio.sleep(0)
+        this = _Round(nodes=nodes, managers=managers, removed=removed, needed=needs.placements)
         images = [*this.needed]
         self._rng.shuffle(images)  # so that each has its turn where there are too many
         found: dict[str, _Keepers] = {}
@@ -139,21 +138,6 @@ class ImageKeeping:
                 await asyncio.sleep(0)
         self._keepers, self._kept = found, _by_node(found)
         return self._kept
-
-    def _add_images(self, this: _Round, service: Service) -> None:
-        """Those of a service, and of the version that a rollback returns to."""
-        versions = (
-            (service.spec, service.spec_version),
-            (service.previous_spec, service.previous_spec_version),
-        )
-        for spec, version in versions:
-            container = spec.task_template.container_spec if spec is not None else None
-            if spec is None or container is None:
-                continue
-            name = self._local_image(container.image, version_key(service.id, version))
-            if name is not None:
-                placement = spec.task_template.placement or Placement()
-                this.needed.setdefault(str(name), []).append(placement)
 
     def _keepers_of(self, image: str, this: _Round) -> _Keepers:
         digest, last = image.partition("@")[2], self._keepers.get(image, _NONE)

@@ -22,6 +22,8 @@ class SwarmImages:
     catalog: Catalog
     connected: Collection[str]
     """The nodes that have told of theirs."""
+    is_settled: bool = True
+    """False just after a change of leader: nodes may still report tags that they set meanwhile."""
 
 
 @dataclass(slots=True)

@@ -5,6 +5,8 @@ from dataclasses import dataclass
 from typing import Final
 
 from common.errors import InvalidInputError
+from common.image_lookup import placement_platforms
+from common.model.placement import Platform
 from common.oci import ImageIndex, digest_of, parse_manifest
 from common.protocol.image_messages import MANIFEST_BYTES_MAX
 
@@ -22,6 +24,8 @@ class Manifest:
     """Of an index."""
     blobs: frozenset[str] = frozenset()
     """The config and the layers of an image."""
+    platforms: tuple[Platform, ...] = ()
+    """Of an index."""
 
 
 def read_manifest(digest: str, body: bytes) -> Manifest:
@@ -35,7 +39,8 @@ def read_manifest(digest: str, body: bytes) -> Manifest:
     parsed = parse_manifest(body)
     if isinstance(parsed, ImageIndex):
         listed = frozenset(one.digest for one in parsed.manifests)
-        return Manifest(digest=digest, body=body, manifests=listed)
+        platforms = placement_platforms(one.platform for one in parsed.manifests)
+        return Manifest(digest=digest, body=body, manifests=listed, platforms=platforms)
     blobs = frozenset(one.digest for one in (parsed.config, *parsed.layers))
     return Manifest(digest=digest, body=body, blobs=blobs)
 

@@ -5,6 +5,7 @@ from dataclasses import dataclass
 
 from common.errors import ConflictError
 from common.image_reference import Reference
+from common.model.image_tag import ImageTag
 from common.protocol.image_messages import HeldImage
 
 
@@ -33,6 +34,18 @@ def made_there(name: Reference, found: Iterable[NamedImage]) -> list[NamedImage]
     return [one for one in found if not is_copy(name, one.held)]
 
 
+def not_outdated(name: Reference, tag: ImageTag, found: Collection[NamedImage]) -> list[NamedImage]:
+    """The images with a name that still count, given its stored tag: older builds do not.
+
+    A worker's tag does not outdate what a manager has set, or what came from a registry.
+    """
+    newest = [one for one in found if one.held.manifest == tag.digest]
+    pulled = [one for one in found if is_in_registry(name, one.held)]
+    if tag.is_from_manager:
+        return newest or (pulled if tag.is_released else [])
+    return [*newest, *pulled, *(one for one in made_there(name, found) if one.is_manager)]
+
+
 def image_named(name: Reference, found: Iterable[NamedImage]) -> HeldImage | None:
     """The image that a name means; None: no node has one that could be given to others.
 
@@ -50,7 +63,7 @@ def image_named(name: Reference, found: Iterable[NamedImage]) -> HeldImage | Non
         raise ConflictError(
             f"{name.familiar} is image {_short(first)} on node {first.node},"
             f" but {_short(second)} on node {second.node}",
-            hint="load the image that is meant on a manager, or give it a tag of its own",
+            hint="load or tag the image that is meant on a manager, or give it a tag of its own",
         )
     return next(iter(images.values())).held if images else None
 

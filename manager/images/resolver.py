@@ -1,36 +1,38 @@
-"""Finds the image that a task needs, once for all of its nodes: digest and manifest, from nodes or the registry."""
+"""Resolves image names to digests and manifests: by the tags of the swarm, the registry, and what nodes have."""
 
 import asyncio
 import logging
 from collections import OrderedDict
 from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping
-from dataclasses import dataclass
-from functools import lru_cache
+from dataclasses import dataclass, replace
 from math import inf
 from typing import Final, TypeVar
 
 from common.aio.key_locks import KeyLocks
 from common.clock import Clock
-from common.errors import InvalidInputError, NotFoundError, SwarmdError, UnavailableError
-from common.image_reference import DEFAULT_DOMAIN, Reference, parse_reference
-from common.model.node import Node, Role
+from common.errors import ConflictError, NotFoundError, SwarmdError, UnavailableError
+from common.image_reference import DEFAULT_DOMAIN, Reference
+from common.model.image_tag import ImageTag
+from common.model.node import Node, Role, node_name
 from common.protocol.image_messages import IS_NOWHERE, HeldImage
 from manager.images.catalog import Catalog
 from manager.images.manifests import Manifest, Manifests, read_manifest
-from manager.images.names import NamedImage, image_named, is_in_registry, made_there
+from manager.images.names import NamedImage, image_named, is_in_registry, made_there, not_outdated
+from manager.images.tags import Tags, overrides_registry
 
 NODES_ASKED_MAX: Final = 8
 """Nodes that are asked for a manifest, one after the other, managers first."""
 NODE_SECONDS_MAX: Final = 3.0
-REGISTRY_SECONDS_MAX: Final = 10.0
+REGISTRY_SECONDS_MAX: Final = 15.0
+SILENCE_SECONDS: Final = 5.0
+"""How long a name is not looked up again after a timeout: a client's lookup and its deploy wait only once."""
 KNOWN_SECONDS_MAX: Final = 2.0
-"""For a registry to answer where a manager has an image with the name."""
+"""For a registry to say whether it has a digest that workers have."""
 DOUBT_SECONDS: Final = 60.0
 """After which a registry that did not answer is asked again whether it has an image that only workers say is theirs."""
 REMEMBERED_MAX: Final = 10_000
-"""Services whose tag stays what it was when the first task needed it; and as many images that are in no registry."""
-PINNED_MAX: Final = 50_000
-"""Names of services' images that are parsed once; two of each service are looked at again and again."""
+"""The size of each cache."""
+_WAS_REMOVED: Final = "its newest image in the swarm was removed: build, load or tag it again"
 T = TypeVar("T")
 _log = logging.getLogger("swarmd.images")
 
@@ -57,6 +59,9 @@ class Resolved:
     """With its digest."""
     is_local: bool
     """No registry has it."""
+    warning: str = ""
+    is_cached: bool = False
+    """As in ``common.image_lookup.ImageLookup``."""
 
 
 class ImageResolver:
@@ -69,12 +74,15 @@ class ImageResolver:
         ask_registry: AskRegistry,
         ask_node: AskNode,
         clock: Clock,
+        tags: Callable[[], Tags] = dict,
     ) -> None:
+        self._tags = tags
         self._catalog, self._nodes, self._clock = catalog, nodes, clock
         self._ask_registry, self._ask_node = ask_registry, ask_node
         self._manifests = Manifests()
         self._key_locks = KeyLocks()
-        self._remembered: OrderedDict[str, Resolved] = OrderedDict()
+        self._silent: OrderedDict[str, float] = OrderedDict()
+        """Until when a name is not looked up again."""
         self._local: OrderedDict[str, bool] = OrderedDict()
         """Whether no registry has an image, by its name with a digest, while a node has it."""
         self._doubted: OrderedDict[str, float] = OrderedDict()
@@ -82,27 +90,31 @@ class ImageResolver:
         self._shown: OrderedDict[str, bool] = OrderedDict()
         """Manifests that were shown for a name or an index, by both."""
 
-    async def resolve(self, name: Reference, registry_auth: str, key: str = "") -> Resolved:
-        """The image that a name means now; with a ``key`` the same as at the first call with it.
+    async def resolve(self, name: Reference, registry_auth: str) -> Resolved:
+        """The image that a name means now.
 
         A name that was given to an image on a manager counts first, as only the hub could know it as well. Then
         the registry is asked, and what other nodes have counts where that knows of none or does not answer.
 
         Raises:
             NotFoundError: neither a registry nor a node has it.
-            ConflictError: nodes have different images with this name.
+            ConflictError: nodes have different images with this name, or none has its newest one.
             SwarmdError: the registry refuses, or cannot be reached, and no node has it.
         """
         name = name.tagged()
         if name.digest:
             return Resolved(name=name, is_local=await self._is_local(name, registry_auth))
-        async with self._key_locks.one(f"{key} {name}"):
-            known = self._remembered.get(key)
-            if known is None:
-                known = await self._resolve(name, registry_auth)
-            if key:
-                _remember(self._remembered, key, known)
-            return known
+        return await self._resolve(name, registry_auth)
+
+    def is_held(self, name: Reference) -> bool:
+        """Whether a connected node has an image that a name could mean."""
+        tag = self._tags().get(str(name))
+        return (name.digest or (tag.digest if tag else str(name))) in self._catalog
+
+    async def is_shown_by(self, node_id: str, digest: str) -> bool:
+        """Whether a node gives a manifest. A worker has to, before its tag counts: it could name any digest."""
+        async with self._key_locks.one(digest):
+            return await self._from_nodes(digest, [node_id]) is not None
 
     def is_free(self, name: Reference) -> bool:
         """Whether an image, by its digest, may be had without credentials for the repository of this name.
@@ -119,23 +131,24 @@ class ImageResolver:
         """Whether a manager has an image, by its digest."""
         return any(one.is_manager for one in self._named(name.digest))
 
-    def local_image(self, image: str, key: str) -> Reference | None:
-        """The image with its digest, if no registry is known to have it; as ``resolve``, but without asking."""
-        name = _pinned(image) if "@" in image else None
-        if key in self._remembered:
-            name = self._remembered[key].name
-        if name is None:
-            return None
-        known = self._local.get(str(name))
-        if known is None:
-            found = self._catalog.images_with(name.digest)
-            known = bool(found) and not any(is_in_registry(name, held) for held in found)
-        return name if known else None
+    def is_local(self, image: str) -> bool:
+        """Whether no registry is known to have "docker.io/library/web@sha256:…"; as ``resolve``, but without asking."""
+        known = self._local.get(image)
+        if known is not None:
+            return known
+        repository, at, digest = image.partition("@")
+        found = self._catalog.images_with(digest)
+        pulled = (name for held in found if not held.is_local for name in held.names)
+        return bool(found) and not any(name.startswith(repository + at) for name in pulled)
 
     async def _is_local(self, name: Reference, registry_auth: str) -> bool:
         """Whether no registry has the image with this digest. What workers say of that is checked there."""
         key = str(name.with_digest(name.digest))
         if name.digest not in self._catalog:
+            if self._local.get(key):  # its nodes are gone; a cached manifest must not hide that
+                await self._from_registry(
+                    Resolved(name=name, is_local=False), name.digest, registry_auth
+                )
             self._local.pop(key, None)
             return False
         async with self._key_locks.one(key):
@@ -168,35 +181,94 @@ class ImageResolver:
             UnavailableError: there is no answer in time.
             SwarmdError: the registry refuses, or has nothing of use.
         """
+        key = f"{name} {seconds} {hash(registry_auth)}"
+        silence = UnavailableError(
+            f"the registry of {name.familiar} did not answer within {seconds:g} seconds"
+        )
+        if self._silent.get(key, -inf) > self._clock.monotonic():
+            raise silence
         try:
             async with asyncio.timeout(seconds):
                 digest, body = await self._ask_registry(name, registry_auth)
         except TimeoutError:
-            raise UnavailableError(
-                f"the registry of {name.familiar} did not answer within {seconds:g} seconds"
-            ) from None
+            _remember(self._silent, key, self._clock.monotonic() + SILENCE_SECONDS)
+            raise silence from None
         found = read_manifest(name.digest or digest, body)
         self._manifests.add(found)
         return found
 
     async def _resolve(self, name: Reference, registry_auth: str) -> Resolved:
-        found = [one for one in self._named(str(name)) if one.held.manifest]
-        if name.domain == DEFAULT_DOMAIN and any(one.is_manager for one in made_there(name, found)):
-            return await self._held(name, found)
-        is_known = any(one.is_manager for one in found)  # a worker may say so of any name
-        seconds = KNOWN_SECONDS_MAX if is_known else REGISTRY_SECONDS_MAX
+        tag = self._tag(name)
+        if tag is not None and overrides_registry(tag):
+            return self._tagged(name, tag)
+        if name.domain == DEFAULT_DOMAIN:
+            found = self._candidates(name, tag)
+            if any(one.is_manager for one in made_there(name, found)):
+                return await self._held(name, found)
         try:
-            answer = await self._ask_within(seconds, name, registry_auth)
+            answer = await self._ask_within(REGISTRY_SECONDS_MAX, name, registry_auth)
         except SwarmdError as error:
-            if not found:
-                error.hint = error.hint or IS_NOWHERE
-                raise
-            _log.info(
-                "an image of the swarm's nodes is used",
-                extra={"image": name.familiar, "reason": str(error)},
+            return await self._without_registry(name, error)
+        warning = ""
+        if tag is not None and not tag.is_released and tag.digest != answer.digest:
+            warning = (
+                f"image {name.familiar} was tagged on node {self._origin(tag)} but not pushed:"
+                " the registry's image is used"
             )
-            return await self._held(name, found)
-        return Resolved(name=name.with_digest(answer.digest), is_local=False)
+        return Resolved(name=name.with_digest(answer.digest), is_local=False, warning=warning)
+
+    async def _without_registry(self, name: Reference, error: SwarmdError) -> Resolved:
+        """What the nodes have, after the registry has failed with ``error``."""
+        tag = self._tag(name)
+        if found := self._candidates(name, tag):
+            resolved = await self._held(name, found)
+        elif tag is not None and (not tag.is_released or tag.digest in self._catalog):
+            resolved = self._tagged(name, tag)
+        elif any(not one.held.manifest for one in self._named(str(name))):
+            raise UnavailableError(
+                error.message, hint="nodes that have the image cannot share it: load it again"
+            )
+        else:
+            error.hint = error.hint or (IS_NOWHERE if tag is None else _WAS_REMOVED)
+            raise error
+        is_cached = not resolved.is_local or (tag is not None and tag.is_released)
+        if not is_cached and not isinstance(error, UnavailableError):
+            return resolved
+        what = "a cached image" if is_cached else "the image that was built or loaded in the swarm"
+        warning = (
+            f"image {name.familiar} could not be checked at its registry: {error.message}."
+            f" Using {what}: {resolved.name.digest}"
+        )
+        _log.info("%s", warning)
+        return replace(resolved, warning=warning, is_cached=is_cached)
+
+    def _tag(self, name: Reference) -> ImageTag | None:
+        """The stored tag. It counts as released once its node and all copies of its image are gone."""
+        tag = self._tags().get(str(name))
+        if tag is None or tag.node_id in self._nodes() or tag.digest in self._catalog:
+            return tag
+        return replace(tag, is_released=True)
+
+    def _candidates(self, name: Reference, tag: ImageTag | None) -> Collection[NamedImage]:
+        found = [one for one in self._named(str(name)) if one.held.manifest]
+        return found if tag is None else not_outdated(name, tag, found)
+
+    def _tagged(self, name: Reference, tag: ImageTag) -> Resolved:
+        copies = self._catalog.images_with(tag.digest)
+        if not copies:
+            raise ConflictError(
+                f"{name.familiar} was last tagged on node {self._origin(tag)},"
+                " and no connected node has that image",
+                hint="start that node, or build or load the image again",
+            )
+        is_local = not tag.is_released or not any(is_in_registry(name, held) for held in copies)
+        resolved = Resolved(name=name.with_digest(tag.digest), is_local=is_local)
+        _remember(self._local, str(resolved.name), is_local)
+        return resolved
+
+    def _origin(self, tag: ImageTag) -> str:
+        node = self._nodes().get(tag.node_id)
+        return tag.node_id if node is None else node_name(node)
 
     def _named(self, reference: str) -> Collection[NamedImage]:
         """The images with a name or digest; each at most once of a manager and once of a worker."""
@@ -297,16 +369,6 @@ class ImageResolver:
         except SwarmdError as error:
             error.hint = error.hint or IS_NOWHERE
             raise
-
-
-@lru_cache(maxsize=PINNED_MAX)
-def _pinned(image: str) -> Reference | None:
-    """The name with nothing but its digest; None: the service was created with no valid name."""
-    try:
-        name = parse_reference(image)
-    except InvalidInputError:
-        return None
-    return name.with_digest(name.digest)
 
 
 def _is_manager(node: Node) -> bool:

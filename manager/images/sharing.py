@@ -3,10 +3,12 @@
 import asyncio
 import logging
 from collections import Counter
-from collections.abc import Callable, Coroutine
+from collections.abc import Callable, Collection, Coroutine
+from dataclasses import replace
 from random import Random  # noqa: TID251 - only named as a type
 from typing import Any, Final, Never, Protocol
 
+from common.aio.key_locks import KeyLocks
 from common.clock import Clock
 from common.errors import (
     ConflictError,
@@ -16,35 +18,47 @@ from common.errors import (
     SwarmdError,
     UnavailableError,
 )
-from common.model.node import Node, NodeState, share_address
+from common.features import ROLLOUTS, is_enabled
+from common.model.image_tag import ImageTag
+from common.model.node import Node, NodeState, Role, share_address
+from common.model.service import Service
 from common.protocol.image_messages import (
     REQUESTS_AT_ONCE_MAX,
     BlobFound,
     BlobSource,
+    ChangeTags,
     FindBlob,
     FindImage,
+    FindNeeded,
     HeldImages,
     ImageAnswer,
     ImageFound,
     ImageRequest,
+    ImagesReported,
     KeepImages,
     ManifestSent,
     MayServe,
+    NeededFound,
     PullEnded,
     SendManifest,
     ServeDecision,
+    TagsChanged,
     layer_key,
     unpack_keys,
 )
+from common.revisions import current_revision
 from manager.images.catalog import Catalog, check_size
 from manager.images.downloads import Downloads
-from manager.images.finder import LOOK_AGAIN_SECONDS, ImageFinder
+from manager.images.finder import LOOK_AGAIN_SECONDS, ImageFinder, NotForWorkersError
+from manager.images.interfaces import LeaderStore
 from manager.images.keeping import ImageKeeping, Kept
+from manager.images.needs import Needs, needs_of
 from manager.images.resolver import AskRegistry, ImageResolver
+from manager.images.tags import check_changes, tag_writes
 from manager.images.take_over import TakeOver
-from manager.store.state import State
+from manager.orchestrator.spec_changes import image_of
 
-Question = FindImage | FindBlob | MayServe
+Question = FindImage | FindBlob | MayServe | ChangeTags | FindNeeded
 ABSENT_SECONDS_MAX: Final = 4.0
 """How long a node waits for one that has a blob and is not connected just now. Agents wait a second longer."""
 AVOIDED_MAX: Final = 256
@@ -72,24 +86,37 @@ class ImageSharing:
     """
 
     def __init__(
-        self, state: Callable[[], State], ask_registry: AskRegistry, clock: Clock, rng: Random
+        self, store: LeaderStore, ask_registry: AskRegistry, clock: Clock, rng: Random
     ) -> None:
         """To be created when the leadership begins."""
-        self._state, self._clock = state, clock
+        self._store, self._clock = store, clock
         self.catalog = Catalog()
-        self._take_over = TakeOver(state().nodes, clock)
+        self._take_over = TakeOver(store.state.nodes, clock)
         self._downloads = Downloads(self.catalog.layers, rng)
-        resolver = ImageResolver(
-            self.catalog, lambda: state().nodes, ask_registry, self._ask_for_manifest, clock
+        self._resolver = ImageResolver(
+            self.catalog,
+            lambda: store.state.nodes,
+            ask_registry,
+            self._ask_for_manifest,
+            clock,
+            lambda: store.state.image_tags,
         )
+        self._locks = KeyLocks()
+        self._needs = -1, Needs()
+        """The needs of services for prunes, with the Raft index that they cover."""
         self._sessions: dict[str, AgentSession] = {}
         self._keeping = ImageKeeping(
-            state, self.catalog, resolver.local_image, self._sessions.__contains__, clock, rng
+            lambda: store.state,
+            self.catalog,
+            self._local_needs,
+            self._sessions.__contains__,
+            clock,
+            rng,
         )
         self._kept: Kept | None = None
         """What nodes are to keep; None: this leader has not decided yet."""
         self._finder = ImageFinder(
-            state, self.catalog, resolver, self._take_over, self._keeping.may_get, clock
+            store, self.catalog, self._resolver, self._take_over, self._keeping.may_get, clock
         )
         self.grants = self._finder.grants
         self._kept_told: dict[str, tuple[str, ...]] = {}
@@ -111,17 +138,18 @@ class ImageSharing:
 
     # --------------------------------------------------------------------------------- sessions
 
-    def open(self, session: AgentSession) -> None:
-        """A session has begun: what its agent has will be told anew."""
+    def open(self, session: AgentSession, *, reports_end: bool = False) -> None:
+        """A session has begun: what its agent has will be told anew; ``reports_end`` as in ``TakeOver.opened``."""
         self.forget(session.node_id)
         self._sessions[session.node_id] = session
-        self._take_over.opened(session.node_id)
+        self._take_over.opened(session.node_id, reports_end=reports_end)
         self._tell_kept(session)
 
     def close(self, session: AgentSession) -> None:
         """A session has ended."""
         if self._is_open(session):
             self.forget(session.node_id)
+            self._take_over.closed(session.node_id)
 
     def _is_open(self, session: AgentSession) -> bool:
         return self._sessions.get(session.node_id) is session
@@ -137,9 +165,13 @@ class ImageSharing:
             if asked == node_id and not answer.done():
                 answer.set_result(b"")
 
-    def connected(self) -> frozenset[str]:
+    def connected(self) -> Collection[str]:
         """The nodes whose agents know these messages."""
-        return frozenset(self._sessions)
+        return self._sessions.keys()
+
+    def is_settled(self) -> bool:
+        """Whether the nodes have had the time to report to this leader."""
+        return self._take_over.is_over()
 
     # --------------------------------------------------------------------------------- messages
 
@@ -157,20 +189,31 @@ class ImageSharing:
             case FindImage():
                 self._finder.note_pull(session.node_id, message)
                 self._answer_later(session, message)
+            case ImagesReported():
+                self._take_over.told(session.node_id, is_end=True)
+            case ChangeTags() | FindNeeded():
+                _check(message)
+                self._answer_later(session, message)
             case PullEnded(pull_id=pull_id):
                 self._finder.end_pull(session.node_id, pull_id)
             case FindBlob():
-                answer = self._find_blob(session.node_id, message)
-                if answer is None:
-                    self._answer_later(session, message)
-                else:
-                    session.post_image_answer(answer)
+                self._locate(session, message)
             case MayServe():
                 self._decide(session, message)
-            case ManifestSent(digest=digest, body=body):
-                asked = self._manifests_asked.get((session.node_id, digest))
-                if asked is not None and not asked.done():
-                    asked.set_result(body)
+            case ManifestSent():
+                self._take_manifest(session.node_id, message)
+
+    def _locate(self, session: AgentSession, request: FindBlob) -> None:
+        answer = self._find_blob(session.node_id, request)
+        if answer is None:
+            self._answer_later(session, request)
+        else:
+            session.post_image_answer(answer)
+
+    def _take_manifest(self, node_id: str, sent: ManifestSent) -> None:
+        asked = self._manifests_asked.get((node_id, sent.digest))
+        if asked is not None and not asked.done():
+            asked.set_result(sent.body)
 
     def _decide(self, session: AgentSession, request: MayServe) -> None:
         may = self.grants.allows(request.node_id, request.digest)
@@ -195,24 +238,25 @@ class ImageSharing:
     async def _answer(self, session: AgentSession, request: Question) -> None:
         answer = _no_answer(request)
         try:
-            match request:
-                case FindImage():
-                    answer = await self._finder.find(session.node_id, request)
-                case FindBlob():
-                    answer = await self._await_blob(session, request)
-                case MayServe(node_id=node_id, digest=digest):
-                    await self._finder.learn(node_id)
-                    may = self.grants.allows(node_id, digest)
-                    answer = ServeDecision(request_id=request.request_id, may=may)
+            answer = await self._answer_to(session, request)
         except (NotFoundError, ConflictError, ForbiddenError) as error:
             if isinstance(request, FindImage):
-                answer = ImageFound(request_id=request.request_id, error=str(error))
+                answer = ImageFound(
+                    request_id=request.request_id,
+                    error=str(error),
+                    is_missing=isinstance(error, NotFoundError),
+                    is_conflict=isinstance(error, ConflictError),
+                )
         except SwarmdError as error:
             _log.info(
                 "a request about images has no answer",
                 extra={"node": session.node_id, "reason": str(error)},
             )
-            answer = _no_answer(request, error.hint or "")
+            if isinstance(request, FindImage):
+                warning = "" if isinstance(error, NotForWorkersError) else error.message
+                answer = ImageFound(
+                    request_id=request.request_id, hint=error.hint or "", warning=warning
+                )
         except Exception:  # noqa: BLE001 - one request must not end the leader's work
             _log.exception("an image cannot be found", extra={"node": session.node_id})
         finally:
@@ -221,6 +265,42 @@ class ImageSharing:
                 del self._under_way[session]
         if self._is_open(session):
             session.post_image_answer(answer)
+
+    async def _answer_to(self, session: AgentSession, request: Question) -> ImageAnswer:
+        match request:
+            case FindImage():
+                return await self._finder.find(session.node_id, request)
+            case FindBlob():
+                return await self._await_blob(session, request)
+            case MayServe(node_id=node_id, digest=digest):
+                await self._finder.learn(node_id)
+                may = self.grants.allows(node_id, digest)
+                return ServeDecision(request_id=request.request_id, may=may)
+            case ChangeTags():
+                async with self._locks.one(session.node_id):  # a node's reports keep their order
+                    return await self._change_tags(session.node_id, request)
+            case FindNeeded(images=images):
+                needs = await self._present_needs()
+                needed = tuple(image.id for image in images if needs.include(image))
+                return NeededFound(request_id=request.request_id, image_ids=needed)
+
+    # -------------------------------------------------------------------------------------- tags
+
+    async def _change_tags(self, node_id: str, request: ChangeTags) -> TagsChanged:
+        node = self._store.state.nodes.get(node_id)
+        if node is None or not is_enabled(self._store.state.cluster(), ROLLOUTS):
+            return TagsChanged(request_id=request.request_id, is_supported=False)
+        changes = [
+            change
+            for change in request.changes
+            if node.spec.role is Role.MANAGER
+            or not change.digest
+            or await self._resolver.is_shown_by(node_id, change.digest)
+        ]
+        async with self._locks.one("tags"):
+            tags = self._store.state.image_tags
+            await self._store.propose(tag_writes(tags, node, changes, self._clock.now()))
+        return TagsChanged(request_id=request.request_id, is_stored=True)
 
     # ------------------------------------------------------------------------------------ images
 
@@ -271,7 +351,7 @@ class ImageSharing:
             )
         places = ", ".join(found) or "the registry"
         _log.debug("node %s gets %s from %s", node_id, request.digest, places)
-        nodes = self._state().nodes
+        nodes = self._store.state.nodes
         sources = tuple(_source(nodes[one]) for one in found if one in nodes)
         return BlobFound(request_id=request.request_id, sources=sources)
 
@@ -289,6 +369,33 @@ class ImageSharing:
 
     # -------------------------------------------------------------------------------- kept images
 
+    def note_written(self, written: Service | ImageTag) -> None:
+        """A service or a tag was committed."""
+        if isinstance(written, ImageTag):
+            self._keeping.note_needed(written.digest if written.is_from_manager else "")
+        else:
+            in_spec = image_of(written.spec).partition("@")[2]
+            self._keeping.note_needed(in_spec or current_revision(written).image.digest)
+
+    async def _present_needs(self) -> Needs:
+        """Covers every service that was written before this call; concurrent calls share the work."""
+        await self._store.up_to_date()
+        index = self._store.state.index
+        async with self._locks.one("needs"):
+            if self._needs[0] < index:
+                state = self._store.state
+                self._needs = state.index, await needs_of(state, self._finder.pins.cached)
+            return self._needs[1]
+
+    async def _local_needs(self) -> Needs:
+        """Waits for the nodes' reports: a new leader would make needless copies, and drop needed ones."""
+        while not self._take_over.is_over():
+            await self._clock.sleep(LOOK_AGAIN_SECONDS)
+        needs = await needs_of(self._store.state, self._finder.pins.cached)
+        is_local = self._resolver.is_local
+        local = {image: places for image, places in needs.placements.items() if is_local(image)}
+        return replace(needs, placements=local)
+
     def keep(self, kept: Kept) -> None:
         """Tells nodes which images they are to keep from now on."""
         self._kept = kept
@@ -304,15 +411,26 @@ class ImageSharing:
             session.post_image_answer(KeepImages(images=images))
 
 
-def _no_answer(request: Question, hint: str = "") -> ImageAnswer:
+def _check(request: ChangeTags | FindNeeded) -> None:
+    if isinstance(request, ChangeTags):
+        check_changes(request.changes)
+    else:
+        check_size(HeldImages(images=request.images))
+
+
+def _no_answer(request: Question) -> ImageAnswer:
     """By which a node asks the registry itself, or gives nothing."""
     match request:
         case FindImage(request_id=request_id):
-            return ImageFound(request_id=request_id, hint=hint)
+            return ImageFound(request_id=request_id)
         case FindBlob(request_id=request_id):
             return BlobFound(request_id=request_id)
         case MayServe(request_id=request_id):
             return ServeDecision(request_id=request_id, may=False)
+        case ChangeTags(request_id=request_id):
+            return TagsChanged(request_id=request_id)
+        case FindNeeded(request_id=request_id):
+            return NeededFound(request_id=request_id)
 
 
 def _source(node: Node) -> BlobSource:

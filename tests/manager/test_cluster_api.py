@@ -221,9 +221,7 @@ async def test_a_blob_is_passed_on_only_to_a_node_that_needs_it(
     manager: FakeManager, digest: str, error: type[Exception]
 ) -> None:
     manager.leads = True
-    sharing = ImageSharing(
-        lambda: manager.store.state, ask_no_registry, FakeClock(), random.Random(1)
-    )
+    sharing = ImageSharing(manager.store, ask_no_registry, FakeClock(), random.Random(1))
     cast("Any", manager).dispatcher = SimpleNamespace(images=sharing)
     routes = ManagerRoutes(cast("Any", manager), lambda _: None, FakeClock(), no_engine)
     request = cast("Any", SimpleNamespace(headers={TO: "node-m", DIGEST: digest, OFFSET: "0"}))

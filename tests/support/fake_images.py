@@ -27,12 +27,17 @@ class FakeImages:
         self.slow: set[str] = set()
         """Images that come only once ``arrived`` is set."""
         self.arrived = asyncio.Event()
+        self.digest = ""
+        """What the leader names for a task without one."""
         self.origin = ""
         """Where the images come from."""
         self.given_up = 0
         """Pulls that were cancelled."""
         self.tell: Callable[[str], None] = lambda _: None
         """Of the last call: gets how far the download is."""
+
+    async def pinned(self, image: str, task_id: str) -> str:
+        return f"{image}@{self.digest}" if self.digest else image
 
     async def ensure(
         self,

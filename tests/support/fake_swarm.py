@@ -13,6 +13,7 @@ from common.engine_api.filters import Filters
 from common.engine_api.network_report import NetworkReport
 from common.engine_api.network_request import WireNetwork
 from common.errors import InvalidInputError, NoLeaderError, UnavailableError
+from common.image_lookup import ImageLookup
 from common.model.cluster import Cluster
 from common.model.network import Network
 from common.model.node import (
@@ -58,6 +59,7 @@ class FakeEngine:
 
     def __init__(self) -> None:
         self.digests: dict[str, str] = {}
+        self.lookups: dict[str, ImageLookup] = {}
         self.resolved: list[tuple[str, str]] = []
         self.own_networks = FakeOwnNetworks()
         self.report = NetworkReport()
@@ -66,9 +68,10 @@ class FakeEngine:
     async def facts(self) -> EngineFacts:
         return FACTS
 
-    async def resolve_image(self, image: str, auth: str) -> str:
+    async def resolve_image(self, image: str, auth: str) -> ImageLookup:
         self.resolved.append((image, auth))
-        return self.digests.get(image, "")
+        digest = self.digests.get(image, "").partition("@")[2]
+        return self.lookups.get(image) or ImageLookup(digest=digest)
 
     def cluster_networks(self) -> Collection[Network]:
         return self.told

@@ -3,7 +3,7 @@
 import asyncio
 import random
 from collections import Counter
-from collections.abc import AsyncIterator, Iterable
+from collections.abc import AsyncIterator, Iterable, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, field, replace
 from typing import TypeVar
@@ -24,6 +24,8 @@ from common.protocol.image_messages import (
     pack_keys,
 )
 from manager.images.sharing import ImageSharing
+from manager.store.apply import effects
+from manager.store.changes import Change, Entry
 from manager.store.state import State
 from tests.support.builders import node
 from tests.support.virtual_time import VirtualClock
@@ -97,11 +99,19 @@ class ImageLeader:
     async def lead(self) -> None:
         """Leads anew: nothing is known of the nodes."""
         await self._abdicate()
-        self.sharing = ImageSharing(
-            lambda: self.state, self._ask_registry, self.clock, random.Random(1)
-        )
+        self.sharing = ImageSharing(self, self._ask_registry, self.clock, random.Random(1))
         self._running = asyncio.create_task(self.sharing.run())
         await asyncio.sleep(0)
+
+    async def propose(self, changes: Sequence[Change]) -> int:
+        await asyncio.sleep(0)
+        index = self.state.index + 1
+        entry = Entry(at=self.clock.now(), changes=(*changes,))
+        self.state.put(index, effects(self.state, entry, index))
+        return index
+
+    async def up_to_date(self) -> None:
+        """It always is."""
 
     async def _abdicate(self) -> None:
         if self._running is not None:

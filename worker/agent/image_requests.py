@@ -17,30 +17,42 @@ from common.protocol.image_messages import (
     IMAGES_PER_MESSAGE_MAX,
     LAYERS_PER_MESSAGE_MAX,
     MANIFEST_BYTES_MAX,
+    PROTOCOL_OF_IMAGES,
+    PROTOCOL_OF_TAGS,
     REQUESTS_AT_ONCE_MAX,
     BlobFound,
+    ChangeTags,
     FindBlob,
     FindImage,
+    FindNeeded,
+    HeldImage,
     HeldImages,
     ImageAnswer,
     ImageFound,
     ImageRequest,
+    ImagesReported,
     KeepImages,
     ManifestSent,
     MayServe,
+    NeededFound,
     PullEnded,
     SendBlob,
     SendManifest,
     ServeDecision,
+    TagChange,
+    TagsChanged,
     layer_key,
     pack_keys,
 )
+from worker.agent.tag_reporter import TagReporter
 from worker.images.held import Held
 
 FIND_SECONDS_MAX: Final = 45.0
 """For the managers to find an image: they may have to ask a slow registry."""
 ANSWER_SECONDS_MAX: Final = 5.0
 """For what they know at once."""
+STORE_SECONDS_MAX: Final = 15.0
+"""For what needs a majority of the managers."""
 SESSION_SECONDS_MAX: Final = 5.0
 """How long a request waits for a session: there is a new leader within seconds."""
 LOOK_SECONDS: Final = 0.5
@@ -54,9 +66,9 @@ AGAIN_SECONDS: Final = 30.0
 MANIFESTS_AT_ONCE_MAX: Final = 64
 """Manifests that a manager may ask for before it gets one; it gives up on further ones."""
 NO_MANAGER: Final = "no manager can be asked for images"
-A = TypeVar("A", ImageFound, BlobFound, ServeDecision)
-_Question = FindImage | FindBlob | MayServe
-_Answer = ImageFound | BlobFound | ServeDecision
+A = TypeVar("A", ImageFound, BlobFound, ServeDecision, TagsChanged, NeededFound)
+_Question = FindImage | FindBlob | MayServe | ChangeTags | FindNeeded
+_Answer = ImageFound | BlobFound | ServeDecision | TagsChanged | NeededFound
 _log = logging.getLogger(__name__)
 
 
@@ -97,7 +109,12 @@ class ImageRequests:
     It outlives the agent's sessions: a new one gets the questions that the last one has left without an answer.
     """
 
-    def __init__(self, images: NodeImages, clock: Clock, new_id: IdSource) -> None:
+    def __init__(
+        self, images: NodeImages, clock: Clock, new_id: IdSource, tags: TagReporter | None = None
+    ) -> None:
+        self._tags = tags
+        self._protocol = PROTOCOL_OF_TAGS
+        """Of the manager of the last session."""
         self._images, self._clock, self._new_id = images, clock, new_id
         self._outgoing: asyncio.Queue[ImageRequest] | None = None
         """Of the session; None: there is none."""
@@ -157,6 +174,32 @@ class ImageRequests:
         except UnavailableError:
             return False
 
+    async def find_needed(self, images: Sequence[HeldImage]) -> Collection[str] | None:
+        """The ids of those images that services need; None: the leader is of a release that does not say.
+
+        Raises:
+            UnavailableError: no leader answers.
+        """
+        needed: list[str] = []
+        for part in _parts([*images], IMAGES_PER_MESSAGE_MAX):
+            if self._protocol < PROTOCOL_OF_TAGS:
+                return None
+            request = FindNeeded(request_id=self._new_id(), images=tuple(part))
+            found = await self._ask(request, NeededFound, STORE_SECONDS_MAX)
+            if found.image_ids is None:
+                raise UnavailableError("the leader cannot tell which images services need")
+            needed += found.image_ids
+        return needed
+
+    async def share_tags(self, names: Sequence[str]) -> None:
+        """Returns once the changes of these tags are stored, or no leader is in reach."""
+        if self._tags is not None:
+            await self._tags.wait(names, self._alone_seconds)
+
+    async def _change_tags(self, tag_changes: Sequence[TagChange]) -> TagsChanged:
+        request = ChangeTags(request_id=self._new_id(), changes=tuple(tag_changes))
+        return await self._ask(request, TagsChanged, STORE_SECONDS_MAX)
+
     def drop_blobs(self, digests: Collection[str]) -> None:
         """This node does not download these any more, and does not have them."""
         self._post(HeldImages(removed_layers=pack_keys([layer_key(one) for one in digests])))
@@ -169,8 +212,10 @@ class ImageRequests:
 
     def _is_alone(self) -> bool:
         """Whether there has been no session for too long."""
-        lost_seconds = self._clock.monotonic() - self._lost_at
-        return self._outgoing is None and lost_seconds >= SESSION_SECONDS_MAX
+        return self._alone_seconds() >= SESSION_SECONDS_MAX
+
+    def _alone_seconds(self) -> float:
+        return self._clock.monotonic() - self._lost_at if self._outgoing is None else 0.0
 
     async def _ask(self, question: _Question, kind: type[A], seconds_max: float) -> A:
         if self._is_alone():
@@ -204,14 +249,16 @@ class ImageRequests:
 
     # ----------------------------------------------------------------------------- for a session
 
-    async def serve(self, channel: Channel) -> Never:
-        """Serves the session of ``channel``, until cancelled.
+    async def serve(self, channel: Channel, protocol: int = PROTOCOL_OF_IMAGES) -> Never:
+        """Serves the session of ``channel``, whose manager speaks ``protocol``, until cancelled.
 
         What is here is told before anything is asked: by its name alone an image could mean another one elsewhere.
         """
         outgoing: asyncio.Queue[ImageRequest] = asyncio.Queue(2 * REQUESTS_AT_ONCE_MAX)
+        self._protocol = protocol
         for question, _ in self._pending.values():
-            outgoing.put_nowait(question)
+            if protocol >= PROTOCOL_OF_TAGS or not isinstance(question, FindNeeded):
+                outgoing.put_nowait(question)
         self._outgoing = outgoing
         has_begun = asyncio.Event()
         try:
@@ -219,6 +266,7 @@ class ImageRequests:
                 group.create_task(self._report(channel, has_begun))
                 group.create_task(self._send_manifests(channel))
                 await has_begun.wait()
+                self._begin_tags(group)
                 while True:
                     await channel.send(await outgoing.get())
         finally:
@@ -226,14 +274,29 @@ class ImageRequests:
             self._is_told.set()  # nobody is waited for
         raise AssertionError("it runs until it is cancelled")
 
+    def _begin_tags(self, group: asyncio.TaskGroup) -> None:
+        if self._protocol < PROTOCOL_OF_TAGS:
+            if self._tags is not None:
+                self._tags.is_supported = False
+        elif self._tags is None:
+            self._post(ImagesReported())
+        else:
+            group.create_task(
+                self._tags.run(self._change_tags, lambda: self._post(ImagesReported()))
+            )
+
+    def expect_session(self) -> None:
+        """The agent starts: requests wait for its first session."""
+        self._lost_at = self._clock.monotonic()
+
     def expect_nothing(self) -> None:
         """The manager of the session is of a release that knows none of these messages."""
-        self._lost_at = -math.inf
+        self._lost_at, self._protocol = -math.inf, PROTOCOL_OF_IMAGES - 1
 
     def handle(self, message: ImageAnswer) -> None:
         """Handles a message of the session. It never waits, and keeps nothing that was not asked for."""
         match message:
-            case ImageFound() | BlobFound() | ServeDecision():
+            case ImageFound() | BlobFound() | ServeDecision() | TagsChanged() | NeededFound():
                 _, answer = self._pending.get(message.request_id, (None, None))
                 if answer is not None and not answer.done():
                     answer.set_result(message)
@@ -271,6 +334,8 @@ class ImageRequests:
             for message in changes(told, now):
                 await channel.send(message)
             told, told_at = now, self._clock.monotonic()
+            if self._tags is not None:
+                self._tags.offer(now.pending_tags)
             has_begun.set()
             if not self.changed.is_rung:  # else there is more by now
                 self._is_told.set()
@@ -281,9 +346,13 @@ class ImageRequests:
 
 
 def changes(before: Held, now: Held) -> list[HeldImages]:
-    """The messages that tell of the difference, each of a bounded size. Pure."""
-    images = [one for key, one in now.images.items() if before.images.get(key) != one]
-    gone = [key for key, one in before.images.items() if now.images.get(key) != one]
+    """The messages that tell of the difference, each of a bounded size. Pure.
+
+    An image with new names is replaced within one message: the leader must not miss it in between.
+    """
+    images = [one for key, one in now.images.items() if key not in before.images]
+    renamed = [one for key, one in now.images.items() if before.images.get(key, one) != one]
+    gone = [key for key in before.images if key not in now.images]
     layers, gone_layers = sorted(now.layers - before.layers), sorted(before.layers - now.layers)
     messages = [
         HeldImages(removed_images=tuple(part)) for part in _parts(gone, IMAGES_PER_MESSAGE_MAX)
@@ -294,6 +363,10 @@ def changes(before: Held, now: Held) -> list[HeldImages]:
     ]
     messages += [
         HeldImages(layers=pack_keys(part)) for part in _parts(layers, LAYERS_PER_MESSAGE_MAX)
+    ]
+    messages += [
+        HeldImages(removed_images=tuple(one.id for one in part), images=tuple(part))
+        for part in _parts(renamed, IMAGES_PER_MESSAGE_MAX // 2)
     ]
     messages += [HeldImages(images=tuple(part)) for part in _parts(images, IMAGES_PER_MESSAGE_MAX)]
     return messages

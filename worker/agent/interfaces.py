@@ -75,6 +75,17 @@ class Containers(Protocol):
 class Images(Protocol):
     """The node's images (implemented by ``worker.images.pull``)."""
 
+    async def pinned(self, image: str, task_id: str) -> str:
+        """The image of a task that has only a tag, with the digest that the leader gives to all tasks of its revision.
+
+        It is returned as it is if the leader knows no digest: this node may still reach the registry.
+
+        Raises:
+            NotFoundError: the leader finds no image with the tag, or several.
+            UnavailableError: the leader does not answer.
+        """
+        ...
+
     async def ensure(
         self,
         image: str,

@@ -22,9 +22,11 @@ from common.protocol.image_messages import (
     BlobFound,
     ImageFound,
     KeepImages,
+    NeededFound,
     SendBlob,
     SendManifest,
     ServeDecision,
+    TagsChanged,
 )
 from common.protocol.messages import (
     PROTOCOL_OF_NETWORKS,
@@ -256,6 +258,8 @@ class _Session:
                 | SendManifest()
                 | SendBlob()
                 | KeepImages()
+                | TagsChanged()
+                | NeededFound()
             ):
                 self._deps.image_requests.handle(message)
             case _:
@@ -291,7 +295,7 @@ class _Session:
             self._deps.attachments.open(waiting.put_nowait)
             group.create_task(self._send_attachment_requests(waiting))
         if self._protocol >= PROTOCOL_OF_IMAGES:
-            group.create_task(self._deps.image_requests.serve(self._channel))
+            group.create_task(self._deps.image_requests.serve(self._channel, self._protocol))
         else:
             self._deps.image_requests.expect_nothing()
         if self._deps.volumes is not None:

@@ -16,7 +16,7 @@ from common.model.node import NodeDescription
 from common.model.task import PortStatus, Task, TaskState, TaskStatus
 from common.rollout_labels import update_deadline_seconds
 from common.service_labels import PullPolicy, drain_seconds, pull_policy
-from common.task_image import task_image
+from common.task_image import follows_tag, task_image
 from common.template import facts_of
 from worker.agent.container_config import container_of, with_host_ports, with_slot_volumes
 from worker.agent.dataplane_sync import DataplaneSync
@@ -114,6 +114,8 @@ class TaskRunner:
         self._writers: set[str] = set()
         """Containers of the slot's other tasks that have files of its volumes open for writing."""
         self._last_line: str | None = None
+        self._pinned = ""
+        """The image with the digest that the leader has named, if the task came without one."""
         self._progress = ""
         """How far the download of the image is."""
         self._woken = asyncio.Event()
@@ -409,10 +411,13 @@ class TaskRunner:
         """Outside of ``work_slots``: a slow registry holds up no container that could be made."""
         self._progress = ""
         if self.task is not None and self._spec is not None:
+            task, image, auth = self.task, task_image(self.task), self._spec.registry_auth
+            if task.revision and "@" not in image and not follows_tag(task):
+                image = self._pinned = await self._deps.images.pinned(image, self.task_id)
             origin = await self._deps.images.ensure(
-                task_image(self.task),
-                policy=_pull_policy(self.task),
-                auth=self._spec.registry_auth,
+                image,
+                policy=_pull_policy(task),
+                auth=auth,
                 task_id=self.task_id,
                 tell=self._on_progress,
             )
@@ -426,6 +431,8 @@ class TaskRunner:
         await self._wait_for_networks()
         names = deps.dataplane_sync.network_name
         config = container_of(self.task, deps.node_id, deps.describe(), names)
+        if self._pinned:
+            config = replace(config, spec=replace(config.spec, image=self._pinned))
         config = with_slot_volumes(config, self.task, deps.containers.all)
         await self._reserve_ports()
         container = await deps.containers.create(with_host_ports(config, self._ports))

@@ -117,7 +117,8 @@ class Transfers:
             "size": found.descriptor.size,
         }
         platforms = [_rendered(platform) for platform in found.platforms]
-        return json_response({"Descriptor": descriptor, "Platforms": platforms})
+        warnings = {"SwarmdWarnings": [found.warning]} if found.warning else {}
+        return json_response({"Descriptor": descriptor, "Platforms": platforms, **warnings})
 
     async def search(self, request: web.Request) -> web.Response:
         """``GET /images/search``."""

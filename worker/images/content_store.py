@@ -22,6 +22,7 @@ from common.oci import ImageManifest, digest_of, parse_manifest
 from worker.images.archive import BadArchiveError
 from worker.images.blobs import Blobs, digest_of_file
 from worker.images.config import ImageConfig
+from worker.images.pending_tags import PendingTag
 from worker.images.spool import in_thread
 from worker.images.unpack import mark_opaque
 from worker.images.unpacker.process import LayerFile, UnpackedLayer, Unpackers
@@ -94,12 +95,14 @@ class Index:
     images: Mapping[str, StoredImage] = field(default_factory=dict)
     names: Mapping[str, str] = field(default_factory=dict)
     """Full reference ("docker.io/library/web:1") to image id."""
+    pending_tags: Mapping[str, PendingTag] = field(default_factory=dict)
 
     def only(self, image_ids: Collection[str]) -> "Index":
         """The index with these images alone."""
         return Index(
             images={key: image for key, image in self.images.items() if key in image_ids},
             names={name: key for name, key in self.names.items() if key in image_ids},
+            pending_tags=self.pending_tags,
         )
 
 

@@ -3,9 +3,12 @@
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 
+from common.image_lookup import placement_platforms
 from common.image_reference import is_digest
 from common.protocol.image_messages import HeldImage, layer_key, told_names
 from worker.images.content_store import Index
+from worker.images.pending_tags import PendingTags
+from worker.images.pull import platform_of
 from worker.images.readable import ReadableBlobs
 from worker.images.spool import in_thread
 from worker.images.store import Image, ImageStore
@@ -19,6 +22,7 @@ class Held:
     """By id."""
     layers: frozenset[int] = frozenset()
     """Keys (``layer_key``)."""
+    pending_tags: PendingTags = field(default_factory=dict)
 
 
 class HeldContent:
@@ -37,11 +41,13 @@ class HeldContent:
         # First these: a pull that ends meanwhile is in the store, and nothing is missing for a moment.
         verified = frozenset(map(layer_key, self._blobs.verified()))
         index, stored = self._stored
-        if index is not self._store.index:
+        if index is None or index is not self._store.index:
             index, images = self._store.index, self._store.all()
             stored = await in_thread(self._held, images)
             self._stored = index, stored
-        return Held(images=stored.images, layers=stored.layers | verified)
+        return Held(
+            images=stored.images, layers=stored.layers | verified, pending_tags=index.pending_tags
+        )
 
     def _held(self, images: Sequence[Image]) -> Held:
         manifests = {image.id: self._store.content.manifest(image.stored) for image in images}
@@ -52,7 +58,7 @@ class HeldContent:
                 layers.update(layer_key(layer.digest) for layer in manifest.layers)
         return Held(
             images={
-                image.id: _held_image(image, is_whole=manifests[image.id] is not None)
+                image.id: held_image(image, is_whole=manifests[image.id] is not None)
                 for image in images
             },
             layers=frozenset(layers),
@@ -65,7 +71,8 @@ class HeldContent:
         return await in_thread(self._store.content.blobs.read_if_stored, digest)
 
 
-def _held_image(image: Image, *, is_whole: bool) -> HeldImage:
+def held_image(image: Image, *, is_whole: bool = True) -> HeldImage:
+    """An image as the managers are told of it; ``is_whole``: the archives of its layers are here."""
     return HeldImage(
         id=image.id,
         manifest=image.stored.manifest if is_whole else "",
@@ -73,4 +80,5 @@ def _held_image(image: Image, *, is_whole: bool) -> HeldImage:
         size=image.stored.size_bytes,
         is_local=image.stored.is_local or not image.digests,
         created=image.config.created,
+        platform=next(iter(placement_platforms([platform_of(image.config)])), None),
     )

@@ -34,7 +34,7 @@ class KeptImages:
         self._changed.ring()
 
     def is_kept(self, image: Image) -> bool:
-        """Whether a prune is to leave an image."""
+        """Whether the managers have chosen this node to keep an image."""
         names = (name.digest for name in image.digests)
         return not self._digests.isdisjoint((image.id, image.stored.manifest, *names))
 

@@ -3,7 +3,7 @@
 import logging
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from itertools import count
 from typing import Final
 
@@ -14,7 +14,9 @@ from common.errors import (
     UnauthorizedError,
     UnavailableError,
 )
-from common.image_reference import Reference, parse_reference
+from common.image_lookup import ImageLookup, placement_platforms, unresolved_warning
+from common.image_reference import Reference, id_prefix, parse_reference
+from common.model import placement
 from common.oci import Descriptor, ImageIndex, ImageManifest, Platform, parse_manifest
 from common.protocol.image_messages import ONLY_ON_WORKERS, ImageFound
 from common.registry_auth import (
@@ -23,14 +25,16 @@ from common.registry_auth import (
     decode_credentials,
     encode_credentials,
 )
-from worker.images.progress import ProgressCallback, no_progress
+from worker.images.progress import ProgressCallback, no_progress, status
 from worker.images.pull import Pulled, Puller, Registries, config_of, platform_of
-from worker.images.pull_policy import KNOWN_SECONDS_MAX, ImageSupply, within
+from worker.images.pull_policy import REGISTRY_SECONDS_MAX, ImageSupply, within
 from worker.images.sharing.named import NamedImage
 from worker.images.store import ImageStore
 
-UNKNOWN_SECONDS_MAX: Final = 10.0
-"""For a registry to say what a tag is now, where no image with that tag is here."""
+SECOND_TRY_SECONDS_MAX: Final = 2.0
+"""For a registry that the leader has waited for already: this node may reach it nevertheless."""
+PLATFORM_SECONDS_MAX: Final = 1.5
+"""For the config of an image that no node has yet; without it a revision records no platform."""
 _FOR_SERVICES: Final = "a service gets it from other nodes, if they have it"
 """The hint where a registry is away, which alone can say who may pull its image by name."""
 _log = logging.getLogger("swarmd.images")
@@ -42,6 +46,8 @@ class Distribution:
 
     descriptor: Descriptor
     platforms: tuple[Platform, ...]
+    warning: str = ""
+    """As in ``common.image_lookup.ImageLookup``."""
 
 
 class NamedImages:
@@ -66,7 +72,7 @@ class NamedImages:
         """Pulls an image that a user names, and tags it so.
 
         On the node of a manager the name means the same image as for services, and other nodes give what they have
-        of it. Elsewhere, without managers, and for a name that an image was given here, only registries are asked.
+        of it. Elsewhere, without managers, and for a name whose newest image was made here, only registries are asked.
         So they are for a name of a registry's user, such as "team/web", that no manager has an image of: what a user
         runs on a manager may get all rights there, and a worker can say anything of its images.
 
@@ -74,9 +80,9 @@ class NamedImages:
             SwarmdError: as of ``Puller.pull``.
         """
         name = name.tagged()
-        found = ImageFound(request_id="")
-        if not self._supply.was_named_here(name):
-            found = _trusted(name, await self._ask_managers(name, credentials) or found)
+        found = await self._to_pull(name, credentials)
+        if found.digest and found.warning:
+            tell(status(f"Warning: {found.warning}"))
         try:
             async with self._places(name, found, credentials) as places:
                 return await self._puller.pull(
@@ -87,6 +93,16 @@ class NamedImages:
                 raise NotFoundError(found.error) from error
             error.hint = error.hint or found.hint or None
             raise
+
+    async def _to_pull(self, name: Reference, credentials: Credentials) -> ImageFound:
+        """The image that nodes may give for a name; without a digest, only its registry is asked."""
+        unknown = ImageFound(request_id="")
+        found = _trusted(name, await self._ask_managers(name, credentials) or unknown)
+        if self._supply.was_named_here(name):
+            own = self._store.inspect(str(name)).stored.manifest
+            if not own or found.digest in ("", own):
+                return unknown
+        return ImageFound(request_id="", hint=_FOR_SERVICES) if found.is_cached else found
 
     @asynccontextmanager
     async def _places(
@@ -118,47 +134,54 @@ class NamedImages:
             return False
         return True
 
-    async def resolve_image(self, image: str, auth: str) -> str:
-        """The image with its digest, "x:1@sha256:…"; "" if the registry does not answer within seconds."""
-        try:
-            name = parse_reference(image).tagged()
-            digest = await self._digest(name, decode_credentials(auth))
-        except SwarmdError as error:
-            _log.info("an image has no digest", extra={"image": image, "reason": str(error)})
-            return ""
-        return f"{name.familiar}@{digest}"
-
-    async def _digest(self, name: Reference, credentials: Credentials) -> str:
-        in_swarm = await self._in_swarm(name, credentials)
-        if in_swarm is not None and in_swarm.digest:
-            return in_swarm.digest
-        known = self._known_digest(name)
-        is_slow = bool(known) or in_swarm is not None
-        try:
-            found = await self._descriptor(
-                name, credentials, KNOWN_SECONDS_MAX if is_slow else UNKNOWN_SECONDS_MAX
-            )
-        except UnavailableError:
-            if not known:
-                raise
-            return known
-        return found.digest
-
-    async def _in_swarm(self, name: Reference, credentials: Credentials) -> ImageFound | None:
-        """As ``_ask_managers``.
+    async def resolve_image(self, image: str, auth: str) -> ImageLookup:
+        """What the tag of a service's image means now, according to the leader.
 
         Raises:
-            NotFoundError: neither a registry nor a node has it.
+            UnavailableError: the leader does not answer.
         """
+        if not self._supply.can_be_pinned(image):
+            return ImageLookup()
+        name, credentials = parse_reference(image).tagged(), decode_credentials(auth)
         found = await self._ask_managers(name, credentials)
-        if found is not None and found.error:
-            raise NotFoundError(found.error)
-        return found
+        if found is None:
+            raise UnavailableError(
+                f"the leader cannot be asked for image {image}", hint="try again"
+            )
+        if not found.digest:
+            reason = found.error or found.warning or "the managers cannot look it up"
+            return ImageLookup(
+                warning=unresolved_warning(image, reason),
+                is_missing=found.is_missing and id_prefix(image) is None,
+                is_conflict=found.is_conflict,
+            )
+        return ImageLookup(
+            digest=found.digest,
+            platforms=found.platforms or await self._platforms(name, found, credentials),
+            warning=found.warning,
+            is_cached=found.is_cached,
+        )
+
+    async def _platforms(
+        self, name: Reference, found: ImageFound, credentials: Credentials
+    ) -> tuple[placement.Platform, ...]:
+        """The platform of an image that only its registry has."""
+        parsed = parse_manifest(found.body)
+        if found.is_local or found.is_cached or not isinstance(parsed, ImageManifest):
+            return ()
+        config = config_of(self._registries, name, parsed.config, credentials, self._store.limits)
+        try:
+            return placement_platforms(
+                [platform_of(await within(config, name, PLATFORM_SECONDS_MAX))]
+            )
+        except SwarmdError as error:
+            _log.info("the platform of an image is not known: %s", error)
+            return ()
 
     async def _ask_managers(self, name: Reference, credentials: Credentials) -> ImageFound | None:
         """What the managers say of a name; None where there are none to ask.
 
-        If the name was given to an image here, that image is meant, whatever other nodes call so.
+        If the name was given to an image here and no manager has stored that yet, that image is meant.
         """
         if self._supply.swarm is None:
             return None
@@ -169,55 +192,52 @@ class NamedImages:
             return None
 
     def _as_here(self, name: Reference) -> Reference:
-        """The name with the digest of the image that was loaded or made here under it, if there is one."""
-        if name.digest or not self._store.id_of(name) or not self._supply.is_only_here(name):
+        """The name with the digest of the image that got it here, while no manager has stored that tag."""
+        pending = self._store.pending_tags.get(name.key)
+        if pending is None or not pending.digest or not self._supply.is_only_here(name):
             return name
-        manifest = self._store.inspect(str(name)).stored.manifest
-        return name.with_digest(manifest) if manifest else name
-
-    def _known_digest(self, name: Reference) -> str:
-        """The digest under which the stored image was pulled.
-
-        Raises:
-            NotFoundError: it was loaded or made here: no registry is asked.
-        """
-        if not self._store.id_of(name):
-            return ""
-        if self._supply.is_only_here(name):
-            raise NotFoundError(f"{name.familiar} is an image of this node, and of no registry")
-        image = self._store.inspect(str(name))
-        same = (known for known in image.digests if known.path == name.path)
-        return next((known.digest for known in same if known.domain == name.domain), "")
+        return name.with_digest(pending.digest)
 
     async def distribution(
         self, name: Reference, credentials: Credentials = ANONYMOUS
     ) -> Distribution:
-        """Digest and platforms of an image at its registry.
+        """Digest and platforms of the image that a name means in the swarm, or else at its registry.
+
+        It never falls back to a cached image: Docker's clients would pin that digest without a warning.
 
         Raises:
             NotFoundError: there is no such image, or it is one of this node alone.
             UnavailableError: the registry did not answer within seconds.
         """
         name = name.tagged()
-        in_swarm = await self._in_swarm(name, credentials)
-        if in_swarm is not None and in_swarm.is_local:
-            return self._of_nodes(in_swarm)
-        digest = name.digest or (in_swarm and in_swarm.digest)
-        digest = digest or await self._digest(name, credentials)
-        return await within(
-            self._distribution(name.with_digest(digest), credentials), name, UNKNOWN_SECONDS_MAX
-        )
+        found = await self._ask_managers(name, credentials) or ImageFound(request_id="")
+        if found.error:
+            raise NotFoundError(found.error)
+        if found.is_local and not found.is_cached:
+            return self._of_nodes(found)
+        if found.digest and not found.is_cached:
+            name = name.with_digest(found.digest)
+        elif not name.digest:
+            if self._supply.is_only_here(name):
+                raise NotFoundError(f"{name.familiar} is an image of this node, and of no registry")
+            seconds = SECOND_TRY_SECONDS_MAX if found.warning else REGISTRY_SECONDS_MAX
+            resolving = self._registries.resolve(name, credentials)
+            name = name.with_digest((await within(resolving, name, seconds)).digest)
+        known = await within(self._distribution(name, credentials), name, REGISTRY_SECONDS_MAX)
+        return replace(known, warning="" if found.is_cached or not found.digest else found.warning)
 
     def _of_nodes(self, found: ImageFound) -> Distribution:
-        """An image that no registry has; its platform is told only if it is here."""
+        """An image that no registry has."""
         parsed = parse_manifest(found.body)
         descriptor = Descriptor(
             media_type=parsed.media_type, digest=found.digest, size=len(found.body)
         )
-        platforms: tuple[Platform, ...] = ()
+        platforms = [Platform(os=one.os, architecture=one.architecture) for one in found.platforms]
         if isinstance(parsed, ImageManifest) and self._store.has(parsed.config.digest):
-            platforms = (platform_of(self._store.inspect(parsed.config.digest).config),)
-        return Distribution(descriptor=descriptor, platforms=platforms)
+            platforms = [platform_of(self._store.inspect(parsed.config.digest).config)]
+        return Distribution(
+            descriptor=descriptor, platforms=tuple(platforms), warning=found.warning
+        )
 
     async def _distribution(self, name: Reference, credentials: Credentials) -> Distribution:
         found = await self._registries.manifest(name, credentials)
@@ -231,11 +251,6 @@ class NamedImages:
             )
             platforms = [platform_of(config)]
         return Distribution(descriptor=found.descriptor, platforms=tuple(platforms))
-
-    async def _descriptor(
-        self, name: Reference, credentials: Credentials, seconds: float
-    ) -> Descriptor:
-        return await within(self._registries.resolve(name, credentials), name, seconds)
 
 
 def _trusted(name: Reference, found: ImageFound) -> ImageFound:

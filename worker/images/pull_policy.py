@@ -13,7 +13,13 @@ from common.errors import (
     SwarmdError,
     UnavailableError,
 )
-from common.image_reference import DEFAULT_DOMAIN, Reference, id_prefix, parse_reference
+from common.image_reference import (
+    DEFAULT_DOMAIN,
+    Reference,
+    id_prefix,
+    is_image_reference,
+    parse_reference,
+)
 from common.registry_auth import (
     Credentials,
     decode_credentials,
@@ -28,8 +34,8 @@ from worker.images.sharing.reader import ReadAhead
 from worker.images.sharing.source import NoRegistry, SwarmSource
 from worker.images.store import ImageStore
 
-KNOWN_SECONDS_MAX: Final = 2.0
-"""For a registry to say what a tag is now, where an image with that tag is here and will do."""
+REGISTRY_SECONDS_MAX: Final = 20.0
+"""For a registry to say what a tag is now; longer than the leader waits for one."""
 CLOSED_SHOWN: Final = 3
 """Addresses that a warning names."""
 _NOT_FOUND: Final = "No such image"
@@ -84,6 +90,23 @@ class ImageSupply:
         )
 
     # ------------------------------------------------------------------------------ for tasks
+
+    async def pinned(self, image: str, task_id: str) -> str:
+        """As ``worker.agent.interfaces.Images.pinned``."""
+        if self.swarm is None or not self.can_be_pinned(image):
+            return image
+        found = await self.swarm.managers.find_image(task_id)
+        if found.error:
+            raise _no_such_image(image, NotFoundError(found.error))
+        return f"{image}@{found.digest}" if found.digest else image
+
+    def can_be_pinned(self, image: str) -> bool:
+        """False for an image id, and for an image that was stored here without a manifest."""
+        if image.startswith("sha256:") or not is_image_reference(image):
+            return False
+        if not self.has(image):
+            return True
+        return self._store.has_name(image) and bool(self._store.inspect(image).stored.manifest)
 
     async def ensure(
         self,
@@ -191,11 +214,8 @@ class ImageSupply:
             if not is_here or policy is not None:
                 if isinstance(source, SwarmSource):
                     error.hint = error.hint or source.hint or None
-                if isinstance(error, NotFoundError) and not error.message.startswith(
-                    (_NOT_FOUND, name.familiar)  # it says by itself which image
-                ):
-                    message = f"{_NOT_FOUND}: {image}: {error.message}"
-                    raise NotFoundError(message, hint=error.hint) from error
+                if isinstance(error, NotFoundError):
+                    raise _no_such_image(image, error) from None
                 raise
             self._go_on_with(image, error)
         else:
@@ -244,9 +264,16 @@ class ImageSupply:
     async def _is_current(
         self, name: Reference, credentials: Credentials, source: Registries
     ) -> bool:
-        found = await within(source.resolve(name, credentials), name, KNOWN_SECONDS_MAX)
+        found = await within(source.resolve(name, credentials), name, REGISTRY_SECONDS_MAX)
         image_id = self._store.id_of(name)
         return bool(image_id) and self._store.id_of(name.with_digest(found.digest)) == image_id
+
+
+def _no_such_image(image: str, error: NotFoundError) -> NotFoundError:
+    """Docker's error, unless this one names the image already."""
+    if error.message.startswith((_NOT_FOUND, parse_reference(image).familiar)):
+        return error
+    return NotFoundError(f"{_NOT_FOUND}: {image}: {error.message}", hint=error.hint)
 
 
 async def within(work: Coroutine[Any, Any, T], name: Reference, seconds: float) -> T:

@@ -137,6 +137,7 @@ class Pusher:
         )
         with suppress(NotFoundError):  # removed here meanwhile: the registry has it all the same
             await self._store.name(push.image.id, [push.name.with_digest(pushed.digest)])
+        await self._store.note_pushed(push.name, pushed.digest)
         self._store.tell("push", push.name.familiar, push.name.familiar_name)
         tag = push.name.tag
         push.tell(status(f"{tag}: digest: {pushed.digest} size: {pushed.size}"))

@@ -3,7 +3,15 @@
 import asyncio
 import json
 import logging
-from collections.abc import AsyncIterator, Callable, Iterable, Mapping, Sequence
+from collections.abc import (
+    AsyncIterator,
+    Awaitable,
+    Callable,
+    Collection,
+    Iterable,
+    Mapping,
+    Sequence,
+)
 from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass, replace
 from functools import partial
@@ -34,6 +42,7 @@ from worker.images.content_store import ContentStore, Index, NewImage, StoredIma
 from worker.images.limits import DEFAULT_LIMITS, EXTRACT_CHUNK_BYTES, Limits
 from worker.images.lookup import Lookup, reference_or_none
 from worker.images.manifest import ArchivedImage, architecture, read_images
+from worker.images.pending_tags import PendingTag, PendingTags, with_changes, with_removals, without
 from worker.images.removal import Removed, Usage, removal_of
 from worker.images.spool import in_thread, spool
 from worker.images.unpacker.process import LayerFile, UnpackedLayer, Unpackers, unpackers_max
@@ -114,6 +123,14 @@ class BuiltLayer:
     """The blob's file."""
 
 
+async def _share_no_tags(_names: Sequence[str]) -> None:
+    """Outside of a swarm."""
+
+
+async def _need_none(_images: Sequence[Image]) -> Collection[str]:
+    return ()
+
+
 class ImageStore:
     """Names, configs and layers. ``open`` comes first; one store per directory."""
 
@@ -141,8 +158,10 @@ class ImageStore:
         self._writing = asyncio.Lock()  # one change of the index at a time
         self.on_change: Callable[[], None] = lambda: None
         """Called after each change of the index."""
-        self.is_kept: Callable[[Image], bool] = lambda _: False
-        """Whether the swarm needs an image here that no container may use: a prune leaves it."""
+        self.share_tags: Callable[[Sequence[str]], Awaitable[None]] = _share_no_tags
+        """Waits until the swarm has stored the changes of these tags; called before a client gets its answer."""
+        self.find_needed: Callable[[Sequence[Image]], Awaitable[Collection[str]]] = _need_none
+        """The ids of those images that services need: a prune leaves them."""
 
     async def open(self) -> None:
         """Reads what is on disk and removes what a crash left half done.
@@ -166,6 +185,11 @@ class ImageStore:
     def index(self) -> Index:
         """All images and their names; another object after each change."""
         return self._lookup.index
+
+    @property
+    def pending_tags(self) -> PendingTags:
+        """The changes of tags that the managers have not stored yet."""
+        return self.index.pending_tags
 
     def resolve(self, reference: str) -> ResolvedImage:
         """Finds an image by name:tag, name@digest or id.
@@ -299,6 +323,7 @@ class ImageStore:
         loaded = [Loaded(id=image.id, names=image.names) for image in images]
         for image in loaded:
             self.tell("load", image.id, image.names[0].familiar if image.names else image.id)
+        await self._share(name for image in loaded for name in image.names)
         return loaded
 
     async def _load(self, workspace: Workspace, archive: Path) -> Sequence[ArchivedImage]:
@@ -332,6 +357,7 @@ class ImageStore:
             config_json = _imported_config(layer.diff_id, settings, message, now)
             image_id = await self._publish_made(workspace, config_json, [_blob_of(layer)], name)
         self.tell("import", image_id, name.tagged().familiar if name else image_id)
+        await self._share([name] if name else [])
         return image_id
 
     async def commit(self, chunks: AsyncIterator[bytes], wanted: Commit) -> str:
@@ -367,6 +393,7 @@ class ImageStore:
             )
         if wanted.name is not None:
             self.tell("tag", image_id, wanted.name.tagged().familiar)
+            await self._share([wanted.name])
         return image_id
 
     @asynccontextmanager
@@ -430,8 +457,11 @@ class ImageStore:
             new = NewImage(config=config, config_json=config_json, manifest=manifest)
             async with self.workspace() as workspace:
                 await self.publish(workspace, {image_id: new}, wanted)
+        elif wanted:  # another node may have set these tags since
+            await self._note_tags(wanted, self.index.images[image_id].manifest)
         for name in names:
             self.tell("tag", image_id, name.tagged().familiar)
+        await self._share(names)
         return manifest
 
     @asynccontextmanager
@@ -556,22 +586,42 @@ class ImageStore:
                 stored = dict(self.index.images)
                 for key, new in images.items():
                     old = stored.get(key)
-                    manifest = digest_of(new.manifest) if new.manifest else ""
                     stored[key] = StoredImage(
                         id=key,
                         layers=new.config.diff_ids,
                         size_bytes=sum(map(self.content.layer_size, new.config.diff_ids)),
                         added_at=old.added_at if old else now,
                         tagged_at=now if key in names.values() else 0.0,
-                        manifest=manifest or (old.manifest if old else ""),
+                        manifest=self._manifest_digest(old, new),
                         parent=new.parent or (old.parent if old else ""),
                         is_local=self._is_local(old, new),
                     )
                 self._configs.update({key: new.config for key, new in images.items()})
-                self._write_index(Index(images=stored, names={**self.index.names, **names}))
+                made = {
+                    name: PendingTag(at=now, digest=stored[key].manifest)
+                    for name, key in names.items()
+                    if images[key].is_local is None and "@" not in name
+                }
+                pending = with_changes(self._pending_after_pull(names), made)
+                self._write_index(
+                    Index(images=stored, names={**self.index.names, **names}, pending_tags=pending)
+                )
 
             await in_thread(commit)
             self.on_change()
+
+    def _manifest_digest(self, old: StoredImage | None, new: NewImage) -> str:
+        """An image that is loaded or built again keeps its manifest: tags and services refer to that digest."""
+        if old is not None and (
+            not new.manifest or (new.is_local is None and self.content.manifest(old) is not None)
+        ):
+            return old.manifest
+        return digest_of(new.manifest) if new.manifest else ""
+
+    def _pending_after_pull(self, names: Mapping[str, str]) -> PendingTags:
+        """A tag that a pull moves to another image no longer means what was set here."""
+        moved = (name for name, key in names.items() if self.index.names.get(name, key) != key)
+        return with_removals(self.pending_tags, moved, self._clock.now())
 
     def _is_local(self, old: StoredImage | None, new: NewImage) -> bool:
         """An image that a registry has stays one."""
@@ -592,13 +642,42 @@ class ImageStore:
             raise InvalidInputError("refusing to create a tag with a digest reference")
         async with self._writing:
             stored = replace(self._lookup.find(reference), tagged_at=self._clock.now())
+            change = PendingTag(at=stored.tagged_at, digest=stored.manifest)
             await self._replace_index(
                 Index(
                     images={**self.index.images, stored.id: stored},
-                    names={**self.index.names, str(name.tagged()): stored.id},
+                    names={**self.index.names, name.key: stored.id},
+                    pending_tags=with_changes(self.pending_tags, {name.key: change}),
                 )
             )
         self.tell("tag", stored.id, name.tagged().familiar)
+        await self._share([name])
+
+    async def note_pushed(self, name: Reference, digest: str) -> None:
+        """A tag was pushed: from now on its registry says what it means in the swarm."""
+        await self._note_tags([name.key], digest, is_pushed=True)
+        await self._share([name])
+
+    async def _note_tags(
+        self, names: Iterable[str], digest: str, *, is_pushed: bool = False
+    ) -> None:
+        async with self._writing:
+            change = PendingTag(at=self._clock.now(), digest=digest, is_pushed=is_pushed)
+            pending = with_changes(self.pending_tags, dict.fromkeys(names, change))
+            await self._replace_index(replace(self.index, pending_tags=pending))
+
+    async def _share(self, names: Iterable[Reference]) -> None:
+        await self.share_tags([name.key for name in names])
+
+    async def forget_pending(self, stored: PendingTags) -> None:
+        """The managers have stored these changes of tags.
+
+        Raises:
+            SystemFailureError: the disk failed.
+        """
+        async with self._writing:
+            pending = without(self.pending_tags, stored)
+            await in_thread(self._write_index, replace(self.index, pending_tags=pending))
 
     async def name(
         self, image_id: str, names: Iterable[Reference], *, is_local: bool = False
@@ -619,6 +698,7 @@ class ImageStore:
                 Index(
                     images={**self.index.images, image_id: stored},
                     names={**self.index.names, **new},
+                    pending_tags=self._pending_after_pull(new),
                 )
             )
 
@@ -635,6 +715,7 @@ class ImageStore:
             removed = await self._remove(reference, force=force, is_running=is_running)
             if any(item.deleted for item in removed):
                 await self._sweep()
+        await self._share(parse_reference(item.untagged) for item in removed if item.untagged)
         return removed
 
     async def _remove(
@@ -661,15 +742,18 @@ class ImageStore:
         return verdict
 
     async def prune(self, wanted: Callable[[Image], bool]) -> Pruned:
-        """Removes those of the wanted images that no container is made from, and downloads that were broken off.
+        """Removes those of the wanted images that no container or service needs, and downloads that were broken off.
 
         Raises:
             SystemFailureError: the disk failed; some may be gone.
         """
         removed: list[Removed] = []
+        unused = [image for image in self.all() if not image.containers and wanted(image)]
+        needed = frozenset(await self.find_needed(unused) if unused else ())
+        unneeded = {image.id: image.names for image in unused if image.id not in needed}
         async with self._writing:
             for image in self.all():
-                if not image.containers and wanted(image) and not self.is_kept(image):
+                if not image.containers and unneeded.get(image.id) == image.names:
                     with suppress(ConflictError):  # in use since just now
                         removed += await self._remove(
                             image.id, force=True, is_running=lambda _: False
@@ -684,7 +768,9 @@ class ImageStore:
         images = dict(self.index.images)
         if any(item.deleted for item in removed):
             del images[stored.id]
-        before, self._lookup = self._lookup, Lookup(Index(images=images, names=names))
+        pending = with_removals(self.pending_tags, gone, self._clock.now())
+        index = Index(images=images, names=names, pending_tags=pending)
+        before, self._lookup = self._lookup, Lookup(index)
         try:  # from here on no container is made from it
             await in_thread(self.content.write_index, self.index)
         except SystemFailureError:

@@ -5,7 +5,7 @@ from dataclasses import replace
 from typing import Final, Protocol
 
 from common.model.task import Task, TaskState
-from common.protocol.image_messages import PROTOCOL_OF_IMAGES
+from common.protocol.image_messages import PROTOCOL_OF_IMAGES, PROTOCOL_OF_TAGS
 from common.protocol.messages import (
     PROTOCOL_OF_NETWORKS,
     Assignments,
@@ -21,6 +21,7 @@ from manager.dispatcher.assignments.networks import KnownNetworks
 from manager.dispatcher.assignments.tasks import (
     SentTask,
     assigned_tasks,
+    by_digest,
     by_tag,
     complete_messages,
     diff_tasks,
@@ -215,7 +216,9 @@ class AssignmentSet:
 
     def _understood(self, tasks: Sequence[Task]) -> tuple[Task, ...]:
         """The tasks as this agent's release understands them."""
-        return tuple(tasks if self._protocol >= PROTOCOL_OF_IMAGES else map(by_tag, tasks))
+        if self._protocol >= PROTOCOL_OF_TAGS:
+            return tuple(tasks)
+        return tuple(map(by_digest if self._protocol >= PROTOCOL_OF_IMAGES else by_tag, tasks))
 
     def _update_dependencies(self, task_ids: Iterable[str]) -> DependencyDiff:
         """Secrets and configs to send and to remove, after a change of these tasks."""

@@ -11,6 +11,7 @@ from common.model.copy import changed as changed_copy
 from common.model.secret import Secret
 from common.model.task import Task, TaskState, with_registry_auth
 from common.protocol.messages import TASKS_PER_MESSAGE_MAX, Assignments
+from common.task_image import task_image
 from manager.dispatcher.assignments.diffs import DependencyDiff, RecordDiff
 
 ASSIGNMENTS_BYTES_MAX: Final = 1024 * 1024
@@ -97,6 +98,15 @@ def as_sent(task: Task, is_held: Callable[[str], bool]) -> Task:
         return task
     spec = with_registry_auth(task.spec, "")
     return task if spec is task.spec else changed_copy(task, spec=spec)
+
+
+def by_digest(task: Task) -> Task:
+    """The task for an agent of release 0.1.0, which does not read ``image_digest``: its spec names the digest."""
+    container, image = task.spec.container_spec, task_image(task)
+    if container is None or image == container.image:
+        return task
+    container = changed_copy(container, image=image)
+    return changed_copy(task, spec=changed_copy(task.spec, container_spec=container))
 
 
 def by_tag(task: Task) -> Task:

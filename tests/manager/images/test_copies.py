@@ -8,13 +8,14 @@ from dataclasses import replace
 
 import pytest
 
-from common.image_reference import parse_reference
+from common.aio.doorbell import Doorbell
 from common.model.node import Availability, Node, NodeState
 from common.model.placement import Placement, Platform
 from common.protocol.image_messages import HeldImages
 from manager.images.catalog import Catalog
 from manager.images.copies import Copies, keepers
 from manager.images.keeping import CHECKS_MAX, LOOK_SECONDS, ImageKeeping, Kept
+from manager.images.needs import Needs, needs_of
 from manager.store.changes import StoredObject
 from manager.store.watch import Changed
 from tests.support.builders import service, state_of, template, updated
@@ -82,15 +83,14 @@ class World:
         self.keeping = ImageKeeping(
             lambda: self.state,
             self.catalog,
-            self._local_image,
+            self._needs,
             self.connected.__contains__,
             FakeClock(),
             random.Random(1),
         )
 
-    def _local_image(self, image: str, _key: str) -> object:
-        name = parse_reference(image)
-        return name.with_digest(name.digest) if name.digest else None
+    async def _needs(self) -> Needs:
+        return await needs_of(self.state, lambda _service, _version: "")
 
     def hold(self, *nodes: str) -> None:
         for node in nodes:
@@ -254,7 +254,8 @@ def test_an_error_ends_one_look_and_not_the_leadership() -> None:
             raise ValueError("a mistake of ours")
 
     async def run() -> None:
-        world.keeping._clock = VirtualClock()
+        world.keeping._clock = clock = VirtualClock()
+        world.keeping._doorbell = Doorbell(clock)
         running = asyncio.create_task(world.keeping.run(keep))
         await asyncio.sleep(2.5 * LOOK_SECONDS)
         running.cancel()

@@ -70,25 +70,12 @@ class World:
             await asyncio.sleep(SLOW)
         return body or b""
 
-    async def resolve(self, name: str, key: str = "") -> Resolved:
-        return await self.resolver.resolve(parse_reference(name), "", key)
+    async def resolve(self, name: str) -> Resolved:
+        return await self.resolver.resolve(parse_reference(name), "")
 
 
 def virtually(test: Callable[[], Coroutine[Any, Any, None]]) -> None:
     run_virtually(test)
-
-
-def test_a_tag_means_the_same_for_all_tasks_of_a_version_and_is_asked_for_once() -> None:
-    async def run() -> None:
-        world = World(registry={"1": BODY})
-        found = await asyncio.gather(*(world.resolve("reg.test/web:1", "s1 7") for _ in range(50)))
-        assert {one.name.digest for one in found} == {digest_of(BODY)}
-        world.registry["1"] = manifest_body("newer")
-        assert (await world.resolve("reg.test/web:1", "s1 7")).name.digest == digest_of(BODY)
-        assert world.asked == {"registry": 1}
-        assert (await world.resolve("reg.test/web:1", "s1 8")).name.digest != digest_of(BODY)
-
-    virtually(run)
 
 
 def test_a_hub_name_that_was_given_on_a_manager_is_not_asked_for_at_the_hub() -> None:
@@ -133,13 +120,15 @@ def test_where_the_registry_is_away_what_nodes_have_is_used() -> None:
         world.add("w1", pulled("reg.test/web:1", "official"), body=BODY)
         found = await world.resolve("reg.test/web:1")
         assert (found.name.digest, found.is_local) == (digest_of(BODY), False)
+        assert found.is_cached
+        assert "did not answer within 15 seconds. Using a cached image" in found.warning
         assert asyncio.get_running_loop().time() < 1_001.0 + REGISTRY_SECONDS_MAX
 
     virtually(run)
 
 
 def test_no_worker_takes_a_name_because_the_registry_is_slow() -> None:
-    """An image of a manager will do meanwhile."""
+    """Nor does the older image of a manager."""
 
     async def run() -> None:
         world = World(registry={"1": BODY}, registry_seconds=REGISTRY_SECONDS_MAX - 1)
@@ -147,7 +136,7 @@ def test_no_worker_takes_a_name_because_the_registry_is_slow() -> None:
         assert (await world.resolve("web:1")).name.digest == digest_of(BODY)
         world.add("m1", pulled("web:1", "older"))
         found = await world.resolve("web:1")
-        assert found.name.digest == pulled("web:1", "older").manifest
+        assert (found.name.digest, found.warning) == (digest_of(BODY), "")
 
     virtually(run)
 
@@ -224,7 +213,7 @@ def test_an_image_that_is_nowhere() -> None:
     async def run() -> None:
         with pytest.raises(NotFoundError, match="manifest unknown"):
             await World().resolve("reg.test/web:1")
-        with pytest.raises(UnavailableError, match="did not answer within 10 seconds"):
+        with pytest.raises(UnavailableError, match="did not answer within 15 seconds"):
             await World(registry_seconds=SLOW).resolve("reg.test/web:1")
 
     virtually(run)
@@ -304,25 +293,4 @@ def test_images_that_are_in_no_registry_are_known_without_asking(
 ) -> None:
     world = World()
     world.add("w1", held)
-    pinned = f"app:1@{held.manifest}"
-    found = world.resolver.local_image(pinned, "s1 7")
-    assert (str(found) if found else None) == (
-        f"docker.io/library/app@{held.manifest}" if is_local else None
-    )
-    assert world.resolver.local_image("app:1", "s1 7") is None  # no task has needed it yet
-
-
-def test_a_service_without_a_valid_image_is_passed_over() -> None:
-    assert World().resolver.local_image("Web:1@sha256:12", "s1 7") is None
-
-
-def test_a_tag_of_a_service_is_known_once_a_task_needed_it() -> None:
-    async def run() -> None:
-        world = World()
-        world.add("m1", made("app:1"))
-        await world.resolve("app:1", "s1 7")
-        found = world.resolver.local_image("app:1", "s1 7")
-        assert found is not None
-        assert found.digest == made("app:1").manifest
-
-    virtually(run)
+    assert world.resolver.is_local(f"docker.io/library/app@{held.manifest}") is is_local

@@ -354,7 +354,7 @@ def test_an_image_that_has_changed_is_told_anew() -> None:
 
     told = changes(Held(images={WEB.id: WEB}), Held(images={WEB.id: renamed}))
 
-    assert told == [HeldImages(removed_images=(WEB.id,)), HeldImages(images=(renamed,))]
+    assert told == [HeldImages(removed_images=(WEB.id,), images=(renamed,))]
 
 
 async def test_a_broken_disk_does_not_end_the_session(agent: Agent) -> None:

@@ -8,6 +8,7 @@ from common.clock import SystemClock
 from common.errors import UnavailableError
 from common.events import EventLog
 from common.image_reference import parse_reference
+from common.model.placement import Platform
 from common.oci import ImageManifest, parse_manifest
 from common.protocol.image_messages import HeldImage, layer_key
 from tests.support.archives import chunks, docker_archive, file, tar
@@ -63,6 +64,7 @@ async def test_an_image_of_a_registry(node: Node) -> None:
             manifest=known,
             names=("reg.example/web:1", f"reg.example/web@{known}"),
             size=node.store.inspect(image_id).stored.size_bytes,
+            platform=Platform(os="linux", architecture=own_platform().architecture),
         )
     }
     assert held.layers == set(node.keys())

@@ -23,7 +23,6 @@ from worker.images.sharing.client import NodeBlobsClient
 from worker.images.store import ImageStore
 
 NAME = "reg.example/web:1"
-DIGEST = f"sha256:{'d' * 64}"
 
 
 class Managers:
@@ -129,11 +128,14 @@ async def _node(
     return store, supply
 
 
-async def test_a_name_means_the_image_that_was_made_here_under_it(tmp_path: Path) -> None:
-    managers = Managers(ImageFound(request_id="1", digest=DIGEST))
+async def test_a_name_means_the_image_that_was_made_here_until_a_manager_has_stored_the_tag(
+    tmp_path: Path,
+) -> None:
+    managers = Managers(ImageFound(request_id="1", error="not found"))
     store, supply = await _node(tmp_path, FakeRegistries(), managers)
     [loaded] = await store.load(chunks(docker_archive([tar(file("a"))], tags=["web:1"])))
     names = NamedImages(store, FakeRegistries(), Puller(store, FakeRegistries()), supply)
-    assert await names.resolve_image("web:1", "") == f"web:1@{DIGEST}"
-    assert await names.resolve_image("db:1", "") == f"db:1@{DIGEST}"
-    assert managers.asked == [f"web@{store.inspect(loaded.id).stored.manifest}", "db:1"]
+    await names.resolve_image("web:1", "")
+    await store.forget_pending(store.pending_tags)
+    await names.resolve_image("web:1", "")
+    assert managers.asked == [f"web@{store.inspect(loaded.id).stored.manifest}", "web:1"]

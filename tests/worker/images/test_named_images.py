@@ -1,6 +1,6 @@
 """Where the image comes from that a user pulls by name, in a swarm."""
 
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 
 import pytest
@@ -224,9 +224,27 @@ async def test_a_name_that_an_image_was_given_here_is_asked_of_its_registry_alon
 ) -> None:
     """The user wants what is there: the image that is meant in the swarm is here already."""
     await world.store.load(chunks(docker_archive([OTHER], tags=["web:1"])))
+    own = world.store.inspect("web:1").stored.manifest
+    world.managers.image = ImageFound(request_id="1", digest=own, is_local=True)
+    assert await world.pull(name="web:1") == IMAGE
+    assert world.blobs_asked > 0
+
+
+async def test_a_pull_replaces_an_older_build_by_the_newest_one_of_the_swarm(world: World) -> None:
+    await world.store.load(chunks(docker_archive([OTHER], tags=["web:1"])))
+    await world.store.forget_pending(world.store.pending_tags)
     world.know(is_local=True)
     assert await world.pull(name="web:1") == IMAGE
-    assert world.managers.asked.total() == 0
+    assert world.registry.asked.total() == 0
+
+
+async def test_a_pull_waits_for_the_registry_when_the_managers_have_only_a_cached_image(
+    world: World,
+) -> None:
+    world.know(is_local=False)
+    world.managers.image = replace(world.managers.image, is_cached=True, warning="no answer")
+    world.registry.add("1", [OTHER])
+    assert await world.pull() == OTHER
 
 
 async def test_a_second_pull_finds_it_up_to_date(world: World) -> None:

@@ -1,13 +1,15 @@
 """When a node asks a registry for an image, and what it does when none answers."""
 
 import asyncio
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
 
 from common.clock import SystemClock
-from common.errors import NotFoundError, SwarmdError, UnavailableError
+from common.errors import NotFoundError, UnavailableError
 from common.events import EventLog
+from common.image_lookup import ImageLookup
 from common.image_reference import parse_reference
 from common.protocol.image_messages import ImageFound
 from common.service_labels import PullPolicy
@@ -98,11 +100,10 @@ async def test_nobody_is_asked_for_an_image_of_this_node_alone(node: Node) -> No
     await node.store.load(chunks(docker_archive([OLD], tags=["hello:1"])))
 
     await node.supply.ensure("hello:1", policy=None, auth="")
-    found = await node.names.resolve_image("hello:1", "")
     with pytest.raises(NotFoundError, match="hello:1 is an image of this node"):
         await node.names.distribution(parse_reference("hello:1"))
 
-    assert (found, node.registry.asked.total()) == ("", 0)
+    assert node.registry.asked.total() == 0
 
 
 async def test_nor_for_one_that_has_another_name_in_a_registry(node: Node) -> None:
@@ -116,10 +117,7 @@ async def test_nor_for_one_that_has_another_name_in_a_registry(node: Node) -> No
     await node.supply.ensure("hello:1", policy=None, auth="")
 
     assert node.layers("hello:1") == (digest(OLD),)
-    assert (await node.names.resolve_image("hello:1", ""), node.registry.asked.total()) == (
-        "",
-        asked,
-    )
+    assert node.registry.asked.total() == asked
 
 
 async def test_an_image_by_its_digest_is_not_asked_for_again(node: Node) -> None:
@@ -137,19 +135,34 @@ async def test_a_missing_image_is_named_and_the_registrys_words_are_kept(node: N
         await node.supply.ensure(NAME, policy=None, auth="")
 
 
-async def test_a_tag_is_resolved_by_its_registry_or_by_what_was_pulled(node: Node) -> None:
-    old = node.registry.add("1", [OLD])
-    assert await node.names.resolve_image(NAME, "") == f"{NAME}@{old}"
+async def test_distribution_never_answers_with_a_cached_image(node: Node) -> None:
+    swarm = InSwarm(node)
     await node.supply.ensure(NAME, policy=None, auth="")
+    swarm.managers.image = replace(swarm.managers.image, is_cached=True, warning="no answer")
     new = node.registry.add("1", [NEW])
-    assert await node.names.resolve_image(NAME, "") == f"{NAME}@{new}"
+    assert (await node.names.distribution(parse_reference(NAME))).descriptor.digest == new
 
     node.registry.is_away = True
 
-    assert await node.names.resolve_image(NAME, "") == f"{NAME}@{old}"
-    assert await node.names.resolve_image("reg.example/other:1", "") == ""
-    with pytest.raises(SwarmdError):
-        await node.names.distribution(parse_reference("reg.example/other:1"))
+    with pytest.raises(UnavailableError):
+        await node.names.distribution(parse_reference(NAME))
+    found = await node.names.resolve_image(NAME, "")
+    assert (found.digest, found.is_cached, found.warning) == (swarm.digest, True, "no answer")
+
+
+async def test_a_lookup_has_the_platform_of_an_image_that_only_its_registry_has(node: Node) -> None:
+    InSwarm(node)
+    (platform,) = (await node.names.resolve_image(NAME, "")).platforms
+    assert (platform.os, platform.architecture) == ("linux", own_platform().architecture)
+
+
+async def test_an_image_id_is_not_pinned(node: Node) -> None:
+    swarm = InSwarm(node)
+    [loaded] = await node.store.load(chunks(docker_archive([NEW], tags=["hello:1"])))
+    for image in (loaded.id, loaded.id[7:19]):
+        assert await node.supply.pinned(image, "t1") == image
+        assert await node.names.resolve_image(image, "") == ImageLookup()
+    assert await node.supply.pinned("hello:1", "t1") == f"hello:1@{swarm.digest}"
 
 
 async def test_the_platforms_of_an_image_are_told(node: Node) -> None:
@@ -220,7 +233,7 @@ async def test_a_node_to_which_only_managers_have_a_connection_is_named(node: No
 async def test_an_image_of_the_swarm_alone_has_a_digest_and_runs_here(node: Node) -> None:
     swarm = InSwarm(node, is_local=True)
 
-    resolved = await node.names.resolve_image("hello:1", "")
+    resolved = f"hello:1@{(await node.names.resolve_image('hello:1', '')).digest}"
     before = await node.names.distribution(parse_reference("hello:1"))
     await node.supply.ensure(resolved, policy=None, auth="", task_id="t1")
     after = await node.names.distribution(parse_reference("hello:1"))
@@ -279,8 +292,9 @@ async def test_without_managers_the_registry_says_what_a_tag_is(node: Node) -> N
     swarm = InSwarm(node)
     swarm.managers.is_away = True
 
-    assert await node.names.resolve_image(NAME, "") == f"{NAME}@{swarm.digest}"
-    assert node.registry.asked["manifest"] == 1
+    assert (await node.names.distribution(parse_reference(NAME))).descriptor.digest == swarm.digest
+    with pytest.raises(UnavailableError, match="the leader cannot be asked"):
+        await node.names.resolve_image(NAME, "")
 
 
 async def test_all_tasks_that_wait_for_one_pull_see_its_progress(node: Node) -> None:

@@ -528,7 +528,11 @@ async def test_an_image_that_the_swarm_needs_here_stays_until_somebody_removes_i
 ) -> None:
     await store.load(chunks(docker_archive([LAYER], tags=["needed:1"])))
     await store.load(chunks(docker_archive([TOP], tags=["other:1"])))
-    store.is_kept = lambda image: image.tags[0].familiar == "needed:1"
+
+    async def find_needed(images):
+        return [image.id for image in images if image.tags[0].familiar == "needed:1"]
+
+    store.find_needed = find_needed
 
     await store.prune(lambda _: True)
     assert [image.tags[0].familiar for image in store.all()] == ["needed:1"]

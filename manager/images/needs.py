@@ -1,0 +1,131 @@
+"""The images that services need: to run, to roll back, and for their next deploy."""
+
+import asyncio
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass, field
+from functools import lru_cache
+from typing import Final
+
+from common.errors import InvalidInputError
+from common.image_reference import Reference, id_prefix, parse_reference
+from common.model.image_tag import ImageTag
+from common.model.placement import Placement
+from common.model.service import Outcome, Revision, Service
+from common.protocol.image_messages import HeldImage
+from common.revisions import last_good_revision, revision_of_task, revisions_of, spec_of
+from manager.images.catalog import digests_of
+from manager.orchestrator.slots import is_wanted
+from manager.store.state import State
+
+SERVICES_PER_TURN: Final = 500
+"""Services that are looked at before the event loop's other tasks run: some milliseconds."""
+NAMES_CACHED_MAX: Final = 50_000
+SHORT_ID_LENGTH: Final = 12
+_ANYWHERE: Final = Placement()
+
+CachedDigest = Callable[[str, int], str]
+"""As ``LatePins.cached``."""
+
+
+@dataclass(slots=True)
+class Needs:
+    """The images of all services at one moment."""
+
+    placements: dict[str, list[Placement]] = field(default_factory=dict)
+    """By image, as "docker.io/library/web@sha256:…": where the services that need it may run."""
+    digests: set[str] = field(default_factory=set)
+    """Those of ``placements``, and of workers' builds that wait for a deploy: these are not copied to other nodes."""
+    names: set[str] = field(default_factory=set)
+    """The tags and short image ids of revisions without a digest."""
+
+    def include(self, image: HeldImage) -> bool:
+        """Whether a prune must leave an image."""
+        short_id = image.id.partition(":")[2][:SHORT_ID_LENGTH]
+        return not (
+            self.digests.isdisjoint((image.id, *digests_of(image)))
+            and self.names.isdisjoint((short_id, *image.names))
+        )
+
+    def add(self, name: Reference, digest: str, placement: Placement) -> None:
+        """Notes an image of the repository of ``name``."""
+        self.digests.add(digest)
+        self.placements.setdefault(f"{name.name}@{digest}", []).append(placement)
+
+
+async def needs_of(state: State, cached: CachedDigest) -> Needs:
+    """Looks at all services."""
+    needs, newest = Needs(), _newest_by_repository(state)
+    for number, service in enumerate([*state.services.values()], 1):
+        for revision in _needed_revisions(state, service):
+            _add_revision(needs, service, revision, cached)
+        if newest:
+            _add_next_builds(needs, state, service, newest)
+        if number % SERVICES_PER_TURN == 0:
+            await asyncio.sleep(0)
+    return needs
+
+
+def _needed_revisions(state: State, service: Service) -> Iterator[Revision]:
+    """The current revision, the last good one, and those that still have tasks."""
+    *earlier, current = revisions_of(service)
+    yield current
+    if not earlier:
+        return
+    found = [last_good_revision(service)]
+    if current.outcome is not Outcome.SUCCEEDED:
+        tasks = {
+            task.spec_version: task
+            for task in state.tasks_of_service(service.id)
+            if is_wanted(task)
+        }
+        found += [revision_of_task(service, task) for task in tasks.values()]
+    numbers = {one.number for one in found if one is not None}
+    yield from (one for one in earlier if one.number in numbers)
+
+
+def _add_revision(needs: Needs, service: Service, revision: Revision, cached: CachedDigest) -> None:
+    template = spec_of(service, revision).task_template
+    image = template.container_spec.image if template.container_spec else ""
+    name = _parsed(image)
+    digest = (name.digest if name else "") or revision.image.digest
+    if not digest:
+        needs.names.add(name.key if name else image)
+        needs.names.add((id_prefix(image) or image)[:SHORT_ID_LENGTH])
+        digest = cached(service.id, revision.version)
+    if name is not None and digest:
+        needs.add(name, digest, template.placement or _ANYWHERE)
+
+
+def _add_next_builds(
+    needs: Needs, state: State, service: Service, newest: dict[tuple[str, bool], ImageTag]
+) -> None:
+    """What the service's tag means now, and the newest builds of its repository: a deploy is likely to follow."""
+    template = service.spec.task_template
+    name = _parsed(template.container_spec.image) if template.container_spec else None
+    if name is None:
+        return
+    own = state.image_tags.get(f"{name.name}:{name.tag}")
+    for tag in (own, newest.get((name.name, True)), newest.get((name.name, False))):
+        if tag is None or tag.is_released:
+            continue
+        if tag.is_from_manager:
+            needs.add(name, tag.digest, template.placement or _ANYWHERE)
+        else:
+            needs.digests.add(tag.digest)
+
+
+def _newest_by_repository(state: State) -> dict[tuple[str, bool], ImageTag]:
+    """By repository, and by whether a manager has set the tag."""
+    tags = sorted(state.image_tags.values(), key=lambda tag: tag.set_at)
+    return {
+        (tag.id.rpartition(":")[0], tag.is_from_manager): tag for tag in tags if not tag.is_released
+    }
+
+
+@lru_cache(maxsize=NAMES_CACHED_MAX)
+def _parsed(image: str) -> Reference | None:
+    """None: the service was created with an image id."""
+    try:
+        return parse_reference(image).tagged()
+    except InvalidInputError:
+        return None

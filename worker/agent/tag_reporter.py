@@ -1,0 +1,117 @@
+"""Reports the tags that were set or removed on this node to the leader, which stores them for the whole swarm."""
+
+import logging
+from collections.abc import Awaitable, Callable, Sequence
+from itertools import islice
+from typing import Final, Never, Protocol
+
+from common.aio.doorbell import Doorbell
+from common.clock import Clock
+from common.errors import SwarmdError
+from common.protocol.image_messages import TAG_CHANGES_PER_MESSAGE_MAX, TagChange, TagsChanged
+from worker.images.pending_tags import PendingTag, PendingTags
+
+WAIT_SECONDS_MAX: Final = 30.0
+"""How long a build, load, tag or push waits for its tags to be stored."""
+ALONE_SECONDS_MAX: Final = 15.0
+"""It no longer waits once this node has had no session for so long: an election takes less."""
+LOOK_SECONDS: Final = 0.5
+RETRY_SECONDS: Final = 0.5
+RETRY_SECONDS_MAX: Final = 10.0
+LATE_SECONDS_MIN: Final = 0.001
+"""The least age of a change that no client waits for, even if the clock was set back."""
+Send = Callable[[Sequence[TagChange]], Awaitable[TagsChanged]]
+_log = logging.getLogger(__name__)
+
+
+class TagIndex(Protocol):
+    """The node's images (``worker.images.store.ImageStore``)."""
+
+    @property
+    def pending_tags(self) -> PendingTags:
+        """The changes that the managers have not stored yet."""
+        ...
+
+    async def forget_pending(self, stored: PendingTags) -> None:
+        """The managers have stored these."""
+        ...
+
+
+class TagReporter:
+    """Outlives the agent's sessions: a new one reports what the last one has not."""
+
+    def __init__(self, index: TagIndex, clock: Clock) -> None:
+        self._index, self._clock = index, clock
+        self._offered: PendingTags = {}
+        self._changed = Doorbell(clock)
+        self._waiters: dict[Doorbell, PendingTags] = {}
+        """Clients that wait, each with its changes."""
+        self.is_supported = True
+        """False while the managers cannot store tags: nothing waits for them then."""
+
+    @property
+    def fault(self) -> str:
+        """A warning if tags wait for a manager although their clients have returned; "" otherwise."""
+        names = [name for name, one in self._index.pending_tags.items() if one.digest]
+        if not names or self._waiters or not self.is_supported:
+            return ""
+        more = f" and {len(names) - 1} more" if len(names) > 1 else ""
+        return (
+            f"no manager has stored the tag {names[-1]}{more} yet: services may get an older image"
+        )
+
+    def offer(self, pending: PendingTags) -> None:
+        """These changes may be reported: the leader has been sent their images."""
+        self._offered = pending
+        self._changed.ring()
+
+    async def wait(self, names: Sequence[str], alone_seconds: Callable[[], float]) -> None:
+        """Returns once the changes of these tags are stored, or no leader is in reach."""
+        pending, bell = self._index.pending_tags, Doorbell(self._clock)
+        own = self._waiters[bell] = {name: pending[name] for name in names if name in pending}
+        ends_at = self._clock.monotonic() + WAIT_SECONDS_MAX
+        try:
+            while self.is_supported and self._still_pending(own):
+                if self._clock.monotonic() >= ends_at or alone_seconds() >= ALONE_SECONDS_MAX:
+                    _log.warning("no manager has stored a tag yet", extra={"image": names[0]})
+                    return
+                await bell.wait(LOOK_SECONDS)
+        finally:
+            del self._waiters[bell]
+
+    async def run(self, send: Send, on_reported: Callable[[], None]) -> Never:
+        """Reports during a session, until cancelled. Calls ``on_reported`` after the first attempt."""
+        self.is_supported, seconds = True, RETRY_SECONDS
+        is_done = await self._report(send)
+        on_reported()
+        while True:
+            await self._changed.wait(None if is_done else seconds)
+            is_done = await self._report(send)
+            seconds = RETRY_SECONDS if is_done else min(2 * seconds, RETRY_SECONDS_MAX)
+
+    async def _report(self, send: Send) -> bool:
+        """Returns whether all that was offered is stored."""
+        while left := self._still_pending(self._offered):
+            batch = dict(islice(left.items(), TAG_CHANGES_PER_MESSAGE_MAX))
+            try:
+                answer = await send([self._change(*item) for item in batch.items()])
+                self.is_supported = answer.is_supported
+                if answer.is_stored:
+                    await self._index.forget_pending(batch)
+            except SwarmdError as error:
+                _log.info("tags are reported again: %s", error)
+                return False
+            for bell in self._waiters:
+                bell.ring()
+            if not answer.is_stored:
+                return False
+        return True
+
+    def _still_pending(self, changes: PendingTags) -> PendingTags:
+        pending = self._index.pending_tags
+        return {name: one for name, one in changes.items() if pending.get(name) == one}
+
+    def _change(self, name: str, tag: PendingTag) -> TagChange:
+        is_awaited = any(own.get(name) == tag for own in self._waiters.values())
+        age = 0.0 if is_awaited else max(self._clock.now() - tag.at, LATE_SECONDS_MIN)
+        return TagChange(name=name, digest=tag.digest, is_pushed=tag.is_pushed, age_seconds=age)

@@ -1,0 +1,40 @@
+"""Changes of tags that the managers have not stored yet. The image index holds them, so they survive a crash. Pure."""
+
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass
+from typing import Final
+
+PENDING_MAX: Final = 1_000
+"""The oldest are dropped beyond this: a node outside of a swarm never reports any."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class PendingTag:
+    """The latest change of a tag."""
+
+    at: float
+    digest: str = ""
+    """Of the manifest of its image; "": the tag was removed, or replaced by a pull."""
+    is_pushed: bool = False
+
+
+PendingTags = Mapping[str, PendingTag]
+"""By full name, the oldest first."""
+
+
+def with_changes(pending: PendingTags, changes: PendingTags) -> PendingTags:
+    """Adds later changes."""
+    earlier = [(name, one) for name, one in pending.items() if name not in changes]
+    return dict([*earlier, *changes.items()][-PENDING_MAX:])
+
+
+def with_removals(pending: PendingTags, names: Iterable[str], now: float) -> PendingTags:
+    """Notes that names no longer mean what was set here. A push stays pending: it has changed the registry."""
+    tags = (name for name in names if "@" not in name)
+    removed = (name for name in tags if name not in pending or not pending[name].is_pushed)
+    return with_changes(pending, dict.fromkeys(removed, PendingTag(at=now)))
+
+
+def without(pending: PendingTags, stored: PendingTags) -> PendingTags:
+    """Drops what the managers have stored, unless the tag has changed again."""
+    return {name: one for name, one in pending.items() if stored.get(name) != one}
