@@ -1,16 +1,25 @@
 """Credentials and digests of services' images: what is kept, what changes, and that no answer shows a password."""
 
+import asyncio
 import json
+from dataclasses import replace
 from typing import Any
 
 import pytest
 
-from common.model.service import ServiceSpec
+from common.features import ROLLOUTS
+from common.image_lookup import ImageLookup
+from common.model.image_tag import ImageTag
+from common.model.placement import Platform
+from common.model.service import PinnedImage, ServiceSpec
+from common.protocol.image_messages import HeldImages
 from common.registry_auth import Credentials, encode_credentials
 from manager.api.events import events_of
 from manager.api.service_images import auth_of
+from manager.store.changes import Update
 from manager.store.watch import Changed
 from tests.support.api_swarm import ApiSwarm, service_body, task_of
+from tests.support.known_images import made
 
 FIRST = encode_credentials(Credentials(username="ann", password="first-secret"))
 SECOND = encode_credentials(Credentials(username="ann", password="second-secret"))
@@ -161,3 +170,98 @@ async def test_an_update_resolves_only_a_new_image_without_a_digest(swarm: ApiSw
     assert swarm.engine.resolved == []
     assert len((await update(swarm, prefix=OLD))[1]["Warnings"]) == 1
     assert swarm.engine.resolved == [(IMAGE, "")]
+
+
+# ------------------------------------------------------------------------------------- revisions
+
+OTHER_DIGEST = "sha256:" + "b" * 64
+AMD64 = (Platform(architecture="amd64", os="linux"),)
+AWAY = ImageLookup(warning="could not be resolved: the registry is away")
+
+
+@pytest.fixture
+async def pinning(swarm: ApiSwarm) -> ApiSwarm:
+    """A swarm whose managers store revisions."""
+    cluster = swarm.store.state.cluster()
+    await swarm.store.propose([Update(object=replace(cluster, features=(ROLLOUTS,)))])
+    swarm.engine.lookups[IMAGE] = ImageLookup(digest=DIGEST, platforms=AMD64)
+    return swarm
+
+
+def pinned(swarm: ApiSwarm, name: str = "web") -> PinnedImage:
+    return swarm.service(name).revisions[-1].image
+
+
+async def test_a_revision_records_digest_and_platforms_of_a_bare_tag(pinning: ApiSwarm) -> None:
+    assert (await create(pinning))[1]["Warnings"] == []
+    assert pinned(pinning) == PinnedImage(digest=DIGEST, platforms=AMD64)
+    pinning.engine.lookups[IMAGE] = ImageLookup(digest=OTHER_DIGEST)
+    await update(pinning, Mode={"Replicated": {"Replicas": 3}})
+    assert pinned(pinning).digest == DIGEST
+    await update(pinning, Mode={"Replicated": {"Replicas": 3}})
+    assert pinned(pinning).digest == OTHER_DIGEST
+
+
+@pytest.mark.parametrize("is_missing", [True, False])
+async def test_only_an_image_that_is_nowhere_is_missing(
+    pinning: ApiSwarm, *, is_missing: bool
+) -> None:
+    await create(pinning)
+    pinning.engine.lookups["app:2"] = replace(AWAY, is_missing=is_missing)
+    assert (await update(pinning, image="app:2"))[1]["Warnings"] == [AWAY.warning]
+    assert pinned(pinning) == PinnedImage(missing=AWAY.warning if is_missing else "")
+
+
+@pytest.mark.parametrize(
+    "lookup",
+    [AWAY, ImageLookup(digest=OTHER_DIGEST, is_cached=True, warning=f"cached {OTHER_DIGEST}")],
+)
+async def test_without_the_registry_a_tag_keeps_its_image_and_the_client_is_warned(
+    pinning: ApiSwarm, lookup: ImageLookup
+) -> None:
+    await create(pinning)
+    pinning.engine.lookups[IMAGE] = lookup
+    template = {"ContainerSpec": {"Image": IMAGE, "Env": ["A=1"]}}
+    (warning,) = (await update(pinning, TaskTemplate=template))[1]["Warnings"]
+    assert DIGEST in warning
+    assert (len(pinning.service().revisions), pinned(pinning).digest) == (2, DIGEST)
+
+
+async def test_a_redeploy_is_refused_if_the_newest_image_of_its_tag_is_lost(
+    pinning: ApiSwarm,
+) -> None:
+    await create(pinning)
+    pinning.engine.lookups[IMAGE] = ImageLookup(warning="last tagged on m2", is_conflict=True)
+    assert await update(pinning) == (409, "last tagged on m2")
+
+
+async def test_new_services_do_not_all_wait_for_a_registry_that_is_away(pinning: ApiSwarm) -> None:
+    pinning.engine.lookups[IMAGE] = AWAY
+    for name in ("a", "b"):
+        _, answer = await pinning.call("POST", "/services/create", json=service_body(name, IMAGE))
+        assert answer["Warnings"][0].startswith(AWAY.warning)
+        assert pinned(pinning, name) == PinnedImage()
+    assert len(pinning.engine.resolved) == 1
+
+
+async def test_a_create_does_not_wait_long_for_a_silent_registry(
+    pinning: ApiSwarm, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("manager.api.service_images.CREATE_SECONDS_MAX", 0.01)
+    pinning.engine.resolve_image = lambda _image, _auth: asyncio.Event().wait()
+    status, answer = await create(pinning)
+    assert status == 201
+    assert "no answer within" in answer["Warnings"][0]
+
+
+async def test_the_leader_reads_a_tag_of_the_swarm_from_the_store(pinning: ApiSwarm) -> None:
+    image = made("app:1")
+    pinning.manager.known_images.catalog.take("m1", HeldImages(images=(image,)))
+    await pinning.add(ImageTag(id=image.names[0], digest=image.manifest, is_from_manager=True))
+    await create(pinning, image="app:1")
+    assert (pinned(pinning).digest, pinning.engine.resolved) == (image.manifest, [])
+
+
+async def test_nothing_is_resolved_with_a_pull_policy(pinning: ApiSwarm) -> None:
+    await pinning.create(image=IMAGE, Labels={"swarmd.pull": "always"})
+    assert (pinned(pinning), pinning.engine.resolved) == (PinnedImage(), [])

@@ -176,3 +176,12 @@ async def test_an_advancing_pull_makes_progress_within_the_deadline_and_a_stalle
         for _ in range(30):
             await world.clock.advance(1)
         assert idle_seconds() > 20
+
+
+async def test_a_task_without_a_digest_runs_the_one_that_the_leader_names(world: World) -> None:
+    world.images.digest = DIGEST
+    async with world.running(), world.agent():
+        world.containers.images.add(f"hello:1@{DIGEST}")
+        await world.assign("t1", revision=1)
+        assert world.images.asked == [Asked(f"hello:1@{DIGEST}")]
+        assert world.containers.of("t1").config.spec.image == f"hello:1@{DIGEST}"
