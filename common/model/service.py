@@ -120,7 +120,7 @@ class Revision:
     number: int
     """1, 2, …; a rollback gets a new number, too."""
     version: int = 0
-    """The Raft index of the latest attempt to roll it out; its tasks have it as ``spec_version``. The store replaces 0."""
+    """The Raft index of its latest rollout attempt, and the ``spec_version`` of its tasks. The store replaces 0."""
     spec: ServiceSpec | None = None
     """The service's last spec with this revision; None for the current revision, whose spec is ``Service.spec``."""
     image: PinnedImage = field(default_factory=PinnedImage)

@@ -204,7 +204,7 @@ class Task(Stored):
     progress_at: Timestamp = field(default=0.0, metadata=NOT_IN_JSON)
     """When it last reached a further state on its node, or its pull advanced. Written by the store."""
     move_to: str = field(default="", metadata=NOT_IN_JSON)
-    """The id of the node that a rebalance has chosen for its successor. The orchestrator clears it if the move fails."""
+    """The node that a rebalance has chosen for its successor. The orchestrator clears it if the move fails."""
 
     @property
     def places(self) -> tuple[NetworkAttachment, ...]:

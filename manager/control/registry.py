@@ -19,6 +19,7 @@ from manager.orchestrator.loops import (
     RemovedServicesLoop,
     ReplicatedLoop,
     TaskReaperLoop,
+    VerificationLoop,
 )
 from manager.scheduler.loop import run_scheduler
 from manager.store.store import Store
@@ -34,6 +35,7 @@ async def run_loops(store: Store, clock: Clock, rng: random.Random) -> Never:
         AllocatorLoop(),
         ReplicatedLoop(),
         GlobalLoop(),
+        VerificationLoop(),
         RemovedServicesLoop(),
         ConstraintLoop(),
         LeaseLoop(clock),

@@ -9,13 +9,15 @@ from dataclasses import dataclass
 
 from common.model.node import Availability, Node
 from common.model.resources import GenericResource, Resources
-from common.model.service import Service
+from common.model.service import Outcome, Service
 from common.model.task import Task, TaskState
+from common.revisions import current_revision
 from manager.orchestrator.node_loss import UNSUITABLE
 from manager.orchestrator.slots import age
 from manager.orchestrator.tasks import satisfies_placement
 from manager.store.changes import SetDesiredState
 from manager.store.verdict import Verdict
+from manager.volumes.claims import suits
 
 _NOTHING_RESERVED = Resources()
 
@@ -42,9 +44,7 @@ def decide(view: NodeView) -> Verdict:
     for task in sorted(filter(_is_placed, view.tasks), key=age):
         service = view.services.get(task.service_id)
         reserved = _reservation(task)
-        complies = (
-            service is None or satisfies_placement(service, view.node) or view.holds(service, task)
-        )
+        complies = service is None or _complies(task, service, view)
         fits = reserved.nano_cpus <= cpus and reserved.memory_bytes <= memory
         if not (complies and fits and units.take(task.generic_resources)):
             stopped.append(
@@ -54,6 +54,15 @@ def decide(view: NodeView) -> Verdict:
         cpus -= reserved.nano_cpus
         memory -= reserved.memory_bytes
     return Verdict(changes=tuple(stopped))
+
+
+def _complies(task: Task, service: Service, view: NodeView) -> bool:
+    """Until the current revision has succeeded, a task of an earlier one answers to its own constraints."""
+    if satisfies_placement(service, view.node) or view.holds(service, task):
+        return True
+    revision = current_revision(service)
+    is_unproven = revision.outcome is not Outcome.SUCCEEDED
+    return is_unproven and task.spec_version != revision.version and suits(task.spec, view.node)
 
 
 class _Units:

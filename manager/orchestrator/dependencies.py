@@ -9,8 +9,8 @@ from collections.abc import Callable, Collection, Iterable
 from common.depends_on import Condition, known_dependencies
 from common.model.service import Replicated, Service
 from common.model.task import Task, TaskState
-from common.revisions import current_revision
-from manager.orchestrator.update import is_under_way
+from common.revisions import is_under_way
+from manager.orchestrator.tasks import is_dirty
 from manager.store.indexes import dependencies_of
 
 FindService = Callable[[str], Service | None]
@@ -35,6 +35,12 @@ def waits_for(service: Service, find: FindService, tasks_of: TasksOfService) -> 
         elif not _is_met(dependency.condition, other, tasks_of(other.id)):
             return _NOT_YET[dependency.condition].format(dependency.service)
     return ""
+
+
+def waits_for_update(service: Service, find: FindService) -> bool:
+    """Whether the service is restarted after the update of another one that is still under way."""
+    others = (find(one.service) for one in known_dependencies(service.spec.labels) if one.restart)
+    return any(other is not None and is_under_way(other) for other in others)
 
 
 def circle(name: str, needed: Iterable[str], find: FindService) -> tuple[str, ...]:
@@ -67,8 +73,8 @@ def _live(tasks: Iterable[Task]) -> Iterable[TaskState]:
 
 
 def _has_completed(service: Service, tasks: Collection[Task]) -> bool:
-    """Whether each replica, or each node's task, has ended well with the present spec."""
-    present = [task for task in tasks if task.spec_version == current_revision(service).version]
+    """Whether each replica, or each node's task, has ended well with the current revision."""
+    present = [task for task in tasks if not is_dirty(task, service, None)]
     done = {
         (task.slot, task.node_id if not task.slot else "")
         for task in present

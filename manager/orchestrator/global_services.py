@@ -1,23 +1,21 @@
 """Reconciles a global service: one task on each eligible node."""
 
 from collections.abc import Collection, Iterable
-from dataclasses import dataclass
 
 from common.model.node import Availability, Node, NodeState
 from common.model.service import Global
+from common.revisions import is_under_way
 from manager.orchestrator.restart import is_settled
+from manager.orchestrator.rollout import advance
 from manager.orchestrator.slot_reconciler import (
     node_of,
     reconcile_slot,
-    remove,
     split_steady,
-    start_task,
-    stop,
 )
 from manager.orchestrator.slots import ServiceView, Slot, slot_with
+from manager.orchestrator.steps import remove, start_task, stop
 from manager.orchestrator.tasks import satisfies_placement
-from manager.orchestrator.update import advance, is_under_way
-from manager.store.verdict import NewId, Verdict, soonest
+from manager.store.verdict import NewId, Verdict, merged
 
 CHANGED_PER_LOOK_MAX = 500
 """The most nodes with changes per reconciliation, to keep it short; the next one follows at once."""
@@ -25,21 +23,16 @@ CHANGED_PER_LOOK_MAX = 500
 _NOTHING = Verdict()
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class GlobalView(ServiceView):
-    """A global service with its tasks on all nodes, or on some."""
+def decide(
+    view: ServiceView, now: float, new_id: NewId, node_ids: Collection[str] | None = None
+) -> Verdict:
+    """Decides which tasks the service should have.
 
-    node_ids: Collection[str]
-    """The ids of the nodes to reconcile; ``tasks`` holds the service's tasks on them."""
-    is_whole: bool
-    """Whether all nodes are included, which an update needs."""
-
-
-def decide(view: GlobalView, now: float, new_id: NewId) -> Verdict:
-    """Decides which tasks the service should have on these nodes."""
+    With ``node_ids`` the view holds only the tasks on these nodes, and nothing that needs the budget is decided.
+    """
     if not isinstance(view.service.spec.mode, Global):
         return _NOTHING
-    slots = _slots(view)
+    slots = _slots(view, view.nodes if node_ids is None else node_ids)
     verdicts: list[Verdict] = []
     busy: set[tuple[int, str]] = set()
     for _, slot in sorted(slots.items()):
@@ -50,33 +43,29 @@ def decide(view: GlobalView, now: float, new_id: NewId) -> Verdict:
         if len(busy) >= CHANGED_PER_LOOK_MAX:
             break
     is_cut = len(busy) >= CHANGED_PER_LOOK_MAX
-    if view.is_whole and not is_cut:
+    if node_ids is None and not is_cut:
         verdicts.append(advance(view, _updatable(slots.values(), view), busy, now, new_id))
-    goes_on = is_cut or (busy and is_under_way(view.service))
-    return Verdict(
-        changes=tuple(change for verdict in verdicts for change in verdict.changes),
-        look_again_at=soonest(
-            now if goes_on else None, *(verdict.look_again_at for verdict in verdicts)
-        ),
-    )
+    continues = is_cut or (busy and is_under_way(view.service))
+    return merged([*verdicts, Verdict(look_again_at=now if continues else None)])
 
 
-def _slots(view: GlobalView) -> dict[str, Slot]:
-    """The nodes that may need a change, with their tasks."""
+def _slots(view: ServiceView, node_ids: Collection[str]) -> dict[str, Slot]:
+    """The nodes that may need a change, with their tasks; during a rollout all of them."""
+    is_rolling = is_under_way(view.service)
     steady, others = split_steady(view.tasks, view, node_of)
     slots = {node_id: slot_with(tasks, node_id=node_id) for node_id, tasks in others.items()}
-    for node_id, node in ((each, view.nodes.get(each)) for each in view.node_ids):
+    for node_id, node in ((each, view.nodes.get(each)) for each in node_ids):
         task = steady.get(node_id)
         if node_id in slots or node is None:
             continue
         if task is None and _takes(node, view):
             slots[node_id] = Slot(node_id=node_id)
-        elif task is not None and not satisfies_placement(view.service, node):
+        elif task is not None and (is_rolling or not satisfies_placement(view.service, node)):
             slots[node_id] = slot_with([task], node_id=node_id)
     return slots
 
 
-def _takes(node: Node, view: GlobalView) -> bool:
+def _takes(node: Node, view: ServiceView) -> bool:
     """Whether the node may get a new task; a paused node only keeps its own."""
     return (
         node.spec.availability == Availability.ACTIVE
@@ -85,7 +74,7 @@ def _takes(node: Node, view: GlobalView) -> bool:
     )
 
 
-def _one_node(slot: Slot, view: GlobalView, now: float, new_id: NewId) -> Verdict:
+def _one_node(slot: Slot, view: ServiceView, now: float, new_id: NewId) -> Verdict:
     node = view.nodes.get(slot.node_id)
     if node is None:
         return Verdict(changes=remove((*slot.past, *slot.wanted)))
@@ -100,7 +89,7 @@ def _one_node(slot: Slot, view: GlobalView, now: float, new_id: NewId) -> Verdic
     return start_task(slot, view, now, new_id)
 
 
-def _updatable(slots: Iterable[Slot], view: GlobalView) -> list[Slot]:
+def _updatable(slots: Iterable[Slot], view: ServiceView) -> list[Slot]:
     """The slots that an update may change."""
     nodes = ((slot, view.nodes.get(slot.node_id)) for slot in slots)
     return [slot for slot, node in nodes if node is not None and _takes(node, view)]

@@ -1,41 +1,44 @@
 """The orchestrator's controllers: which keys a change touches, and the view that each decision gets."""
 
-from collections.abc import Collection, Iterable
+from collections.abc import Iterable
 from dataclasses import replace
 
 from common.clock import Clock
 from common.disconnect import is_leased, must_end_first
 from common.model.cluster import DEFAULT_TASK_HISTORY, Cluster
 from common.model.node import Availability, Node, NodeState
+from common.model.policies import UpdateOrder
 from common.model.service import Global, Replicated, Service, ServiceSpec
 from common.model.task import Task, TaskState
 from common.model.volume import VolumeCopy, VolumeMove, VolumeUser
-from common.volume_labels import leaves_volumes
+from common.revisions import is_under_way
 from manager.orchestrator import (
     constraint_enforcer,
     global_services,
     lease_expiry,
     replicated,
     task_reaper,
+    verification,
 )
 from manager.orchestrator.changed_slots import ChangedSlots
 from manager.orchestrator.constraint_enforcer import NodeView
-from manager.orchestrator.dependencies import WaitingServices, waits_for
-from manager.orchestrator.global_services import GlobalView
+from manager.orchestrator.dependencies import WaitingServices
 from manager.orchestrator.lease_expiry import Silences, SilentNode, is_down
 from manager.orchestrator.node_loss import takes_no_tasks
-from manager.orchestrator.slot_reconciler import remove
-from manager.orchestrator.slots import ServiceView, has_ended, is_wanted
+from manager.orchestrator.slots import ServiceView, has_ended, is_unschedulable, is_wanted
+from manager.orchestrator.steps import remove
 from manager.orchestrator.task_reaper import HistoryView
-from manager.orchestrator.update import depends_on_state, is_under_way
-from manager.store.indexes import dependencies_of
+from manager.orchestrator.tasks import update_order
+from manager.orchestrator.views import ServiceViews, needs_budget
 from manager.store.state import State
 from manager.store.verdict import NewId, Verdict
 from manager.store.watch import Changed
-from manager.volumes.placed_tasks import PlacedTasks, affected_users, placed_tasks
+from manager.volumes.placed_tasks import PlacedTasks, affected_users
 
 HISTORY_SETTLE_SECONDS = 0.25
 """Deleting old tasks is not urgent: changes are collected, so that it does not delay starting and stopping."""
+VERIFICATION_SETTLE_SECONDS = 0.5
+"""A look reads all tasks of a service, so the changes of a large one that starts are collected."""
 
 _NOTHING = Verdict()
 
@@ -43,7 +46,7 @@ _NOTHING = Verdict()
 class ReplicatedLoop:
     """Reconciles replicated services; its key is a service id.
 
-    Only changed slots are reconciled while no update is in progress.
+    Only changed slots are reconciled while no update or other replacement is in progress.
     """
 
     name = "replicated orchestrator"
@@ -52,17 +55,19 @@ class ReplicatedLoop:
 
     def __init__(self) -> None:
         self._changed: ChangedSlots[int] = ChangedSlots()
-        self._waiting = WaitingServices()
+        self._views = ServiceViews()
 
     def keys(self, state: State) -> Iterable[str]:
         """All replicated services, each as a whole."""
         self._changed.clear()
-        self._waiting.clear()
+        self._views.clear()
         return [service.id for service in state.services.values() if _is_replicated(service)]
 
     def touched(self, state: State, changed: Changed) -> Iterable[str]:
         """Those that a change concerns, and those that wait for the changed service."""
-        return _and_waiting(self._concerned(state, changed), changed, self._waiting, self._changed)
+        return _and_waiting(
+            self._concerned(state, changed), changed, self._views.waiting, self._changed
+        )
 
     def _concerned(self, state: State, changed: Changed) -> Iterable[str]:
         """A service; the service of a task that was created, started or ended; those with tasks on a changed node."""
@@ -77,7 +82,7 @@ class ReplicatedLoop:
                 return (service_id,)
             case Task(slot=slot) as task if slot and _affects_service(state, changed):
                 return self._note_task(task, changed)
-            case Node(id=node_id) if _availability_changed(changed):
+            case Node(id=node_id) if _availability_changed(changed) or _labels_changed(changed):
                 return self._note_tasks(state.tasks_of_node(node_id))
             case _:
                 return self._note_users(state, affected_users(state, changed))
@@ -87,25 +92,16 @@ class ReplicatedLoop:
         service = state.services.get(key)
         if service is None or not _is_replicated(service):
             self._changed.forget(key)
-            self._waiting.note(key)
+            self._views.waiting.note(key)
             return _NOTHING
-        reason = _reason_to_wait(state, service, self._waiting)
-        slots = self._changed.take(key, now)
-        tasks = state.tasks_of_service(key)
-        view = ServiceView(
-            service=service,
-            tasks=tasks,
-            nodes=state.nodes,
-            waits_for=reason,
-            volumes=placed_tasks(state, service),
-        )
-        if slots is None or is_under_way(service):
-            verdict = replicated.decide(view, now, new_id)
-            self._changed.set_due(key, verdict.look_again_at)
-            return verdict
-        chosen = [task for task in tasks if task.slot in slots]
-        verdict = replicated.decide_some(replace(view, tasks=chosen), now, new_id)
-        return self._changed.merge_due(key, verdict)
+        view, slots = self._views.of(state, service, now), self._changed.take(key, now)
+        if slots is not None and not is_under_way(service):
+            some = replace(view, tasks=[task for task in view.tasks if task.slot in slots])
+            if not needs_budget(some):
+                return self._changed.merge_due(key, replicated.decide_some(some, now, new_id))
+        verdict = replicated.decide(view, now, new_id)
+        self._changed.set_due(key, verdict.look_again_at)
+        return verdict
 
     def _note_task(self, task: Task, changed: Changed) -> Iterable[str]:
         if changed.new is None:
@@ -133,7 +129,7 @@ class ReplicatedLoop:
 class GlobalLoop:
     """Reconciles global services; its key is a service id.
 
-    Only changed nodes are reconciled while no update is in progress.
+    Only changed nodes are reconciled while no update or other replacement is in progress.
     """
 
     name = "global orchestrator"
@@ -143,12 +139,12 @@ class GlobalLoop:
     def __init__(self) -> None:
         self._services: dict[str, None] = {}
         self._changed: ChangedSlots[str] = ChangedSlots()
-        self._waiting = WaitingServices()
+        self._views = ServiceViews()
 
     def keys(self, state: State) -> Iterable[str]:
         """All global services, each as a whole."""
         self._changed.clear()
-        self._waiting.clear()
+        self._views.clear()
         self._services = {
             service.id: None for service in state.services.values() if _is_global(service)
         }
@@ -156,7 +152,9 @@ class GlobalLoop:
 
     def touched(self, state: State, changed: Changed) -> Iterable[str]:
         """Those that a change concerns, and those that wait for the changed service."""
-        return _and_waiting(self._concerned(state, changed), changed, self._waiting, self._changed)
+        return _and_waiting(
+            self._concerned(state, changed), changed, self._views.waiting, self._changed
+        )
 
     def _concerned(self, state: State, changed: Changed) -> Iterable[str]:
         """A service; the service of a task that was created, started or ended; all services when a node changed."""
@@ -178,25 +176,18 @@ class GlobalLoop:
         service = state.services.get(key)
         if service is None or not _is_global(service):
             self._changed.forget(key)
-            self._waiting.note(key)
+            self._views.waiting.note(key)
             return _NOTHING
-        reason = _reason_to_wait(state, service, self._waiting)
-        node_ids = self._changed.take(key, now)
-        if node_ids is None or is_under_way(service):
-            tasks = state.tasks_of_service(key)
-            verdict = global_services.decide(
-                _global_view(state, service, tasks, state.nodes, reason, is_whole=True), now, new_id
-            )
-            self._changed.set_due(key, verdict.look_again_at)
-            return verdict
-        chosen = [
-            task
-            for node_id in node_ids
-            for task in state.tasks_of_node(node_id)
-            if task.service_id == key
-        ]
-        view = _global_view(state, service, chosen, node_ids, reason, is_whole=False)
-        return self._changed.merge_due(key, global_services.decide(view, now, new_id))
+        view, node_ids = self._views.of(state, service, now), self._changed.take(key, now)
+        if node_ids is not None and not is_under_way(service):
+            on_nodes = (task for node_id in node_ids for task in state.tasks_of_node(node_id))
+            some = replace(view, tasks=[task for task in on_nodes if task.service_id == key])
+            if not needs_budget(some):
+                verdict = global_services.decide(some, now, new_id, node_ids)
+                return self._changed.merge_due(key, verdict)
+        verdict = global_services.decide(view, now, new_id)
+        self._changed.set_due(key, verdict.look_again_at)
+        return verdict
 
     def _note_node(self, node_id: str, changed: Changed) -> Iterable[str]:
         for service_id in self._services:
@@ -215,32 +206,6 @@ class GlobalLoop:
         return (service.id,)
 
 
-def _global_view(
-    state: State,
-    service: Service,
-    tasks: Collection[Task],
-    node_ids: Collection[str],
-    reason: str,
-    *,
-    is_whole: bool,
-) -> GlobalView:
-    return GlobalView(
-        service=service,
-        tasks=tasks,
-        nodes=state.nodes,
-        waits_for=reason,
-        node_ids=node_ids,
-        is_whole=is_whole,
-    )
-
-
-def _reason_to_wait(state: State, service: Service, waiting: WaitingServices) -> str:
-    """Why new tasks of the service do not start yet; notes for whom it waits."""
-    reason = waits_for(service, state.service_named, state.tasks_of_service)
-    waiting.note(service.id, dependencies_of(service) if reason else ())
-    return reason
-
-
 def _and_waiting(
     concerned: Iterable[str],
     changed: Changed,
@@ -256,6 +221,39 @@ def _and_waiting(
     for service_id in woken:
         slots.note_service(service_id)
     return (*concerned, *woken) if woken else concerned
+
+
+class VerificationLoop:
+    """Records the outcome of revisions that need no rollout; its key is a service id."""
+
+    name = "verification of revisions"
+    kinds = (Service, Task)
+    settle_seconds = VERIFICATION_SETTLE_SECONDS
+
+    def keys(self, state: State) -> Iterable[str]:
+        """All services with such a revision."""
+        return [one.id for one in state.services.values() if verification.is_unverified(one)]
+
+    def touched(self, state: State, changed: Changed) -> Iterable[str]:
+        """A changed service, and that of a task which runs, has ended or has no node."""
+        match changed.new:
+            case Service() as service if changed.old is not None:
+                return (service.id,)
+            case Task(service_id=key, status=status) if (
+                status.state >= TaskState.RUNNING or status.err
+            ):
+                found = state.services.get(key)
+                return (key,) if found is not None and verification.is_unverified(found) else ()
+            case _:
+                return ()
+
+    def reconcile(self, state: State, key: str, now: float, new_id: NewId) -> Verdict:  # noqa: ARG002 - a Loop's
+        """Judges the current revision of a service."""
+        service = state.services.get(key)
+        if service is None:
+            return _NOTHING
+        view = ServiceView(service=service, tasks=state.tasks_of_service(key), nodes=state.nodes)
+        return verification.decide(view, now)
 
 
 class RemovedServicesLoop:
@@ -305,7 +303,8 @@ class TaskReaperLoop:
                 is_news = has_ended(task) or old_task.desired_state != task.desired_state
                 return (task.service_id,) if is_news else ()
             case Service() as old, Service() as new:
-                return (new.id,) if is_under_way(old) and not is_under_way(new) else ()
+                is_over = old.update_status != new.update_status and not is_under_way(new)
+                return (new.id,) if is_over else ()
             case Node(id=node_id), None:
                 return {task.service_id for task in state.tasks_of_node(node_id)}
             case Cluster() as old_cluster, Cluster() as new_cluster:
@@ -458,20 +457,29 @@ def _affects_service(state: State, changed: Changed) -> bool:
                 _was_just_assigned(old, new) and takes_no_tasks(state.nodes.get(new.node_id))
             ):
                 return True
-            if old.status.state == new.status.state:
-                # An update may wait until an ended task was stopped, or until a task cannot be scheduled.
-                is_other = old.desired_state != new.desired_state or _became_unschedulable(old, new)
-                return is_other and is_under_way(service)
-            return depends_on_state(service, new.status.state)
+            return _is_step(old, new, service)
         case Task() as gone, None:
             return is_wanted(gone)
         case _:
             return True
 
 
+def _is_step(old: Task, new: Task, service: Service) -> bool:
+    """Whether the task has ended, or has reached something that a replacement waits for."""
+    is_replacing = new.replacement is not None or is_under_way(service)
+    if old.status.state == new.status.state:
+        is_other = old.desired_state != new.desired_state or _became_unschedulable(old, new)
+        return (is_other and is_replacing) or old.move_to != new.move_to
+    if new.status.state in (TaskState.READY, TaskState.RUNNING):
+        return is_replacing or update_order(service) is UpdateOrder.START_FIRST
+    return has_ended(new)
+
+
 def _became_unschedulable(old: Task, new: Task) -> bool:
-    """Whether the task was just found to be unschedulable."""
-    return new.status.state == TaskState.PENDING and bool(new.status.err) and not old.status.err
+    """Whether the task was just found to be unschedulable, or to need the place of its predecessor."""
+    before, after = old.status, new.status
+    is_news = not before.err or after.needs_predecessor_stopped != before.needs_predecessor_stopped
+    return is_unschedulable(new) and is_news
 
 
 def _availability_changed(changed: Changed) -> bool:
@@ -483,8 +491,14 @@ def _availability_changed(changed: Changed) -> bool:
             return changed.new is None
 
 
-def _availability(node: Node) -> tuple[NodeState, Availability, bool]:
-    return node.status.state, node.spec.availability, leaves_volumes(node.spec.labels)
+def _availability(node: Node) -> tuple[NodeState, Availability]:
+    return node.status.state, node.spec.availability
+
+
+def _labels_changed(changed: Changed) -> bool:
+    """Labels configure a drain, and decide whether a task of an earlier revision suits the current placement."""
+    old, new = changed.old, changed.new
+    return isinstance(old, Node) and isinstance(new, Node) and old.spec.labels != new.spec.labels
 
 
 def _limit(cluster: Cluster | None) -> int:

@@ -4,12 +4,14 @@ from collections.abc import Mapping
 
 from common.disconnect import is_leased, stays_while_down
 from common.model.node import Availability, Node, NodeState, node_name
+from common.model.policies import RestartCondition, UpdateOrder
 from common.model.service import Service
 from common.model.task import Task, TaskState, TaskStatus
+from common.rollout_labels import drain_deadline, drain_started_at
 from common.service_volumes import volumes_of_task
 from common.wording import and_more
 from manager.orchestrator.slots import ServiceView, has_ended, is_running, is_wanted, was_assigned
-from manager.orchestrator.tasks import satisfies_placement
+from manager.orchestrator.tasks import satisfies_placement, update_order
 from manager.store.changes import ObserveTask
 
 DRAINED = "assigned node was drained"
@@ -17,6 +19,8 @@ WENT_DOWN = "assigned node went down"
 UNSUITABLE = "assigned node no longer meets constraints"
 """SwarmKit's message, also for insufficient resources."""
 
+CLOCK_SKEW_SECONDS_MAX = 300.0
+"""A drain that another manager has dated further ahead counts as overdue."""
 NOT_REPLACED = "assigned node is down; the task may still run there and is not replaced yet"
 
 
@@ -56,14 +60,18 @@ def why_not_replaced(task: Task, node: Node | None) -> str:
     return NOT_REPLACED + where
 
 
-def is_leaving(task: Task, view: ServiceView) -> bool:
-    """Whether the task runs on a drained node whose agent can stop it, and its replacement can run meanwhile."""
+def is_leaving(task: Task, view: ServiceView, now: float) -> bool:
+    """Whether the task keeps running on a drained node until the budget replaces it, or the drain's deadline passes."""
     node = view.node_of(task)
+    if node is None or node.spec.availability != Availability.DRAIN or not task.slot:
+        return False
+    policy = task.spec.restart_policy
+    is_final = policy is not None and policy.condition is RestartCondition.NONE
     return (
-        node is not None
-        and node.spec.availability == Availability.DRAIN
-        and node.status.state != NodeState.DOWN
+        node.status.state != NodeState.DOWN
         and is_running(task)
+        and (not is_final or update_order(view.service) is UpdateOrder.START_FIRST)
+        and drain_started_at(node) - CLOCK_SKEW_SECONDS_MAX < now < drain_deadline(node)
         and not (view.volumes is not None and view.volumes.has_claim(task))
         and not view.eviction(task)
     )

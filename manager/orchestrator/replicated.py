@@ -7,26 +7,28 @@ from itertools import count, islice
 from common.disconnect import must_end_first
 from common.model.service import Replicated
 from common.model.task import Task, TaskState
+from common.revisions import is_under_way
 from manager.orchestrator.restart import is_settled
+from manager.orchestrator.rollout import advance
 from manager.orchestrator.slot_reconciler import (
     reconcile_slot,
-    remove,
     slot_of,
     split_steady,
-    start_task,
 )
 from manager.orchestrator.slots import (
     ServiceView,
     Slot,
     has_ended,
+    has_failed,
     is_running,
     slot_with,
     standing,
     surplus,
 )
-from manager.orchestrator.update import advance, is_under_way
+from manager.orchestrator.steps import remove, start_task
+from manager.orchestrator.tasks import is_of_failed_revision
 from manager.store.changes import Change
-from manager.store.verdict import NewId, Verdict, soonest
+from manager.store.verdict import NewId, Verdict, merged
 
 CREATED_PER_LOOK_MAX = 500
 """The most tasks created per reconciliation, to keep it short; the next one follows at once."""
@@ -75,26 +77,25 @@ def decide(view: ServiceView, now: float, new_id: NewId) -> Verdict:
     tended = {slot.key: reconcile_slot(slot, view, now, new_id) for slot in kept}
     busy = {key for key, verdict in tended.items() if verdict.changes}
     forgotten = [] if is_cut else [slot for slot in slots.dead.values() if slot not in filled]
-    goes_on = is_cut or (busy and is_under_way(view.service))
-    verdicts = [*fills, *tended.values(), advance(view, kept, busy, now, new_id)]
-    return Verdict(
-        changes=(*_removal((*victims, *forgotten)), *(c for v in verdicts for c in v.changes)),
-        look_again_at=soonest(now if goes_on else None, *(v.look_again_at for v in verdicts)),
+    is_rolling = is_under_way(view.service)
+    steady = (slots.get(number) for number in slots.steady if is_rolling and number not in given_up)
+    removal = Verdict(
+        changes=_removal((*victims, *forgotten)),
+        look_again_at=now if is_cut or ((busy or filled) and is_rolling) else None,
+    )
+    busy.update(slot.key for slot in filled)
+    return merged(
+        [removal, *fills, *tended.values(), advance(view, (*kept, *steady), busy, now, new_id)]
     )
 
 
 def decide_some(view: ServiceView, now: float, new_id: NewId) -> Verdict:
-    """Reconciles single slots, without their number and without updates."""
+    """Reconciles single slots, without their number and without the budget."""
     slots = _slots(view)
     verdicts = [
         reconcile_slot(slot, view, now, new_id) for _, slot in sorted(slots.occupied.items())
     ]
-    return Verdict(
-        changes=tuple(change for verdict in verdicts for change in verdict.changes),
-        look_again_at=soonest(
-            now if slots.dead else None, *(verdict.look_again_at for verdict in verdicts)
-        ),
-    )
+    return merged([*verdicts, Verdict(look_again_at=now if slots.dead else None)])
 
 
 def _slots(view: ServiceView) -> _Slots:
@@ -116,7 +117,14 @@ def _excess(slots: _Slots, replicas: int, view: ServiceView) -> list[int]:
     ):  # the highest numbers, so that scaling up again returns to the same data
         return sorted((*slots.steady, *slots.occupied))[replicas:]
     steady = ((not is_running(task), number, task.node_id) for number, task in slots.steady.items())
-    return surplus((*steady, *map(standing, slots.occupied.values())), replicas)
+    others = (standing(slot, is_broken=_is_broken(slot, view)) for slot in slots.occupied.values())
+    return surplus((*steady, *others), replicas)
+
+
+def _is_broken(slot: Slot, view: ServiceView) -> bool:
+    """Whether the slot has only a task of a failed revision, and has seen one fail."""
+    is_failed = all(is_of_failed_revision(task, view.service) for task in slot.wanted)
+    return is_failed and any(map(has_failed, slot.past))
 
 
 def _free(

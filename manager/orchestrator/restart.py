@@ -121,7 +121,10 @@ def _delay(task: Task, before: list[Task], nodes: Mapping[str, Node]) -> float:
         return 0.0
     predecessor = max(before, key=age)
     came_after_its_end = ended_by_itself(predecessor) and _end(predecessor) <= task.created_at
-    if not came_after_its_end or predecessor.spec != task.spec:
+    if not came_after_its_end or (predecessor.spec, predecessor.image_digest) != (
+        task.spec,
+        task.image_digest,
+    ):
         return 0.0
     if was_refused(predecessor) and is_passed_on(last_refusals(before), nodes):
         return 0.0

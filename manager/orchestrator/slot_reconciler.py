@@ -1,277 +1,195 @@
-"""Reconciles one slot: replaces ended and lost tasks, starts prepared ones, stops surplus ones."""
+"""Reconciles one slot: replaces ended and lost tasks, starts prepared ones, stops surplus ones.
+
+Tasks that still run are replaced by ``budget``.
+"""
 
 from collections.abc import Callable, Iterable
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from operator import attrgetter
 from typing import TypeVar
 
+from common.disconnect import must_end_first
 from common.model.node import Node
 from common.model.policies import UpdateOrder
-from common.model.service import UpdateState
-from common.model.task import Task, TaskState
-from common.revisions import current_revision
-from common.volume_labels import keeps_anonymous_volumes
-from manager.orchestrator.node_loss import is_leaving, is_lost, takes_no_tasks, why_stopped
-from manager.orchestrator.restart import is_settled, start_at
+from common.model.service import Outcome
+from common.model.task import ReplaceReason, Task, TaskState
+from common.revisions import (
+    awaits_promotion,
+    current_revision,
+    is_paused,
+    last_good_revision,
+    spec_of,
+)
+from common.rollout_labels import drain_deadline
+from manager.orchestrator.node_loss import is_leaving, is_lost, takes_no_tasks
+from manager.orchestrator.restart import should_restart, start_at
 from manager.orchestrator.slots import (
     ServiceView,
     Slot,
     age,
-    ended_by_itself,
     has_ended,
+    incumbent_and_successor,
     is_running,
 )
-from manager.orchestrator.tasks import is_dirty, new_task, update_order
-from manager.store.changes import Change, Create, SetDesiredState
-from manager.store.verdict import NEVER, NewId, Verdict, soonest
-
-LEAVING_SECONDS_MAX = 300.0
-"""How long a ``start-first`` task may stay on a drained node without a running replacement."""
+from manager.orchestrator.steps import (
+    clear_move,
+    create_successor,
+    is_wanted_beside,
+    may_run_at,
+    reason_beside,
+    starts_first,
+    stop,
+    stop_and_fill,
+)
+from manager.orchestrator.tasks import has_image, is_dirty, is_of_failed_revision
+from manager.orchestrator.trials import has_completed, reason_of
+from manager.store.changes import SetDesiredState
+from manager.store.verdict import NewId, Verdict, merged
 
 _NOTHING = Verdict()
-_PAUSED = (UpdateState.PAUSED, UpdateState.ROLLBACK_PAUSED)
 Key = TypeVar("Key", int, str)
 RUNNING, REMOVE = TaskState.RUNNING, TaskState.REMOVE
 slot_of: Callable[[Task], int] = attrgetter("slot")
 node_of: Callable[[Task], str] = attrgetter("node_id")
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class _Sorted:
-    """The wanted tasks of a slot by their state."""
-
-    gone: tuple[Task, ...]
-    clean: tuple[Task, ...]
-    dirty: tuple[Task, ...]
-    """Tasks to be replaced: out of date, or on a drained node."""
-    leaving: tuple[Task, ...]
-    """Dirty tasks that leave a drained node once their replacement runs."""
-
-
 def reconcile_slot(slot: Slot, view: ServiceView, now: float, new_id: NewId) -> Verdict:
-    """Reconciles a slot, apart from the steps of an update."""
+    """Reconciles a slot, apart from the steps that need the service's budget."""
     if not slot.wanted or (len(slot.wanted) == 1 and _is_fine(slot.wanted[0], view)):
         return _NOTHING
-    tasks = _sort(slot, view, now)
-    verdict = _reconcile(slot, tasks, view, now, new_id)
-    if not tasks.leaving:
-        return verdict
-    # Whether they need a replacement can only be decided after these changes.
-    again = now if verdict.changes and not tasks.clean else None
-    latest = min(_leaves_at(task, view) for task in tasks.leaving)
-    return replace(verdict, look_again_at=soonest(verdict.look_again_at, again, latest))
-
-
-def _reconcile(slot: Slot, tasks: _Sorted, view: ServiceView, now: float, new_id: NewId) -> Verdict:
-    if not tasks.gone:
-        if _must_be_followed(slot, tasks, view):
-            return start_task(replace(slot, past=()), view, now, new_id)
-        return _keep_one(slot, tasks, view, now)
-    if tasks.clean or (tasks.dirty and not _is_tried_again(tasks.gone, view)):
-        left = replace(slot, past=(*slot.past, *tasks.gone))
-        rest = _keep_one(left, tasks, view, now)
-        return replace(rest, changes=(*stop(tasks.gone, view), *rest.changes))
-    return _replace(slot, tasks, view, now, new_id)
-
-
-def stop(tasks: Iterable[Task], view: ServiceView) -> tuple[Change, ...]:
-    """Stops tasks, and keeps them in the history."""
-    return tuple(
-        SetDesiredState(
-            task_id=task.id,
-            state=TaskState.SHUTDOWN,
-            why=view.eviction(task) or why_stopped(task, view.service, view.node_of(task)),
-        )
-        for task in tasks
-    )
-
-
-def remove(tasks: Iterable[Task]) -> tuple[Change, ...]:
-    """Stops and deletes tasks."""
-    return tuple(
-        SetDesiredState(task_id=task.id, state=TaskState.REMOVE)
-        for task in tasks
-        if task.desired_state < TaskState.REMOVE
-    )
-
-
-def start_task(slot: Slot, view: ServiceView, now: float, new_id: NewId) -> Verdict:
-    """Creates the task of an empty slot: with desired state READY if it must wait, else RUNNING."""
-    task = new_task(view.service, task_id=new_id(), now=now, slot=slot.number, node_id=slot.node_id)
-    has_data = view.volumes is not None or keeps_anonymous_volumes(view.service.spec.labels)
-    if has_data and _starts_first(view):
-        task = replace(task, waits_for_writers=True)
-    start = _start_at(task, (*slot.past, *slot.leaving), view, now)
-    if start <= now:
-        return Verdict(changes=(Create(object=task),))
-    task = replace(task, desired_state=TaskState.READY)
-    return Verdict(changes=(Create(object=task),), look_again_at=start)
-
-
-def _start_at(task: Task, past: Iterable[Task], view: ServiceView, now: float) -> float:
-    """When a task may run; a service that waits for others is reconciled again once they are ready."""
-    return NEVER if view.waits_for else start_at(task, past, view.nodes, now)
-
-
-def prepare(slot: Slot, view: ServiceView, now: float, new_id: NewId) -> Verdict:
-    """Creates a task beside the running one: its node prepares it in advance, which shortens the interruption."""
-    task = new_task(view.service, task_id=new_id(), now=now, slot=slot.number, node_id=slot.node_id)
-    return Verdict(changes=(Create(object=replace(task, desired_state=TaskState.READY)),))
-
-
-def stop_and_fill(
-    slot: Slot, tasks: tuple[Task, ...], view: ServiceView, now: float, new_id: NewId
-) -> Verdict:
-    """Stops tasks of a slot and creates their replacement."""
-    stopped = tuple(replace(task, desired_state=TaskState.SHUTDOWN) for task in tasks)
-    filled = start_task(replace(slot, past=(*slot.past, *stopped)), view, now, new_id)
-    return replace(filled, changes=(*stop(tasks, view), *filled.changes))
+    if _is_stranded(slot, view):
+        return stop_and_fill(slot, slot.wanted, view, now, new_id)
+    gone = tuple(task for task in slot.wanted if _is_gone(task, slot, view, now))
+    live = tuple(task for task in slot.wanted if task not in gone)
+    if not live:
+        return _replace(slot, gone, view, now, new_id)
+    leaving = (view.node_of(task) for task in live if is_leaving(task, view, now))
+    deadlines = [Verdict(look_again_at=drain_deadline(node)) for node in leaving if node]
+    if len(gone) == 1 and len(live) == 1:
+        return merged([_one_of_two(slot, gone[0], live[0], view, now, new_id), *deadlines])
+    return merged([_keep(slot, live, gone, view, now), *deadlines])
 
 
 def _is_fine(task: Task, view: ServiceView) -> bool:
-    return (
-        task.desired_state >= TaskState.RUNNING and not has_ended(task) and not is_lost(task, view)
-    )
-
-
-def _sort(slot: Slot, view: ServiceView, now: float) -> _Sorted:
-    leaving = tuple(task for task in slot.wanted if _leaves_later(task, view, now))
-    gone = tuple(
-        task
-        for task in slot.wanted
-        if task not in leaving and (has_ended(task) or is_lost(task, view))
-    )
-    live = tuple(task for task in slot.wanted if task not in gone)
-    dirty = tuple(
-        task for task in live if task in leaving or is_dirty(task, view.service, view.node_of(task))
-    )
-    clean = tuple(task for task in live if task not in dirty)
-    return _Sorted(gone=gone, clean=clean, dirty=dirty, leaving=leaving)
-
-
-def _leaves_later(task: Task, view: ServiceView, now: float) -> bool:
-    """Whether a task stays on a drained node until its replacement runs (``start-first``)."""
-    return (
-        update_order(view.service) == UpdateOrder.START_FIRST
-        and is_leaving(task, view)
-        and abs(_drained_at(task, view) - now)
-        < LEAVING_SECONDS_MAX  # the clocks of managers may differ
-    )
-
-
-def _leaves_at(task: Task, view: ServiceView) -> float:
-    """When a task on a drained node stops at the latest."""
-    return _drained_at(task, view) + LEAVING_SECONDS_MAX
-
-
-def _drained_at(task: Task, view: ServiceView) -> float:
-    """When the task's node was last changed."""
-    node = view.node_of(task)
-    return 0.0 if node is None else node.updated_at
-
-
-def _must_be_followed(slot: Slot, tasks: _Sorted, view: ServiceView) -> bool:
-    """Whether all tasks of the slot are to leave their node, and there was no replacement yet."""
-    if tasks.clean or tasks.dirty != tasks.leaving:
+    if task.desired_state < RUNNING or has_ended(task) or is_lost(task, view):
         return False
-    newest = max(tasks.dirty, key=age)
-    return not any(_has_failed_to_follow(old, newest, view) for old in slot.past)
+    return task.replacement is None or has_image(task)
 
 
-def _has_failed_to_follow(old: Task, leaving: Task, view: ServiceView) -> bool:
-    """Whether a replacement for a task on a drained node was created and has failed.
-
-    Failures before the drain or of a former spec do not count.
-    """
-    return (
-        ended_by_itself(old)
-        and age(old) > age(leaving)
-        and old.created_at >= _drained_at(leaving, view)
-        and not is_dirty(old, view.service, view.node_of(old))
-    )
-
-
-def _is_tried_again(gone: tuple[Task, ...], view: ServiceView) -> bool:
-    """Whether a failed replacement is created again: not once the update is paused."""
-    status = view.service.update_status
-    if status is not None and status.state in _PAUSED:
+def _is_gone(task: Task, slot: Slot, view: ServiceView, now: float) -> bool:
+    """Whether a task has ended or must stop now. On a drained node it stays, unless a canary serves its slot."""
+    if has_ended(task):
+        return True
+    if not is_lost(task, view):
         return False
-    return any(not is_dirty(task, view.service, view.node_of(task)) for task in gone)
+    _, new = incumbent_and_successor(slot.wanted)
+    is_served = new is not None and new is not task and is_running(new)
+    has_canary = is_served and awaits_promotion(view.service) and view.is_dirty(task)
+    return has_canary or not is_leaving(task, view, now)
 
 
-def _keep_one(slot: Slot, tasks: _Sorted, view: ServiceView, now: float) -> Verdict:
-    """Keeps the best task of the slot, and the old one that it is to replace."""
-    kept = min(tasks.clean or tasks.dirty, key=_rank)
-    old = _old_beside(kept, tasks, view) if tasks.clean else None
-    others = tuple(
-        task for task in (*tasks.clean, *tasks.dirty) if task is not kept and task is not old
-    )
-    if kept.desired_state >= TaskState.RUNNING or (old and not _starts_first(view)):
-        return Verdict(changes=stop(others, view))
-    start = _start_at(kept, (*slot.past, *slot.leaving, *others), view, now)
-    if start > now:
-        return Verdict(changes=stop(others, view), look_again_at=start)
-    raised = SetDesiredState(task_id=kept.id, state=TaskState.RUNNING)
-    return Verdict(changes=(*stop(others, view), raised))
+def _is_stranded(slot: Slot, view: ServiceView) -> bool:
+    """Whether a failed update has stopped the slot's task for one that never got a node or an image.
 
-
-def _rank(task: Task) -> tuple[bool, tuple[float, float, str]]:
-    return not is_running(task), age(task)
-
-
-def _old_beside(kept: Task | None, tasks: _Sorted, view: ServiceView) -> Task | None:
-    """The old task, which keeps running until the new one runs (``start-first``) or is prepared (``stop-first``)."""
-    starts_first = _starts_first(view)
-    is_done = kept is not None and (
-        is_running(kept) or _waits_for_any(kept, tasks.dirty)
-        if starts_first
-        else not _is_being_prepared(kept) and not view.waits_for
-    )
-    if not tasks.dirty or is_done or not (starts_first or kept):
-        return None
-    return min(tasks.dirty, key=_rank)
-
-
-def _waits_for_any(task: Task, others: Iterable[Task]) -> bool:
-    """Whether the task's agent does not start it beside one of these, which writes to their volume."""
-    is_waiting = task.waits_for_writers and task.status.state is TaskState.READY
-    return is_waiting and any(other.id in task.status.err for other in others)
-
-
-def _starts_first(view: ServiceView) -> bool:
-    return update_order(view.service) == UpdateOrder.START_FIRST
-
-
-def _is_being_prepared(task: Task) -> bool:
-    """Whether the task is still being scheduled or prepared.
-
-    An unschedulable task does not count: it may need the resources of the old one.
+    The new revision has not touched any data there, so the last good one can run again.
     """
-    waits_in_vain = task.status.state <= TaskState.PENDING and bool(task.status.err)
-    return task.status.state < TaskState.READY and not waits_in_vain
+    service, task = view.service, slot.wanted[0]
+    if len(slot.wanted) > 1 or reason_of(task) is not ReplaceReason.UPDATE or has_image(task):
+        return False
+    revision = current_revision(service)
+    if not is_paused(service) or revision.outcome is not Outcome.FAILED or revision.restores:
+        return False
+    good = last_good_revision(service)
+    can_return = good is not None and view.can_run(spec_of(service, good).task_template)
+    return can_return and task.spec_version == revision.version
 
 
-def _replace(slot: Slot, tasks: _Sorted, view: ServiceView, now: float, new_id: NewId) -> Verdict:
-    """Replaces the newest ended or lost task, if the restart policy says so."""
-    newest = max(tasks.gone, key=age)
-    old = _old_beside(None, tasks, view)
-    gone = (*tasks.gone, *(task for task in tasks.dirty if task is not old))
-    others = tuple(task for task in gone if task is not newest)
-    turn = _turn(newest, replace(slot, past=(*slot.past, *others)), view, now)
+def _keep(
+    slot: Slot, live: tuple[Task, ...], gone: tuple[Task, ...], view: ServiceView, now: float
+) -> Verdict:
+    """Keeps the slot's task and its successor, and starts them when their time has come."""
+    old, new = incumbent_and_successor(live)
+    others = (*gone, *(task for task in live if task is not old and task is not new))
+    past = (*slot.past, *slot.leaving, *others)
+    may_start = (
+        new is not None and starts_first(new, view) and is_wanted_beside(new, old, view, now)
+    )
+    verdicts = [Verdict(changes=stop(others, view))]
+    for task in (old, new) if new is not None and may_start else (old,):
+        if task.desired_state < RUNNING:
+            start = may_run_at(task, past, view, now)
+            raised = Verdict(changes=(SetDesiredState(task_id=task.id, state=RUNNING),))
+            verdicts.append(Verdict(look_again_at=start) if start > now else raised)
+    return merged(verdicts)
+
+
+def _one_of_two(
+    slot: Slot, gone: Task, live: Task, view: ServiceView, now: float, new_id: NewId
+) -> Verdict:
+    """One task of a replacement has ended or is lost."""
+    if incumbent_and_successor((gone, live))[1] is gone:
+        return _successor_is_gone(slot, live, gone, view, now, new_id)
+    if _must_bridge(slot, gone, live, view):
+        if (turn := _turn(gone, slot, view, now)) > now:
+            return Verdict(look_again_at=turn)
+        return stop_and_fill(slot, (gone,), view, now, new_id, restarts=gone)
+    return _keep(slot, (live,), (gone,), view, now)
+
+
+def _must_bridge(slot: Slot, old: Task, successor: Task, view: ServiceView) -> bool:
+    """Whether the old task is restarted on its revision, since its successor is a canary or has no image yet."""
+    service = view.service
+    is_update = view.is_dirty(old) and not view.is_dirty(successor)
+    if not is_update or current_revision(service).outcome is Outcome.SUCCEEDED:
+        return False
+    if is_of_failed_revision(old, service) or not view.can_run(old.spec):
+        return False
+    if view.volumes is not None or must_end_first(old):
+        return False  # two tasks that start at once could both write
+    is_waiting = awaits_promotion(service) or not has_image(successor)
+    return is_waiting and should_restart(old, slot)
+
+
+def _successor_is_gone(
+    slot: Slot, old: Task, gone: Task, view: ServiceView, now: float, new_id: NewId
+) -> Verdict:
+    """Tries again as the restart policy says, while the old task keeps running."""
+    reason = reason_beside(gone, old, view)
+    is_needed = is_wanted_beside(gone, old, view, now)
+    if is_needed and has_completed(gone) and not awaits_promotion(view.service):
+        return Verdict(changes=stop((old, gone), view))
+    if not is_needed or not should_restart(gone, slot):
+        kept = _keep(slot, (old,), (gone,), view, now)
+        return replace(kept, changes=(*clear_move(old, gone), *kept.changes))
+    if (turn := _turn(gone, slot, view, now)) > now:
+        return merged([_keep(slot, (old,), (), view, now), Verdict(look_again_at=turn)])
+    order = UpdateOrder.START_FIRST if starts_first(gone, view) else UpdateOrder.STOP_FIRST
+    retries = replace(slot, past=(*slot.past, replace(gone, desired_state=TaskState.SHUTDOWN)))
+    created = create_successor(old, reason, order, view, now, new_id, retries=retries)
+    return merged([_keep(slot, (old,), (gone,), view, now), created])
+
+
+def _replace(
+    slot: Slot, gone: tuple[Task, ...], view: ServiceView, now: float, new_id: NewId
+) -> Verdict:
+    """Replaces the slot's task, which has ended or is lost, if the restart policy says so."""
+    last, _ = incumbent_and_successor(gone)
+    others = tuple(task for task in gone if task is not last)
+    turn = _turn(last, replace(slot, past=(*slot.past, *others)), view, now)
     if turn > now:
         return Verdict(changes=stop(others, view), look_again_at=turn)
-    is_evicted = bool(view.eviction(newest))  # no end of its own: the restart policy does not apply
-    if not is_evicted and is_settled(replace(slot, wanted=(), past=(*slot.past, *gone))):
+    ended = replace(slot, wanted=(), past=tuple(sorted((*slot.past, *gone), key=age)))
+    decisive = ended.last_tried
+    is_evicted = bool(view.eviction(last))  # no end of its own: the restart policy does not apply
+    if not is_evicted and decisive is not None and not should_restart(decisive, ended):
         return Verdict(changes=stop(gone, view))
-    return stop_and_fill(slot, gone, view, now, new_id)
+    return stop_and_fill(slot, gone, view, now, new_id, restarts=last)
 
 
 def _turn(task: Task, slot: Slot, view: ServiceView, now: float) -> float:
     """When a task that ended before its start time is replaced: not earlier, which prevents a tight loop."""
-    waits = task.desired_state < TaskState.RUNNING and has_ended(task)
-    if not waits or is_dirty(task, view.service, view.node_of(task)):
-        return 0.0
-    return start_at(task, slot.past, view.nodes, now)
+    waits = task.desired_state < RUNNING and has_ended(task)
+    return start_at(task, slot.past, view.nodes, now) if waits else 0.0
 
 
 def split_steady(
@@ -293,21 +211,22 @@ def split_steady(
             several[key] = [single.pop(key), task]
         else:
             single[key] = task
-    unsteady = [key for key, task in single.items() if not _is_steady(task, view)]
+    version = current_revision(view.service).version
+    unsteady = [key for key, task in single.items() if not _is_steady(task, view, version)]
     for key in unsteady:
         several[key] = [single.pop(key)]
     return single, several
 
 
-def _is_steady(task: Task, view: ServiceView) -> bool:
+def _is_steady(task: Task, view: ServiceView, version: int) -> bool:
     """Whether a task needs no change: running or starting, up to date, on a node that is up."""
-    if task.desired_state is not RUNNING or task.status.state > RUNNING:
+    if task.desired_state is not RUNNING or task.status.state > RUNNING or task.move_to:
+        return False
+    if task.replacement is not None and task.status.state < RUNNING:
         return False
     node: Node | None = None
     if task.node_id:
         node = view.nodes.get(task.node_id)
         if takes_no_tasks(node) or view.eviction(task):
             return False
-    return task.spec_version == current_revision(view.service).version or not is_dirty(
-        task, view.service, node
-    )
+    return task.spec_version == version or not is_dirty(task, view.service, node)

@@ -1,11 +1,13 @@
 """Slots of services. Tasks are replaced within a slot; a service counts slots, never tasks."""
 
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 
 from common.model.node import Node
 from common.model.service import Service
-from common.model.task import Task, TaskState
+from common.model.task import Task, TaskSpec, TaskState
+from common.rollout_labels import update_deadline_seconds
+from manager.orchestrator.tasks import is_dirty
 from manager.volumes.placed_tasks import PlacedTasks
 
 _OWN_ENDS = frozenset({TaskState.COMPLETE, TaskState.FAILED, TaskState.REJECTED})
@@ -35,8 +37,18 @@ class Slot:
 
     @property
     def last_tried(self) -> Task | None:
-        """The newest stopped task that was assigned to a node: its end decides about a restart."""
-        return max(filter(was_assigned, self.past), key=age, default=None)
+        """The newest stopped task that was assigned to a node: its end decides about a restart.
+
+        A successor that never ran does not count against a task that was still there to end by itself.
+        """
+        ended = {task.id for task in self.past if ended_by_itself(task)}
+        tried = (
+            task
+            for task in self.past
+            if was_assigned(task)
+            and (task.running_at or not task.replacement or task.replacement.task_id not in ended)
+        )
+        return max(tried, key=age, default=None)
 
     @property
     def newest(self) -> Task | None:
@@ -52,6 +64,25 @@ class Slot:
 def age(task: Task) -> tuple[float, float, str]:
     """The sort key of tasks by age."""
     return task.created_at, task.status.applied_at, task.id
+
+
+def incumbent_and_successor(tasks: Sequence[Task]) -> tuple[Task, Task | None]:
+    """The task that stands for a slot, and the one that is to replace it.
+
+    The successor has the later revision, even if the incumbent was restarted since.
+    """
+    if len(tasks) == 1:
+        return tasks[0], None
+    replaced = {task.replacement.task_id for task in tasks if task.replacement is not None}
+    *older, newest = sorted(
+        tasks, key=lambda task: (task.id not in replaced, task.spec_version, age(task))
+    )
+    return next(filter(is_running, older), older[0]), newest
+
+
+def is_unschedulable(task: Task) -> bool:
+    """Whether the allocator or the scheduler has found no place for the task."""
+    return task.status.state <= TaskState.PENDING and bool(task.status.err)
 
 
 def is_wanted(task: Task) -> bool:
@@ -111,10 +142,10 @@ def slot_with(tasks: list[Task], *, number: int = 0, node_id: str = "") -> Slot:
     return Slot(number=number, node_id=node_id, wanted=wanted, past=past)
 
 
-def standing(slot: Slot) -> Standing:
-    """The sort criteria of a slot."""
-    newest = slot.newest
-    node_id = newest.node_id if newest and len(slot.wanted) <= 1 else ""
+def standing(slot: Slot, *, is_broken: bool = False) -> Standing:
+    """The sort criteria of a slot. One that a failed revision has broken ranks like one without a node."""
+    task = incumbent_and_successor(slot.wanted)[0] if slot.wanted else slot.newest
+    node_id = task.node_id if task is not None and not is_broken else ""
     return not _runs(slot), slot.number, node_id
 
 
@@ -150,6 +181,25 @@ class ServiceView:
     """Why new tasks do not start yet (``dependencies``); "" if they may."""
     volumes: PlacedTasks | None = None
     """None if the service has claimed no volume."""
+    waits_for_update: bool = False
+    """What it waits for is the update of another service, which has its own deadline."""
+    can_run: Callable[[TaskSpec], bool] = lambda _spec: True
+    """Whether the secrets, configs and networks of an earlier revision still exist."""
+    leads_since: float = 0.0
+    """When this manager became the leader."""
+
+    @property
+    def deadline_seconds(self) -> float:
+        """The service's progress deadline."""
+        return update_deadline_seconds(self.service.spec.labels)
+
+    def is_dirty(self, task: Task) -> bool:
+        """Whether the task must be replaced for the current revision."""
+        return is_dirty(task, self.service, self.nodes.get(task.node_id))
+
+    def moved_at(self, now: float) -> float:
+        """When one of its volumes last arrived on another node; ``now`` during a move; 0.0 if there was none."""
+        return 0.0 if self.volumes is None else self.volumes.moved_at(now)
 
     def holds(self, task: Task) -> bool:
         """Whether the task stays on its node until its volumes have moved."""

@@ -57,6 +57,12 @@ def difference(old: ServiceSpec, new: ServiceSpec) -> Difference:
     return Difference.SETTINGS if before == after else Difference.PLACEMENT
 
 
+def changes_update_config(old: ServiceSpec, new: ServiceSpec) -> bool:
+    """Whether the update or rollback config differs."""
+    old, new = with_defaults(old), with_defaults(new)
+    return (old.update_config, old.rollback_config) != (new.update_config, new.rollback_config)
+
+
 def summary(old: ServiceSpec, new: ServiceSpec) -> str:
     """Names what a revision changes, without values: "changed image, env"."""
     old, new = _comparable(old), _comparable(new)

@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from common.model.node import Node
 from common.model.service import Service
 from common.model.task import Task, TaskState
-from common.revisions import current_revision
+from common.revisions import current_revision, is_paused, is_under_way
 from manager.orchestrator.restart import last_refusals, policy_of
 from manager.orchestrator.slots import (
     Slot,
@@ -19,7 +19,7 @@ from manager.orchestrator.slots import (
     is_wanted,
     was_assigned,
 )
-from manager.orchestrator.update import is_under_way, tries_of_version
+from manager.orchestrator.trials import tries
 from manager.store.changes import Delete
 from manager.store.verdict import Verdict
 
@@ -90,15 +90,16 @@ def _needed(slot: Slot, service: Service) -> set[str]:
         needed.add(max(slot.past, key=age).id)
     if not slot.wanted and slot.last_tried is not None:
         needed.add(slot.last_tried.id)
+    wanted = {task.id for task in slot.wanted}
+    followers = [
+        task for task in slot.past if task.replacement and task.replacement.task_id in wanted
+    ]
+    failed = [task for task in followers if ended_by_itself(task)]
+    needed.update(task.id for task in failed[-1:])  # the replacement is not started again
     version = current_revision(service).version
-    is_passed_over = slot.wanted and all(task.spec_version != version for task in slot.wanted)
-    judged = (
-        is_under_way(service) or is_passed_over
-    )  # the update gave up on the slot, and must not start again
-    tries = tries_of_version(slot, version) if judged else []
-    if tries:
-        older = [task for task in slot.tasks if task.spec_version != version]
-        needed.update(task.id for task in (*tries, max(older, key=age)))
-    elif not any(map(is_running, slot.wanted)):
+    is_passed_over = wanted and any(task.spec_version != version for task in slot.wanted)
+    if is_under_way(service) or is_paused(service) or is_passed_over:
+        needed.update(task.id for task in tries(slot, version))
+    if not any(map(is_running, slot.wanted)) or len(wanted) > 1:
         needed.update(task.id for task in last_refusals(slot.past))
     return needed

@@ -7,26 +7,29 @@ from common.constraints import node_satisfies, parse_constraints
 from common.model.endpoint import EndpointSpec
 from common.model.node import Node
 from common.model.policies import UpdateConfig, UpdateOrder
-from common.model.service import Service, UpdateState
+from common.model.service import Outcome, Revision, Service
 from common.model.task import Task, TaskSpec, TaskState, TaskStatus, with_registry_auth
-from common.revisions import current_revision
+from common.revisions import current_revision, is_rollback, revision_of_task, spec_of
 
 COMPARED_MAX = 1024
 """The cache size for comparisons of specs."""
 _NO_ENDPOINT = EndpointSpec()
 DEFAULT_MONITOR_SECONDS = 5.0
 _DEFAULT = UpdateConfig()
-_ROLLBACK = (UpdateState.ROLLBACK_STARTED, UpdateState.ROLLBACK_PAUSED)
 
 
 def new_task(
-    service: Service, *, task_id: str, now: float, slot: int = 0, node_id: str = ""
+    service: Service,
+    *,
+    task_id: str,
+    now: float,
+    slot: int = 0,
+    node_id: str = "",
+    revision: Revision | None = None,
 ) -> Task:
-    """Creates a task from the present spec; ``node_id`` only for global services."""
-    revision = current_revision(service)
+    """Creates a task from a revision, by default the current one; ``node_id`` only for global services."""
+    revision = revision or current_revision(service)
     return Task(
-        revision=revision.number,
-        image_digest=revision.image.digest,
         id=task_id,
         created_at=now,
         service_id=service.id,
@@ -34,12 +37,35 @@ def new_task(
         service_labels=service.spec.labels,
         slot=slot,
         node_id=node_id,
-        spec=service.spec.task_template,
+        spec=spec_of(service, revision).task_template,
         spec_version=revision.version,
+        revision=revision.number,
+        image_digest=revision.image.digest,
         desired_state=TaskState.RUNNING,
         status=TaskStatus(timestamp=now, state=TaskState.NEW, message="created"),
         update_order=update_order(service),
     )
+
+
+def with_revision_of(task: Task, model: Task, service: Service) -> Task:
+    """A new task with the revision of an earlier one, whose credentials may have been renewed since."""
+    spec, digest = model.spec, model.image_digest
+    if (revision := revision_of_task(service, model)) is not None:
+        spec = _as_with_auth_of(spec, spec_of(service, revision).task_template)
+        digest = digest or revision.image.digest
+    return replace(
+        task,
+        spec=spec,
+        spec_version=model.spec_version,
+        revision=model.revision,
+        image_digest=digest,
+    )
+
+
+def is_of_failed_revision(task: Task, service: Service) -> bool:
+    """Whether the task was created from a revision that is known to have failed."""
+    revision = revision_of_task(service, task)
+    return revision is not None and revision.outcome is Outcome.FAILED
 
 
 def is_dirty(task: Task, service: Service, node: Node | None) -> bool:
@@ -52,7 +78,8 @@ def is_dirty(task: Task, service: Service, node: Node | None) -> bool:
     revision = current_revision(service)
     if task.spec_version == revision.version:
         return False
-    if revision.image.digest not in ("", task.image_digest) and not revision.image.is_late:
+    pinned = revision.image
+    if pinned.digest not in ("", task.image_digest) and (task.image_digest or not pinned.is_late):
         return True
     template = service.spec.task_template
     are_equal, differ_in_placement_only = _WITH_IMAGE if has_image(task) else _WITHOUT_IMAGE
@@ -117,11 +144,6 @@ def is_allocated(service: Service) -> bool:
     return service.endpoint.spec == (service.spec.endpoint_spec or _NO_ENDPOINT)
 
 
-def is_rollback(service: Service) -> bool:
-    """Whether the service is being rolled back."""
-    return service.update_status is not None and service.update_status.state in _ROLLBACK
-
-
 def update_config(service: Service) -> UpdateConfig:
     """The update or rollback config that applies now."""
     spec = service.spec
@@ -133,9 +155,12 @@ def update_order(service: Service) -> UpdateOrder:
     return update_config(service).order
 
 
+def configured_monitor_seconds(config: UpdateConfig) -> float:
+    """How long a task must run to count as good."""
+    return DEFAULT_MONITOR_SECONDS if config.monitor_seconds is None else config.monitor_seconds
+
+
 def monitor_seconds(config: UpdateConfig) -> float:
-    """How long a new task is monitored: longer than the delay, so that every slot is covered."""
-    monitor = config.monitor_seconds
-    if monitor is None:
-        monitor = DEFAULT_MONITOR_SECONDS
+    """How long a new task is monitored in an update: longer than the delay, so that every slot is covered."""
+    monitor = configured_monitor_seconds(config)
     return monitor if config.delay_seconds < monitor else config.delay_seconds + 1.0

@@ -36,7 +36,14 @@ from common.revisions import (
 from common.rollout_labels import canary_count, promote_after_seconds
 from manager.orchestrator.history import amended, closed, trimmed
 from manager.orchestrator.slots import has_failed, is_wanted
-from manager.orchestrator.spec_changes import Difference, auth_of, difference, normalized, summary
+from manager.orchestrator.spec_changes import (
+    Difference,
+    auth_of,
+    changes_update_config,
+    difference,
+    normalized,
+    summary,
+)
 from manager.orchestrator.tasks import has_image
 
 IN_PROGRESS: Final = "update in progress"
@@ -60,7 +67,7 @@ def resolves_image(service: Service, spec: ServiceSpec, *, redeploys: bool = Fal
     return redeploys or difference(service.spec, spec) in (Difference.NONE, Difference.TASKS)
 
 
-def updated(  # noqa: PLR0913 - the inputs of one update
+def updated(
     service: Service,
     spec: ServiceSpec,
     tasks: Tasks,
@@ -97,7 +104,9 @@ def updated(  # noqa: PLR0913 - the inputs of one update
     after = _within_revision(service, spec)
     if image is not None and not current.image.digest:
         after = _with_current(after, image=image)
-    if (redeploys or changes is Difference.NONE) and _can_be_retried(service, tasks):
+    # Another failure action or ratio is an answer to a failure, as it is with Docker.
+    is_answer = current.outcome is Outcome.FAILED and changes_update_config(service.spec, spec)
+    if (redeploys or is_answer or changes is Difference.NONE) and _can_be_retried(service, tasks):
         return _retried(after, now)
     lacks_image = any(is_wanted(task) and not has_image(task) for task in tasks)
     if auth_of(spec) != auth_of(service.spec) and lacks_image:

@@ -32,6 +32,13 @@ def decide_preferred(group: Group, cluster: Cluster, now: float) -> list[AssignT
     return _assignments(group, _until_repeated(_among(preferred, group, cluster, now)))
 
 
+def decide_on(node_id: str, group: Group, cluster: Cluster, now: float) -> list[AssignTask]:
+    """Assigns as many tasks of the group as one node has room for, unless they have been failing there."""
+    if cluster.node(node_id) in cluster.failing(group.key[:2], now):
+        return []
+    return _assignments(group, _among((node_id,), group, cluster, now))
+
+
 def _until_repeated(loads: Iterator[NodeLoad]) -> Iterator[NodeLoad]:
     seen: set[NodeLoad] = set()
     for load in loads:
@@ -73,6 +80,9 @@ def _ranking(group: Group, cluster: Cluster, now: float) -> Ranking:
     filters = load_filters(requirement)
     if requirement.max_replicas:
         filters.append(MaxReplicas(requirement.max_replicas, service_tasks))
+    if outgoing := group.outgoing:
+        staying = ((load, count - outgoing.get(load, 0)) for load, count in service_tasks.items())
+        service_tasks = {load: count for load, count in staying if count > 0}
     return Ranking(
         filters=filters,
         service_tasks=service_tasks,

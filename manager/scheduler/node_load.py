@@ -1,5 +1,6 @@
 """One node: its resources and what its tasks use of them."""
 
+from collections import Counter
 from collections.abc import Sequence
 
 from common.model.endpoint import Protocol
@@ -87,6 +88,18 @@ class NodeLoad:
                 del self.host_ports[protocol, port]
         for resource in generic:
             self.taken_generic.remove(resource)
+
+    def without(self, requirement: Requirement, generic: Sequence[GenericResource]) -> "NodeLoad":
+        """A copy without the reservations of one task, as far as they are counted here."""
+        freed = NodeLoad(self.id)
+        freed.node, freed.is_ready = self.node, self.is_ready
+        freed.free_nano_cpus = self.free_nano_cpus + requirement.nano_cpus
+        freed.free_memory_bytes = self.free_memory_bytes + requirement.memory_bytes
+        for key, addresses in self.host_ports.items():
+            if kept := [one for one in addresses if (*key, one) not in requirement.host_ports]:
+                freed.host_ports[key] = kept
+        freed.taken_generic = list((Counter(self.taken_generic) - Counter(generic)).elements())
+        return freed
 
     def free_generic(self, kind: str) -> int:
         """The free units of a generic resource."""

@@ -1,11 +1,12 @@
 """Tasks without a node: unassigned ones in groups, and those of global services by node."""
 
 from collections import OrderedDict
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from itertools import islice
 
 from common.model.task import Task
+from manager.scheduler.node_load import NodeLoad
 from manager.scheduler.requirements import Requirement
 
 GroupKey = tuple[str, int, Requirement]
@@ -18,6 +19,8 @@ class Group:
 
     key: GroupKey
     tasks: Sequence[Task]
+    outgoing: Mapping[NodeLoad, int] | None = None
+    """The service's tasks that are being replaced, by node. They do not count against spreading."""
 
     @property
     def service_id(self) -> str:

@@ -14,6 +14,7 @@ from manager.scheduler.filters import all_filters
 from manager.scheduler.node_load import NodeLoad
 from manager.scheduler.pending import Group, GroupKey, PreassignedTasks, UnassignedTasks
 from manager.scheduler.requirements import Requirement, located
+from manager.scheduler.successors import Successors
 from manager.scheduler.volume_tasks import VolumeTasks
 from manager.store.changes import AssignTask, ClaimVolume, ExplainTask, StoredObject
 from manager.store.state import State
@@ -46,9 +47,11 @@ class Scheduler:
     """The cluster and the tasks that are not assigned yet."""
 
     def __init__(self, state: State | None = None) -> None:
-        """Volumes are read from ``state``; without it they are ignored."""
+        """Volumes and the tasks that are being replaced are read from ``state``; without it they are ignored."""
         self.cluster = Cluster()
-        self._with_volumes = VolumeTasks(state or State())
+        state = state or State()
+        self._with_volumes = VolumeTasks(state)
+        self._successors = Successors(state, self.cluster)
         self.awaits_commit = False
         """The last decisions affect where other tasks may run: commit them before deciding again."""
         self._unassigned = UnassignedTasks()
@@ -85,6 +88,9 @@ class Scheduler:
     def _task_changed(self, old: Task | None, new: Task | None) -> None:
         self.cluster.task_changed(old, new)
         self._classify(old, new)
+        task = new or old
+        if task is not None and task.replacement is not None:
+            self._successors.note(task, is_gone=new is None)
 
     def _classify(self, old: Task | None, new: Task | None) -> None:
         if new is not None and new.status.state == PENDING and new.desired_state <= COMPLETE:
@@ -141,6 +147,10 @@ class Scheduler:
         group = self._unassigned.next_group(GROUP_MAX)
         if group is None:
             return []
+        if self._successors.has(group.service_id):
+            group = replace(group, outgoing=self._successors.outgoing(group.service_id))
+            if staying := self._successors.staying(group, now):
+                return self._expect_all(*staying)
         preferred = group.key[2].site.volumes.preferred
         if preferred and (changes := decide_preferred(group, self.cluster, now)):
             return self._expect_all(group, changes)
@@ -156,7 +166,8 @@ class Scheduler:
         changes: list[ExplainTask] = []
         while self._unconfirmed and len(changes) < EXPLANATIONS_MAX:
             _, task = self._unconfirmed.popitem()
-            self._append(changes, task, explain_preassigned(task, self.cluster), now)
+            why = explain_preassigned(task, self.cluster)
+            self._append(changes, task, why, self.cluster.requirement_of(task), now)
         scans = 0
         while self._unexplained and len(changes) < EXPLANATIONS_MAX and scans < SCANS_MAX:
             key = next(iter(self._unexplained))
@@ -165,7 +176,7 @@ class Scheduler:
             for task in self._unassigned.tasks_of(key):
                 if len(changes) >= EXPLANATIONS_MAX:
                     return changes
-                self._append(changes, task, text, now)
+                self._append(changes, task, text, key[2], now)
             del self._unexplained[key]
         return changes
 
@@ -230,14 +241,27 @@ class Scheduler:
         self._unexplained.update(dict.fromkeys(self._unassigned.parked()))
         self._unconfirmed.update((task.id, task) for task in self._preassigned.all())
 
-    def _append(self, changes: list[ExplainTask], task: Task, why: Explanation, now: float) -> None:
-        told, text = task.status, str(why)
-        if told.err == text:
-            return
-        if why.has_reasons_of(told.err) and now < told.applied_at + DETAILS_SECONDS:
-            self._refreshed_stamp = -1  # look again later, even if nothing else changes
-            return
-        changes.append(ExplainTask(task_id=task.id, basis=task.version, err=text))
+    def _append(
+        self,
+        changes: list[ExplainTask],
+        task: Task,
+        why: Explanation,
+        requirement: Requirement,
+        now: float,
+    ) -> None:
+        status, text = task.status, str(why)
+        needs_stop = self._successors.needs_predecessor_stopped(task, requirement)
+        if needs_stop == status.needs_predecessor_stopped:
+            if status.err == text:
+                return
+            if why.has_reasons_of(status.err) and now < status.applied_at + DETAILS_SECONDS:
+                self._refreshed_stamp = -1  # look again later, even if nothing else changes
+                return
+        changes.append(
+            ExplainTask(
+                task_id=task.id, basis=task.version, err=text, needs_predecessor_stopped=needs_stop
+            )
+        )
 
     def _text(self, key: GroupKey) -> tuple[Explanation, bool]:
         """The explanation of a group, and whether it had to be computed."""

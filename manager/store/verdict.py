@@ -1,6 +1,6 @@
 """The result of a decision."""
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 
 from manager.store.changes import Change
@@ -25,3 +25,12 @@ def soonest(*moments: float | None) -> float | None:
     """The earliest of several moments."""
     known = [moment for moment in moments if moment is not None]
     return min(known) if known else None
+
+
+def merged(verdicts: Iterable[Verdict]) -> Verdict:
+    """The changes of all verdicts in their order, and the earliest time to look again."""
+    parts = list(verdicts)
+    return Verdict(
+        changes=tuple(change for part in parts for change in part.changes),
+        look_again_at=soonest(*(part.look_again_at for part in parts)),
+    )

@@ -14,6 +14,7 @@ from common.protocol.volume_messages import (
     MoveImage,
     VolumeAssignments,
 )
+from common.revisions import last_good_revision, spec_of
 from common.service_labels import PULL
 from common.service_volumes import volume_keys, volumes_of_task
 from manager.store.state import State
@@ -113,9 +114,10 @@ def _rolling_back_to(state: State, copy: VolumeCopy) -> Iterator[Service]:
     """The services whose rollback would return to the copy."""
     for user in copy.users:
         service = state.service_named(user.service)
-        if service is not None and service.previous_spec is not None:
-            previous = replace(service, spec=service.previous_spec)
-            if pinned_volume(previous, user.slot, copy.name) is not None:
+        good = None if service is None else last_good_revision(service)
+        if service is not None and good is not None:
+            earlier = replace(service, spec=spec_of(service, good))
+            if pinned_volume(earlier, user.slot, copy.name) is not None:
                 yield service
 
 

@@ -1,6 +1,6 @@
 """What volumes mean for tasks that have a node: some stay although they should leave, some must stop."""
 
-from collections.abc import Collection
+from collections.abc import Collection, Iterator
 from dataclasses import dataclass
 
 from common.model.service import Service
@@ -45,12 +45,13 @@ class PlacedTasks:
         return node is not None and not why_unusable(node) and self.has_claim(task)
 
     def has_claim(self, task: Task) -> bool:
-        """Whether the task's node has a volume that its slot follows."""
-        return self._copy(task) is not None
+        """Whether the task's node has a volume that its slot follows, also one that only its own revision mounts."""
+        return any(self._copies(task))
 
     def misplacement(self, task: Task) -> str:
         """Why the task is held on a node that the service's constraints exclude; "" if it is not."""
-        node, copy = self.state.nodes.get(task.node_id), self._copy(task)
+        node = self.state.nodes.get(task.node_id)
+        copy = next((one for one in self._copies(task) if self._is_mounted(one, task)), None)
         if node is None or copy is None or suits(self.service.spec.task_template, node):
             return ""
         return why_misplaced(self.state, copy)
@@ -68,16 +69,27 @@ class PlacedTasks:
                 return f"volume {volume.name} is on node {host_of(state, claimed)}"
         return ""
 
-    def _copy(self, task: Task) -> VolumeCopy | None:
-        """A copy on the task's node that its slot has claimed, and that the service still follows."""
+    def moved_at(self, now: float) -> float:
+        """When the last move of one of its volumes completed; ``now`` during a move; 0.0 if there was none."""
+        tables = self.state.volumes
+        if not self.state.moves:
+            return 0.0
+        names = {copy.name for copy in tables.of_service(self.service.spec.name)}
+        moves = (move for name in names for move in tables.moves_of(name))
+        moments = (now if move.is_active else move.ended_at for move in moves if not move.error)
+        return max(moments, default=0.0)
+
+    def _copies(self, task: Task) -> Iterator[VolumeCopy]:
+        """The copies on the task's node that its slot has claimed."""
         for volume in pinned_volumes(self.service, task):
-            is_outdated = task.spec is not self.service.spec.task_template
-            if is_outdated and pinned_volume(self.service, task.slot, volume.name) is None:
-                continue
             copy = self.state.volumes.claimed(volume.name, user_of(task))
             if copy is not None and copy.node_id == task.node_id and not has_options(copy):
-                return copy
-        return None
+                yield copy
+
+    def _is_mounted(self, copy: VolumeCopy, task: Task) -> bool:
+        """Whether the current revision mounts the volume, too."""
+        is_current = task.spec is self.service.spec.task_template
+        return is_current or pinned_volume(self.service, task.slot, copy.name) is not None
 
 
 def placed_tasks(state: State, service: Service) -> PlacedTasks | None:

@@ -7,8 +7,11 @@ from typing import Any
 
 from common.depends_on import LABEL as DEPENDS_ON
 from common.disconnect import REPLACE_LABEL, STOP_AFTER_LABEL
+from common.errors import SwarmdError
+from common.labels import table
+from common.labels.table import DRAIN_DEADLINE
 from common.model.container_spec import ContainerSpec
-from common.model.endpoint import EndpointSpec, PortConfig
+from common.model.endpoint import EndpointSpec, PortConfig, PublishMode
 from common.model.node import Availability, NodeState
 from common.model.placement import Placement
 from common.model.policies import (
@@ -18,13 +21,15 @@ from common.model.policies import (
     UpdateConfig,
     UpdateOrder,
 )
-from common.model.service import Global, Replicated, Service, ServiceSpec
+from common.model.service import Global, Replicated, ServiceSpec
 from common.model.task import Task, TaskState, with_registry_auth
+from common.revisions import revisions_of, spec_of
 from common.volume_labels import PIN
-from manager.store.changes import Create, Delete
+from manager.orchestrator.spec_changes import image_of
+from manager.store.changes import Delete
 from tests.stories.volume_commands import VolumeCommands, mount_of
 from tests.support.builders import template
-from tests.support.world import World
+from tests.support.world import World, container_of
 
 RULE = "----"
 
@@ -82,13 +87,14 @@ class Teller:
             await self._world.change_node(name, state=NodeState(becomes))
         elif "=" in becomes:
             key, _, value = becomes.partition("=")
+            key = DRAIN_DEADLINE.name if key == "deadline" else key
             await self._world.change_node(name, labels={key: value})
         else:
             await self._world.change_node(name, availability=Availability(becomes))
 
     async def _create(self, name: str, *options: str) -> None:
         spec = _spec(ServiceSpec(name=name, task_template=template("ok:1")), options)
-        await self._world.store.propose([Create(object=Service(id=name, spec=spec))])
+        await self._world.create(name, spec)
 
     async def _update(self, name: str, *options: str) -> None:
         old = self._world.state.services[name].spec
@@ -103,13 +109,44 @@ class Teller:
             endpoint_spec=new.endpoint_spec,
         )
 
+    async def _do(self, action: str, name: str) -> str:
+        try:
+            await self._world.act(name, action)
+        except SwarmdError as error:
+            return f"refused: {error}"
+        return ""
+
+    async def _build(self, tag: str, image: str) -> None:
+        self._world.tags[tag] = image
+
+    async def _registry(self, word: str) -> None:
+        assert word == "answers"
+        self._world.knows_missing_images = True
+
+    async def _history(self, name: str) -> str:
+        service = self._world.state.services[name]
+        lines = (
+            f"{one.number} {one.image.digest or image_of(spec_of(service, one)):11} "
+            f"{one.outcome:10} {one.message}"
+            for one in revisions_of(service)
+        )
+        return "\n".join(lines)
+
+    async def _running(self, service: str) -> str:
+        tasks = sorted(self._world.state.tasks_of_service(service), key=_order)
+        running = (task for task in tasks if task.status.state is TaskState.RUNNING)
+        shown = (f"{_place(task)}:{task.node_id}={_image(task)}" for task in running)
+        return " ".join(shown) or "nothing runs"
+
     async def _remove(self, name: str) -> None:
         await self._world.store.propose([Delete(table="service", id=name)])
 
     async def _kill(self, name: str, state: str = "failed") -> None:
+        name, _, image = name.partition("=")
         service, _, place = name.partition(".")
         for task in list(self._world.state.tasks_of_service(service)):
-            if _place(task) == place and task.status.state == TaskState.RUNNING:
+            is_meant = _place(task) == place and image in ("", _image(task))
+            if is_meant and task.status.state == TaskState.RUNNING:
                 await self._world.end(task, TaskState[state.upper()])
 
     async def _leader(self, word: str) -> None:
@@ -229,7 +266,22 @@ def _with_lease(spec: ServiceSpec, after: str) -> ServiceSpec:
     return replace(spec, labels={**spec.labels, STOP_AFTER_LABEL: after})
 
 
+def _with_host_port(spec: ServiceSpec, number: str) -> ServiceSpec:
+    port = PortConfig(published_port=int(number), target_port=80, publish_mode=PublishMode.HOST)
+    return replace(spec, endpoint_spec=EndpointSpec(ports=(port,)))
+
+
+def _label(name: str) -> Callable[[ServiceSpec, str], ServiceSpec]:
+    return lambda spec, value: replace(spec, labels={**spec.labels, name: value})
+
+
 _OTHERS: dict[str, Callable[[ServiceSpec, str], ServiceSpec]] = {
+    "label": _label("team"),
+    "deadline": _label(table.UPDATE_DEADLINE.name),
+    "canary": _label(table.CANARY.name),
+    "promote-after": _label(table.PROMOTE_AFTER.name),
+    "rebalance": _label(table.REBALANCE.name),
+    "host-port": _with_host_port,
     "after": _with_dependencies,
     "replicas": lambda spec, value: replace(spec, mode=Replicated(replicas=int(value))),
     "mode": lambda spec, _: replace(spec, mode=Global()),
@@ -250,7 +302,7 @@ def _place(task: Task) -> str:
 
 
 def _image(task: Task) -> str:
-    return task.spec.container_spec.image if task.spec.container_spec else "-"
+    return container_of(task).image
 
 
 def _order(task: Task) -> tuple[int, str, float, int]:

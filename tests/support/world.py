@@ -13,10 +13,13 @@ from common.ids import id_source
 from common.model.cluster import Cluster
 from common.model.container_spec import ContainerSpec
 from common.model.node import Availability, Node, NodeState
-from common.model.service import Service
+from common.model.service import PinnedImage, Service, ServiceSpec
 from common.model.task import Task, TaskState, TaskStatus
+from manager.api.rollouts import acted, changes_of, parse_action
 from manager.control.loop import run_loop
 from manager.control.registry import run_loops
+from manager.orchestrator import transitions
+from manager.orchestrator.spec_changes import image_of
 from manager.store.changes import Create, Delete, ObserveTask, Update
 from manager.store.state import State
 from manager.store.store import Store, memory_store
@@ -40,6 +43,9 @@ class World:
         self._loops: asyncio.Task[None] | None = None
         self.disks = FakeDisks()
         self._features: tuple[str, ...] = ()
+        self.tags: dict[str, str] = {}
+        """What tags are resolved to. A "digest" is an image, too, and says how its tasks behave."""
+        self.knows_missing_images = False
 
     async def lead(self) -> None:
         """Runs the loops, instead of those that ran before: a change of leader."""
@@ -60,21 +66,43 @@ class World:
     def state(self) -> State:
         return self.store.state
 
+    async def create(self, name: str, spec: ServiceSpec) -> Service:
+        """A user's create, as the API writes it; the name is its id."""
+        new = transitions.created(name, spec, self.clock.now(), self._image(spec))
+        await self.store.propose([Create(object=new)])
+        return new
+
     async def change_spec(self, name: str, **fields: Any) -> Service:
-        """A user's update, as the API writes it; tried again when a loop wrote meanwhile."""
+        """A user's update, as the API writes it."""
+
+        def update(old: Service) -> Service:
+            spec, tasks = replace(old.spec, **fields), self.state.tasks_of_service(name)
+            image = self._image(spec) if transitions.resolves_image(old, spec) else None
+            return transitions.updated(old, spec, tasks, self.clock.now(), image=image)
+
+        return await self._write(name, update)
+
+    async def act(self, name: str, action: str) -> Service:
+        """A user's "pause", "promote", "rollback:3", …, as the API writes it."""
+        return await self._write(
+            name, lambda old: acted(self.state, old, parse_action(action), self.clock.now())[0]
+        )
+
+    async def _write(self, name: str, transition: Callable[[Service], Service]) -> Service:
+        """Tried again when a loop wrote meanwhile."""
         for _ in range(TRIES_MAX):
             old = self.state.services[name]
-            new = replace(
-                old,
-                spec=replace(old.spec, **fields),
-                previous_spec=old.spec,
-                previous_spec_version=old.spec_version,
-                update_status=None,
-            )
+            new = transition(old)
             with suppress(StaleVersionError):
-                await self.store.propose([Update(object=new)])
+                await self.store.propose(changes_of(self.state, old, new, self.clock.now()))
                 return new
         raise AssertionError(f"{name} is never at rest")
+
+    def _image(self, spec: ServiceSpec) -> PinnedImage:
+        image = image_of(spec)
+        if image == "missing" and self.knows_missing_images:
+            return PinnedImage(missing="No such image: missing")
+        return PinnedImage(digest=self.tags.get(image, ""))
 
     async def add_node(self, name: str, *, hostname: str = "") -> None:
         new = replace(node(hostname or name, features=self._features), id=name)
@@ -172,12 +200,19 @@ Behaviour = Callable[[Task, float], tuple[TaskState | None, float | None]]
 """What an agent sees of a task next, and when to look again; it is asked only while its node is ready."""
 
 
+def container_of(task: Task) -> ContainerSpec:
+    """The task's container, with the image that its tag was resolved to."""
+    container = task.spec.container_spec or ContainerSpec()
+    return replace(container, image=task.image_digest) if task.image_digest else container
+
+
 def steady(task: Task, now: float) -> tuple[TaskState | None, float | None]:
     """What the image says: ``missing`` is no image, ``crash:N`` fails after N seconds, ``exit:N`` completes,
     ``slow:N`` stops N seconds after it is told, ``hang`` never gets ready, ``late:N`` can be pulled N seconds after its
-    task was made, ``private`` only with the credentials ``good``, ``only-on:n1`` only on that node; all else runs.
+    task was made, ``private`` only with the credentials ``good``, ``only-on:n1`` only on that node,
+    ``starts:N`` is healthy after N seconds, ``unhealthy:N`` fails then instead; all else runs.
     """
-    container = task.spec.container_spec or ContainerSpec()
+    container = container_of(task)
     word, _, number = container.image.partition(":")
     state = task.status.state
     if task.desired_state >= S.SHUTDOWN:
@@ -191,6 +226,9 @@ def steady(task: Task, now: float) -> tuple[TaskState | None, float | None]:
         return _prepare(task, container, now)
     if state == S.READY and task.desired_state < S.RUNNING:
         return None, None
+    if state == S.STARTING and word in ("starts", "unhealthy"):
+        until = task.status.applied_at + float(number)
+        return (None, until) if now < until else (S.RUNNING if word == "starts" else S.FAILED, now)
     return _WALK[_WALK.index(state) + 1], now
 
 

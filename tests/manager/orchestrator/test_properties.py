@@ -10,7 +10,6 @@ from common.model.service import Replicated, Service
 from common.model.task import Task, TaskState
 from manager.orchestrator import constraint_enforcer, global_services, replicated, task_reaper
 from manager.orchestrator.constraint_enforcer import NodeView
-from manager.orchestrator.global_services import GlobalView
 from manager.orchestrator.restart import is_settled
 from manager.orchestrator.slots import ServiceView, by_number, has_ended
 from manager.orchestrator.task_reaper import HistoryView
@@ -56,12 +55,10 @@ def deciding(new_id: NewId) -> Decide:
 
 def deciding_globally(new_id: NewId) -> Decide:
     def decide(state: State) -> Verdict:
-        view = GlobalView(
+        view = ServiceView(
             service=state.services["web"],
             tasks=state.tasks_of_service("web"),
             nodes=state.nodes,
-            node_ids=state.nodes,
-            is_whole=True,
         )
         return global_services.decide(view, NOW, new_id)
 

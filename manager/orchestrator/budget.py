@@ -1,0 +1,326 @@
+"""The replacement budget: updates, drains and rebalancing together replace ``parallelism`` tasks at a time.
+
+A replacement has three steps. The successor is created beside the old task. The old task stops once the successor is
+prepared (``stop-first``) or runs (``start-first``). The slot is free again when the successor runs. A successor whose
+reason has gone is cancelled, and the old task stays.
+"""
+
+from collections import Counter
+from collections.abc import Collection, Iterable, Iterator, Sequence
+from dataclasses import replace
+from heapq import nsmallest
+from math import inf
+
+from common.model.node import Availability, NodeState
+from common.model.policies import UpdateOrder
+from common.model.service import Outcome
+from common.model.task import ReplaceReason, Task, TaskState
+from common.revisions import awaits_promotion, current_revision, is_paused, is_under_way
+from common.rollout_labels import drain_started_at
+from manager.orchestrator.node_loss import is_leaving
+from manager.orchestrator.restart import start_at
+from manager.orchestrator.slots import (
+    ServiceView,
+    ended_by_itself,
+    has_ended,
+    is_running,
+    is_unschedulable,
+    was_assigned,
+)
+from manager.orchestrator.steps import (
+    clear_move,
+    create_successor,
+    is_wanted_beside,
+    reason_beside,
+    starts_first,
+    stop,
+    stop_and_fill,
+)
+from manager.orchestrator.tasks import is_allocated, is_of_failed_revision, update_config
+from manager.orchestrator.trials import Trial, deadline_after, deadline_of, reason_of
+from manager.store.verdict import NewId, Verdict, merged, soonest
+
+TAKEN_PER_LOOK_MAX = 500
+"""The most replacements started per reconciliation, to keep it short; the next one follows at once."""
+
+UPDATE, DRAIN, REBALANCE = ReplaceReason.UPDATE, ReplaceReason.DRAIN, ReplaceReason.REBALANCE
+Key = tuple[int, str]
+_NOTHING = Verdict()
+
+
+def spend(
+    view: ServiceView, trials: Sequence[Trial], busy: Collection[Key], now: float, new_id: NewId
+) -> tuple[Verdict, set[Key]]:
+    """The next steps of all replacements of a service, and the slots that they change.
+
+    Args:
+        view: the service.
+        trials: its slots; those that need no attention may be left out.
+        busy: slots that another decision of this round changes.
+        now: the time.
+        new_id: draws the ids of new tasks.
+    """
+    budget = _Budget(view, trials, now)
+    steps: dict[Key, Verdict] = {}
+    for trial in trials:
+        if trial.slot.key not in busy and (step := budget.next_step(trial)) is not _NOTHING:
+            steps[trial.slot.key] = step
+    changed = {key for key, step in steps.items() if step.changes}
+    free = [trial for trial in trials if trial.slot.key not in changed]
+    for trial, reason in budget.admitted(free, busy):
+        steps[trial.slot.key] = _start(trial, reason, view, now, new_id)
+        changed.add(trial.slot.key)
+    verdict = merged(steps.values())
+    again = now if changed or (busy and budget.has_waiting) else None
+    at = soonest(verdict.look_again_at, again, budget.frees_at if budget.has_waiting else None)
+    return replace(verdict, look_again_at=at), changed
+
+
+def may_update(view: ServiceView) -> bool:
+    """Whether outdated tasks are replaced now: by a rollout, or afterwards on a node that it had to skip."""
+    service = view.service
+    has_ended_well = current_revision(service).outcome is not Outcome.PENDING
+    return (
+        is_allocated(service)
+        and not is_paused(service)
+        and (is_under_way(service) or has_ended_well)
+    )
+
+
+def awaits_update(trial: Trial, view: ServiceView) -> bool:
+    """Whether the slot is outdated, and the current revision is neither on its way there nor given up."""
+    if not trial.is_outdated or trial.failure is not None:
+        return False
+    return (
+        trial.successor is None
+        or reason_beside(trial.successor, trial.incumbent, view) is not UPDATE
+    )
+
+
+def waits_for_move(trial: Trial, view: ServiceView) -> bool:
+    """Whether the slot is left to the move of its volume."""
+    wanted = trial.slot.wanted if view.volumes is not None else ()
+    return any(view.holds(task) and view.misplacement(task) for task in wanted)
+
+
+def displaced(trials: Iterable[Trial], view: ServiceView) -> int:
+    """How many more slots are without a node than before the update.
+
+    Only the number counts: if there is room for only some replicas, a new task may take the room of another slot.
+    """
+    version, without, gained = current_revision(view.service).version, 0, 0
+    for trial in trials:
+        task = trial.incumbent
+        if trial.successor is None and task.spec_version == version:
+            without += reason_of(task) is UPDATE and is_unschedulable(task)
+            gained += was_assigned(task) and not trial.was_updated
+    return max(0, without - gained)
+
+
+class _Budget:
+    """The replacements that are in flight, and those that may start."""
+
+    def __init__(self, view: ServiceView, trials: Sequence[Trial], now: float) -> None:
+        self._view, self._trials, self._now = view, trials, now
+        self._config = update_config(view.service)
+        self._limit = self._config.parallelism or inf
+        self._is_canary_phase = awaits_promotion(view.service)
+        self._may_update = may_update(view)
+        self._in_flight = 0
+        self._stuck: Counter[ReplaceReason] = Counter()
+        """Successors without a node. They hold up only replacements for the same reason."""
+        self._down = self._stuck[UPDATE] = displaced(trials, view)
+        """Slots in which a replacement has stopped the old task, and the new one does not run yet."""
+        self._delayed = 0
+        """Slots that were updated less than the update's delay ago."""
+        self.frees_at: float | None = None
+        """When time alone frees a part of the budget."""
+        self.has_waiting = False
+        for trial in trials:
+            self._count(trial)
+
+    def _count(self, trial: Trial) -> None:
+        if trial.was_updated and self._config.delay_seconds and trial.arrived_at is not None:
+            self._delayed += self._lasts(trial.arrived_at + self._config.delay_seconds)
+        task, is_alone = trial.newest, trial.successor is None
+        reason = reason_of(task) if is_alone else reason_beside(task, trial.incumbent, self._view)
+        if reason is None or not self._is_in_flight(trial, reason):
+            return
+        if is_unschedulable(task) and not task.status.needs_predecessor_stopped:
+            self._stuck[reason] += not (is_alone and reason is UPDATE)  # these are displaced
+        else:
+            self._in_flight += 1
+            self._down += is_alone
+
+    def _is_in_flight(self, trial: Trial, reason: ReplaceReason) -> bool:
+        task, view = trial.newest, self._view
+        if not trial.slot.wanted or (trial.successor is None and is_running(task)):
+            return False
+        if reason is not UPDATE:
+            since = task.replacement.started_at if task.replacement else task.created_at
+            return self._lasts(deadline_after(since, view))
+        is_canary = self._is_canary_phase and trial.successor is not None
+        if trial.failure is not None or is_canary or view.is_dirty(task):
+            return False
+        if is_running(task) or view.waits_for or view.moved_at(self._now) == self._now:
+            return True
+        return self._lasts(deadline_of(task, trial.slot, view))
+
+    def _lasts(self, until: float) -> bool:
+        if until > self._now:
+            self.frees_at = soonest(self.frees_at, until)
+        return until > self._now
+
+    # ------------------------------------------------------------------- replacements in flight
+
+    def next_step(self, trial: Trial) -> Verdict:
+        """Cancels a successor, or stops the task that it replaces."""
+        old, new, view = trial.incumbent, trial.successor, self._view
+        if new is None:
+            is_void = old.move_to and trial.slot.wanted and not _can_move(old, view)
+            return Verdict(changes=clear_move(old)) if is_void else _NOTHING
+        if not is_wanted_beside(new, old, view, self._now):
+            if is_running(new) and not is_running(old):
+                return Verdict(changes=stop((old,), view))
+            return Verdict(changes=(*stop((new,), view), *clear_move(old, new)))
+        if self._is_canary_phase and reason_beside(new, old, view) is UPDATE:
+            return _NOTHING
+        if is_running(new):
+            return Verdict(changes=stop((old,), view))
+        return self._stop_before_start(trial, old, new)
+
+    def _stop_before_start(self, trial: Trial, old: Task, new: Task) -> Verdict:
+        view = self._view
+        if view.waits_for or not _is_ready_for_stop(old, new, view):
+            return _NOTHING
+        if (start := start_at(new, trial.slot.past, view.nodes, self._now)) > self._now:
+            return Verdict(look_again_at=start)
+        if is_running(old) and self._down >= self._limit:
+            self.has_waiting = True
+            return _NOTHING
+        self._down += 1
+        return Verdict(changes=stop((old,), view))
+
+    # ------------------------------------------------------------------------- new replacements
+
+    def admitted(
+        self, trials: Iterable[Trial], busy: Collection[Key]
+    ) -> Iterator[tuple[Trial, ReplaceReason]]:
+        """The slots whose replacement starts now, the most urgent first."""
+        waiting = [(trial, reasons) for trial in trials if (reasons := self._reasons(trial))]
+        self.has_waiting |= bool(waiting)
+        canaries = self._missing_canaries()
+        for trial, reasons in nsmallest(TAKEN_PER_LOOK_MAX, waiting, key=self._urgency):
+            reason = next((one for one in reasons if self._has_room(trial, one, canaries)), None)
+            if reason is None:
+                continue
+            if reason is UPDATE and self._is_canary_phase:
+                canaries -= 1
+            elif not _has_no_node(trial):
+                self._in_flight += 1
+            if trial.slot.key not in busy:  # else its turn is kept for the next look
+                yield trial, reason
+
+    def _reasons(self, trial: Trial) -> tuple[ReplaceReason, ...]:
+        """The reasons for which the slot's task is to be replaced, the preferred one first."""
+        old, new, view = trial.incumbent, trial.successor, self._view
+        is_drained = bool(trial.slot.wanted) and is_leaving(old, view, self._now)
+        updates = (
+            self._may_update
+            and awaits_update(trial, view)
+            and not waits_for_move(trial, view)
+            and not (is_drained and (trial.is_tried or self._is_canary_phase))
+        )
+        if new is not None:  # an update may be what lets a drained task run elsewhere
+            return (UPDATE,) if updates and is_unschedulable(new) else ()
+        reasons = (UPDATE,) if updates else ()
+        if is_drained:
+            return (*reasons, DRAIN) if _can_be_drained(trial, view) else reasons
+        is_moved = old.move_to and trial.slot.wanted and not trial.is_outdated
+        return (REBALANCE,) if is_moved else reasons
+
+    def _has_room(self, trial: Trial, reason: ReplaceReason, canaries: int) -> bool:
+        if reason is UPDATE and self._is_canary_phase:
+            return canaries > 0
+        if _has_no_node(trial):
+            return True  # replacing it takes nothing away
+        used = self._in_flight + self._stuck[reason] + (self._delayed if reason is UPDATE else 0)
+        return used < self._limit
+
+    def _missing_canaries(self) -> int:
+        if not self._is_canary_phase:
+            return 0
+        service = self._view.service
+        number = current_revision(service).number
+        present = sum(trial.newest.revision == number or trial.is_tried for trial in self._trials)
+        return service.rollout.canaries - present
+
+    def _urgency(self, waiting: tuple[Trial, tuple[ReplaceReason, ...]]) -> tuple[int, Key]:
+        """Slots that serve nothing first, then drains, which have a deadline. Canaries prefer slots that run."""
+        trial, reasons = waiting
+        old, view = trial.incumbent, self._view
+        node = view.node_of(old)
+        if node is not None and node.status.state is NodeState.DOWN:
+            rank = 4
+        elif not is_running(old) or is_of_failed_revision(old, view.service):
+            rank = 3 if self._is_canary_phase else -_has_no_node(trial)
+        else:
+            rank = 1 if DRAIN in reasons else 2
+        return rank, trial.slot.key
+
+
+def needs_its_place(old: Task, new: Task) -> bool:
+    """Whether the successor cannot start while the old task runs: for its ports, resources or volumes."""
+    if new.status.state is TaskState.READY:
+        return new.waits_for_writers and old.id in new.status.err
+    return is_unschedulable(new) and new.status.needs_predecessor_stopped
+
+
+def _is_ready_for_stop(old: Task, new: Task, view: ServiceView) -> bool:
+    """Whether the old task has to stop for the successor to start. It stays if the image is known to be missing."""
+    if new.status.state is TaskState.READY:
+        return not starts_first(new, view) or needs_its_place(old, new) or not is_running(old)
+    return needs_its_place(old, new) and not current_revision(view.service).image.missing
+
+
+def _has_no_node(trial: Trial) -> bool:
+    wanted = trial.slot.wanted
+    return bool(wanted) and all(map(is_unschedulable, wanted))
+
+
+def _can_move(task: Task, view: ServiceView) -> bool:
+    """Whether the move that a rebalance has planned is still possible."""
+    node = view.nodes.get(task.move_to)
+    is_open = node is not None and (node.status.state, node.spec.availability) == (
+        NodeState.READY,
+        Availability.ACTIVE,
+    )
+    is_settled = not is_under_way(view.service) and not is_paused(view.service)
+    return is_open and is_settled and not has_ended(task) and not view.is_dirty(task)
+
+
+def _can_be_drained(trial: Trial, view: ServiceView) -> bool:
+    """Whether the task's revision can run elsewhere, and the restart policy has not given that up in this drain."""
+    old = trial.incumbent
+    node = view.node_of(old)
+    since = 0.0 if node is None else drain_started_at(node)
+    has_failed = any(
+        reason_of(task) is DRAIN and ended_by_itself(task) and task.created_at >= since
+        for task in trial.slot.past
+        if task.replacement is not None and task.replacement.task_id == old.id
+    )
+    return not has_failed and (not view.is_dirty(old) or view.can_run(old.spec))
+
+
+def _start(
+    trial: Trial, reason: ReplaceReason, view: ServiceView, now: float, new_id: NewId
+) -> Verdict:
+    """Creates the successor. A slot whose task does not run is filled at once."""
+    slot, old = trial.slot, trial.incumbent
+    if reason is UPDATE and not (slot.wanted and is_running(old)):
+        return stop_and_fill(slot, slot.wanted, view, now, new_id, updates=old)
+    is_canary = reason is UPDATE and awaits_promotion(view.service)
+    order = UpdateOrder.START_FIRST if is_canary else update_config(view.service).order
+    created = create_successor(old, reason, order, view, now, new_id)
+    cancelled = stop(filter(None, (trial.successor,)), view)
+    return replace(created, changes=(*cancelled, *created.changes))

@@ -1,0 +1,267 @@
+"""Judges the rollout of the current revision: when it starts, fails, is promoted and completes.
+
+Replicas that had no node before it do not hold it up.
+"""
+
+from collections.abc import Collection, Iterable, Sequence
+from dataclasses import replace
+
+from common.model.policies import FailureAction
+from common.model.service import Outcome, Service, UpdateState
+from common.model.task import ReplaceReason, Task, TaskState, was_refused
+from common.revisions import (
+    awaits_promotion,
+    current_revision,
+    is_under_way,
+    last_good_revision,
+    spec_of,
+)
+from manager.orchestrator import transitions
+from manager.orchestrator.budget import (
+    Key,
+    awaits_update,
+    displaced,
+    needs_its_place,
+    spend,
+    waits_for_move,
+)
+from manager.orchestrator.slots import (
+    ServiceView,
+    Slot,
+    has_failed,
+    is_running,
+    is_unschedulable,
+    is_wanted,
+    was_assigned,
+)
+from manager.orchestrator.tasks import (
+    configured_monitor_seconds,
+    is_allocated,
+    monitor_seconds,
+    update_config,
+)
+from manager.orchestrator.trials import (
+    Trial,
+    deadline_after,
+    deadline_of,
+    reason_of,
+    trials_of,
+)
+from manager.store.changes import Update
+from manager.store.verdict import NEVER, NewId, Verdict, merged
+
+
+def advance(
+    view: ServiceView, slots: Iterable[Slot], busy: Collection[Key], now: float, new_id: NewId
+) -> Verdict:
+    """The next steps of the service's rollout, and of its other replacements.
+
+    Args:
+        view: the service.
+        slots: the slots that it keeps. Steady ones may be left out, unless a rollout is under way.
+        busy: slots that another decision of this round changes.
+        now: the time.
+        new_id: draws the ids of new tasks.
+    """
+    trials = trials_of(slots, view)
+    if _starts(view, trials):
+        return _stored(transitions.started(view.service, now))
+    steps, changed = spend(view, trials, busy, now, new_id)
+    if not is_under_way(view.service):
+        return steps
+    judged = _Rollout(view, trials, {*busy, *changed}, now).judge()
+    return judged if judged.changes else merged([steps, judged])
+
+
+def _starts(view: ServiceView, trials: Sequence[Trial]) -> bool:
+    service = view.service
+    if (
+        service.update_status is not None
+        or current_revision(service).outcome is not Outcome.PENDING
+    ):
+        return False
+    return any(trial.is_outdated for trial in trials)
+
+
+def _stored(service: Service) -> Verdict:
+    return Verdict(changes=(Update(object=service),))
+
+
+class _Rollout:
+    """One look at a rollout that is under way."""
+
+    def __init__(
+        self, view: ServiceView, trials: Sequence[Trial], busy: Collection[Key], now: float
+    ) -> None:
+        self._view, self._trials, self._busy, self._now = view, trials, busy, now
+        self._service = view.service
+        self._config = update_config(view.service)
+        self._is_canary_phase = awaits_promotion(view.service)
+        self._waiting = [trial for trial in trials if awaits_update(trial, view)]
+        self._coming = self._not_arrived()
+
+    def judge(self) -> Verdict:
+        """The service to store, or when to look again."""
+        misplaced = self._misplacement()
+        due, overdue = self._deadline(misplaced)
+        cause = self._failure() or overdue
+        if cause and (
+            self._is_canary_phase or self._config.failure_action != FailureAction.CONTINUE
+        ):
+            return self._fail(cause)
+        if misplaced != self._service.rollout.waits_for:
+            return _stored(_waiting_for(self._service, misplaced))
+        if self._is_canary_phase:
+            return merged([self._judge_canaries(), Verdict(look_again_at=due)])
+        is_open = due is not None or self._busy or not is_allocated(self._service)
+        if is_open or (self._waiting and not (overdue and self._is_blocked())):
+            return Verdict(look_again_at=due)
+        arrivals = (trial.arrived_at for trial in self._trials)
+        watched = max(filter(None, arrivals), default=-NEVER) + monitor_seconds(self._config)
+        if watched > self._now:
+            return Verdict(look_again_at=watched)
+        return _stored(transitions.completed(self._service, self._now, cause))
+
+    def _not_arrived(self) -> list[Trial]:
+        """The slots whose new task neither runs nor has failed."""
+        coming = [
+            trial
+            for trial in self._trials
+            if trial.slot.wanted
+            and trial.arrived_at is None
+            and not self._view.is_dirty(trial.newest)
+        ]
+        if not any(map(is_running, self._view.tasks)):
+            return coming
+        keeps_all = displaced(self._trials, self._view) == 0
+        return [trial for trial in coming if not _had_no_room(trial, keeps_all=keeps_all)]
+
+    # ----------------------------------------------------------------------------------- failures
+
+    def _failure(self) -> str:
+        """The cause, if the failures exceed the maximum failure ratio. Canaries tolerate none."""
+        failed = [trial.failure for trial in self._trials if trial.failure is not None]
+        ratio = self._config.max_failure_ratio
+        if self._is_canary_phase:
+            failed, ratio = [*failed, *self._failed_canaries()], -1.0
+        concerned = sum(trial.is_tried or trial.is_outdated for trial in self._trials)
+        if failed and len(failed) / concerned > ratio:
+            task = max(failed, key=lambda task: (task.status.applied_at, task.id))
+            cause = f"due to failure or early termination of task {task.id}"
+            return f"{cause}: {task.status.err}" if task.status.err else cause
+        return next(filter(None, map(self._obstacle, self._coming)), "")
+
+    def _failed_canaries(self) -> Iterable[Task]:
+        """Canaries are monitored until their promotion."""
+        version = current_revision(self._service).version
+        tasks = (task for trial in self._trials if trial.is_tried for task in trial.slot.tasks)
+        own = (task for task in tasks if task.spec_version == version)
+        return (task for task in own if has_failed(task) and not was_refused(task))
+
+    def _obstacle(self, trial: Trial) -> str:
+        """Why a successor can never start, if it needs the place of a task that must keep running."""
+        old, new = trial.incumbent, trial.successor
+        if new is None or not needs_its_place(old, new):
+            return ""
+        if self._is_canary_phase:
+            return f"due to canary {new.id}, which cannot run beside the old task: {new.status.err}"
+        missing = current_revision(self._service).image.missing
+        return f"due to a missing image: {missing}" if missing and not was_assigned(new) else ""
+
+    def _fail(self, cause: str) -> Verdict:
+        service, view = self._service, self._view
+        good = last_good_revision(service)
+        spec = None if good is None else spec_of(service, good)
+        # The store accepts the previous spec even if its secrets are gone; old tasks may still run with them.
+        can_return = spec is not None and (
+            spec == service.previous_spec or view.can_run(spec.task_template)
+        )
+        rolls_back = self._config.failure_action == FailureAction.ROLLBACK and can_return
+        return _stored(
+            transitions.failed(service, view.tasks, self._now, cause, rolls_back=rolls_back)
+        )
+
+    # ----------------------------------------------------------------------------------- deadline
+
+    def _deadline(self, misplaced: str) -> tuple[float | None, str]:
+        """When the next thing that the rollout waits for is overdue, and the cause if one is."""
+        view, now = self._view, self._now
+        waits = [(deadline_of(trial.newest, trial.slot, view), trial) for trial in self._coming]
+        stalls = misplaced or ("" if is_allocated(self._service) else self._service.endpoint.err)
+        deadlines: list[tuple[float, Trial | None]] = [*waits]
+        if stalls:
+            arrivals = filter(None, (trial.arrived_at for trial in self._trials))
+            last = max(arrivals, default=0.0) + self._config.delay_seconds
+            deadlines.append((deadline_after(last, view), None))
+        if not deadlines:
+            return None, ""
+        extended = deadline_after(now if view.waits_for_update else view.moved_at(now), view)
+        moments = [
+            (max(at, extended, now + 1 if trial and trial.slot.key in self._busy else 0.0), trial)
+            for at, trial in deadlines
+        ]
+        late = [trial for at, trial in moments if at <= now]
+        due = min((at for at, _ in moments if at > now), default=None)
+        if not late:
+            return due, ""
+        why = stalls if late[0] is None else _why_late(late[0].newest, view)
+        return due, f"due to no progress for {view.deadline_seconds:g} seconds: {why}"
+
+    def _is_blocked(self) -> bool:
+        """Whether no slot that is still outdated can be updated."""
+        return all(waits_for_move(trial, self._view) for trial in self._waiting)
+
+    def _misplacement(self) -> str:
+        """Why a volume keeps a task on a node that the new constraints exclude; "" if none does."""
+        view = self._view
+        if view.volumes is None:
+            return ""
+        return next(filter(None, map(view.misplacement, filter(is_wanted, view.tasks))), "")
+
+    # ----------------------------------------------------------------------------------- canaries
+
+    def _judge_canaries(self) -> Verdict:
+        """Records when the canaries are ready, and promotes them after the configured time."""
+        service, rollout, now = self._service, self._service.rollout, self._now
+        number = current_revision(service).number
+        canaries = [one.newest for one in self._trials if one.newest.revision == number]
+        is_full = len(canaries) >= rollout.canaries or not self._waiting
+        are_up = is_full and all(task.running_at and is_running(task) for task in canaries)
+        since = max((task.running_at for task in canaries), default=rollout.started_at)
+        ready_at = since + configured_monitor_seconds(self._config)
+        is_ready = are_up and ready_at <= now
+        if is_ready != bool(rollout.canaries_ready_at):
+            changed = replace(rollout, canaries_ready_at=now if is_ready else 0.0)
+            return _stored(replace(service, rollout=changed))
+        if not is_ready or rollout.promote_after_seconds is None:
+            return Verdict(look_again_at=ready_at if are_up and not is_ready else None)
+        promote_at = since + rollout.promote_after_seconds
+        if promote_at > now:
+            return Verdict(look_again_at=promote_at)
+        return _stored(transitions.promoted(service, now))
+
+
+def _had_no_room(trial: Trial, *, keeps_all: bool) -> bool:
+    """Whether a slot is without a node as before the update, or has only given its room to such a slot."""
+    task = trial.newest
+    if trial.successor is not None or not is_unschedulable(task):
+        return False
+    return keeps_all or reason_of(task) is not ReplaceReason.UPDATE
+
+
+def _why_late(task: Task, view: ServiceView) -> str:
+    waits = view.waits_for if task.desired_state is TaskState.READY else ""
+    state = f"task {task.id} is {task.status.state.name.lower()}"
+    detail = task.status.err or waits
+    if task.status.state is TaskState.STARTING and not detail:
+        detail = "it is not healthy yet"
+    return f"{state}: {detail}" if detail else state
+
+
+def _waiting_for(service: Service, what: str) -> Service:
+    """Tells clients which volume the update waits for."""
+    status = service.update_status
+    if status is not None and status.state is UpdateState.UPDATING:
+        message = f"{transitions.IN_PROGRESS}: {what}" if what else transitions.IN_PROGRESS
+        status = replace(status, message=message)
+    return replace(service, update_status=status, rollout=replace(service.rollout, waits_for=what))

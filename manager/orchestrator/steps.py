@@ -1,0 +1,240 @@
+"""The steps in one slot that all decisions share: stopping tasks, and creating the next one from the right revision."""
+
+from collections.abc import Iterable
+from dataclasses import replace
+
+from common.model.policies import UpdateOrder
+from common.model.service import Outcome
+from common.model.task import Replacement, ReplaceReason, Task, TaskState
+from common.revisions import (
+    awaits_promotion,
+    current_revision,
+    is_paused,
+    is_rollback,
+    is_under_way,
+    last_good_revision,
+    spec_of,
+)
+from common.volume_labels import keeps_anonymous_volumes
+from manager.orchestrator.node_loss import is_leaving, why_stopped
+from manager.orchestrator.restart import start_at
+from manager.orchestrator.slots import (
+    ServiceView,
+    Slot,
+    has_ended,
+    is_running,
+    is_unschedulable,
+    was_assigned,
+)
+from manager.orchestrator.tasks import (
+    has_image,
+    is_of_failed_revision,
+    new_task,
+    update_order,
+    with_revision_of,
+)
+from manager.store.changes import Change, Create, SetDesiredState, Update
+from manager.store.verdict import NEVER, NewId, Verdict
+
+UPDATE, DRAIN, REBALANCE = ReplaceReason.UPDATE, ReplaceReason.DRAIN, ReplaceReason.REBALANCE
+
+
+def stop(tasks: Iterable[Task], view: ServiceView) -> tuple[Change, ...]:
+    """Stops tasks, and keeps them in the history."""
+    return tuple(
+        SetDesiredState(
+            task_id=task.id,
+            state=TaskState.SHUTDOWN,
+            why=view.eviction(task) or why_stopped(task, view.service, view.node_of(task)),
+        )
+        for task in tasks
+    )
+
+
+def remove(tasks: Iterable[Task]) -> tuple[Change, ...]:
+    """Stops and deletes tasks."""
+    return tuple(
+        SetDesiredState(task_id=task.id, state=TaskState.REMOVE)
+        for task in tasks
+        if task.desired_state < TaskState.REMOVE
+    )
+
+
+def clear_move(old: Task, successor: Task | None = None) -> tuple[Change, ...]:
+    """Gives up the move that a rebalance has planned, unless the successor was created for another reason."""
+    is_move = successor is None or successor.node_id == old.move_to
+    return (Update(object=replace(old, move_to="")),) if old.move_to and is_move else ()
+
+
+def may_run_at(task: Task, past: Iterable[Task], view: ServiceView, now: float) -> float:
+    """When a task may run; a service that waits for others is reconciled again once they are ready."""
+    return NEVER if view.waits_for else start_at(task, past, view.nodes, now)
+
+
+# ---------------------------------------------------------------------------- the slot's only task
+
+
+def start_task(slot: Slot, view: ServiceView, now: float, new_id: NewId) -> Verdict:
+    """Creates the task of an empty slot."""
+    return _created(_restart(slot, slot.last_tried, view, now, new_id), slot, view, now)
+
+
+def stop_and_fill(  # noqa: PLR0913 - one of the two keywords
+    slot: Slot,
+    tasks: tuple[Task, ...],
+    view: ServiceView,
+    now: float,
+    new_id: NewId,
+    *,
+    restarts: Task | None = None,
+    updates: Task | None = None,
+) -> Verdict:
+    """Stops tasks of a slot and creates the next one.
+
+    With ``restarts`` it has the revision of that task, and with ``updates`` the current one. With neither it has the
+    revision of a new replica.
+    """
+    stopped = tuple(replace(task, desired_state=TaskState.SHUTDOWN) for task in tasks)
+    slot = replace(slot, past=(*slot.past, *stopped))
+    if updates is None:
+        task = _restart(slot, restarts, view, now, new_id)
+    else:
+        task = _new(slot, view, now, new_id)
+        if was_assigned(updates):
+            replacement = Replacement(task_id=updates.id, reason=UPDATE, started_at=now)
+            task = replace(task, replacement=replacement)
+    created = _created(task, slot, view, now)
+    return replace(created, changes=(*stop(tasks, view), *created.changes))
+
+
+def _new(slot: Slot, view: ServiceView, now: float, new_id: NewId) -> Task:
+    return new_task(view.service, task_id=new_id(), now=now, slot=slot.number, node_id=slot.node_id)
+
+
+def _restart(slot: Slot, last: Task | None, view: ServiceView, now: float, new_id: NewId) -> Task:
+    """The task that follows one that has ended: on that one's revision until the rollout reaches the slot."""
+    service, task = view.service, _new(slot, view, now, new_id)
+    if last is not None and (unfinished := _unfinished(last, view, now)) is not None:
+        task = replace(task, replacement=unfinished)
+    if current_revision(service).outcome is Outcome.SUCCEEDED:
+        return task
+    if last is not None and not view.is_dirty(last):
+        return task
+    if last is not None and not is_of_failed_revision(last, service) and view.can_run(last.spec):
+        return with_revision_of(task, last, service)
+    good = last_good_revision(service) if _holds_back_new_replicas(view) else None
+    if good is None or not view.can_run(spec_of(service, good).task_template):
+        return task
+    return new_task(
+        service, task_id=task.id, now=now, slot=slot.number, node_id=slot.node_id, revision=good
+    )
+
+
+def _unfinished(last: Task, view: ServiceView, now: float) -> Replacement | None:
+    """The replacement that the next task continues, so that the slot counts against the budget."""
+    replacement = last.replacement
+    if replacement is not None and replacement.reason is UPDATE:
+        if not has_image(last) and not view.is_dirty(last):
+            return replacement
+    elif replacement is not None and not last.running_at:
+        return replacement
+    if is_running(last) and view.eviction(last):
+        return Replacement(task_id=last.id, reason=DRAIN, started_at=now)
+    return None
+
+
+def _holds_back_new_replicas(view: ServiceView) -> bool:
+    """Whether replicas that are added get the last good revision: scaling must not hurry a rollout."""
+    service, rollout = view.service, view.service.rollout
+    if is_rollback(service):
+        return False
+    is_unpromoted = bool(rollout.canaries) and not rollout.promoted_at
+    return is_paused(service) or is_unpromoted or (rollout.is_scaled and is_under_way(service))
+
+
+def _created(task: Task, slot: Slot, view: ServiceView, now: float) -> Verdict:
+    """Creates a task with desired state READY if it must wait, else RUNNING."""
+    has_data = view.volumes is not None or keeps_anonymous_volumes(view.service.spec.labels)
+    if has_data and task.update_order is UpdateOrder.START_FIRST:
+        task = replace(task, waits_for_writers=True)
+    start = may_run_at(task, (*slot.past, *slot.leaving), view, now)
+    if start <= now:
+        return Verdict(changes=(Create(object=task),))
+    task = replace(task, desired_state=TaskState.READY)
+    return Verdict(changes=(Create(object=task),), look_again_at=start)
+
+
+# ---------------------------------------------------------------------- a successor beside that task
+
+
+def create_successor(  # noqa: PLR0913 - the inputs of one step
+    old: Task,
+    reason: ReplaceReason,
+    order: UpdateOrder,
+    view: ServiceView,
+    now: float,
+    new_id: NewId,
+    *,
+    retries: Slot | None = None,
+) -> Verdict:
+    """Creates a task beside a running one. Only an update changes the revision.
+
+    ``retries`` is the slot, if the task follows a successor that has failed: the restart delay applies.
+    """
+    slot = retries or Slot(number=old.slot, node_id="" if old.slot else old.node_id)
+    task = _new(slot, view, now, new_id)
+    if reason is not UPDATE and view.is_dirty(old):
+        task = with_revision_of(task, old, view.service)
+    earlier = (one.replacement for one in slot.past if one.replacement is not None)
+    continued = [one for one in earlier if (one.task_id, one.reason) == (old.id, reason)]
+    task = replace(
+        task,
+        node_id=old.move_to if reason is REBALANCE else task.node_id,
+        update_order=order,
+        replacement=continued[-1]
+        if continued
+        else Replacement(task_id=old.id, reason=reason, started_at=now),
+    )
+    if order is UpdateOrder.START_FIRST:
+        return _created(task, slot, view, now)
+    return Verdict(changes=(Create(object=replace(task, desired_state=TaskState.READY)),))
+
+
+def starts_first(successor: Task, view: ServiceView) -> bool:
+    """Whether a successor runs beside the old task."""
+    return (successor.update_order or update_order(view.service)) is UpdateOrder.START_FIRST
+
+
+def reason_beside(successor: Task, old: Task, view: ServiceView) -> ReplaceReason:
+    """Why a slot has two tasks. Managers of release 0.1.0 do not record it."""
+    if successor.replacement is not None:
+        return successor.replacement.reason
+    return UPDATE if view.is_dirty(old) and not view.is_dirty(successor) else DRAIN
+
+
+def is_wanted_beside(successor: Task, old: Task, view: ServiceView, now: float) -> bool:
+    """Whether the reason for a replacement still holds."""
+    match reason_beside(successor, old, view):
+        case ReplaceReason.UPDATE:
+            return _is_update_wanted(successor, old, view, now)
+        case ReplaceReason.DRAIN:
+            is_same = successor.spec_version == old.spec_version or not (
+                view.is_dirty(old) or view.is_dirty(successor)
+            )
+            return is_same and is_leaving(old, view, now)
+        case ReplaceReason.REBALANCE:
+            is_stuck = is_unschedulable(successor) or has_ended(successor)
+            since = successor.replacement.started_at if successor.replacement else now
+            is_late = now >= since + view.deadline_seconds and not is_running(successor)
+            return bool(old.move_to) and not (is_stuck or is_late or view.is_dirty(successor))
+
+
+def _is_update_wanted(successor: Task, old: Task, view: ServiceView, now: float) -> bool:
+    service = view.service
+    if view.is_dirty(successor) or not view.is_dirty(old):
+        return False
+    outcome = current_revision(service).outcome
+    if is_paused(service):  # canaries stay through a pause that a user has asked for
+        return outcome is Outcome.PENDING and awaits_promotion(service) and is_running(successor)
+    blocks_drain = is_unschedulable(successor) and is_leaving(old, view, now)
+    return not (blocks_drain and outcome is Outcome.PENDING)

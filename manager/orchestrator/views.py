@@ -1,0 +1,69 @@
+"""Builds the view of a service from the store, for the loops of replicated and global services."""
+
+import re
+from functools import partial
+
+from common.model.service import Service
+from common.model.task import TaskSpec
+from manager.orchestrator.dependencies import WaitingServices, waits_for, waits_for_update
+from manager.orchestrator.node_loss import takes_no_tasks
+from manager.orchestrator.slots import ServiceView, is_wanted
+from manager.store.indexes import dependencies_of
+from manager.store.state import State
+from manager.volumes.placed_tasks import placed_tasks
+
+_NETWORK_ID = re.compile(r"[0-9a-z]{25}")
+"""Other targets are names of node-local networks."""
+
+
+class ServiceViews:
+    """Notes which services wait for others, and since when this manager leads."""
+
+    def __init__(self) -> None:
+        self.waiting = WaitingServices()
+        self._leads_since: float | None = None
+
+    def clear(self) -> None:
+        """Forgets what services wait for."""
+        self.waiting.clear()
+
+    def of(self, state: State, service: Service, now: float) -> ServiceView:
+        """The view of a service with all of its tasks."""
+        if self._leads_since is None:
+            self._leads_since = now
+        reason = waits_for(service, state.service_named, state.tasks_of_service)
+        self.waiting.note(service.id, dependencies_of(service) if reason else ())
+        return ServiceView(
+            service=service,
+            tasks=state.tasks_of_service(service.id),
+            nodes=state.nodes,
+            waits_for=reason,
+            waits_for_update=bool(reason) and waits_for_update(service, state.service_named),
+            volumes=placed_tasks(state, service),
+            can_run=partial(can_run, state),
+            leads_since=self._leads_since,
+        )
+
+
+def needs_budget(view: ServiceView) -> bool:
+    """Whether one of these tasks is a successor or may need one, which only a look at all slots can decide."""
+    return any(
+        task.replacement is not None
+        or task.move_to
+        or view.is_dirty(task)
+        or (task.node_id and takes_no_tasks(view.node_of(task)))
+        for task in view.tasks
+        if is_wanted(task)
+    )
+
+
+def can_run(state: State, spec: TaskSpec) -> bool:
+    """Whether the secrets, configs and networks of a task spec still exist."""
+    container = spec.container_spec
+    targets = (network.target for network in spec.networks)
+    return (
+        container is not None
+        and all(one.secret_id in state.secrets for one in container.secrets)
+        and all(one.config_id in state.configs for one in container.configs)
+        and all(one in state.networks or not _NETWORK_ID.fullmatch(one) for one in targets)
+    )
