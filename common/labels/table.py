@@ -162,7 +162,7 @@ PROMOTE_AFTER: Final = Label(
 UPDATE_ACTION: Final = Label(
     "swarmd.update.action",
     _SERVICE,
-    structured("`pause`, `resume`, `promote`, `restart` or `rollback:REVISION`"),
+    values.ACTION,
     "runs the swarmctl command of that name, for other clients; the label is not stored",
     manual="services.md#with-other-clients",
 )

@@ -4,7 +4,7 @@ import re
 from collections.abc import Callable
 from typing import Any, Final, NamedTuple
 
-from common.numbers import seconds
+from common.numbers import digits, seconds
 
 _INTEGER: Final = r"\d{1,9}"
 _CPU_SET: Final = r"\d+(-\d+)?(,\d+(-\d+)?)*"
@@ -20,6 +20,29 @@ class ValueType(NamedTuple):
     """Raises ``ValueError`` with a message for the user."""
     choices: tuple[str, ...] = ()
     """The values that its flag offers."""
+
+
+class Action(NamedTuple):
+    """A command for the rollout of a service."""
+
+    name: str
+    revision: int = 0
+    """The target of a rollback; 0: the last good one."""
+
+
+ACTIONS: Final = ("pause", "resume", "promote", "restart", "rollback")
+
+
+def parse_action(text: str) -> Action:
+    """Parses "pause" or "rollback:3"; raises ``ValueError``."""
+    name, colon, number = text.partition(":")
+    revision = digits(number) if name == "rollback" else None
+    if name not in ACTIONS or (colon and not revision):
+        raise ValueError(
+            f'invalid action "{text[:100]}": use pause, resume, promote, restart, rollback, '
+            "or rollback:N with a revision of 1 or more"
+        )
+    return Action(name, revision or 0)
 
 
 def one_of(*choices: str) -> ValueType:
@@ -97,3 +120,6 @@ INTEGER: Final = ValueType("integer", _integer)
 DURATION: Final = ValueType("duration", seconds)
 CPU_SET: Final = ValueType("CPU set, such as `0-2,4`", _cpu_set)
 CGROUP_PATH: Final = ValueType("cgroup path", _cgroup_path)
+ACTION: Final = ValueType(
+    "`pause`, `resume`, `promote`, `restart` or `rollback:REVISION`", parse_action
+)

@@ -1,8 +1,8 @@
 """``/swarmd/services/{id}/…``: the history of a service, and the commands that control its rollout."""
 
-from collections.abc import Iterator, Mapping
-from dataclasses import dataclass, replace
-from typing import Any, Final
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import replace
+from typing import Any
 
 from aiohttp import web
 
@@ -12,8 +12,9 @@ from common.engine_api.http import flag, json_response
 from common.errors import ConflictError, InvalidInputError
 from common.features import ROLLOUTS, is_enabled
 from common.labels.table import UPDATE_ACTION
+from common.labels.values import Action, parse_action
+from common.model.node import node_name
 from common.model.service import Service, ServiceSpec
-from common.numbers import digits
 from common.revisions import current_revision, last_good_revision
 from common.rollout_labels import SERVICE_LABELS
 from manager.api.interfaces import SwarmNode
@@ -23,19 +24,9 @@ from manager.api.service_checks import check_service
 from manager.api.version_check import update_in_sequence
 from manager.orchestrator import transitions
 from manager.orchestrator.spec_changes import Difference, difference
+from manager.rebalance.planner import Move, plan
 from manager.store.changes import Change, Update
 from manager.store.state import State
-
-ACTIONS: Final = ("pause", "resume", "promote", "restart", "rollback")
-
-
-@dataclass(frozen=True, slots=True)
-class Action:
-    """A command for the rollout of a service."""
-
-    name: str
-    revision: int = 0
-    """The target of a rollback; 0: the last good one."""
 
 
 class Rollouts:
@@ -55,7 +46,7 @@ class Rollouts:
         """``POST /swarmd/services/{id}/{action}``."""
         store = manager_of(self._node).store
         name, target = request.match_info["action"], request.query.get("to")
-        action = parse_action(name if target is None else f"{name}:{target}")
+        action = _action(name if target is None else f"{name}:{target}")
         require_feature(store.state, f"service {name}")
         answer: dict[str, Any] = {}
 
@@ -69,21 +60,36 @@ class Rollouts:
         await update_in_sequence(store, decide)
         return json_response(answer)
 
+    async def rebalance(self, request: web.Request) -> web.Response:
+        """``POST /swarmd/services/{id}/rebalance``."""
+        store = manager_of(self._node).store
+        require_feature(store.state, "service rebalance")
+        is_dry_run = flag(request, "dry-run")
+        answer: dict[str, Any] = {}
 
-def parse_action(text: str) -> Action:
-    """Parses "pause" or "rollback:3".
+        def decide() -> Sequence[Change]:
+            found = plan(store.state, store.state.find_service(request.match_info["id"]))
+            moves = [_move(store.state, move) for move in found.moves]
+            answer.update(Moves=moves, Reason=found.reason)
+            return () if is_dry_run else found.changes
 
-    Raises:
-        InvalidInputError: it is no action.
-    """
-    name, colon, number = text.partition(":")
-    revision = digits(number) if name == "rollback" else None
-    if name not in ACTIONS or (colon and not revision):
-        raise InvalidInputError(
-            f'invalid action "{text[:100]}"',
-            hint="use pause, resume, promote, restart, or rollback:N with a revision of 1 or more",
-        )
-    return Action(name, revision or 0)
+        await update_in_sequence(store, decide)
+        return json_response(answer)
+
+
+def _move(state: State, move: Move) -> dict[str, Any]:
+    source, target = (
+        node_name(state.nodes[node_id]) if node_id in state.nodes else node_id
+        for node_id in (move.task.node_id, move.node_id)
+    )
+    return {"TaskID": move.task.id, "Slot": move.task.slot, "From": source, "To": target}
+
+
+def _action(text: str) -> Action:
+    try:
+        return parse_action(text)
+    except ValueError as error:
+        raise InvalidInputError(str(error)) from None
 
 
 def split_action(spec: ServiceSpec, service: Service) -> Action | None:
@@ -95,7 +101,7 @@ def split_action(spec: ServiceSpec, service: Service) -> Action | None:
     text = spec.labels.get(UPDATE_ACTION.name)
     if text is None:
         return None
-    action = parse_action(text)
+    action = _action(text)
     labels = {key: value for key, value in spec.labels.items() if key != UPDATE_ACTION.name}
     if difference(service.spec, replace(spec, labels=labels)) is not Difference.NONE:
         raise InvalidInputError(

@@ -7,6 +7,7 @@ from aiohttp import web
 
 from common.clock import Clock
 from common.events import EventLog
+from common.labels.values import ACTIONS
 from manager.api.events import Events
 from manager.api.images import Images
 from manager.api.interfaces import LocalEngine, SwarmNode
@@ -16,7 +17,7 @@ from manager.api.network_verify import NetworkVerify
 from manager.api.networks import Networks
 from manager.api.nodes import Nodes
 from manager.api.problems import Problems
-from manager.api.rollouts import ACTIONS, Rollouts
+from manager.api.rollouts import Rollouts
 from manager.api.secrets_and_configs import CONFIGS, SECRETS, SecretsAndConfigs
 from manager.api.services import Services
 from manager.api.snapshots import Snapshots
@@ -92,6 +93,7 @@ def routes(
                 web.delete("/services/{id}", services.remove),
                 web.get("/services/{id}/logs", logs.of_service),
                 web.get("/swarmd/services/{id}/revisions", rollouts.revisions),
+                web.post("/swarmd/services/{id}/rebalance", rollouts.rebalance),
                 web.post(f"/swarmd/services/{{id}}/{{action:{'|'.join(ACTIONS)}}}", rollouts.act),
                 # tasks
                 web.get("/tasks", tasks.list),

@@ -28,6 +28,7 @@ from common.errors import (
 )
 from common.ids import id_source
 from common.labels.table import UPDATE_ACTION
+from common.labels.values import Action
 from common.model.node import NodeState
 from common.model.service import (
     Global,
@@ -48,7 +49,6 @@ from manager.api.parse.references import with_network_ids
 from manager.api.parse.service_spec import parse_service_spec
 from manager.api.render.objects import ServiceStatus, render_service
 from manager.api.rollouts import (
-    Action,
     acted,
     changes_of,
     check_rollout_labels,

@@ -32,7 +32,8 @@ async def update_in_sequence(store: Store, decide: Callable[[], Sequence[Change]
     """
     for _ in range(UPDATE_ATTEMPTS_MAX):
         with suppress(StaleVersionError):
-            await store.propose(decide())
+            if changes := decide():
+                await store.propose(changes)
             return
     raise out_of_sequence()
 

@@ -21,6 +21,7 @@ from manager.orchestrator.loops import (
     TaskReaperLoop,
     VerificationLoop,
 )
+from manager.rebalance.loop import RebalanceLoop
 from manager.scheduler.loop import run_scheduler
 from manager.store.store import Store
 from manager.volume_moves.loops import EvacuationLoop, GatheringLoop, MoveLoop
@@ -46,6 +47,7 @@ async def run_loops(store: Store, clock: Clock, rng: random.Random) -> Never:
         EvacuationLoop(),
         GatheringLoop(),
         MoveLoop(),
+        RebalanceLoop(),
     )
     async with asyncio.TaskGroup() as group:
         group.create_task(run_together(loops, store, clock, id_source(rng)))

@@ -71,7 +71,8 @@ def spend(
         steps[trial.slot.key] = _start(trial, reason, view, now, new_id)
         changed.add(trial.slot.key)
     verdict = merged(steps.values())
-    again = now if changed or (busy and budget.has_waiting) else None
+    is_open = any(trial.slot.key in busy and _is_unsettled(trial) for trial in trials)
+    again = now if changed or is_open or (busy and budget.has_waiting) else None
     at = soonest(verdict.look_again_at, again, budget.frees_at if budget.has_waiting else None)
     return replace(verdict, look_again_at=at), changed
 
@@ -281,6 +282,10 @@ def _is_ready_for_stop(old: Task, new: Task, view: ServiceView) -> bool:
     if new.status.state is TaskState.READY:
         return not starts_first(new, view) or needs_its_place(old, new) or not is_running(old)
     return needs_its_place(old, new) and not current_revision(view.service).image.missing
+
+
+def _is_unsettled(trial: Trial) -> bool:
+    return trial.successor is not None or trial.is_outdated
 
 
 def _has_no_node(trial: Trial) -> bool:

@@ -417,9 +417,11 @@ def _claim(draft: _Draft, change: ClaimVolume) -> None:
     was_abandoned = previous is None and change.abandons  # by another slot that shared the copy
     if (previous.node_id if previous else "") != change.previous_node_id and not was_abandoned:
         raise StaleVersionError(f"the claim on volume {change.name} has changed")
-    if previous is copy:
-        return
     stamp = {"version": draft.index, "updated_at": draft.at}
+    if previous is copy:
+        if not copy.is_created:  # refuses a deletion that was decided while no task used it
+            draft.put(changed(copy, **stamp))
+        return
     if previous is not None and change.abandons:
         left = draft.nodes.get(previous.node_id)
         if left is not None and not left.has_abandoned_volumes:

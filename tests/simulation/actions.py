@@ -14,7 +14,7 @@ from common.model.policies import (
 )
 from common.model.service import Global, Replicated, Service
 from common.model.task import TaskSpec, TaskState
-from manager.store.changes import Create, Delete
+from manager.store.changes import Delete
 from tests.support.builders import service, template
 from tests.support.world import World
 
@@ -59,7 +59,7 @@ class Chaos:
             version=0,
         )
         spec = replace(new.spec, update_config=self._config(), rollback_config=self._config())
-        await self._world.store.propose([Create(object=replace(new, spec=spec))])
+        await self._world.create(name, spec)
         return f"create {name} {spec.mode} {_image(new)}"
 
     async def change(self) -> str:

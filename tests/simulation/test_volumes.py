@@ -20,7 +20,7 @@ from common.model.service import Replicated, Service, ServiceSpec
 from common.model.task import Task, TaskSpec, TaskState
 from common.model.volume import MovePhase
 from common.volume_labels import DRAIN_VOLUMES, WAIT
-from manager.store.changes import Create, Delete
+from manager.store.changes import Delete
 from manager.volume_moves import requests, transitions
 from tests.simulation.invariants import check_settled
 from tests.simulation.test_seeds import SETTLE_SECONDS, SlowAgents, seeds
@@ -103,8 +103,7 @@ class Operator:
             task_template=TaskSpec(container_spec=container),
         )
         self._count += 1
-        new = Service(id=f"{name}{self._count}", spec=spec)
-        await self._world.store.propose([Create(object=new)])
+        await self._world.create(f"{name}{self._count}", spec)
 
     async def update(self) -> str:
         service, order = self._service(), self._rng.choice(list(UpdateOrder))

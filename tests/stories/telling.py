@@ -26,6 +26,7 @@ from common.model.task import Task, TaskState, with_registry_auth
 from common.revisions import revisions_of, spec_of
 from common.volume_labels import PIN
 from manager.orchestrator.spec_changes import image_of
+from manager.rebalance.planner import plan
 from manager.store.changes import Delete
 from tests.stories.volume_commands import VolumeCommands, mount_of
 from tests.support.builders import template
@@ -115,6 +116,13 @@ class Teller:
         except SwarmdError as error:
             return f"refused: {error}"
         return ""
+
+    async def _rebalance(self, name: str) -> str:
+        found = plan(self._world.state, self._world.state.services[name])
+        if found.changes:
+            await self._world.store.propose(found.changes)
+        moves = [f"{one.task.slot}: {one.task.node_id} to {one.node_id}" for one in found.moves]
+        return ", ".join([*moves, found.reason])
 
     async def _build(self, tag: str, image: str) -> None:
         self._world.tags[tag] = image

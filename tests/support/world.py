@@ -10,12 +10,13 @@ from typing import Any
 from common.errors import StaleVersionError
 from common.features import SUPPORTED
 from common.ids import id_source
+from common.labels.values import parse_action
 from common.model.cluster import Cluster
 from common.model.container_spec import ContainerSpec
 from common.model.node import Availability, Node, NodeState
 from common.model.service import PinnedImage, Service, ServiceSpec
 from common.model.task import Task, TaskState, TaskStatus
-from manager.api.rollouts import acted, changes_of, parse_action
+from manager.api.rollouts import acted, changes_of
 from manager.control.loop import run_loop
 from manager.control.registry import run_loops
 from manager.orchestrator import transitions

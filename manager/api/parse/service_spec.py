@@ -1,15 +1,17 @@
 """Parses and validates ``ServiceSpec``."""
 
+from collections.abc import Mapping
 from dataclasses import replace
 from typing import Any
 
 from common import depends_on
 from common.codec import encode
-from common.disconnect import check_replace, check_stop_after
+from common.disconnect import STOP_AFTER_LABEL, check_replace, check_stop_after
 from common.engine_json import parse
 from common.errors import InvalidInputError, NotImplementedHereError, TooLargeError
 from common.host_ports import LABEL as HOST_PORTS
 from common.host_ports import ports_at
+from common.labels.table import CANARY
 from common.labels.validation import check_service_labels
 from common.model.endpoint import (
     ClientAddress,
@@ -21,6 +23,7 @@ from common.model.endpoint import (
 )
 from common.model.policies import UpdateConfig
 from common.model.service import Global, GlobalJob, Mode, Replicated, ReplicatedJob, ServiceSpec
+from common.rollout_labels import canary_count
 from common.service_labels import client_address_of
 from manager.api.parse.annotations import check_name
 from manager.api.parse.raw import body_object, member, with_member
@@ -96,6 +99,7 @@ def _check(spec: ServiceSpec) -> None:
         check_stop_after(spec.labels, spec.task_template.container_spec)
         check_replace(spec.labels)
         _check_dependencies(spec)
+        _check_canaries(spec.labels)
     check_task_template(spec.task_template)
     _check_mode(spec.mode)
     for config in (spec.update_config, spec.rollback_config):
@@ -106,6 +110,14 @@ def _check(spec: ServiceSpec) -> None:
     if spec.endpoint_spec is not None:
         check_endpoint_spec(spec.endpoint_spec)
     check_host_ports(spec)
+
+
+def _check_canaries(labels: Mapping[str, str]) -> None:
+    if canary_count(labels) and STOP_AFTER_LABEL in labels:
+        raise InvalidInputError(
+            f"{CANARY.name} and {STOP_AFTER_LABEL} exclude each other",
+            hint="a canary is a second copy of a task",
+        )
 
 
 def _check_dependencies(spec: ServiceSpec) -> None:

@@ -82,13 +82,15 @@ NODES: dict[str, tuple[list[Any], str, list[str]]] = {
         "+",
         [
             "m1 | down | down",
-            "m1 | outdated | version 1.9 | upgrade this manager to enable the feature: volumes",
+            "m1 | outdated | version 1.9 | upgrade this manager to enable the features: volumes, rollouts",
         ],
     ),
     "a worker lacks a feature": (
         [Cluster(id="c", features=SUPPORTED), node("w1", features=())],
         "",
-        ["w1 | outdated | version 1.9 | upgrade this node, which lacks the feature: volumes"],
+        [
+            "w1 | outdated | version 1.9 | upgrade this node, which lacks the features: volumes, rollouts"
+        ],
     ),
     "a manager of five is lost": (
         [node("m1")],

@@ -46,7 +46,7 @@ from manager.store.changes import (
 from manager.store.replica import Replica
 from manager.store.state import State
 from manager.store.watch import Changed
-from tests.support.builders import network
+from tests.support.builders import applied, network
 
 AT = 50.0
 """When the entry under test was proposed."""
@@ -167,6 +167,7 @@ CHANGES: dict[str, tuple[tuple[StoredObject, ...], Change, Changed]] = {
                 **STAMP,
                 node_id="n1",
                 generic_resources=(GPU,),
+                progress_at=AT,
                 status=status(TaskState.ASSIGNED, "scheduler assigned task to node"),
             ),
         ),
@@ -179,6 +180,7 @@ CHANGES: dict[str, tuple[tuple[StoredObject, ...], Change, Changed]] = {
             changed(
                 task(node_id="n1"),
                 **STAMP,
+                progress_at=AT,
                 status=status(
                     TaskState.ASSIGNED, "scheduler confirmed task can run on preassigned node"
                 ),
@@ -216,7 +218,12 @@ CHANGES: dict[str, tuple[tuple[StoredObject, ...], Change, Changed]] = {
         ObserveTask(task_id="t1", node_id="n1", status=TaskStatus(state=TaskState.FAILED)),
         Changed(
             RUNNING,
-            changed(RUNNING, **STAMP, status=TaskStatus(state=TaskState.FAILED, applied_at=AT)),
+            changed(
+                RUNNING,
+                **STAMP,
+                progress_at=AT,
+                status=TaskStatus(state=TaskState.FAILED, applied_at=AT),
+            ),
         ),
     ),
     "the first observation of a running task says since when": (
@@ -229,6 +236,7 @@ CHANGES: dict[str, tuple[tuple[StoredObject, ...], Change, Changed]] = {
                 **STAMP,
                 status=TaskStatus(state=TaskState.RUNNING, applied_at=AT),
                 running_at=AT,
+                progress_at=AT,
             ),
         ),
     ),
@@ -679,3 +687,19 @@ def publishes(service: Service, protocol: Protocol, port: int) -> bool:
         (p.protocol, p.published_port, p.publish_mode) == (protocol, port, PublishMode.INGRESS)
         for p in (*asked, *service.endpoint.ports)
     )
+
+
+@pytest.mark.parametrize(
+    ("before", "after", "is_progress"),
+    [
+        ({"message": "1 MB"}, {"message": "2 MB"}, True),
+        ({"message": "1 MB"}, {"message": "1 MB", "err": "timeout"}, False),
+        ({"message": "1 MB", "err": "timeout"}, {"message": "0 MB"}, False),
+        ({"message": "1 MB"}, {"message": "1 MB", "timestamp": 7.0}, False),
+    ],
+)
+def test_only_a_pull_that_advances_is_progress(before, after, is_progress) -> None:
+    pulling = changed(RUNNING, status=TaskStatus(state=TaskState.PREPARING, **before))
+    seen = TaskStatus(state=TaskState.PREPARING, **after)
+    (found,) = applied(stored(pulling), ObserveTask(task_id="t1", node_id="n1", status=seen))
+    assert bool(found.new.progress_at) is is_progress

@@ -36,6 +36,13 @@ def test_a_repeated_claim_writes_nothing() -> None:
     assert state.copies["data@n1"].version == 1
 
 
+def test_a_repeated_claim_keeps_a_copy_that_was_about_to_be_forgotten() -> None:
+    unused = replace(copy("n1", DB), is_created=False)
+    state = applied(tracking(unused), [claim("n1", previous_node_id="n1")])
+    with pytest.raises(StaleVersionError):
+        applied(state, [Delete(table="volume", id=unused.id, basis=unused.version)])
+
+
 def test_a_claim_on_another_node_releases_the_previous_one() -> None:
     state = applied(tracking(copy("n1", DB, WEB)), [claim("n2", previous_node_id="n1")])
     assert [one.users for one in state.copies.values()] == [(WEB,), (DB,)]

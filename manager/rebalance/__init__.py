@@ -1,0 +1,1 @@
+"""Rebalancing: moves tasks to nodes that have joined or come back."""

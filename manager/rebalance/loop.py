@@ -1,0 +1,91 @@
+"""The control loop for services with the label ``swarmd.rebalance=auto``."""
+
+from collections.abc import Collection, Iterable
+from typing import Final
+
+from common.labels.table import REBALANCE
+from common.model.node import Availability, Node, NodeState
+from common.model.service import Service
+from common.model.task import Task
+from manager.orchestrator.slots import has_ended, is_running, is_wanted
+from manager.rebalance.planner import failed_targets, plan
+from manager.store.state import State
+from manager.store.verdict import NewId, Verdict
+from manager.store.watch import Changed
+
+STABLE_SECONDS: Final = 30.0
+"""How long a node must have been ready and active before tasks move to it."""
+RETRY_SECONDS: Final = 600.0
+"""The pause after a move has failed."""
+_AUTO: Final = f"{REBALANCE.name}=auto"
+
+
+class RebalanceLoop:
+    """Plans moves; its key is a service id. It keeps its times in memory: a new leader waits again."""
+
+    name = "rebalancing"
+    kinds = (Node, Service, Task)
+    settle_seconds = 1.0
+
+    def __init__(self) -> None:
+        self._open_since: dict[str, float] = {}
+        """By node, since this loop first saw it ready and active."""
+        self._failed_at: dict[str, float] = {}
+        """By service."""
+
+    def keys(self, state: State) -> Iterable[str]:
+        """All services with the label."""
+        self._open_since.clear()
+        return [service.id for service in _automatic(state)]
+
+    def touched(self, state: State, changed: Changed) -> Iterable[str]:
+        """All of them when a node has changed; else the one that was changed, or whose task has started or ended."""
+        match changed.old, changed.new:
+            case Task() as old, Task() as task:
+                if not (is_running(task) or has_ended(task)) or not _is_automatic(
+                    state, task.service_id
+                ):
+                    return ()
+                if old.move_to and not task.move_to and is_wanted(task):
+                    self._failed_at[task.service_id] = task.updated_at
+                return (task.service_id,)
+            case _, Service(id=service_id):
+                return (service_id,) if _is_automatic(state, service_id) else ()
+            case Service(id=service_id), None:
+                self._failed_at.pop(service_id, None)
+            case (Node() as node, None) | (_, Node() as node):
+                if changed.new is None or not _is_open(node):
+                    self._open_since.pop(node.id, None)
+                return [service.id for service in _automatic(state)]
+            case _:
+                pass
+        return ()
+
+    def reconcile(self, state: State, key: str, now: float, new_id: NewId) -> Verdict:  # noqa: ARG002 - a Loop's
+        """Plans the moves of one service."""
+        if not _is_automatic(state, key):
+            return Verdict()
+        if (retry_at := self._failed_at.get(key, -RETRY_SECONDS) + RETRY_SECONDS) > now:
+            return Verdict(look_again_at=retry_at)
+        stable_at = {
+            node.id: self._open_since.setdefault(node.id, now) + STABLE_SECONDS
+            for node in state.nodes.values()
+            if _is_open(node)
+        }
+        young = {node_id: at for node_id, at in stable_at.items() if at > now}
+        avoided = young.keys() | failed_targets(state.tasks_of_service(key))
+        changes = plan(state, state.services[key], avoided).changes
+        return Verdict(changes=changes, look_again_at=min(young.values(), default=None))
+
+
+def _automatic(state: State) -> Collection[Service]:
+    return state.services_labelled(_AUTO)
+
+
+def _is_automatic(state: State, service_id: str) -> bool:
+    service = state.services.get(service_id)
+    return service is not None and service.spec.labels.get(REBALANCE.name) == "auto"
+
+
+def _is_open(node: Node) -> bool:
+    return node.status.state is NodeState.READY and node.spec.availability is Availability.ACTIVE
