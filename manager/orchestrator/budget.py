@@ -8,6 +8,7 @@ reason has gone is cancelled, and the old task stays.
 from collections import Counter
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from dataclasses import replace
+from enum import IntEnum, auto
 from heapq import nsmallest
 from math import inf
 
@@ -23,6 +24,7 @@ from manager.orchestrator.slots import (
     ServiceView,
     ended_by_itself,
     has_ended,
+    has_failed,
     is_running,
     is_unschedulable,
     was_assigned,
@@ -46,6 +48,18 @@ TAKEN_PER_LOOK_MAX = 500
 UPDATE, DRAIN, REBALANCE = ReplaceReason.UPDATE, ReplaceReason.DRAIN, ReplaceReason.REBALANCE
 Key = tuple[int, str]
 _NOTHING = Verdict()
+
+
+class _Urgency(IntEnum):
+    """The order in which slots are replaced."""
+
+    UNPLACED = auto()
+    IDLE = auto()
+    CRASHING = auto()
+    FAILED_REVISION = auto()
+    DRAINED = auto()
+    HEALTHY = auto()
+    LAST = auto()
 
 
 def spend(
@@ -147,7 +161,9 @@ class _Budget:
         reason = reason_of(task) if is_alone else reason_beside(task, trial.incumbent, self._view)
         if reason is None or not self._is_in_flight(trial, reason):
             return
-        if is_unschedulable(task) and not task.status.needs_predecessor_stopped:
+        if reason is UPDATE and self._view.is_dirty(task):
+            self._down += is_alone and was_assigned(task)  # of an update that was superseded
+        elif is_unschedulable(task) and not task.status.needs_predecessor_stopped:
             self._stuck[reason] += not (is_alone and reason is UPDATE)  # these are displaced
         else:
             self._in_flight += 1
@@ -161,7 +177,7 @@ class _Budget:
             since = task.replacement.started_at if task.replacement else task.created_at
             return self._lasts(deadline_after(since, view))
         is_canary = self._is_canary_phase and trial.successor is not None
-        if trial.failure is not None or is_canary or view.is_dirty(task):
+        if trial.failure is not None or is_canary:
             return False
         if is_running(task) or view.waits_for or view.moved_at(self._now) == self._now:
             return True
@@ -253,21 +269,30 @@ class _Budget:
             return 0
         service = self._view.service
         number = current_revision(service).number
-        present = sum(trial.newest.revision == number or trial.is_tried for trial in self._trials)
+        present = sum(trial.newest.revision == number for trial in self._trials)
         return service.rollout.canaries - present
 
     def _urgency(self, waiting: tuple[Trial, tuple[ReplaceReason, ...]]) -> tuple[int, Key]:
-        """Slots that serve nothing first, then drains, which have a deadline. Canaries prefer slots that run."""
+        """Slots that serve nothing come first, so that a healthy task is not stopped beside them.
+
+        Then come those of a failed revision, and drains, which have a deadline. Canaries prefer healthy slots.
+        """
         trial, reasons = waiting
         old, view = trial.incumbent, self._view
         node = view.node_of(old)
         if node is not None and node.status.state is NodeState.DOWN:
-            rank = 4
-        elif not is_running(old) or is_of_failed_revision(old, view.service):
-            rank = 3 if self._is_canary_phase else -_has_no_node(trial)
+            rank = _Urgency.LAST
+        elif not is_running(old):
+            rank = _Urgency.UNPLACED if _has_no_node(trial) else _Urgency.IDLE
+        elif is_of_failed_revision(old, view.service):
+            is_crashing = any(
+                has_failed(one) and one.revision == old.revision for one in trial.slot.past
+            )
+            rank = _Urgency.CRASHING if is_crashing else _Urgency.FAILED_REVISION
         else:
-            rank = 1 if DRAIN in reasons else 2
-        return rank, trial.slot.key
+            rank = _Urgency.DRAINED if DRAIN in reasons else _Urgency.HEALTHY
+        is_unfit = self._is_canary_phase and UPDATE in reasons and rank < _Urgency.DRAINED
+        return _Urgency.LAST if is_unfit else rank, trial.slot.key
 
 
 def needs_its_place(old: Task, new: Task) -> bool:
@@ -309,12 +334,12 @@ def _can_be_drained(trial: Trial, view: ServiceView) -> bool:
     old = trial.incumbent
     node = view.node_of(old)
     since = 0.0 if node is None else drain_started_at(node)
-    has_failed = any(
+    was_given_up = any(
         reason_of(task) is DRAIN and ended_by_itself(task) and task.created_at >= since
         for task in trial.slot.past
         if task.replacement is not None and task.replacement.task_id == old.id
     )
-    return not has_failed and (not view.is_dirty(old) or view.can_run(old.spec))
+    return not was_given_up and (not view.is_dirty(old) or view.can_run(old.spec))
 
 
 def _start(

@@ -46,7 +46,7 @@ from manager.store.changes import (
 from manager.store.replica import Replica
 from manager.store.state import State
 from manager.store.watch import Changed
-from tests.support.builders import applied, network
+from tests.support.builders import network
 
 AT = 50.0
 """When the entry under test was proposed."""
