@@ -18,8 +18,8 @@ ALONE_SECONDS_MAX: Final = 15.0
 LOOK_SECONDS: Final = 0.5
 RETRY_SECONDS: Final = 0.5
 RETRY_SECONDS_MAX: Final = 10.0
-LATE_SECONDS_MIN: Final = 0.001
-"""The least age of a change that no client waits for, even if the clock was set back."""
+FRESH_SECONDS: Final = 2.0
+"""A change is late if it is older, or the clock was set back, and no client waits for it."""
 Send = Callable[[Sequence[TagChange]], Awaitable[TagsChanged]]
 _log = logging.getLogger(__name__)
 
@@ -112,6 +112,7 @@ class TagReporter:
         return {name: one for name, one in changes.items() if pending.get(name) == one}
 
     def _change(self, name: str, tag: PendingTag) -> TagChange:
+        age = self._clock.now() - tag.at
         is_awaited = any(own.get(name) == tag for own in self._waiters.values())
-        age = 0.0 if is_awaited else max(self._clock.now() - tag.at, LATE_SECONDS_MIN)
+        age = 0.0 if is_awaited or 0.0 <= age < FRESH_SECONDS else max(age, FRESH_SECONDS)
         return TagChange(name=name, digest=tag.digest, is_pushed=tag.is_pushed, age_seconds=age)
