@@ -231,6 +231,25 @@ def test_what_was_built_or_committed_on_a_worker_runs_everywhere(
     follower.docker("service", "rm", "built", "committed")
 
 
+def test_a_tag_means_its_newest_image_through_every_manager_and_a_prune_leaves_its_revisions(
+    cluster: Cluster, load: Load
+) -> None:
+    m1, m2 = cluster["m1"], cluster["m2"]
+    first = load("m1", "release")
+    m2.docker(
+        "service", "create", "-d", "--no-resolve-image", "--replicas=0", "--name=ci", "release"
+    )
+    newest = load("m2", "release")
+    load("w1", "release")
+    m1.docker("service", "update", "-d", "--no-resolve-image", "--image=release", "ci")
+    for host in (m1, m2):
+        host.docker("image", "prune", "--all", "--force")
+    assert id_of(m1, first) == first
+    m1.docker("service", "scale", "-d", "ci=1")
+    wait_for("the newest image", lambda: {*images_run(cluster, "ci").values()} == {newest})
+    m1.docker("service", "rm", "ci")
+
+
 # --------------------------------------------------------------------------------- by name
 
 

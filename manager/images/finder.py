@@ -22,9 +22,11 @@ from manager.images.catalog import Catalog
 from manager.images.grants import Grant, Grants, needs_image
 from manager.images.interfaces import LeaderStore
 from manager.images.manifests import Manifest
+from manager.images.names import is_in_registry
+from manager.images.needs import deployed_digests
 from manager.images.pins import LatePins
 from manager.images.pulls import Pulls
-from manager.images.resolver import ImageResolver, Resolved
+from manager.images.resolver import ImageResolver, Resolved, cache_warning
 from manager.images.take_over import TakeOver
 
 LOOK_AGAIN_SECONDS: Final = 0.2
@@ -149,7 +151,26 @@ class ImageFinder:
             if not stores_tags and self._resolver.is_held(name):
                 break
             await self._clock.sleep(LOOK_AGAIN_SECONDS)
-        return await self._resolver.resolve(name, registry_auth)
+        resolved = await self._resolver.resolve(name, registry_auth)
+        if resolved.is_local and resolved.warning and not resolved.is_cached:
+            return self._unconfirmed(name, resolved)
+        return resolved
+
+    def _unconfirmed(self, name: Reference, built: Resolved) -> Resolved:
+        """An image of the swarm whose registry is unreachable. A worker's does not replace one from that registry."""
+        state = self._store.state
+        tag = state.image_tags.get(str(name))
+        if tag is None or not tag.is_from_manager:
+            for digest in deployed_digests(state, name):
+                if any(is_in_registry(name, held) for held in self._catalog.images_with(digest)):
+                    warning = cache_warning(name, "it is unreachable", digest)
+                    return Resolved(
+                        name=name.with_digest(digest),
+                        is_local=False,
+                        warning=warning,
+                        is_cached=True,
+                    )
+        return replace(built, warning="") if name.is_plain else built  # usual without Docker Hub
 
     async def _patiently(
         self, name: Reference, look_up: Callable[[], Awaitable[T]], ends_at: float

@@ -12,9 +12,16 @@ from common.model.image_tag import ImageTag
 from common.model.placement import Placement
 from common.model.service import Outcome, Revision, Service
 from common.protocol.image_messages import HeldImage
-from common.revisions import last_good_revision, revision_of_task, revisions_of, spec_of
+from common.revisions import (
+    current_revision,
+    last_good_revision,
+    revision_of_task,
+    revisions_of,
+    spec_of,
+)
 from manager.images.catalog import digests_of
 from manager.orchestrator.slots import is_wanted
+from manager.orchestrator.spec_changes import image_of
 from manager.store.state import State
 
 SERVICES_PER_TURN: Final = 500
@@ -63,6 +70,21 @@ async def needs_of(state: State, cached: CachedDigest) -> Needs:
         if number % SERVICES_PER_TURN == 0:
             await asyncio.sleep(0)
     return needs
+
+
+def deployed_digests(state: State, name: Reference) -> list[str]:
+    """The digests that services with this tag run now, the latest deploy first."""
+    found: list[tuple[float, str]] = []
+    for service in state.services.values():
+        used = _parsed(image_of(service.spec))
+        if used is not None and (used.tag, used.path, used.domain) == (
+            name.tag,
+            name.path,
+            name.domain,
+        ):
+            revision = current_revision(service)
+            found.append((revision.created_at, used.digest or revision.image.digest))
+    return [digest for _, digest in sorted(found, reverse=True) if digest]
 
 
 def _needed_revisions(state: State, service: Service) -> Iterator[Revision]:

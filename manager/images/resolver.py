@@ -234,11 +234,7 @@ class ImageResolver:
         is_cached = not resolved.is_local or (tag is not None and tag.is_released)
         if not is_cached and not isinstance(error, UnavailableError):
             return resolved
-        what = "a cached image" if is_cached else "the image that was built or loaded in the swarm"
-        warning = (
-            f"image {name.familiar} could not be checked at its registry: {error.message}."
-            f" Using {what}: {resolved.name.digest}"
-        )
+        warning = cache_warning(name, error.message, resolved.name.digest)
         _log.info("%s", warning)
         return replace(resolved, warning=warning, is_cached=is_cached)
 
@@ -369,6 +365,14 @@ class ImageResolver:
         except SwarmdError as error:
             error.hint = error.hint or IS_NOWHERE
             raise
+
+
+def cache_warning(name: Reference, reason: str, digest: str) -> str:
+    """The warning for a tag that its registry has not confirmed."""
+    return (
+        f"image {name.familiar} could not be checked at its registry: {reason}."
+        f" Using a cached image: {digest}"
+    )
 
 
 def _is_manager(node: Node) -> bool:

@@ -9,7 +9,7 @@ from dataclasses import dataclass, field, replace
 from typing import TypeVar
 
 from common.clock import Clock
-from common.errors import NotFoundError
+from common.errors import NotFoundError, UnavailableError
 from common.image_reference import Reference
 from common.model.node import Node, Role
 from common.oci import digest_of
@@ -81,6 +81,7 @@ class ImageLeader:
     state: State
     registry: dict[str, bytes] = field(default_factory=dict)
     """Manifests by tag or digest."""
+    is_registry_away: bool = False
     clock: Clock = field(default_factory=VirtualClock)
     asked: Counter[str] = field(default_factory=Counter)
     """What the registry was asked for."""
@@ -126,6 +127,8 @@ class ImageLeader:
     async def _ask_registry(self, name: Reference, _auth: str) -> tuple[str, bytes]:
         key = name.digest or name.tag
         self.asked[key] += 1
+        if self.is_registry_away:
+            raise UnavailableError("connection refused")
         if key not in self.registry:
             raise NotFoundError("manifest unknown")
         return digest_of(self.registry[key]), self.registry[key]

@@ -204,8 +204,10 @@ class Puller:
         # A release without registries forgets the manifest when it is put back for a while.
         if not await in_thread(self._store.content.manifest, image.stored):
             return ""
+        # A pull by digest has asked nothing so far, and does not show that a registry has the image.
+        is_local = bool(source.name.digest) or source.registries.is_local
         with suppress(NotFoundError):  # it has been removed just now
-            await self._store.name(image_id, names, is_local=source.registries.is_local)
+            await self._store.name(image_id, names, is_local=is_local)
             return image_id
         return ""
 

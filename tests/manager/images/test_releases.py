@@ -143,6 +143,20 @@ def test_the_newest_build_of_workers_counts_until_the_registry_has_the_tag() -> 
     Swarm().run(test)
 
 
+def test_a_worker_does_not_replace_a_deployed_image_while_its_registry_is_away() -> None:
+    async def test(swarm: Swarm) -> None:
+        swarm.leader.is_registry_away = True
+        await swarm.build("w1", V2)
+        found = await swarm.find()
+        assert (found.digest, found.warning) == (V2.manifest, "")
+        by_digest = pulled("app:1", "v1")
+        swarm.agents["w2"].tell(replace(by_digest, names=by_digest.names[1:]))
+        found = await swarm.find()
+        assert (found.digest, found.is_cached) == (V1.manifest, True)
+
+    Swarm(with_history(Outcome.SUCCEEDED)).run(test)
+
+
 def test_after_a_push_the_registry_says_what_a_tag_means() -> None:
     async def test(swarm: Swarm) -> None:
         await swarm.build("m1", V1, is_pushed=True)

@@ -331,3 +331,14 @@ async def test_an_image_that_only_this_node_has_under_another_name_can_be_pulled
     await node.supply.ensure(f"hello@{swarm.digest}", policy=None, auth="", task_id="t2")
 
     assert node.layers(f"hello@{swarm.digest}") == (digest(OLD),)
+
+
+async def test_an_image_of_no_registry_stays_one_when_a_task_and_a_copy_pull_it_together(
+    node: Node,
+) -> None:
+    digest = InSwarm(node, is_local=True).digest
+    names = f"hello:1@{digest}", f"hello@{digest}"
+    await asyncio.gather(
+        *(node.supply.ensure(one, policy=None, auth="", task_id="t") for one in names)
+    )
+    assert node.store.inspect(names[0]).stored.is_local

@@ -13,6 +13,7 @@ from manager.dispatcher.assignments.tasks import (
     SentTask,
     TaskDiff,
     assigned_tasks,
+    by_digest,
     complete_messages,
     diff_tasks,
     incremental_messages,
@@ -161,3 +162,11 @@ def test_a_task_that_is_larger_than_that_is_told_alone() -> None:
     tasks = [task("a"), replace(task("b"), spec=spec), task("c")]
     sent = [[one.id for one in message.tasks] for message in complete_messages(tasks, 1)]
     assert sent == [["a"], ["b"], ["c"]]
+
+
+def test_an_agent_of_the_previous_release_gets_the_digest_in_the_spec() -> None:
+    spec = TaskSpec(container_spec=ContainerSpec(image="web:1"))
+    digest = f"sha256:{'d' * 64}"
+    sent = by_digest(Task(id="t1", spec=spec, image_digest=digest))
+    assert sent.spec.container_spec == ContainerSpec(image=f"web:1@{digest}")
+    assert by_digest(Task(id="t1", spec=spec)).spec is spec
