@@ -34,7 +34,7 @@ from manager.orchestrator.tasks import (
     with_revision_of,
 )
 from manager.store.changes import Change, Create, SetDesiredState, Update
-from manager.store.verdict import NEVER, NewId, Verdict
+from manager.store.verdict import NEVER, NewId, Verdict, soonest
 
 UPDATE, DRAIN, REBALANCE = ReplaceReason.UPDATE, ReplaceReason.DRAIN, ReplaceReason.REBALANCE
 
@@ -158,10 +158,10 @@ def _created(task: Task, slot: Slot, view: ServiceView, now: float) -> Verdict:
     if has_data and task.update_order is UpdateOrder.START_FIRST:
         task = replace(task, waits_for_writers=True)
     start = may_run_at(task, (*slot.past, *slot.leaving), view, now)
-    if start <= now:
-        return Verdict(changes=(Create(object=task),))
-    task = replace(task, desired_state=TaskState.READY)
-    return Verdict(changes=(Create(object=task),), look_again_at=start)
+    again = now if view.is_dirty(task) else None  # the rollout may take the slot next
+    if start > now:
+        task, again = replace(task, desired_state=TaskState.READY), soonest(again, start)
+    return Verdict(changes=(Create(object=task),), look_again_at=again)
 
 
 # ---------------------------------------------------------------------- a successor beside that task

@@ -1,4 +1,4 @@
-"""The transitions of a service: create, update, scale, roll back, pause, resume, promote, fail and succeed.
+"""The transitions of a service: create, update (which includes scaling), roll back, pause, promote, fail, succeed.
 
 Each takes a service and returns the one to store. The API, the control loops and the simulation all call these; nothing
 else writes ``spec``, ``revisions`` or ``rollout``.
@@ -13,7 +13,6 @@ from common.labels.table import UPDATE_MESSAGE
 from common.model.service import (
     Outcome,
     PinnedImage,
-    Replicated,
     Revision,
     Rollout,
     Service,
@@ -112,11 +111,6 @@ def updated(
     if auth_of(spec) != auth_of(service.spec) and lacks_image:
         return _with_current(after, version=0)  # such tasks are replaced, to pull with these
     return after
-
-
-def scaled(service: Service, replicas: int) -> Service:
-    """The service with another number of replicas."""
-    return _within_revision(service, replace(service.spec, mode=Replicated(replicas=replicas)))
 
 
 def restarted(service: Service, tasks: Tasks, now: float, message: str = "restart") -> Service:
