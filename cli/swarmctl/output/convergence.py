@@ -1,11 +1,12 @@
 """Decides whether a service has converged, from its current state and tasks. Pure."""
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from enum import Enum
 from typing import Any
 
 from cli.swarmctl.output.formatting import progress
+from common.wording import and_more
 
 GIVE_UP_AFTER_ATTEMPTS = 3
 """A slot whose task ran and failed this often, with none that runs, will not converge by waiting."""
@@ -15,7 +16,8 @@ _HOPEFUL = ("running", "complete", "starting")
 _NOT_STARTED = 128
 """Exit code of a container that its node could not start."""
 _WAITING = "update in progress: "
-"""The start of the message of an update that waits; the reason follows."""
+"""How a manager of release 0.1.0 starts the message of an update that waits; the reason follows."""
+_UNDER_WAY = ("updating", "rollback_started")
 _SHORT_ID = 12
 _STATES_MAX = 3
 """Slots that a reason names."""
@@ -54,6 +56,13 @@ class Look:
     """Nodes that could not run a task of a slot that is stuck."""
     update_waits_for: str = ""
     """What an update waits for besides its tasks: a volume on a node that the new constraints exclude."""
+    replaced_by: int = 0
+    """The current revision, if it is newer than the submitted one; ``why_replaced`` has the reason."""
+    is_under_way: bool = False
+    """Whether an update or a rollback is in progress, to which the managers apply the progress deadline."""
+    canaries: int = 0
+    """How many canaries await promotion."""
+    are_canaries_ready: bool = False
 
     def why_waiting(self) -> str:
         """What keeps the service from converging."""
@@ -66,6 +75,8 @@ def judge(
     nodes: int,
     *,
     rollback_asked: bool = False,
+    submitted: int = 0,
+    outdated: Sequence[Task] = (),
 ) -> Look:
     """Judges a service by its tasks of the current version (``_up-to-date``).
 
@@ -73,35 +84,106 @@ def judge(
         service: As ``GET /services/{id}`` gives it.
         tasks: As ``GET /tasks`` gives them.
         nodes: Nodes that a global service covers.
-        rollback_asked: Whether ending rolled back is what the user wanted.
+        rollback_asked: Whether ending rolled back is what the user wanted; only used without ``submitted``.
+        submitted: The ``SwarmdRevision`` of the response to the write; 0 if the manager sent none.
+        outdated: The other tasks (``_up-to-date=false``). They are not needed while an update is in progress.
     """
-    slots = _by_slot(tasks)
+    slots = _Slots(tasks)
+    look = _observed(service, slots, nodes)
+    is_done = look.running >= look.wanted and sum(map(runs, tasks)) <= look.wanted
+    if submitted:
+        look = _of_revision(look, service, submitted, slots, is_done=is_done)
+        look = _with_outdated(look, service, outdated)
+    else:
+        update = service.get("UpdateStatus") or {}
+        verdict, reason = _verdict(update, slots, is_done=is_done, rollback_asked=rollback_asked)
+        look = replace(look, verdict=verdict, reason=reason or look.reason)
+    return replace(look, refused_by=slots.refused_by()) if look.verdict is Verdict.STUCK else look
+
+
+def why_replaced(history: Sequence[Mapping[str, Any]], submitted: int) -> str:
+    """Why a revision is no longer the current one, from ``GET /swarmd/services/{id}/revisions``."""
+    revisions = {one["Revision"]: one for one in history}
+    own, successor = revisions.get(submitted, {}), revisions.get(submitted + 1) or history[-1]
+    is_failed = own.get("Outcome") == "failed"
+    cause = f": {own['Reason']}" if is_failed and own.get("Reason") else ""
+    if successor["Restores"] and successor["Revision"] == submitted + 1:
+        target = f"revision {successor['Restores']}"
+        if is_failed:
+            return f"service rolled back to {target}: revision {submitted} failed{cause}"
+        return f"service rolled back to {target} by another client before revision {submitted} converged"
+    newer = f"revision {successor['Revision']}"
+    newer += f" ({successor['Message']})" if successor["Message"] else ""
+    if is_failed:
+        return f"revision {submitted} failed and was superseded by {newer}{cause}"
+    return f"revision {submitted} was superseded by {newer} before it converged"
+
+
+def _observed(service: Mapping[str, Any], slots: "_Slots", nodes: int) -> Look:
+    """A look without a verdict yet."""
     replicated = service["Spec"]["Mode"].get("Replicated")
     wanted = int(replicated.get("Replicas", 1)) if replicated is not None else nodes
-    runs_once = _runs_once(service)
-    running = sum(
-        any(runs(task) for task in slot) or (runs_once and _completed(_latest(slot)))
-        for slot in slots.values()
-    )
-    update = service.get("UpdateStatus") or {}
-    is_done = running >= wanted and sum(map(runs, tasks)) <= wanted
-    found = _Slots(slots)
-    verdict, reason = _verdict(update, found, is_done=is_done, rollback_asked=rollback_asked)
-    latest = sorted((_latest(slot) for slot in slots.values()), key=_slot_key)
-    states = {_state_line(task, wanted): task for task in latest}
+    update, rollout = service.get("UpdateStatus") or {}, service.get("SwarmdRollout") or {}
+    states = {_state_line(task, wanted): task for task in slots.latest()}
     errors = [line for line, task in states.items() if _error(task)]
-    waits_for = _update_wait(update)
+    waits_for = _update_wait(service)
     return Look(
-        verdict=verdict,
+        verdict=Verdict.WAITING,
         wanted=wanted,
-        running=running,
+        running=slots.filled(runs_once=_runs_once(service)),
         states=tuple(states),
         troubles=(waits_for, *errors) if waits_for else tuple(errors),
-        reason=reason or str(update.get("Message", "")),
+        reason=str(update.get("Message", "")),
         rolling_back=str(update.get("State", "")).startswith("rollback"),
-        refused_by=found.refused_by() if verdict is Verdict.STUCK else frozenset(),
         update_waits_for=waits_for,
+        is_under_way=update.get("State") in _UNDER_WAY,
+        canaries=int(rollout.get("Canaries", 0)),
+        are_canaries_ready=bool(rollout.get("CanariesReady")),
     )
+
+
+def _of_revision(
+    look: Look, service: Mapping[str, Any], submitted: int, slots: "_Slots", *, is_done: bool
+) -> Look:
+    """The verdict on the submitted revision. The rollback that replaces it is awaited before it counts as failed."""
+    rollout, update = service.get("SwarmdRollout") or {}, service.get("UpdateStatus") or {}
+    current = int(rollout.get("Revision", submitted))
+    if current > submitted:
+        is_restoring = look.is_under_way and look.rolling_back and current == submitted + 1
+        return replace(
+            look,
+            verdict=Verdict.WAITING if is_restoring else Verdict.FAILED,
+            reason=look.reason
+            if is_restoring
+            else f"revision {submitted} was superseded by revision {current}",
+            replaced_by=current,
+            canaries=0,
+            are_canaries_ready=False,
+        )
+    # The service and its tasks are read one after the other, and a stale read may predate the write.
+    if current < submitted or any(one.get("SwarmdRevision", 0) > current for one in slots.tasks()):
+        return replace(look, canaries=0, are_canaries_ready=False)
+    verdict, reason = _verdict(update, slots, is_done=is_done, rollback_asked=True)
+    if rollout.get("Outcome") == "failed" and not look.is_under_way:
+        cause = str(rollout.get("Reason", ""))
+        reason = reason if verdict is Verdict.FAILED else f"revision {submitted} failed"
+        verdict, reason = Verdict.FAILED, reason if cause in reason else f"{reason}: {cause}"
+    return replace(look, verdict=verdict, reason=reason or look.reason)
+
+
+def _with_outdated(look: Look, service: Mapping[str, Any], outdated: Sequence[Task]) -> Look:
+    """No success while a task of an earlier revision is meant to keep running, as on a paused node."""
+    left = sorted(filter(runs, outdated), key=_slot_key)
+    if not left or look.is_under_way or look.verdict in (Verdict.FAILED, Verdict.STUCK):
+        return look
+    if (service.get("SwarmdRollout") or {}).get("Outcome") != "succeeded":
+        return replace(look, verdict=Verdict.WAITING)
+    nodes = and_more(sorted({str(task.get("NodeID", ""))[:_SHORT_ID] for task in left}))
+    reason = (
+        f"the update skipped {len(left)} task{'s' * (len(left) > 1)} of an earlier revision on node {nodes}: "
+        "tasks are not replaced on a paused node (see `swarmctl node ls`)"
+    )
+    return replace(look, verdict=Verdict.STUCK, reason=reason)
 
 
 def without_past_update(service: Mapping[str, Any]) -> Mapping[str, Any]:
@@ -110,8 +192,10 @@ def without_past_update(service: Mapping[str, Any]) -> Mapping[str, Any]:
     return {**service, "UpdateStatus": None} if state in _ENDED_BADLY else service
 
 
-def _update_wait(update: Mapping[str, Any]) -> str:
-    message = str(update.get("Message", ""))
+def _update_wait(service: Mapping[str, Any]) -> str:
+    if "SwarmdRollout" in service:
+        return str(service["SwarmdRollout"].get("WaitsFor", ""))
+    message = str((service.get("UpdateStatus") or {}).get("Message", ""))
     return message.removeprefix(_WAITING) if message.startswith(_WAITING) else ""
 
 
@@ -128,7 +212,7 @@ def _verdict(
     state, message = update.get("State") or "", str(update.get("Message", ""))
     if state == "rollback_completed" and rollback_asked:
         state = "completed"
-    if state in ("updating", "rollback_started"):
+    if state in _UNDER_WAY:
         return Verdict.WAITING, ""
     if state in ("", "completed"):
         if is_done:
@@ -136,14 +220,25 @@ def _verdict(
         return slots.without_hope()
     failure = last_failure(slots.tasks())
     reason = f"{_ENDED_BADLY.get(state, f'unknown state {state!r} of the update')}: {message}"
-    return Verdict.FAILED, f"{reason}: {failure}" if failure else reason
+    return Verdict.FAILED, reason if failure in reason else f"{reason}: {failure}"
 
 
 class _Slots:
     """The tasks by slot."""
 
-    def __init__(self, slots: Mapping[str, Sequence[Task]]) -> None:
-        self._slots = slots
+    def __init__(self, tasks: Sequence[Task]) -> None:
+        self._slots = _by_slot(tasks)
+
+    def latest(self) -> list[Task]:
+        """The newest task of each slot, in the order of the slots."""
+        return sorted(map(_latest, self._slots.values()), key=_slot_key)
+
+    def filled(self, *, runs_once: bool) -> int:
+        """How many slots have a task that runs, or that has run to its end."""
+        return sum(
+            any(map(runs, slot)) or (runs_once and _completed(_latest(slot)))
+            for slot in self._slots.values()
+        )
 
     def tasks(self) -> list[Task]:
         """All of them."""
