@@ -17,9 +17,9 @@ Result = TypeVar("Result")
 class Failover:
     """Repeats the idempotent requests of one command."""
 
-    def __init__(self, stopwatch: Stopwatch) -> None:
+    def __init__(self, stopwatch: Stopwatch, *, has_reached_manager: bool = False) -> None:
         self._stopwatch = stopwatch
-        self._has_reached_manager = False
+        self._has_reached_manager = has_reached_manager
 
     def call(self, request: Callable[[], Result], seconds: float = FAILOVER_SECONDS) -> Result:
         """The result of the request; raises its last error after ``seconds`` without a manager that answers."""

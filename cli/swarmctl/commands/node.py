@@ -15,6 +15,7 @@ from cli.swarmctl.flags.flag_options import choice
 from cli.swarmctl.output import formatting
 from cli.swarmctl.output.table import each, exit_on_failure, inspect_each, show_warnings
 from common import volume_labels
+from common.labels.table import DRAIN_DEADLINE
 
 
 @click.group(cls=Group)
@@ -115,13 +116,26 @@ def update(
     default="move",
     help="move volumes with their tasks (default), or stop the tasks until the node is active again",
 )
-def drain(nodes: tuple[str, ...], volumes: str, *, detach: bool) -> None:
+@click.option(
+    f"--{DRAIN_DEADLINE.flag}",
+    metavar="DURATION",
+    help=f"{DRAIN_DEADLINE.description}; stored as a node label ({DRAIN_DEADLINE.default})",
+)
+def drain(nodes: tuple[str, ...], volumes: str, deadline: str | None, *, detach: bool) -> None:
     """Move all tasks and their volumes off one or more nodes, and wait until they have none.
 
+    Each service replaces its tasks with the parallelism and in the order of its updates.
     "node update --availability active NODE" lets it have tasks again.
     """
     moves_volumes = volumes != volume_labels.WAIT
-    drained, failed = each(nodes, lambda name: (name, _drain(name, moves_volumes=moves_volumes)))
+    try:
+        if deadline is not None:
+            DRAIN_DEADLINE.type.parse(deadline)
+    except ValueError as error:
+        raise click.BadParameter(str(error), param_hint=f"--{DRAIN_DEADLINE.flag}") from None
+    drained, failed = each(
+        nodes, lambda name: (name, _drain(name, deadline, moves_volumes=moves_volumes))
+    )
     is_unfinished = False
     for name, node in [] if detach else drained:
         if node["Status"]["State"] == "down":
@@ -137,10 +151,12 @@ def drain(nodes: tuple[str, ...], volumes: str, *, detach: bool) -> None:
         raise click.exceptions.Exit(1)
 
 
-def _drain(name: str, *, moves_volumes: bool) -> dict[str, Any]:
+def _drain(name: str, deadline: str | None, *, moves_volumes: bool) -> dict[str, Any]:
     """Starts the drain; returns the node as it was before."""
     node: dict[str, Any] = current_client().get(f"/nodes/{node_id(name)}")
     labels = dict(node["Spec"].get("Labels") or {})
+    if deadline is not None:
+        labels[DRAIN_DEADLINE.name] = deadline
     if moves_volumes:
         labels.pop(volume_labels.DRAIN_VOLUMES, None)
     else:

@@ -12,9 +12,12 @@ from cli.swarmctl.output.display import echo
 from cli.swarmctl.output.tasks import TaskNames
 from cli.swarmctl.output.volume_moves import Move, MoveScreen, is_active, volumes_of
 from cli.swarmctl.volume_copies import NOT_FOUND, volume_copies
+from common.labels.table import DRAIN_DEADLINE
 from common.stopwatch import Stopwatch
 
 POLL_SECONDS = 0.5
+EXPLAIN_SECONDS: Final = 3.0
+"""A drain that takes longer says what holds it up."""
 BLOCKED_SECONDS: Final = 10.0
 """How long a volume may be blocked: that is also its state between a failed move and the retry."""
 BLOCKED_TIMES_MAX: Final = 3
@@ -33,11 +36,13 @@ class DrainWait:
         self._client, self._name, self._id = client, name, node_id
         self._moves_volumes = moves_volumes
         self._stopwatch = Stopwatch()
+        self._started = self._stopwatch.read()
         self._failover = Failover(self._stopwatch)
         self._screen = MoveScreen(err=True)
         self._task_names = TaskNames(resolve=True)
         self._moves: set[str] = set()
         self._waiting: Sequence[str] = ()
+        self._explained: set[str] = set()
         self._blocked_since: float | None = None
         self._times_blocked = 0
 
@@ -61,7 +66,8 @@ class DrainWait:
     def _is_empty(self) -> bool:
         node = self._client.get(f"/nodes/{self._id}")
         copies = self._copies_to_move()
-        tasks = self._tasks()
+        occupying = self._tasks()
+        tasks = sorted(map(self._task_names.task, occupying))
         self._show_moves(copies)
         if not tasks and not copies:
             return True
@@ -75,6 +81,7 @@ class DrainWait:
         if len(left) != len(self._waiting):
             self._waiting = left
             self._screen.say(f"{self._name}: waiting for {_listed(left)}")
+        self._explain_pace(node, occupying, copies)
         self._check_blocked(_only_blocked(copies, tasks))
         return False
 
@@ -82,11 +89,47 @@ class DrainWait:
         copies = volume_copies(self._client, node=self._id) if self._moves_volumes else []
         return [one for one in copies if one["State"] in ("current", "moving") and one["Services"]]
 
-    def _tasks(self) -> list[str]:
+    def _tasks(self) -> list[Json]:
         tasks = self._client.get("/tasks", **query((), node=[self._id]))
-        return sorted(
-            self._task_names.task(task) for task in tasks if task["Status"]["State"] in _OCCUPYING
-        )
+        return [task for task in tasks if task["Status"]["State"] in _OCCUPYING]
+
+    def _explain_pace(self, node: Json, tasks: Sequence[Json], copies: Sequence[Json]) -> None:
+        """Says once why tasks keep running, and once for each slot what holds up its replacement."""
+        with_volumes = {service for copy in copies for service in copy["Services"]}
+        staying = {
+            (task["ServiceID"], task["Slot"]): self._task_names.task(task)
+            for task in tasks
+            if task.get("Slot")
+            and task.get("DesiredState") == "running"
+            and self._task_names.task(task).rpartition(".")[0] not in with_volumes
+        }
+        if not staying or self._stopwatch.read() - self._started < EXPLAIN_SECONDS:
+            return
+        labels = node["Spec"].get("Labels") or {}
+        deadline = labels.get(DRAIN_DEADLINE.name, DRAIN_DEADLINE.default)
+        lines = {
+            "": "tasks are replaced at the pace of their service's updates; "
+            f"those left {deadline} after the start of the drain are stopped"
+        }
+        services = sorted({service_id for service_id, _ in staying})
+        for task in self._wanted_tasks(services):
+            name = staying.get((task["ServiceID"], task.get("Slot")))
+            if name and task.get("NodeID") != self._id and task["Status"].get("Err"):
+                status = task["Status"]
+                lines[name] = f"the replacement of {name} is {status['State']}: {status['Err']}"
+        for key in sorted(lines.keys() - self._explained):
+            self._explained.add(key)
+            self._screen.say(f"{self._name}: {lines[key]}")
+
+    def _wanted_tasks(self, services: Sequence[str]) -> list[Json]:
+        wanted = {"service": services, "desired-state": ["ready", "running"]}
+        try:
+            tasks: list[Json] = self._client.get("/tasks", **query((), **wanted))
+        except ApiError as error:
+            if error.status != NOT_FOUND:  # a service was removed since the last request
+                raise
+            return []
+        return tasks
 
     def _show_moves(self, copies: Sequence[Json]) -> None:
         active = {copy["Move"]["ID"]: copy["Move"] for copy in copies if is_active(copy["Move"])}

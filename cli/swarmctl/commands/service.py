@@ -7,7 +7,7 @@ from typing import Any, NamedTuple
 import click
 
 from cli.swarmctl.client import Client, current_client
-from cli.swarmctl.commands import service_lists
+from cli.swarmctl.commands import service_lists, service_rebalance, service_rollouts
 from cli.swarmctl.flags import service_flags
 from cli.swarmctl.flags.command_line import Group, as_click, not_yet
 from cli.swarmctl.flags.flag_options import (
@@ -16,7 +16,7 @@ from cli.swarmctl.flags.flag_options import (
     collected,
     flag,
     given_flags,
-    wait_timeout,
+    wait_options,
 )
 from cli.swarmctl.flags.flag_tables import Spec
 from cli.swarmctl.flags.key_value_files import read_env_files
@@ -26,7 +26,9 @@ from cli.swarmctl.flags.service_flags import with_network_ids
 from cli.swarmctl.output.service_text import pretty_service
 from cli.swarmctl.output.table import each, exit_on_failure, inspect_each
 from cli.swarmctl.service_images import pin, with_tag
+from cli.swarmctl.service_writes import Waiting, Written, create_service, update_service
 from common.image_reference import parse_reference
+from common.labels.table import CANARY, UPDATE_ACTION
 from common.numbers import digits
 from common.stopwatch import now
 
@@ -143,14 +145,7 @@ def _with_registry(spec: Spec, asked: _RegistryFlags) -> Client:
 @click.option("--replicas", type=Number(0), help="number of tasks (1)")
 @click.option("--max-concurrent", type=Number(0), help="jobs: tasks at a time")
 @click.option("--env-file", multiple=True, help="a file of NAME=value lines")
-@click.option(
-    "-d",
-    "--detach",
-    is_flag=True,
-    help="exit immediately instead of waiting for the service to converge",
-)
-@click.option("-q", "--quiet", is_flag=True, help="suppress progress output")
-@wait_timeout
+@wait_options
 def create(
     image: str,
     args: tuple[str, ...],
@@ -169,11 +164,10 @@ def create(
     tagged = with_tag(image)
     spec = _with_ids(_spec(lambda: service_flags.created(name or "", tagged, args, given)))
     client = _with_registry(spec, asked)
-    answer = client.post("/services/create", spec)
-    _show_warnings(answer)
-    click.echo(answer["ID"])
-    if not detach:
-        _converge(answer["ID"], answer["ID"], wait_seconds, quiet=quiet)
+    written = create_service(client, spec)
+    click.echo(written.service_id)
+    replicas = given.get("replicas") if "Replicated" in spec["Mode"] else None
+    Waiting(detach, quiet, wait_seconds).wait(written, written.service_id, replicas=replicas)
 
 
 @_with_flags(creating=False)
@@ -185,15 +179,8 @@ def create(
 @click.option(
     "--force", is_flag=True, default=None, help="force update even if no changes require it"
 )
-@click.option("--rollback", is_flag=True, help="rollback to previous specification")
-@click.option(
-    "-d",
-    "--detach",
-    is_flag=True,
-    help="exit immediately instead of waiting for the service to converge",
-)
-@click.option("-q", "--quiet", is_flag=True, help="suppress progress output")
-@wait_timeout
+@click.option("--rollback", is_flag=True, help="roll back to the last good revision")
+@wait_options
 def update(
     service: str,
     *,
@@ -206,97 +193,60 @@ def update(
     """Update a service."""
     asked = _registry_flags(options)
     given = given_flags(options)
+    waiting = Waiting(detach, quiet, wait_seconds)
     if rollback:
         if given:
             raise click.UsageError("other flags may not be combined with --rollback")
-        _roll_back(service, detach=detach, quiet=quiet, wait_seconds=wait_seconds)
+        service_rollouts.roll_back(service, waiting)
         return
     if "image" in given:
         given["image"] = with_tag(given["image"])
     given = _with_network_ids(given)
-    found = current_client().get(f"/services/{service}")
-    spec = _with_ids(_spec(lambda: service_flags.updated(found["Spec"], given)))
-    client = _with_registry(spec, asked if "image" in given else asked._replace(pinned=False))
-    _update(found, spec, client, **({} if asked.authorized else {"registryAuthFrom": "spec"}))
+    action = _action_label(given)
+    keeps_tasks = bool(given) and given.keys() <= service_flags.SERVICE_ONLY and not action
+    written = _update(service, given, asked, skips_unchanged=keeps_tasks and not asked.authorized)
     click.echo(service)
-    if not detach:
-        _converge(found["ID"], service, wait_seconds, quiet=quiet)
-
-
-def _update(found: dict[str, Any], spec: Spec, client: Client | None = None, **more: str) -> None:
-    version = str(found["Version"]["Index"])
-    path = f"/services/{found['ID']}/update"
-    answer = (client or current_client()).post(path, spec, version=version, **more)
-    _show_warnings(answer or {})
-
-
-def _show_warnings(answer: dict[str, Any]) -> None:
-    """Prints each warning once per command: services that share a volume get the same one."""
-    shown: set[str] = click.get_current_context().meta.setdefault(f"{__name__}.warnings", set())
-    for warning in answer.get("Warnings") or []:
-        if warning not in shown:
-            shown.add(warning)
-            click.echo(f"WARNING: {warning}", err=True)
-
-
-def _converge(
-    service_id: str, name: str, wait_seconds: float, *, quiet: bool, rollback_asked: bool = False
-) -> None:
-    from cli.swarmctl.output.progress import wait_for_convergence  # noqa: PLC0415 - not needed when detached
-
-    wait_for_convergence(
-        current_client(),
-        service_id,
-        name=name,
-        quiet=quiet,
-        rollback_asked=rollback_asked,
-        timeout_seconds=wait_seconds,
+    waiting.wait(
+        written,
+        service,
+        replicas=given.get("replicas"),
+        any_revision=(keeps_tasks and not written.is_new_revision) or action == "pause",
+        ends_at_canaries=CANARY.flag in given,
     )
 
 
-@command.command()
-@click.argument("service")
-@click.option(
-    "-d",
-    "--detach",
-    is_flag=True,
-    help="exit immediately instead of waiting for the service to converge",
-)
-@click.option("-q", "--quiet", is_flag=True, help="suppress progress output")
-@wait_timeout
-def rollback(service: str, *, detach: bool, quiet: bool, wait_seconds: float) -> None:
-    """Revert changes to a service's configuration."""
-    _roll_back(service, detach=detach, quiet=quiet, wait_seconds=wait_seconds)
+def _action_label(given: dict[str, Any]) -> str:
+    """The action that ``--label-add swarmd.update.action=…`` requests."""
+    labels = dict(text.partition("=")[::2] for text in given.get("label-add", ()))
+    return str(labels.get(UPDATE_ACTION.name, ""))
 
 
-def _roll_back(service: str, *, detach: bool, quiet: bool, wait_seconds: float) -> None:
-    found = current_client().get(f"/services/{service}")
-    if not found.get("PreviousSpec"):
-        raise click.ClickException(f"service {service} does not have a previous spec")
-    _update(found, found["Spec"], rollback="previous")
-    click.echo(service)
-    if not detach:
-        _converge(found["ID"], service, wait_seconds, quiet=quiet, rollback_asked=True)
+def _update(
+    service: str, given: dict[str, Any], asked: _RegistryFlags, *, skips_unchanged: bool
+) -> Written:
+    def prepare(present: Spec) -> tuple[Client, Spec]:
+        spec = _with_ids(_spec(lambda: service_flags.updated(present, given)))
+        registry = asked if "image" in given else asked._replace(pinned=False)
+        return _with_registry(spec, registry), spec
+
+    parameters = {} if asked.authorized else {"registryAuthFrom": "spec"}
+    if "image" in given or not given:
+        parameters["redeploy"] = "1"
+    return update_service(service, prepare, parameters, skips_unchanged=skips_unchanged)
 
 
 @command.command()
 @click.argument("targets", nargs=-1, required=True, metavar="SERVICE=REPLICAS...")
-@click.option(
-    "-d",
-    "--detach",
-    is_flag=True,
-    help="exit immediately instead of waiting for the service to converge",
-)
-@click.option("-q", "--quiet", is_flag=True, help="suppress progress output")
-@wait_timeout
+@wait_options
 def scale(targets: tuple[str, ...], *, detach: bool, quiet: bool, wait_seconds: float) -> None:
     """Scale one or multiple replicated services."""
     wanted = dict(map(_scaling, targets))
     scaled, failed = each(wanted, lambda name: (name, _scale(name, wanted[name])))
     failures = 0
-    for name, service_id in [] if detach else scaled:
+    waiting = Waiting(detach, quiet, wait_seconds)
+    for name, written in scaled:
         try:
-            _converge(service_id, name, wait_seconds, quiet=quiet)
+            waiting.wait(written, name, replicas=wanted[name], any_revision=True)
         except click.ClickException as error:
             click.echo(f"{name}: {error.message}", err=True)
             failures += 1
@@ -305,17 +255,19 @@ def scale(targets: tuple[str, ...], *, detach: bool, quiet: bool, wait_seconds: 
         raise click.exceptions.Exit(1)
 
 
-def _scale(name: str, replicas: int) -> str:
-    found = current_client().get(f"/services/{name}")
-    spec = dict(found["Spec"])
-    try:
-        spec["Mode"] = service_flags.with_replicas(spec, replicas)
-    except ValueError:
-        raise click.ClickException(f"{name}: scale can only be used with replicated mode") from None
-    _update(found, spec)
+def _scale(name: str, replicas: int) -> Written:
+    def prepare(present: Spec) -> tuple[Client, Spec]:
+        try:
+            mode = service_flags.with_replicas(present, replicas)
+        except ValueError:
+            raise click.ClickException(
+                f"{name}: scale can only be used with replicated mode"
+            ) from None
+        return current_client(), {**present, "Mode": mode}
+
+    written = update_service(name, prepare, {}, skips_unchanged=True)
     click.echo(f"{name} scaled to {replicas}")
-    service_id: str = found["ID"]
-    return service_id
+    return written
 
 
 def _scaling(text: str) -> tuple[str, int]:
@@ -331,6 +283,8 @@ def _scaling(text: str) -> tuple[str, int]:
 
 for found in (service_lists.ls, service_lists.ps, service_lists.logs):
     command.add_command(as_click(found))
+for other in (*service_rollouts.COMMANDS, service_rebalance.rebalance):
+    command.add_command(other)
 
 
 @command.command()

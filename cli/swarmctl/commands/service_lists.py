@@ -49,6 +49,8 @@ def _update_note(service: dict[str, Any]) -> str:
     state = _HALFWAY.get((service.get("UpdateStatus") or {}).get("State", ""))
     if state is None:
         return ""
+    if state == "updating" and (service.get("SwarmdRollout") or {}).get("CanariesReady"):
+        state = "awaiting promotion"
     asked = {"service": [service["ID"]], "_up-to-date": ["true"], "desired-state": ["running"]}
     tasks = current_client().get("/tasks", **query((), **asked))
     running = sum(task["Status"]["State"] == "running" for task in tasks)

@@ -36,8 +36,8 @@ _NAMING: Final[Mapping[str, Mapping[str, str]]] = {
         "": "create ls prune verify",
     },
     "service": {
-        "service": "diff logs rollback update",
-        "service*": "inspect ps rm",
+        "service": "diff history logs pause promote restart resume rollback update",
+        "service*": "inspect ps rebalance rm",
         "service=*": "scale",
         "swarm-image": "create",
         "": "ls",

@@ -25,6 +25,11 @@ def _match(pattern: str, text: str) -> re.Match[str] | None:
     return re.fullmatch(pattern, text, re.ASCII | re.IGNORECASE)
 
 
+def count_as_text(text: str) -> str:
+    """A count in decimal digits, for a label."""
+    return str(count(text))
+
+
 def duration_as_written(text: str) -> str:
     """A validated duration in its original spelling."""
     duration(text)

@@ -1,6 +1,7 @@
 """The flag tables as click options, and the types of their values."""
 
-from typing import Any
+from collections.abc import Callable
+from typing import Any, TypeVar
 
 import click
 from typing_extensions import override
@@ -16,9 +17,11 @@ __all__ = [
     "collected",
     "flag",
     "given_flags",
+    "wait_options",
     "wait_timeout",
 ]
 _NANO = 10**9
+_Command = TypeVar("_Command", bound=Callable[..., Any])
 
 
 class Number(click.types.IntParamType):
@@ -78,6 +81,18 @@ wait_timeout = click.option(
     default="0",
     metavar="DURATION",
     callback=_seconds,
-    help="fail if services have not converged by then, such as 10m (0: no limit)",
+    help="fail if services have not converged by then, such as 10m (0: wait while they make progress)",
 )
 """The flag of commands that wait for services."""
+
+
+def wait_options(command: _Command) -> _Command:
+    """``--detach``, ``--quiet`` and ``--wait-timeout`` of the commands that change a service."""
+    detach = click.option(
+        "-d",
+        "--detach",
+        is_flag=True,
+        help="exit immediately instead of waiting for the service to converge",
+    )
+    quiet = click.option("-q", "--quiet", is_flag=True, help="suppress progress output")
+    return detach(quiet(wait_timeout(command)))

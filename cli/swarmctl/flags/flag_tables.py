@@ -55,6 +55,7 @@ METAVARS: dict[Callable[[str], Any], str] = {
     arguments.ratio: "RATIO",
     arguments.whole: "NUMBER",
     arguments.count: "NUMBER",
+    arguments.count_as_text: "NUMBER",
 }
 """What ``--help`` shows for a flag's value, by how it is read."""
 

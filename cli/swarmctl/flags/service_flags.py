@@ -12,6 +12,7 @@ from cli.swarmctl.flags import arguments, container_arguments, mounts, ports
 from cli.swarmctl.flags.csv_fields import join_fields, split_fields
 from cli.swarmctl.flags.flag_tables import Collection, Setting, Spec, add, apply_settings, remove
 from common.labels.table import LABELS, Label
+from common.labels.values import INTEGER
 
 _FIELDS: Final = {"Aliases", "DriverOpts"}
 """What a service says of its end of a network."""
@@ -95,11 +96,16 @@ def _rollout(prefix: str, section: str, noun: str) -> tuple[Setting, ...]:
 
 
 def _label_setting(label: Label) -> Setting:
-    """The flag that sets a service label. The manager validates the value; a duration is also checked here."""
+    """The flag that sets a service label. The manager validates the value; its syntax is also checked here."""
+    read: Callable[[str], str] = str
+    if label.type.name.startswith("duration"):
+        read = arguments.duration_as_written
+    elif label.type is INTEGER:
+        read = arguments.count_as_text
     return Setting(
         flag=label.flag,
         path=("Labels", label.name),
-        read=arguments.duration_as_written if label.type.name.startswith("duration") else str,
+        read=read,
         choices=label.type.choices,
         help=f"{label.description} ({label.default})" if label.default else label.description,
     )
@@ -415,6 +421,13 @@ APPENDED: tuple[Collection, ...] = (
     _map("log-opt", (*_TASK, "LogDriver", "Options"), "an option of the log driver"),
 )
 """Named the same at creation and in updates."""
+
+_SERVICE_SECTIONS: Final = ("Labels", "UpdateConfig", "RollbackConfig")
+SERVICE_ONLY: Final = frozenset(
+    {"replicas", "label-add", "label-rm"}
+    | {setting.flag for setting in SETTINGS if setting.path[0] in _SERVICE_SECTIONS}
+)
+"""The flags of an update that leave the spec of the tasks as it is."""
 
 
 def created(name: str, image: str, args: Sequence[str], given: Mapping[str, Any]) -> Spec:

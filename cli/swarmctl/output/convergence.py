@@ -63,9 +63,13 @@ class Look:
     canaries: int = 0
     """How many canaries await promotion."""
     are_canaries_ready: bool = False
+    milestones: frozenset[str] = frozenset()
+    """How far each slot is. One that was not seen before is progress; the cycles of a crash loop are not."""
 
     def why_waiting(self) -> str:
         """What keeps the service from converging."""
+        if self.are_canaries_ready and not self.troubles:
+            return "its canaries await promotion"
         return ", ".join((self.troubles or self.states)[:_STATES_MAX]) or "it has no task"
 
 
@@ -88,6 +92,7 @@ def judge(
         submitted: The ``SwarmdRevision`` of the response to the write; 0 if the manager sent none.
         outdated: The other tasks (``_up-to-date=false``). They are not needed while an update is in progress.
     """
+    tasks = [task for task in tasks if not _failed_before(task, submitted)]
     slots = _Slots(tasks)
     look = _observed(service, slots, nodes)
     is_done = look.running >= look.wanted and sum(map(runs, tasks)) <= look.wanted
@@ -99,6 +104,37 @@ def judge(
         verdict, reason = _verdict(update, slots, is_done=is_done, rollback_asked=rollback_asked)
         look = replace(look, verdict=verdict, reason=reason or look.reason)
     return replace(look, refused_by=slots.refused_by()) if look.verdict is Verdict.STUCK else look
+
+
+def judge_replicas(service: Mapping[str, Any], tasks: Sequence[Task], nodes: int) -> Look:
+    """Judges only whether the wanted number of replicas runs, on any revision: for a change that creates none.
+
+    While a rollout replaces tasks, the number is reached only between its steps, so it is not verified for a while.
+    """
+    slots = _Slots(tasks)
+    look = _observed(service, slots, nodes)
+    is_replacing = look.is_under_way and not look.canaries
+    look = replace(look, rolling_back=False, are_canaries_ready=False, is_under_way=False)
+    if look.wanted <= look.running <= look.wanted + look.canaries:
+        return replace(look, verdict=Verdict.CONVERGED if is_replacing else Verdict.RUNNING)
+    if is_replacing:
+        return look
+    verdict, reason = slots.without_hope()
+    return replace(look, verdict=verdict, reason=reason, refused_by=slots.refused_by())
+
+
+def unfinished_rollout(service: Mapping[str, Any]) -> str:
+    """Describes the service's rollout if it is in progress, paused or has failed; else it is empty."""
+    rollout = service.get("SwarmdRollout") or {}
+    state = (service.get("UpdateStatus") or {}).get("State", "")
+    what = "the rollback" if state.startswith("rollback") else "the update"
+    what += f" to revision {rollout['Revision']}" if rollout else ""
+    cause = f" ({rollout['Reason']})" if rollout.get("Reason") else ""
+    if state.endswith("paused"):
+        return f"{what} is paused{cause}"
+    if state in _UNDER_WAY:
+        return f"{what} awaits promotion" if rollout.get("Canaries") else f"{what} is in progress"
+    return f"{what} has failed{cause}" if rollout.get("Outcome") == "failed" else ""
 
 
 def why_replaced(history: Sequence[Mapping[str, Any]], submitted: int) -> str:
@@ -127,10 +163,12 @@ def _observed(service: Mapping[str, Any], slots: "_Slots", nodes: int) -> Look:
     states = {_state_line(task, wanted): task for task in slots.latest()}
     errors = [line for line, task in states.items() if _error(task)]
     waits_for = _update_wait(service)
+    running = slots.filled(runs_once=_runs_once(service))
     return Look(
         verdict=Verdict.WAITING,
         wanted=wanted,
-        running=slots.filled(runs_once=_runs_once(service)),
+        running=running,
+        milestones=frozenset((f"{running} running", *map(_milestone, states.values()))),
         states=tuple(states),
         troubles=(waits_for, *errors) if waits_for else tuple(errors),
         reason=str(update.get("Message", "")),
@@ -270,6 +308,21 @@ def has_failed(task: Task) -> bool:
     return task["Status"]["State"] in _FAILED
 
 
+def _failed_before(task: Task, revision: int) -> bool:
+    """Whether it is a failure of an earlier revision, which is up to date again if the same spec is submitted."""
+    return has_failed(task) and 0 < task.get("SwarmdRevision", 0) < revision
+
+
+def superseded_failures(tasks: Sequence[Task]) -> set[str]:
+    """The ids of the failed tasks that are not the newest of their slot."""
+    return {
+        task["ID"]
+        for slot in _by_slot(tasks).values()
+        for task in slot
+        if has_failed(task) and task is not _latest(slot)
+    }
+
+
 def last_failure(tasks: Sequence[Task]) -> str:
     """Why the newest of the tasks that failed did so; empty when none did.
 
@@ -333,6 +386,11 @@ def _slot_key(task: Task) -> tuple[int, str]:
 
 def _error(task: Task) -> str:
     return str(task["Status"].get("Err", ""))
+
+
+def _milestone(task: Task) -> str:
+    status, slot = task["Status"], task.get("Slot") or task.get("NodeID")
+    return f"{slot} {task.get('SwarmdRevision')} {status['State']} {progress(status)}"
 
 
 def _state_line(task: Task, wanted: int) -> str:

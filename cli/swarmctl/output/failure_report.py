@@ -46,6 +46,11 @@ def last_log_lines(client: Client, service_id: str, revision: int = 0) -> list[s
     return next(filter(None, logs), [])
 
 
+def with_log(reason: str, lines: Sequence[str]) -> str:
+    """The message of a failure, with log lines below it."""
+    return "\n".join([reason, *(f"  | {line}" for line in lines)])
+
+
 def _suspects(tasks: Sequence[Task], revision: int) -> list[Task]:
     """The tasks of the revision that had a container and do not run: failed ones first, then the newest."""
     own = [

@@ -2,22 +2,32 @@
 
 import shutil
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import Any, NamedTuple
 
 import click
 
 from cli.swarmctl.client import ApiError, CannotConnectError, Client
 from cli.swarmctl.failover import FAILOVER_SECONDS, UNAVAILABLE
+from cli.swarmctl.flags.list_flags import query
 from cli.swarmctl.output.convergence import (
     Look,
+    Task,
     Verdict,
     has_failed,
     judge,
+    judge_replicas,
     last_failure,
+    runs,
+    superseded_failures,
+    unfinished_rollout,
     without_past_update,
 )
+from cli.swarmctl.output.failure_report import failure_reason, last_log_lines, with_log
 from cli.swarmctl.output.live import LiveLines
+from cli.swarmctl.output.progress_deadline import ProgressDeadline
+from cli.swarmctl.volume_copies import NOT_FOUND
+from common.labels.table import PROMOTE_AFTER
 from common.stopwatch import Stopwatch
 
 POLL_SECONDS = 0.1
@@ -34,31 +44,50 @@ MAX_LINES = 20
 """Beyond so many tasks only the overall line and the errors are shown."""
 
 
+class Submission(NamedTuple):
+    """What a command has submitted, and so what it waits for."""
+
+    revision: int = 0
+    """The ``SwarmdRevision`` of the response; 0 if the manager sent none."""
+    replicas: int | None = None
+    """The number of replicas, if the command has set it."""
+    any_revision: bool = False
+    """It has changed no task's spec: the replicas may run any revision."""
+    ends_at_canaries: bool = False
+    """It has asked for canaries: unless they are promoted automatically, it is done when they are ready."""
+
+
+_UNKNOWN = Submission()
+
+
 def wait_for_convergence(  # noqa: PLR0913 - options with defaults
     client: Client,
     service_id: str,
     *,
     name: str = "",
     quiet: bool,
+    submission: Submission = _UNKNOWN,
     rollback_asked: bool = False,
     is_changed: bool = True,
     timeout_seconds: float = 0.0,
     stopwatch: Stopwatch | None = None,
 ) -> None:
-    """Returns when the service has converged; a ``timeout_seconds`` of 0 means no limit.
+    """Returns when the service has converged; without ``timeout_seconds``, the progress deadline is the limit.
 
     Unless ``is_changed``, earlier failures of tasks and updates are ignored, and it returns as soon as all tasks run.
 
     Raises:
-        click.ClickException: it failed, paused, was rolled back or timed out; the message says why. Exit code 1.
+        click.ClickException: it failed, was paused, rolled back, superseded or removed, or timed out. Exit code 1.
         CannotConnectError: swarmd is away for longer than a restart takes.
         KeyboardInterrupt: the user does not want to wait any longer, and has been told that the operation goes on.
     """
     screen = None if quiet else _Screen()
-    goal = _Goal(service_id, rollback_asked, is_changed, timeout_seconds)
+    goal = _Goal(
+        service_id, name or service_id, submission, rollback_asked, is_changed, timeout_seconds
+    )
     wait = _Wait(client, goal, screen, stopwatch or Stopwatch())
     try:
-        wait.follow()
+        result = wait.follow()
     except KeyboardInterrupt:
         _close(screen)
         _say_that_it_goes_on(name or service_id)
@@ -69,7 +98,11 @@ def wait_for_convergence(  # noqa: PLR0913 - options with defaults
         raise
     finally:
         _close(screen)
-    if not quiet:
+    if result.warning:
+        click.echo(f"WARNING: {result.warning}", err=True)
+    if result.next_step:
+        click.echo(result.next_step, err=quiet)
+    elif not quiet:
         click.echo(f"verify: Service {name or service_id} converged")
 
 
@@ -137,9 +170,18 @@ class _Goal(NamedTuple):
     """The arguments of ``wait_for_convergence`` that say what to wait for."""
 
     service_id: str
+    name: str
+    submission: Submission
     rollback_asked: bool
     is_changed: bool
     timeout_seconds: float
+
+
+class _Result(NamedTuple):
+    """What is left to say after a wait that succeeded."""
+
+    warning: str = ""
+    next_step: str = ""
 
 
 class _Wait:
@@ -149,78 +191,182 @@ class _Wait:
         self, client: Client, goal: _Goal, screen: "_Screen | None", stopwatch: Stopwatch
     ) -> None:
         self._client, self._id, self._screen = client, goal.service_id, screen
-        self._stopwatch, self._goal = stopwatch, goal
+        self._stopwatch, self._goal, self._submission = stopwatch, goal, goal.submission
         self._patience = Patience(stopwatch, lambda: able_nodes(client))
+        self._deadline = ProgressDeadline(client, stopwatch)
         self._started = self._last_answer = stopwatch.read()
         self._earlier_failures: set[str] | None = None
+        self._written = ""
+        """The manager's time of the service's last change, at the first look."""
+        self._has_announced_canaries = False
+        self._service: dict[str, Any] = {}
+        self._tasks: list[Task] = []
 
-    def follow(self) -> None:
+    def follow(self) -> _Result:
         """Returns when it has converged; raises when it will not."""
-        verify_seconds = VERIFY_SECONDS if self._goal.is_changed else 0.0
         while True:
-            look = self._look()
-            if look is not None:
-                outcome = self._patience.outcome(look, verify_seconds)
-                if self._screen is not None:
-                    self._screen.show(look, verify_seconds - self._patience.lasts)
-                if outcome is Verdict.CONVERGED:
-                    return
-                if outcome is Verdict.FAILED:
-                    raise click.ClickException(self._reason(look))
-                self._check_timeout(look)
+            try:
+                result = self._step()
+            except (ApiError, CannotConnectError) as error:
+                self._tolerate(error)
+            else:
+                if result is not None:
+                    return result
+                self._last_answer = self._stopwatch.read()
             self._stopwatch.sleep(POLL_SECONDS)
 
-    def _check_timeout(self, look: Look) -> None:
-        """Tasks that all run are verified to the end."""
-        seconds = self._goal.timeout_seconds
-        is_over = seconds and self._stopwatch.read() - self._started >= seconds
-        if is_over and look.verdict is not Verdict.RUNNING:
+    def _tolerate(self, error: ApiError | CannotConnectError) -> None:
+        """Raises the error, unless swarmd restarts or the swarm elects a leader."""
+        seconds = self._stopwatch.read() - self._last_answer
+        if not isinstance(error, ApiError):
+            if seconds > RECONNECT_SECONDS:
+                raise error
+        elif error.status == NOT_FOUND:
+            raise click.ClickException(f"service {self._goal.name} was removed") from None
+        elif error.status != UNAVAILABLE or seconds > FAILOVER_SECONDS:
+            raise error
+
+    def _step(self) -> _Result | None:
+        """One look at the service; None if the wait continues."""
+        look = self._look()
+        verify_seconds = VERIFY_SECONDS if self._goal.is_changed else 0.0
+        outcome = self._patience.outcome(look, verify_seconds)
+        if self._screen is not None:
+            self._screen.show(look, verify_seconds - self._patience.lasts)
+        if self._submission.replicas not in (None, look.wanted) and not look.replaced_by:
             raise click.ClickException(
-                f"not converged after {seconds:g} seconds: {look.why_waiting()}"
+                f"another client changed the number of replicas from {self._submission.replicas} to {look.wanted}"
             )
+        if outcome is Verdict.CONVERGED:
+            return _Result(warning=self._rollout_warning())
+        if outcome is Verdict.FAILED:
+            raise self._failure(self._reason(look))
+        if look.are_canaries_ready and (result := self._at_canaries(look)):
+            return result
+        self._check_timeout(look)
+        return None
 
-    def _look(self) -> Look | None:
-        """One look, or None while swarmd is away or the swarm has no leader."""
-        try:
-            service = self._client.get(f"/services/{self._id}")
-            tasks = self._tasks('"_up-to-date":{"true":true},')
-            if not self._goal.is_changed:
-                service, tasks = without_past_update(service), self._without_earlier_failures(tasks)
-            nodes = self._nodes(service, tasks)
-        except CannotConnectError:
-            if self._stopwatch.read() - self._last_answer > RECONNECT_SECONDS:
-                raise
-            return None
-        except ApiError as error:
-            is_late = self._stopwatch.read() - self._last_answer > FAILOVER_SECONDS
-            if error.status != UNAVAILABLE or is_late:
-                raise
-            return None
-        self._last_answer = self._stopwatch.read()
-        return judge(service, tasks, nodes, rollback_asked=self._goal.rollback_asked)
+    def _look(self) -> Look:
+        service = self._service = self._client.get(f"/services/{self._id}")
+        submission = self._submission
+        tasks = self._without_earlier_failures(self._listed(**{"_up-to-date": ["true"]}))
+        is_updating = (service.get("UpdateStatus") or {}).get("State") == "updating"
+        outdated: list[Task] = []
+        if submission.any_revision or (submission.revision > 1 and not is_updating):
+            outdated = self._listed(**{"_up-to-date": ["false"]})
+        if submission.any_revision:
+            self._tasks = [*tasks, *self._still_relevant(outdated)]
+            return judge_replicas(service, self._tasks, self._nodes(self._tasks))
+        self._tasks = tasks
+        return judge(
+            service if self._goal.is_changed else without_past_update(service),
+            tasks,
+            self._nodes(tasks),
+            rollback_asked=self._goal.rollback_asked,
+            submitted=submission.revision,
+            outdated=outdated,
+        )
 
-    def _without_earlier_failures(self, tasks: list[dict[str, Any]]) -> list[dict[str, Any]]:
-        if self._earlier_failures is None:
-            self._earlier_failures = {task["ID"] for task in tasks if has_failed(task)}
-        return [task for task in tasks if task["ID"] not in self._earlier_failures]
-
-    def _tasks(self, more: str = "") -> list[dict[str, Any]]:
-        wanted = f'{{{more}"service":{{"{self._id}":true}}}}'
-        found: list[dict[str, Any]] = self._client.get("/tasks", filters=wanted)
+    def _listed(self, **filters: Sequence[str]) -> list[Task]:
+        found: list[Task] = self._client.get("/tasks", **query((), **filters, service=[self._id]))
         return found
 
-    def _nodes(self, service: dict[str, Any], tasks: list[dict[str, Any]]) -> int:
+    def _without_earlier_failures(self, tasks: list[Task]) -> list[Task]:
+        """Failures from before the command do not count, except the last one of a slot that was given up."""
+        if self._earlier_failures is None:
+            self._earlier_failures = set()
+            if not self._goal.is_changed:
+                self._earlier_failures = {task["ID"] for task in tasks if has_failed(task)}
+            elif self._submission != _UNKNOWN:
+                self._earlier_failures = superseded_failures(tasks)
+        return [task for task in tasks if task["ID"] not in self._earlier_failures]
+
+    def _still_relevant(self, outdated: list[Task]) -> list[Task]:
+        """The tasks of earlier revisions that still matter: wanted, completed, or failed since the write."""
+        written = self._written = self._written or str(self._service.get("UpdatedAt", ""))
+        return [
+            task
+            for task in outdated
+            if task["DesiredState"] in ("ready", "running")
+            or task["Status"]["State"] == "complete"
+            or (has_failed(task) and task["CreatedAt"] >= written)
+        ]
+
+    def _nodes(self, tasks: Sequence[Task]) -> int:
         """How many nodes a global service covers."""
-        if "Global" not in service["Spec"]["Mode"]:
+        if "Global" not in self._service["Spec"]["Mode"]:
             return 0
-        nodes = self._client.get("/nodes")
-        able = {node["ID"] for node in nodes if node["Status"]["State"] == "ready"}
-        return len({task["NodeID"] for task in tasks if task.get("NodeID") in able}) or len(able)
+        able = {
+            node["ID"]
+            for node in self._client.get("/nodes")
+            if node["Status"]["State"] == "ready" and node["Spec"]["Availability"] != "drain"
+        }
+        used = {task.get("NodeID") for task in tasks if task["Status"]["State"] != "shutdown"}
+        return len(used & able) or len(able)
+
+    def _at_canaries(self, look: Look) -> _Result | None:
+        """Ends the wait at canaries that the command asked for; else says once what it waits for."""
+        spec, revision = self._service["Spec"], self._submission.revision
+        delay = (spec.get("Labels") or {}).get(PROMOTE_AFTER.name)
+        ready = f"The canaries of revision {revision} are healthy."
+        promote = f"`swarmctl service promote {spec['Name']}`"
+        if self._submission.ends_at_canaries and delay is None:
+            if look.running < min(look.canaries, look.wanted):
+                return None
+            return _Result(
+                next_step=f"{ready} Run {promote} to update all replicas, "
+                f"or `swarmctl service rollback {spec['Name']}` to remove them."
+            )
+        if not self._has_announced_canaries:
+            self._has_announced_canaries = True
+            until = promote if delay is None else f"their promotion after {delay}"
+            if self._screen is None:
+                click.echo(f"{ready} Waiting for {until}.", err=True)
+            else:
+                self._screen.say(f"{ready} Waiting for {until}.")
+        return None
+
+    def _check_timeout(self, look: Look) -> None:
+        """Tasks that all run are verified to the end. The managers apply the deadline to their own rollouts."""
+        if look.verdict is Verdict.RUNNING:
+            return
+        if seconds := self._goal.timeout_seconds:
+            if self._stopwatch.read() - self._started < seconds:
+                return
+            reason = f"not converged after {seconds:g} seconds: {look.why_waiting()}"
+        elif look.is_under_way and self._submission.revision:
+            self._deadline.reset()
+            return
+        elif expired := self._deadline.expired(self._service, self._tasks, look.milestones):
+            reason = f"{expired}: {look.why_waiting()}"
+        else:
+            return
+        raise self._failure(self._reason(look) if look.replaced_by else reason)
 
     def _reason(self, look: Look) -> str:
-        if look.rolling_back and (failure := last_failure(self._tasks())):
+        if self._submission.revision:
+            return failure_reason(self._client, self._id, look, self._submission.revision)
+        if look.rolling_back and (failure := last_failure(self._listed())):
             return look.reason if failure in look.reason else f"{look.reason}: {failure}"
         return look.reason
+
+    def _failure(self, reason: str) -> click.ClickException:
+        revision = self._submission.revision
+        if self._submission.any_revision:
+            troubled = [task for task in self._tasks if not runs(task)]
+            newest = max(troubled, key=lambda task: str(task["CreatedAt"]), default={})
+            revision = newest.get("SwarmdRevision", 0)
+            if rollout := unfinished_rollout(self._service):
+                reason += f"; {rollout}"
+        lines = last_log_lines(self._client, self._id, revision) if revision else []
+        return click.ClickException(with_log(reason, lines))
+
+    def _rollout_warning(self) -> str:
+        rollout = unfinished_rollout(self._service) if self._submission.any_revision else ""
+        return (
+            rollout
+            and f"service {self._goal.name}: {rollout}; replicas may run an earlier revision"
+        )
 
 
 class _Screen:
@@ -237,6 +383,13 @@ class _Screen:
         if self._live is not None:
             self._live.close()
             self._live = None
+
+    def say(self, text: str) -> None:
+        """Prints a line that stays."""
+        if self._live is None:
+            click.echo(text)
+        else:
+            self._live.say(text)
 
     def show(self, look: Look, left: float) -> None:
         """Shows one look; ``left`` is how long the tasks are still watched when all run."""

@@ -23,6 +23,7 @@ def _lines(service: dict[str, Any], now: float, networks: Mapping[str, str]) -> 
     yield f"Service Mode:\t{mode}"
     if mode == "Replicated":
         yield f" Replicas:\t{settings.get('Replicas', 1)}"
+    yield from _revision(service.get("SwarmdRollout") or {})
     yield from _update_status(service.get("UpdateStatus") or {}, now)
     yield from _placement(spec["TaskTemplate"].get("Placement") or {})
     yield from _rollout("UpdateConfig:", spec.get("UpdateConfig"))
@@ -60,6 +61,24 @@ def _pairs(title: str, items: dict[str, str] | None) -> Iterator[str]:
     if items:
         yield title
         yield from (f" {key}={value}" for key, value in sorted(items.items()))
+
+
+def _revision(rollout: dict[str, Any]) -> Iterator[str]:
+    if not rollout:
+        return
+    yield f"Revision:\t{rollout['Revision']}"
+    for key, title in (
+        ("Outcome", "Outcome"),
+        ("Reason", "Reason"),
+        ("Restores", "Restores"),
+        ("Digest", "Digest"),
+        ("WaitsFor", "Waits for"),
+    ):
+        if rollout.get(key):
+            yield f" {title}:\t{rollout[key]}"
+    if rollout.get("Canaries"):
+        state = "ready for promotion" if rollout.get("CanariesReady") else "not ready yet"
+        yield f" Canaries:\t{rollout['Canaries']}, {state}"
 
 
 def _update_status(status: dict[str, Any], now: float) -> Iterator[str]:

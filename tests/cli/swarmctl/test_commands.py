@@ -250,10 +250,9 @@ def test_service_update_sends_the_changed_spec_at_its_version(api: UnixApi, run:
     assert sent.json["TaskTemplate"]["ContainerSpec"] == {"Image": "hello:2", "Env": ["A=1"]}
 
 
-def test_service_rollback_asks_for_the_former_spec(api: UnixApi, run: Run) -> None:
-    code, _, err = run("service", "rollback", "web")
-    assert (code, err) == (1, "Error: service web does not have a previous spec\n")
-    api.answer("GET /services/web", SERVICE | {"PreviousSpec": SERVICE["Spec"]})
+def test_service_rollback_leaves_the_choice_of_the_spec_to_the_manager(
+    api: UnixApi, run: Run
+) -> None:
     api.answer(f"POST /services/{SERVICE['ID']}/update", {})
     assert run("service", "rollback", "-d", "web") == (0, "web\n", "")
     assert api.sent(f"POST /services/{SERVICE['ID']}/update").query["rollback"] == "previous"

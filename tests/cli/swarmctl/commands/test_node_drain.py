@@ -126,3 +126,35 @@ def test_rm_and_update_print_warnings(api: UnixApi, run: Run) -> None:
     api.answer("DELETE /nodes/w1", {"Warnings": ["empty"]})
     assert run("node", "update", "--availability", "drain", "w1") == (0, "w1\n", "WARNING: empty\n")
     assert run("node", "rm", "w1") == (0, "w1\n", "WARNING: empty\n")
+
+
+def test_a_deadline_is_stored_and_kept_by_a_drain_without_one(api: UnixApi, run: Run) -> None:
+    assert run("node", "drain", "-d", "--deadline", "1h", "w1")[0] == 0
+    labels = api.sent(UPDATE).json["Labels"]
+    assert labels == {"swarmd.drain.deadline": "1h"}
+    api.answer("GET /nodes/w1", node("active", Labels=labels))
+    assert run("node", "drain", "-d", "w1")[0] == 0
+    assert api.sent(UPDATE).json["Labels"] == labels
+
+
+@pytest.mark.parametrize("deadline", ["soon", "-1s", "169h", ""])
+def test_an_invalid_deadline_drains_nothing(api: UnixApi, run: Run, deadline: str) -> None:
+    code, _, err = run("node", "drain", f"--deadline={deadline}", "w1")
+    assert (code, "--deadline" in err, api.requests) == (2, True, [])
+
+
+def test_a_paced_drain_says_what_holds_it_up(api: UnixApi, run: Run) -> None:
+    old = tasks("web")[0] | {"DesiredState": "running", "NodeID": "w1-id"}
+    new = tasks("web")[0] | {"Status": {"State": "pending", "Err": "no suitable node"}}
+    api.answer("GET /nodes/w1-id", node(Labels={"swarmd.drain.deadline": "3m"}))
+    api.answer("GET /tasks", *[[old, new]] * 700, [])
+    code, out, err = run("node", "drain", "w1")
+    assert (code, out) == (0, "w1 has no tasks\n")
+    assert err.splitlines() == [
+        "w1: waiting for web.1",
+        (
+            "w1: tasks are replaced at the pace of their service's updates; "
+            "those left 3m after the start of the drain are stopped"
+        ),
+        "w1: the replacement of web.1 is pending: no suitable node",
+    ]

@@ -87,7 +87,7 @@ Wait = Callable[..., float]
 def wait() -> Wait:
     """Waits for the looks; gives how long it took."""
 
-    def wait_for(client: Client, *, quiet: bool = False, **more: bool) -> float:
+    def wait_for(client: Client, *, quiet: bool = False, **more: Any) -> float:
         time = Time()
         wait_for_convergence(client, "id", name="web", quiet=quiet, stopwatch=time, **more)
         return time.passed

@@ -1,0 +1,73 @@
+"""swarmctl service rebalance: asks the managers to spread tasks evenly, and waits for the moves."""
+
+from collections.abc import Mapping, Sequence
+from typing import Any, NamedTuple
+
+import click
+
+from cli.swarmctl.client import ApiError, current_client
+from cli.swarmctl.flags.command_line import Command
+from cli.swarmctl.flags.flag_options import wait_options
+from cli.swarmctl.flags.list_flags import query
+from cli.swarmctl.output.table import each, exit_on_failure
+from cli.swarmctl.service_writes import require_route
+
+
+class Plan(NamedTuple):
+    """The moves of one service."""
+
+    service_id: str
+    name: str
+    moves: Sequence[Mapping[str, Any]]
+
+
+@click.command(cls=Command)
+@click.argument("services", nargs=-1, metavar="[SERVICE...]")
+@click.option("--all", "every", is_flag=True, help="rebalance all replicated services")
+@click.option("--dry-run", is_flag=True, help="only show what would move")
+@wait_options
+def rebalance(
+    services: tuple[str, ...],
+    *,
+    every: bool,
+    dry_run: bool,
+    detach: bool,
+    quiet: bool,
+    wait_seconds: float,
+) -> None:
+    """Move tasks to nodes that have fewer of them, such as a node that has joined or come back."""
+    if every == bool(services):
+        raise click.UsageError("name one or more services, or use --all")
+    if every:
+        found = current_client().get("/services", **query((), mode=["replicated"]))
+        services = tuple(sorted(service["Spec"]["Name"] for service in found))
+    plans, failed = each(services, lambda name: _start(name, dry_run=dry_run))
+    is_unfinished = False
+    for plan in [] if dry_run or detach else plans:
+        from cli.swarmctl.output.task_moves import MoveWait  # noqa: PLC0415 - keeps `service` fast to load
+
+        try:
+            MoveWait(*plan, quiet=quiet, timeout_seconds=wait_seconds).run()
+        except (click.ClickException, ApiError) as error:
+            click.echo(f"{plan.name}: {error}", err=True)
+            is_unfinished = True
+    exit_on_failure(failed, named=True)
+    if is_unfinished:
+        raise click.exceptions.Exit(1)
+
+
+def _start(reference: str, *, dry_run: bool) -> Plan:
+    service = current_client().get(f"/services/{reference}")
+    name, parameters = service["Spec"]["Name"], {"dry-run": "1"} if dry_run else {}
+    try:
+        answer = current_client().post(f"/swarmd/services/{service['ID']}/rebalance", **parameters)
+    except ApiError as error:
+        require_route(error, "rebalance")
+        raise
+    moves = answer["Moves"]
+    for move in moves:
+        verb = "would move" if dry_run else "moving"
+        click.echo(f"{name}.{move['Slot']}: {verb} from {move['From']} to {move['To']}")
+    if not moves:
+        click.echo(f"{name}: nothing to move: {answer['Reason']}")
+    return Plan(service["ID"], name, moves)

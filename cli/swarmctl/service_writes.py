@@ -1,0 +1,262 @@
+"""Writes a service: retries after a concurrent update, and finds out whether an interrupted write was committed."""
+
+from collections.abc import Callable, Mapping
+from typing import Any, Final, NamedTuple
+
+import click
+
+from cli.swarmctl.client import (
+    ApiError,
+    CannotConnectError,
+    Client,
+    LostConnectionError,
+    current_client,
+    is_unknown_route,
+)
+from cli.swarmctl.failover import FAILOVER_SECONDS, RETRY_SECONDS, UNAVAILABLE, Failover
+from cli.swarmctl.flags.flag_tables import Spec
+from cli.swarmctl.volume_copies import NOT_FOUND
+from common.stopwatch import Stopwatch
+
+ATTEMPTS_MAX: Final = 8
+_OUT_OF_SEQUENCE: Final = "update out of sequence"
+_REFUSALS: Final = ("This node is not a swarm manager.", "The swarm does not have a leader.")
+"""Errors with status 503 that come before anything is proposed."""
+Json = Mapping[str, Any]
+
+
+class Written(NamedTuple):
+    """The result of a write."""
+
+    service_id: str
+    revision: int
+    """0 if the manager keeps no revisions."""
+    is_new_revision: bool = False
+    is_skipped: bool = False
+    """Nothing had to be written."""
+
+
+class Waiting(NamedTuple):
+    """The flags ``--detach``, ``--quiet`` and ``--wait-timeout``."""
+
+    detach: bool
+    quiet: bool
+    seconds: float
+
+    def wait(
+        self,
+        written: Written,
+        name: str,
+        *,
+        replicas: int | None = None,
+        any_revision: bool = False,
+        ends_at_canaries: bool = False,
+        is_rollback: bool = False,
+    ) -> None:
+        """Waits until what was written has converged, unless detached; see ``Submission`` for the options."""
+        if self.detach:
+            return
+        from cli.swarmctl.output.progress import Submission, wait_for_convergence  # noqa: PLC0415 - not needed when detached
+
+        # A manager without revisions resumes a paused update after any write.
+        any_revision = any_revision and (written.revision > 0 or written.is_skipped)
+        wait_for_convergence(
+            current_client().with_timeout(FAILOVER_SECONDS),
+            written.service_id,
+            name=name,
+            quiet=self.quiet,
+            submission=Submission(written.revision, replicas, any_revision, ends_at_canaries),
+            rollback_asked=is_rollback,
+            timeout_seconds=self.seconds,
+        )
+
+
+def create_service(client: Client, spec: Spec) -> Written:
+    """Creates a service. After an interrupted request it looks for the service by name, and sends it once more."""
+    try:
+        answer = client.post("/services/create", spec)
+    except (ApiError, LostConnectionError) as error:
+        if not _is_interruption(error) or str(error).startswith(_REFUSALS):
+            raise
+        if not spec.get("Name"):
+            raise _unknown_outcome(error, "swarmctl service ls") from None
+        found = _created_anyway(spec, error)
+        if found is not None:
+            return Written(found["ID"], _revision(found))
+        answer = client.post("/services/create", spec)
+    show_warnings_once(answer)
+    return Written(answer["ID"], answer.get("SwarmdRevision", 0))
+
+
+def update_service(
+    name: str,
+    prepare: Callable[[Spec], tuple[Client, Spec]],
+    parameters: Mapping[str, str],
+    *,
+    skips_unchanged: bool,
+) -> Written:
+    """Sends the spec that ``prepare`` derives from the present one, by the client that it returns.
+
+    ``skips_unchanged`` writes nothing if that is the present spec, which would otherwise be deployed again.
+    """
+    sent: Spec = {}
+
+    def send(service: Json) -> Json | None:
+        nonlocal sent
+        client, sent = prepare(service["Spec"])
+        if skips_unchanged and sent == service["Spec"]:
+            return None
+        return post_update(client, service, sent, parameters)
+
+    def is_committed(before: Json, after: Json) -> bool:
+        is_rolled_back = _revision(after) != _revision(before) and restored_revision(after)
+        return not is_rolled_back and is_stored_as(sent, after["Spec"], before["Spec"])
+
+    return write(name, send, is_committed)
+
+
+def post_update(client: Client, service: Json, spec: Json, parameters: Mapping[str, str]) -> Json:
+    """Updates the service, unless its spec has changed since it was read."""
+    version = str(service["Version"]["Index"])
+    return (
+        client.post(f"/services/{service['ID']}/update", spec, version=version, **parameters) or {}
+    )
+
+
+def write(
+    name: str,
+    send: Callable[[Json], Json | None],
+    is_committed: Callable[[Json, Json], bool],
+    *,
+    repeats_on_change: bool = True,
+) -> Written:
+    """Reads a service and changes it.
+
+    Args:
+        name: The service's name or id.
+        send: Sends the request for the service as it was read; returns the response, or None if nothing is to do.
+        is_committed: After an interrupted request: whether the service has changed as that request would change it.
+        repeats_on_change: Whether the request is still right after another client has changed the service.
+
+    Raises:
+        click.ClickException: other clients keep changing the service, or the outcome is unknown.
+    """
+    before: Json = current_client().get(f"/services/{name}")
+    check = f"swarmctl service history {name}"
+    interruption: Exception | None = None
+    for _ in range(ATTEMPTS_MAX):
+        try:
+            return _written(before, send(before))
+        except (ApiError, CannotConnectError) as error:
+            if _is_interruption(error):
+                interruption = error
+            elif _OUT_OF_SEQUENCE not in str(error):
+                raise
+        after = _read_again(before["ID"], interruption, check)
+        steps = _revision(after) - _revision(before)
+        if steps or after["Spec"] != before["Spec"]:
+            if interruption is not None:
+                if steps <= 1 and is_committed(before, after):
+                    return Written(after["ID"], _revision(after), is_new_revision=steps > 0)
+                raise _unknown_outcome(interruption, check)
+            if not repeats_on_change:
+                break
+        before = after
+    if interruption is not None:
+        raise _unknown_outcome(interruption, check)
+    raise click.ClickException(
+        f"{_OUT_OF_SEQUENCE}: service {name} was changed at the same time, so this command changed nothing; "
+        f"see `{check}`"
+    )
+
+
+def is_stored_as(sent: object, stored: object, before: object) -> bool:
+    """Whether a spec is stored as it was sent. The manager adds defaults and omits zeros and empty lists.
+
+    ``before`` tells a default from a key that was to be removed.
+    """
+    if isinstance(sent, Mapping):
+        found, old = (one if isinstance(one, Mapping) else {} for one in (stored, before))
+        if any(key in found and key not in sent for key in old):
+            return False
+        return all(is_stored_as(value, found.get(key), old.get(key)) for key, value in sent.items())
+    if isinstance(sent, list) and isinstance(stored, list):
+        pairs = zip(sent, stored, strict=False)
+        return len(sent) == len(stored) and all(is_stored_as(*pair, None) for pair in pairs)
+    return sent == stored or (stored is None and sent in (0, []))
+
+
+def restored_revision(service: Json) -> int:
+    """The revision that the current one has returned to; 0 if it is no rollback."""
+    return int((service.get("SwarmdRollout") or {}).get("Restores", 0))
+
+
+def require_route(error: ApiError, command: str) -> None:
+    """Explains the 404 of a manager that lacks a route of rollouts; does nothing for other errors."""
+    if is_unknown_route(error):
+        raise click.ClickException(
+            f"`swarmctl service {command}` is not supported by this manager, which runs an older release of "
+            "swarmd: upgrade all managers"
+        ) from None
+
+
+def show_warnings_once(answer: Json) -> None:
+    """Prints each warning once per command: services that share a volume get the same one."""
+    shown: set[str] = click.get_current_context().meta.setdefault(f"{__name__}.warnings", set())
+    for warning in answer.get("Warnings") or []:
+        if warning not in shown:
+            shown.add(warning)
+            click.echo(f"WARNING: {warning}", err=True)
+
+
+def _written(before: Json, answer: Json | None) -> Written:
+    if answer is None:
+        return Written(before["ID"], _revision(before), is_skipped=True)
+    show_warnings_once(answer)
+    revision = answer.get("SwarmdRevision", 0)
+    return Written(before["ID"], revision, is_new_revision=revision > _revision(before))
+
+
+def _revision(service: Json) -> int:
+    return int((service.get("SwarmdRollout") or {}).get("Revision", 0))
+
+
+def _is_interruption(error: ApiError | CannotConnectError) -> bool:
+    """Whether the leader or the connection was lost: the write may or may not be committed."""
+    return not isinstance(error, ApiError) or error.status == UNAVAILABLE
+
+
+def _read_again(reference: str, interruption: Exception | None, check: str) -> Json:
+    """The service as it is now; after an interruption, once the swarm has a leader again."""
+    stopwatch, client = Stopwatch(), current_client().with_timeout(FAILOVER_SECONDS)
+    if interruption is None:
+        return dict(client.get(f"/services/{reference}"))
+    stopwatch.sleep(RETRY_SECONDS)
+    failover = Failover(stopwatch, has_reached_manager=True)
+    try:
+        found: Json = failover.call(lambda: client.get(f"/services/{reference}"))
+    except (ApiError, CannotConnectError) as error:
+        if not _is_interruption(error):
+            raise
+        raise _unknown_outcome(interruption, check) from None
+    return found
+
+
+def _created_anyway(spec: Spec, interruption: Exception) -> Json | None:
+    """The service of an interrupted create, if it exists as it was sent."""
+    try:
+        found = _read_again(spec["Name"], interruption, "swarmctl service ls")
+    except ApiError as error:
+        if error.status != NOT_FOUND:
+            raise
+        return None
+    template = {**spec["TaskTemplate"], "Networks": found["Spec"]["TaskTemplate"].get("Networks")}
+    comparable = {**spec, "TaskTemplate": template}  # the manager stores networks by id
+    is_own = _revision(found) <= 1 and is_stored_as(comparable, found["Spec"], None)
+    return found if is_own else None
+
+
+def _unknown_outcome(error: Exception, check: str) -> click.ClickException:
+    return click.ClickException(
+        f"the request was interrupted and may or may not have been applied ({error}); check `{check}`"
+    )
