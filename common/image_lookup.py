@@ -23,7 +23,7 @@ class ImageLookup:
     is_cached: bool = False
     """The registry did not confirm the digest: it is that of a copy which a node still has."""
     is_missing: bool = False
-    """The registry says that it has no such image, and no node has it."""
+    """The registry has no such image or denies access to it, and no node has it."""
     is_conflict: bool = False
     """Nodes have images with the tag, but it is ambiguous, or its newest image is not among them."""
 

@@ -8,7 +8,7 @@ from typing import Final, TypeVar
 from common.aio.key_locks import KeyLocks
 from common.clock import Clock
 from common.constraints import runs_on
-from common.errors import ForbiddenError, SwarmdError, UnavailableError
+from common.errors import ConflictError, ForbiddenError, SwarmdError, UnavailableError
 from common.features import ROLLOUTS, is_enabled
 from common.image_reference import Reference, parse_reference
 from common.model.node import Role, node_name
@@ -16,7 +16,7 @@ from common.model.placement import Platform
 from common.model.service import PinnedImage
 from common.model.task import Task, TaskState
 from common.oci import ImageIndex, parse_manifest
-from common.protocol.image_messages import IS_NOWHERE, NOT_FOR_WORKERS, FindImage, ImageFound
+from common.protocol.image_messages import NOT_FOR_WORKERS, FindImage, ImageFound
 from common.task_image import task_image
 from manager.images.catalog import Catalog
 from manager.images.grants import Grant, Grants, needs_image
@@ -187,9 +187,10 @@ class ImageFinder:
                 if node is None:
                     raise
                 if self._clock.monotonic() >= ends_at:
-                    if error.hint == IS_NOWHERE:
-                        error.hint = f"node {node_name(node)} has not reported its images yet"
-                    raise
+                    if isinstance(error, ConflictError):
+                        raise
+                    hint = f"node {node_name(node)} has not reported its images yet"
+                    raise UnavailableError(error.message, hint=hint) from error
                 await self._clock.sleep(LOOK_AGAIN_SECONDS)
         return await look_up()
 

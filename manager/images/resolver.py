@@ -113,8 +113,7 @@ class ImageResolver:
 
     async def is_shown_by(self, node_id: str, digest: str) -> bool:
         """Whether a node gives a manifest. A worker has to, before its tag counts: it could name any digest."""
-        async with self._key_locks.one(digest):
-            return await self._from_nodes(digest, [node_id]) is not None
+        return await self._from_nodes(digest, [node_id]) is not None
 
     def is_free(self, name: Reference) -> bool:
         """Whether an image, by its digest, may be had without credentials for the repository of this name.

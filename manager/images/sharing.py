@@ -16,6 +16,7 @@ from common.errors import (
     InvalidInputError,
     NotFoundError,
     SwarmdError,
+    UnauthorizedError,
     UnavailableError,
 )
 from common.features import ROLLOUTS, is_enabled
@@ -244,7 +245,7 @@ class ImageSharing:
                 answer = ImageFound(
                     request_id=request.request_id,
                     error=str(error),
-                    is_missing=isinstance(error, NotFoundError),
+                    is_missing=not isinstance(error, ConflictError),
                     is_conflict=isinstance(error, ConflictError),
                 )
         except SwarmdError as error:
@@ -255,7 +256,10 @@ class ImageSharing:
             if isinstance(request, FindImage):
                 warning = "" if isinstance(error, NotForWorkersError) else error.message
                 answer = ImageFound(
-                    request_id=request.request_id, hint=error.hint or "", warning=warning
+                    request_id=request.request_id,
+                    hint=error.hint or "",
+                    warning=warning,
+                    is_missing=isinstance(error, UnauthorizedError),
                 )
         except Exception:  # noqa: BLE001 - one request must not end the leader's work
             _log.exception("an image cannot be found", extra={"node": session.node_id})
@@ -317,12 +321,13 @@ class ImageSharing:
 
     async def _ask_for_manifest(self, node_id: str, digest: str) -> bytes:
         answer: asyncio.Future[bytes] = asyncio.get_running_loop().create_future()
-        self._manifests_asked[node_id, digest] = answer
-        try:
-            self.post(node_id, SendManifest(digest=digest))
-            return await answer
-        finally:
-            del self._manifests_asked[node_id, digest]
+        async with self._locks.one(f"{node_id} {digest}"):
+            self._manifests_asked[node_id, digest] = answer
+            try:
+                self.post(node_id, SendManifest(digest=digest))
+                return await answer
+            finally:
+                del self._manifests_asked[node_id, digest]
 
     # ------------------------------------------------------------------------------------- blobs
 

@@ -241,7 +241,9 @@ def test_it_does_not_say_that_no_node_has_an_image_until_all_have_reported() -> 
         await swarm.leader.lead()
         for node in ("m1", "m2", "w2"):
             swarm.connect(node)
-        assert "node w1 has not reported" in (await swarm.find_for_task("m1")).error
+        found = await swarm.find_for_task("m1")
+        assert (found.error, found.is_missing) == ("", False)
+        assert found.hint == "node w1 has not reported its images yet"
         swarm.connect("w1")
         began = swarm.leader.clock.monotonic()
         assert "no node of the swarm has it" in (await swarm.find_for_task("m1")).error
