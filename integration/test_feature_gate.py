@@ -36,6 +36,7 @@ def cluster(previous: Release) -> Iterator[Cluster]:
         made["m1"].import_hello("1")
         create_with_volume(made["m1"], "before")
         made["m1"].ctl("swarm", "snapshot", "save", str(made.directory / "previous.saved"))
+        create_with_history(made["m1"])
         yield made
 
 
@@ -45,6 +46,22 @@ def create_with_volume(manager: Host, name: str) -> None:
         "--mount", f"source={name},target=/data", "hello:1",
     )  # fmt: skip
     manager.wait_running(name)
+
+
+def create_with_history(manager: Host) -> None:
+    """A service with a bare tag that was updated and then labelled, so that its task has an older spec version."""
+    manager.ctl(
+        "service", "create", "--detach", "--name", "tagged", "--no-resolve-image", "--stop-signal", "KILL",
+        "--constraint", "node.hostname==m1", "--update-monitor", "0s", "--rollback-monitor", "0s",
+        "--env", "RELEASE=1", "hello:1",
+    )  # fmt: skip
+    manager.wait_running("tagged")
+    manager.ctl("service", "update", "--quiet", "--env-add", "RELEASE=2", "tagged")
+    manager.ctl("service", "update", "--detach", "--label-add", "a=b", "tagged")
+
+
+def release_of(manager: Host) -> list[str]:
+    return [task["Spec"]["ContainerSpec"]["Env"][0] for task in manager.running("tagged")]
 
 
 def features(manager: Host) -> list[str]:
@@ -70,12 +87,18 @@ def test_the_gate_stays_closed_while_an_old_manager_remains(cluster: Cluster) ->
     create_with_volume(new, "during")
     old.wait_running("during")  # it has applied the whole log
     assert features(new) == recorded(new) == []
+    refused = new.ctl("service", "update", "--detach", "--canary", "1", "tagged", check=False)
+    assert "needs the feature rollouts" in refused.stderr
+    (task,) = new.running("tagged")
+    for number, manager in enumerate((new, old)):  # the old one drops the revisions
+        manager.ctl("service", "update", "--detach", "--label-add", f"a={number}", "tagged")
+    assert [one["ID"] for one in new.tasks("tagged", "desired-state=running")] == [task["ID"]]
     saved = cluster.directory / "mixed.saved"
     new.ctl("swarm", "snapshot", "save", str(saved))
     cluster["spare"].ctl(
         "swarm", "snapshot", "restore", "--advertise-addr", cluster["spare"].address, str(saved)
     )
-    assert len(cluster["spare"].engine.get("/services")) == 2
+    assert len(cluster["spare"].engine.get("/services")) == 3
     cluster["spare"].ctl("swarm", "leave", "--force")
 
 
@@ -88,6 +111,27 @@ def test_the_gate_opens_after_the_last_upgrade(cluster: Cluster) -> None:
     assert features(first) == features(second) == list(SUPPORTED)
     create_with_volume(first, "after")
     assert set(containers.split()) < set(first.ctl("ps", "--quiet").stdout.split())
+
+
+def test_a_service_of_the_previous_release_gets_revisions_without_a_restart(
+    cluster: Cluster,
+) -> None:
+    manager = cluster["m1"]
+    (task,) = manager.running("tagged")
+
+    def outcome() -> str:
+        return manager.engine.get("/services/tagged")["SwarmdRollout"]["Outcome"]
+
+    wait_for("its revision to be judged", lambda: outcome() == "succeeded")
+    manager.ctl("service", "scale", "--detach", "tagged=2")
+    manager.wait_running("tagged", least=2)
+    assert task["ID"] in {one["ID"] for one in manager.running("tagged")}
+    broken = ("--env-add", "RELEASE=3", "--entrypoint", "/nowhere")
+    assert (
+        manager.ctl("service", "update", "--quiet", *broken, "tagged", check=False).returncode == 1
+    )
+    manager.ctl("service", "rollback", "--quiet", "tagged")
+    assert release_of(manager) == ["RELEASE=2", "RELEASE=2"]
 
 
 def test_an_old_node_joins_as_a_worker_only(cluster: Cluster) -> None:
