@@ -31,7 +31,8 @@ class Written(NamedTuple):
     service_id: str
     revision: int
     """0 if the manager keeps no revisions."""
-    is_new_revision: bool = False
+    starts_rollout: bool = False
+    """It has created a revision, or retries a failed one with other update settings."""
     is_skipped: bool = False
     """Nothing had to be written."""
 
@@ -100,10 +101,14 @@ def update_service(
     ``skips_unchanged`` writes nothing if that is the present spec, which would otherwise be deployed again.
     """
     sent: Spec = {}
+    is_retry = False
 
     def send(service: Json) -> Json | None:
-        nonlocal sent
+        nonlocal sent, is_retry
         client, sent = prepare(service["Spec"])
+        is_retry = (service.get("SwarmdRollout") or {}).get("Outcome") == "failed" and any(
+            sent.get(key) != service["Spec"].get(key) for key in ("UpdateConfig", "RollbackConfig")
+        )
         if skips_unchanged and sent == service["Spec"]:
             return None
         return post_update(client, service, sent, parameters)
@@ -112,7 +117,8 @@ def update_service(
         is_rolled_back = _revision(after) != _revision(before) and restored_revision(after)
         return not is_rolled_back and is_stored_as(sent, after["Spec"], before["Spec"])
 
-    return write(name, send, is_committed)
+    written = write(name, send, is_committed)
+    return written._replace(starts_rollout=True) if is_retry else written
 
 
 def post_update(client: Client, service: Json, spec: Json, parameters: Mapping[str, str]) -> Json:
@@ -157,7 +163,7 @@ def write(
         if steps or after["Spec"] != before["Spec"]:
             if interruption is not None:
                 if steps <= 1 and is_committed(before, after):
-                    return Written(after["ID"], _revision(after), is_new_revision=steps > 0)
+                    return Written(after["ID"], _revision(after), starts_rollout=steps > 0)
                 raise _unknown_outcome(interruption, check)
             if not repeats_on_change:
                 break
@@ -214,7 +220,7 @@ def _written(before: Json, answer: Json | None) -> Written:
         return Written(before["ID"], _revision(before), is_skipped=True)
     show_warnings_once(answer)
     revision = answer.get("SwarmdRevision", 0)
-    return Written(before["ID"], revision, is_new_revision=revision > _revision(before))
+    return Written(before["ID"], revision, starts_rollout=revision > _revision(before))
 
 
 def _revision(service: Json) -> int:

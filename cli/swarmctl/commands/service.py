@@ -210,7 +210,7 @@ def update(
         written,
         service,
         replicas=given.get("replicas"),
-        any_revision=(keeps_tasks and not written.is_new_revision) or action == "pause",
+        any_revision=(keeps_tasks and not written.starts_rollout) or action == "pause",
         ends_at_canaries=CANARY.flag in given,
     )
 

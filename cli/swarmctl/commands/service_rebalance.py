@@ -68,6 +68,5 @@ def _start(reference: str, *, dry_run: bool) -> Plan:
     for move in moves:
         verb = "would move" if dry_run else "moving"
         click.echo(f"{name}.{move['Slot']}: {verb} from {move['From']} to {move['To']}")
-    if not moves:
-        click.echo(f"{name}: nothing to move: {answer['Reason']}")
+    click.echo(f"{name}: nothing {'else ' if moves else ''}to move: {answer['Reason']}")
     return Plan(service["ID"], name, moves)

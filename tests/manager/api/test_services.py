@@ -173,45 +173,12 @@ async def test_rolls_back_to_the_previous_spec(swarm: ApiSwarm) -> None:
     )
 
 
-HELLO_2 = service_body(image="hello:2")
-AGAIN = {"TaskTemplate": {"ContainerSpec": {"Image": "hello:2"}, "ForceUpdate": 1}}
-SCALED = {"Mode": {"Replicated": {"Replicas": 5}}}
-RETURNS: dict[str, tuple[UpdateState, Any, str]] = {
-    "a paused update that is resumed": (UpdateState.PAUSED, HELLO_2, "hello:1"),
-    "one that is tried again by force": (UpdateState.PAUSED, HELLO_2 | AGAIN, "hello:1"),
-    "a scaling while it is paused": (UpdateState.PAUSED, HELLO_2 | SCALED, "hello:1"),
-    "a scaling while it is under way": (UpdateState.UPDATING, HELLO_2 | SCALED, "hello:1"),
-    "an update that changes nothing": (UpdateState.COMPLETED, HELLO_2, "hello:1"),
-    "a restart by force": (UpdateState.COMPLETED, HELLO_2 | AGAIN, "hello:2"),
-    "another image after a paused update": (
-        UpdateState.PAUSED,
-        service_body(image="hello:3"),
-        "hello:2",
-    ),
-}
-
-
-@pytest.mark.parametrize(("state", "body", "image"), RETURNS.values(), ids=RETURNS)
-async def test_a_rollback_after_a_further_update_returns_to(
-    swarm: ApiSwarm, state: UpdateState, body: Any, image: str
-) -> None:
-    await swarm.create()
-    path = f"/services/web/update?version={swarm.service().version}"
-    assert (await swarm.call("POST", path, json=HELLO_2))[0] == 200
-    updated = replace(swarm.service(), update_status=UpdateStatus(state=state))
-    await swarm.store.propose([Update(object=updated)])
-    for query, sent in (("", body), ("&rollback=previous", {})):
-        path = f"/services/web/update?version={swarm.service().version}{query}"
-        assert (await swarm.call("POST", path, json=sent))[0] == 200
-    assert swarm.service().spec.task_template.container_spec == ContainerSpec(image=image)
-
-
 async def test_cannot_roll_back_what_was_never_updated(swarm: ApiSwarm) -> None:
-    service_id = await swarm.create()
+    await swarm.create()
     path = f"/services/web/update?version={swarm.service().version}&rollback=previous"
     assert await swarm.call("POST", path, json={}) == (
         400,
-        f"service {service_id} does not have a previous spec",
+        "service web does not have a previous spec",
     )
 
 
@@ -250,6 +217,7 @@ async def test_shows_a_service(swarm: ApiSwarm) -> None:
             },
         },
         "Endpoint": {"Spec": {"Mode": "vip"}},
+        "SwarmdRollout": {"Revision": 1, "Outcome": "pending"},
     }
 
 

@@ -318,6 +318,17 @@ def test_only_an_image_or_no_flag_redeploys(
     assert api.sent(UPDATE).query.get("redeploy") == redeploy
 
 
+def test_other_update_settings_retry_a_failed_revision_and_are_judged_by_it(
+    api: UnixApi, swarm: Timeline, run: Run
+) -> None:
+    api.answer("GET /services/web", service(2, "paused", Outcome="failed"))
+    api.answer(HISTORY, [revision(2, "failed"), revision(3, Restores=1)])
+    swarm.at(0, service(2, "updating"), task(1, 1))
+    swarm.at(9, service(3, "rollback_completed", Restores=1), task(1, 3))
+    code, _, err = run("service", "update", "-q", "--update-failure-action", "rollback", "web")
+    assert (code, err) == (1, "Error: service rolled back to revision 1: revision 2 failed\n")
+
+
 def test_the_same_image_on_a_paused_service_is_judged_by_its_revision(
     api: UnixApi, swarm: Timeline, run: Run
 ) -> None:
@@ -558,7 +569,7 @@ def test_rebalance_waits_for_its_moves(
     api.answer(REBALANCE, MOVES)
     swarm.at(0, service(labels=DEADLINE), MARKED)
     swarm.at(9, service(labels=DEADLINE), *ENDS[failure])
-    moving = "web.1: moving from w1 to w2\n"
+    moving = "web.1: moving from w1 to w2\nweb: nothing else to move: even\n"
     expected = (1, moving, f"web: {failure}\n") if failure else (0, moving + "web.1: moved\n", "")
     assert run("service", "rebalance", "web") == expected
 
@@ -567,6 +578,10 @@ def test_a_dry_run_of_all_services_only_shows_the_moves(api: UnixApi, run: Run) 
     api.answer("GET /services", [service()])
     api.answer(REBALANCE, MOVES, {"Moves": [], "Reason": "it has a volume"})
     words = ("service", "rebalance", "--all", "--dry-run")
-    assert run(*words) == (0, "web.1: would move from w1 to w2\n", "")
+    assert run(*words) == (
+        0,
+        "web.1: would move from w1 to w2\nweb: nothing else to move: even\n",
+        "",
+    )
     assert api.sent(REBALANCE).query == {"dry-run": "1"}
     assert run(*words) == (0, "web: nothing to move: it has a volume\n", "")
