@@ -89,6 +89,20 @@ def test_a_rollback_that_is_asked_for_succeeds(host: Host) -> None:
     assert "version 1" in host.page()
 
 
+def test_a_canary_is_promoted_and_a_crashing_one_shows_its_log(host: Host) -> None:
+    host.create_hello("--update-monitor", "200ms")
+    canary = host.ctl("service", "update", "--image", "hello:2", "--canary", "1", "hello")
+    assert "swarmctl service promote hello" in canary.stdout
+    assert host.running_images("hello") == {"hello:1", "hello:2"}
+    host.ctl("service", "promote", "hello")
+    assert host.running_images("hello") == {"hello:2"}
+    crash = ("--entrypoint", "sh -c 'echo no database; exit 3'", "--update-monitor", "5s")
+    failed = host.ctl("service", "update", *crash, "hello", check=False)
+    assert (failed.returncode, failed.stderr.splitlines()[-1]) == (1, "  | no database")
+    history = host.ctl("service", "history", "--format", "{{.Outcome}} {{.RunningTasks}}", "hello")
+    assert history.stdout.splitlines()[1] == "succeeded 1"
+
+
 def test_a_service_whose_image_is_nowhere_is_accepted_and_does_not_converge(host: Host) -> None:
     done = host.ctl(
         "service",

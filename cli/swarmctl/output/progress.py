@@ -233,7 +233,8 @@ class _Wait:
         outcome = self._patience.outcome(look, verify_seconds)
         if self._screen is not None:
             self._screen.show(look, verify_seconds - self._patience.lasts)
-        if self._submission.replicas not in (None, look.wanted) and not look.replaced_by:
+        is_replaced = look.replaced_by or look.rolling_back
+        if self._submission.replicas not in (None, look.wanted) and not is_replaced:
             raise click.ClickException(
                 f"another client changed the number of replicas from {self._submission.replicas} to {look.wanted}"
             )
