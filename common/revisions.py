@@ -12,7 +12,6 @@ from common.model.task import Task, with_registry_auth
 PAUSED: Final = (UpdateState.PAUSED, UpdateState.ROLLBACK_PAUSED)
 UNDER_WAY: Final = (UpdateState.UPDATING, UpdateState.ROLLBACK_STARTED)
 _ROLLBACK: Final = (UpdateState.ROLLBACK_STARTED, UpdateState.ROLLBACK_PAUSED)
-_RESTORABLE: Final = (Outcome.SUCCEEDED, Outcome.UNTESTED)
 
 
 def revisions_of(service: Service) -> tuple[Revision, ...]:
@@ -48,11 +47,17 @@ def revision_of_task(service: Service, task: Task) -> Revision | None:
 def last_good_revision(service: Service) -> Revision | None:
     """The latest revision before the current one that a rollback may return to.
 
-    Without one that succeeded, it is the latest that is not known to have failed.
+    A rollback that was superseded counts like its target. Without a good one, it is the latest that has not failed.
     """
     earlier = revisions_of(service)[-2::-1]
-    good = (one for one in earlier if one.outcome in _RESTORABLE)
-    unknown = (one for one in earlier if one.outcome is not Outcome.FAILED)
+    failed = {one.number for one in earlier if one.outcome is Outcome.FAILED}
+    good = (
+        one
+        for one in earlier
+        if one.outcome is Outcome.SUCCEEDED
+        or (one.restores and not {one.number, one.restores} & failed)
+    )
+    unknown = (one for one in earlier if one.number not in failed)
     return next(good, None) or next(unknown, None)
 
 
@@ -66,6 +71,11 @@ def is_paused(service: Service) -> bool:
     return service.update_status is not None and service.update_status.state in PAUSED
 
 
+def is_unfinished(service: Service) -> bool:
+    """Whether an update or a rollback is in progress or paused."""
+    return is_under_way(service) or is_paused(service)
+
+
 def is_rollback(service: Service) -> bool:
     """Whether a rollback is in progress or paused."""
     return service.update_status is not None and service.update_status.state in _ROLLBACK
@@ -74,9 +84,7 @@ def is_rollback(service: Service) -> bool:
 def awaits_promotion(service: Service) -> bool:
     """Whether the current revision is limited to its canaries."""
     rollout = service.rollout
-    if not rollout.canaries or rollout.promoted_at:
-        return False
-    return is_under_way(service) or is_paused(service)
+    return bool(rollout.canaries) and not rollout.promoted_at and is_unfinished(service)
 
 
 def _derived(service: Service) -> tuple[Revision, ...]:

@@ -144,6 +144,11 @@ class Node(Stored):
     """When its drain started, from which the deadline counts; 0.0 if it is not drained, or by release 0.1.0."""
 
 
+def is_open(node: Node) -> bool:
+    """Whether the node accepts new tasks."""
+    return node.status.state is NodeState.READY and node.spec.availability is Availability.ACTIVE
+
+
 def node_name(node: Node) -> str:
     """What users call the node."""
     return node.spec.name or node.description.hostname or node.id

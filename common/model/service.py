@@ -110,7 +110,7 @@ class Outcome(StrEnum):
     SUPERSEDED = "superseded"
     """The next revision came while it was pending."""
     UNTESTED = "untested"
-    """The next revision came while the service had no tasks."""
+    """The next revision came while the service had no replicas."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -150,7 +150,7 @@ def changes_of(state: State, before: Service, after: Service, now: float) -> lis
             one.restart and one.service == name for one in known_dependencies(service.spec.labels)
         ):
             tasks = state.tasks_of_service(service.id)
-            restarted = transitions.restarted(service, tasks, now, f"restart after {name}")
+            restarted = transitions.restarted_after(service, tasks, now, name)
             changes.append(Update(object=restarted))
     return changes
 

@@ -12,11 +12,17 @@ from enum import IntEnum, auto
 from heapq import nsmallest
 from math import inf
 
-from common.model.node import Availability, NodeState
+from common.model.node import NodeState, is_open
 from common.model.policies import UpdateOrder
 from common.model.service import Outcome
 from common.model.task import ReplaceReason, Task, TaskState
-from common.revisions import awaits_promotion, current_revision, is_paused, is_under_way
+from common.revisions import (
+    awaits_promotion,
+    current_revision,
+    is_paused,
+    is_under_way,
+    is_unfinished,
+)
 from common.rollout_labels import drain_started_at
 from manager.orchestrator.node_loss import is_leaving
 from manager.orchestrator.restart import start_at
@@ -32,14 +38,20 @@ from manager.orchestrator.slots import (
 from manager.orchestrator.steps import (
     clear_move,
     create_successor,
+    has_exclusive_data,
     is_wanted_beside,
     reason_beside,
     starts_first,
     stop,
     stop_and_fill,
 )
-from manager.orchestrator.tasks import is_allocated, is_of_failed_revision, update_config
-from manager.orchestrator.trials import Trial, deadline_after, deadline_of, reason_of
+from manager.orchestrator.tasks import (
+    configured_monitor_seconds,
+    is_allocated,
+    is_of_failed_revision,
+    update_config,
+)
+from manager.orchestrator.trials import Trial, deadline_after, deadline_of, has_completed, reason_of
 from manager.store.verdict import NewId, Verdict, merged, soonest
 
 TAKEN_PER_LOOK_MAX = 500
@@ -94,12 +106,8 @@ def spend(
 def may_update(view: ServiceView) -> bool:
     """Whether outdated tasks are replaced now: by a rollout, or afterwards on a node that it had to skip."""
     service = view.service
-    has_ended_well = current_revision(service).outcome is not Outcome.PENDING
-    return (
-        is_allocated(service)
-        and not is_paused(service)
-        and (is_under_way(service) or has_ended_well)
-    )
+    is_judged = current_revision(service).outcome is not Outcome.PENDING
+    return is_allocated(service) and not is_paused(service) and (is_under_way(service) or is_judged)
 
 
 def awaits_update(trial: Trial, view: ServiceView) -> bool:
@@ -110,6 +118,16 @@ def awaits_update(trial: Trial, view: ServiceView) -> bool:
         trial.successor is None
         or reason_beside(trial.successor, trial.incumbent, view) is not UPDATE
     )
+
+
+def canaries_of(trials: Iterable[Trial], view: ServiceView) -> list[Task]:
+    """The task of the current revision in each slot that has one, or that has completed there."""
+    number = current_revision(view.service).number
+    found = (
+        trial.first if trial.first is not None and has_completed(trial.first) else trial.newest
+        for trial in trials
+    )
+    return [task for task in found if task.revision == number]
 
 
 def waits_for_move(trial: Trial, view: ServiceView) -> bool:
@@ -127,8 +145,8 @@ def displaced(trials: Iterable[Trial], view: ServiceView) -> int:
     for trial in trials:
         task = trial.incumbent
         if trial.successor is None and task.spec_version == version:
-            without += reason_of(task) is UPDATE and is_unschedulable(task)
-            gained += was_assigned(task) and not trial.was_updated
+            without += trial.had_node and is_unschedulable(task)
+            gained += was_assigned(task) and trial.first is task and task.replacement is None
     return max(0, without - gained)
 
 
@@ -140,7 +158,9 @@ class _Budget:
         self._config = update_config(view.service)
         self._limit = self._config.parallelism or inf
         self._is_canary_phase = awaits_promotion(view.service)
-        self._may_update = may_update(view)
+        # After its rollout nothing judges a revision: a failure keeps it from the remaining slots.
+        is_failing = not is_under_way(view.service) and any(map(_is_failing, trials))
+        self._may_update = may_update(view) and not is_failing
         self._in_flight = 0
         self._stuck: Counter[ReplaceReason] = Counter()
         """Successors without a node. They hold up only replacements for the same reason."""
@@ -155,8 +175,12 @@ class _Budget:
             self._count(trial)
 
     def _count(self, trial: Trial) -> None:
-        if trial.was_updated and self._config.delay_seconds and trial.arrived_at is not None:
-            self._delayed += self._lasts(trial.arrived_at + self._config.delay_seconds)
+        if self._config.delay_seconds and trial.updated_at is not None:
+            self._delayed += self._lasts(trial.updated_at + self._config.delay_seconds)
+        if self._is_recovering(trial):
+            self._in_flight += 1
+            self._down += 1
+            return
         task, is_alone = trial.newest, trial.successor is None
         reason = reason_of(task) if is_alone else reason_beside(task, trial.incumbent, self._view)
         if reason is None or not self._is_in_flight(trial, reason):
@@ -169,6 +193,27 @@ class _Budget:
             self._in_flight += 1
             self._down += is_alone
 
+    def _is_recovering(self, trial: Trial) -> bool:
+        """Whether an earlier attempt has failed in the slot, which this one has not monitored yet.
+
+        Without this, each retry of a bad release would take down another replica.
+        """
+        task, service = trial.incumbent, self._view.service
+        if not trial.slot.wanted or trial.is_outdated or trial.failure or trial.successor:
+            return False
+        revision = current_revision(service)
+        has_failed_before = is_under_way(service) and any(
+            has_failed(old)
+            and old.revision == revision.number
+            and old.spec_version != revision.version
+            for old in trial.slot.past
+        )
+        if not has_failed_before or is_unschedulable(task):
+            return False
+        if is_running(task):
+            return self._lasts(task.running_at + configured_monitor_seconds(self._config))
+        return self._lasts(deadline_of(task, trial.slot, self._view))
+
     def _is_in_flight(self, trial: Trial, reason: ReplaceReason) -> bool:
         task, view = trial.newest, self._view
         if not trial.slot.wanted or (trial.successor is None and is_running(task)):
@@ -179,7 +224,7 @@ class _Budget:
         is_canary = self._is_canary_phase and trial.successor is not None
         if trial.failure is not None or is_canary:
             return False
-        if is_running(task) or view.waits_for or view.moved_at(self._now) == self._now:
+        if is_running(task) or view.waits_for_update or view.moved_at(self._now) == self._now:
             return True
         return self._lasts(deadline_of(task, trial.slot, view))
 
@@ -247,6 +292,7 @@ class _Budget:
             and awaits_update(trial, view)
             and not waits_for_move(trial, view)
             and not (is_drained and (trial.is_tried or self._is_canary_phase))
+            and not (self._is_canary_phase and _must_run_first(trial, view, self._now))
         )
         if new is not None:  # an update may be what lets a drained task run elsewhere
             return (UPDATE,) if updates and is_unschedulable(new) else ()
@@ -268,9 +314,7 @@ class _Budget:
         if not self._is_canary_phase:
             return 0
         service = self._view.service
-        number = current_revision(service).number
-        present = sum(trial.newest.revision == number for trial in self._trials)
-        return service.rollout.canaries - present
+        return service.rollout.canaries - len(canaries_of(self._trials, self._view))
 
     def _urgency(self, waiting: tuple[Trial, tuple[ReplaceReason, ...]]) -> tuple[int, Key]:
         """Slots that serve nothing come first, so that a healthy task is not stopped beside them.
@@ -309,6 +353,27 @@ def _is_ready_for_stop(old: Task, new: Task, view: ServiceView) -> bool:
     return needs_its_place(old, new) and not current_revision(view.service).image.missing
 
 
+def _is_failing(trial: Trial) -> bool:
+    is_updated = trial.failure is not None and reason_of(trial.failure) is UPDATE
+    return is_updated and not is_running(trial.incumbent)
+
+
+def _is_beyond_saving(trial: Trial, view: ServiceView) -> bool:
+    """Whether the slot's task does not run, and is not on its way to run a revision that may be good."""
+    old = trial.incumbent
+    if not trial.slot.wanted or has_ended(old) or is_unschedulable(old):
+        return True
+    return not is_running(old) and is_of_failed_revision(old, view.service)
+
+
+def _must_run_first(trial: Trial, view: ServiceView, now: float) -> bool:
+    """Whether a canary has to wait for the slot's task, which is starting on their volume or moving with it."""
+    old = trial.incumbent
+    if is_running(old) or not has_exclusive_data(old, view):
+        return False
+    return view.moved_at(now) == now or not _is_beyond_saving(trial, view)
+
+
 def _is_unsettled(trial: Trial) -> bool:
     return trial.successor is not None or trial.is_outdated
 
@@ -321,12 +386,8 @@ def _has_no_node(trial: Trial) -> bool:
 def _can_move(task: Task, view: ServiceView) -> bool:
     """Whether the move that a rebalance has planned is still possible."""
     node = view.nodes.get(task.move_to)
-    is_open = node is not None and (node.status.state, node.spec.availability) == (
-        NodeState.READY,
-        Availability.ACTIVE,
-    )
-    is_settled = not is_under_way(view.service) and not is_paused(view.service)
-    return is_open and is_settled and not has_ended(task) and not view.is_dirty(task)
+    is_settled = not is_unfinished(view.service) and not view.is_dirty(task)
+    return node is not None and is_open(node) and is_settled and not has_ended(task)
 
 
 def _can_be_drained(trial: Trial, view: ServiceView) -> bool:
@@ -345,12 +406,15 @@ def _can_be_drained(trial: Trial, view: ServiceView) -> bool:
 def _start(
     trial: Trial, reason: ReplaceReason, view: ServiceView, now: float, new_id: NewId
 ) -> Verdict:
-    """Creates the successor. A slot whose task does not run is filled at once."""
+    """Creates the successor, or replaces at once a task that serves nothing."""
     slot, old = trial.slot, trial.incumbent
-    if reason is UPDATE and not (slot.wanted and is_running(old)):
+    if reason is UPDATE and _is_beyond_saving(trial, view):
         return stop_and_fill(slot, slot.wanted, view, now, new_id, updates=old)
-    is_canary = reason is UPDATE and awaits_promotion(view.service)
-    order = UpdateOrder.START_FIRST if is_canary else update_config(view.service).order
+    order = update_config(view.service).order
+    if reason is UPDATE and awaits_promotion(view.service):
+        order = UpdateOrder.START_FIRST
+    elif not is_running(old) and has_exclusive_data(old, view):
+        order = UpdateOrder.STOP_FIRST  # neither has a file open yet, so both would start
     created = create_successor(old, reason, order, view, now, new_id)
     cancelled = stop(filter(None, (trial.successor,)), view)
     return replace(created, changes=(*cancelled, *created.changes))

@@ -4,7 +4,8 @@ from collections.abc import Collection, Iterable
 
 from common.model.node import Availability, Node, NodeState
 from common.model.service import Global
-from common.revisions import is_under_way
+from common.revisions import current_revision, is_under_way
+from manager.orchestrator.node_loss import takes_no_tasks
 from manager.orchestrator.restart import is_settled
 from manager.orchestrator.rollout import advance
 from manager.orchestrator.slot_reconciler import (
@@ -90,6 +91,13 @@ def _one_node(slot: Slot, view: ServiceView, now: float, new_id: NewId) -> Verdi
 
 
 def _updatable(slots: Iterable[Slot], view: ServiceView) -> list[Slot]:
-    """The slots that an update may change."""
-    nodes = ((slot, view.nodes.get(slot.node_id)) for slot in slots)
-    return [slot for slot, node in nodes if node is not None and _takes(node, view)]
+    """The slots that an update may change, and those on paused nodes that it has reached already."""
+    version = current_revision(view.service).version
+    return [slot for slot in slots if _is_updatable(slot, view, version)]
+
+
+def _is_updatable(slot: Slot, view: ServiceView, version: int) -> bool:
+    node = view.nodes.get(slot.node_id)
+    if node is None or takes_no_tasks(node) or not satisfies_placement(view.service, node):
+        return False
+    return _takes(node, view) or any(task.spec_version == version for task in slot.wanted)

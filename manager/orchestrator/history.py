@@ -5,11 +5,12 @@ from dataclasses import replace
 from typing import Final
 
 from common.codec import encode
-from common.model.service import Outcome, Revision, Service, ServiceSpec
+from common.model.service import Outcome, Replicated, Revision, Service, ServiceSpec
 from common.model.task import Task, with_registry_auth
-from common.revisions import last_good_revision, revisions_of
+from common.revisions import current_revision, last_good_revision, revisions_of
 from manager.orchestrator.slots import age, has_failed, is_running, is_wanted
 from manager.orchestrator.spec_changes import auth_of
+from manager.orchestrator.tasks import configured_monitor_seconds, update_config
 
 REVISIONS_MAX: Final = 10
 """Per service, including the current one. The last good revision is kept in addition."""
@@ -18,19 +19,25 @@ HISTORY_BYTES_MAX: Final = 512 * 1024
 REASON_LENGTH_MAX: Final = 500
 
 
-def closed(revision: Revision, spec: ServiceSpec, tasks: Collection[Task]) -> Revision:
+def closed(service: Service, tasks: Collection[Task], now: float) -> Revision:
     """The current revision as an earlier one; a pending one gets the outcome that its tasks show."""
+    revision = replace(current_revision(service), spec=service.spec)
     if revision.outcome is not Outcome.PENDING:
-        return replace(revision, spec=spec)
+        return revision
     own = [task for task in tasks if task.spec_version == revision.version]
+    wanted = [task for task in tasks if is_wanted(task)]
     failure = max(filter(has_failed, own), key=age, default=None)
     if failure is not None and not any(is_running(task) and is_wanted(task) for task in own):
         reason = (failure.status.err or failure.status.message)[:REASON_LENGTH_MAX]
-        return replace(revision, spec=spec, outcome=Outcome.FAILED, reason=reason)
-    has_tasks = bool(own) or any(map(is_wanted, tasks))
-    return replace(
-        revision, spec=spec, outcome=Outcome.SUPERSEDED if has_tasks else Outcome.UNTESTED
-    )
+        return replace(revision, outcome=Outcome.FAILED, reason=reason)
+    started_by = now - configured_monitor_seconds(update_config(service))
+    if wanted and all(
+        task.spec_version == revision.version and is_running(task) and task.running_at <= started_by
+        for task in wanted
+    ):
+        return replace(revision, outcome=Outcome.SUCCEEDED)
+    is_empty = not own and service.spec.mode == Replicated(replicas=0)
+    return replace(revision, outcome=Outcome.UNTESTED if is_empty else Outcome.SUPERSEDED)
 
 
 def amended(service: Service, spec: ServiceSpec) -> tuple[Revision, ...]:

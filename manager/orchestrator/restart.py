@@ -11,7 +11,7 @@ from collections.abc import Iterable, Mapping, Sequence
 
 from common.disconnect import must_end_first
 from common.model.cluster import DEFAULT_TASK_HISTORY
-from common.model.node import Availability, Node, NodeState
+from common.model.node import Node, is_open
 from common.model.policies import RestartCondition, RestartPolicy
 from common.model.task import Task, TaskState, was_refused
 from manager.orchestrator.node_loss import will_report_stop
@@ -107,12 +107,7 @@ def is_passed_on(refusals: Sequence[Task], nodes: Mapping[str, Node]) -> bool:
     are_quick = all(_end(task) - task.created_at <= REFUSED_SECONDS_MAX for task in refusals)
     if not refusals[0].slot or not are_quick or len(tried) < len(refusals):
         return False
-    return any(node.id not in tried and _is_open(node) for node in nodes.values())
-
-
-def _is_open(node: Node) -> bool:
-    """Whether the node accepts new tasks. Constraints are not checked here: the scheduler does that."""
-    return node.status.state == NodeState.READY and node.spec.availability == Availability.ACTIVE
+    return any(node.id not in tried and is_open(node) for node in nodes.values())
 
 
 def _delay(task: Task, before: list[Task], nodes: Mapping[str, Node]) -> float:

@@ -6,25 +6,27 @@ Replicas that had no node before it do not hold it up.
 from collections.abc import Collection, Iterable, Sequence
 from dataclasses import replace
 
+from common.model.node import NodeState
 from common.model.policies import FailureAction
 from common.model.service import Outcome, Service, UpdateState
-from common.model.task import ReplaceReason, Task, TaskState, was_refused
+from common.model.task import Task, TaskState, was_refused
 from common.revisions import (
     awaits_promotion,
     current_revision,
     is_under_way,
-    last_good_revision,
-    spec_of,
+    is_unfinished,
 )
 from manager.orchestrator import transitions
 from manager.orchestrator.budget import (
     Key,
     awaits_update,
+    canaries_of,
     displaced,
     needs_its_place,
     spend,
     waits_for_move,
 )
+from manager.orchestrator.node_loss import takes_no_tasks
 from manager.orchestrator.slots import (
     ServiceView,
     Slot,
@@ -44,7 +46,7 @@ from manager.orchestrator.trials import (
     Trial,
     deadline_after,
     deadline_of,
-    reason_of,
+    has_completed,
     trials_of,
 )
 from manager.store.changes import Update
@@ -63,6 +65,8 @@ def advance(
         now: the time.
         new_id: draws the ids of new tasks.
     """
+    if not is_under_way(view.service):
+        slots = (slot for slot in slots if not _is_at_rest(slot, view))
     trials = trials_of(slots, view)
     if _starts(view, trials):
         return _stored(transitions.started(view.service, now))
@@ -73,14 +77,19 @@ def advance(
     return judged if judged.changes else merged([steps, judged])
 
 
-def _starts(view: ServiceView, trials: Sequence[Trial]) -> bool:
-    service = view.service
-    if (
-        service.update_status is not None
-        or current_revision(service).outcome is not Outcome.PENDING
-    ):
+def _is_at_rest(slot: Slot, view: ServiceView) -> bool:
+    """Whether the slot runs the current revision, and has no reason to move."""
+    if len(slot.wanted) != 1:
         return False
-    return any(trial.is_outdated for trial in trials)
+    task = slot.wanted[0]
+    is_staying = not task.move_to and not takes_no_tasks(view.node_of(task))
+    return is_running(task) and is_staying and not view.is_dirty(task)
+
+
+def _starts(view: ServiceView, trials: Sequence[Trial]) -> bool:
+    is_pending = current_revision(view.service).outcome is Outcome.PENDING
+    is_due = is_pending and not is_unfinished(view.service)
+    return is_due and any(trial.is_outdated for trial in trials)
 
 
 def _stored(service: Service) -> Verdict:
@@ -116,25 +125,29 @@ class _Rollout:
         is_open = due is not None or self._busy or not is_allocated(self._service)
         if is_open or (self._waiting and not (overdue and self._is_blocked())):
             return Verdict(look_again_at=due)
-        arrivals = (trial.arrived_at for trial in self._trials)
-        watched = max(filter(None, arrivals), default=-NEVER) + monitor_seconds(self._config)
+        arrivals = list(filter(None, (trial.monitored_from for trial in self._trials)))
+        watched = max(arrivals, default=-NEVER) + monitor_seconds(self._config)
         if watched > self._now:
             return Verdict(look_again_at=watched)
-        return _stored(transitions.completed(self._service, self._now, cause))
+        return _stored(
+            transitions.completed(self._service, self._now, cause, has_run=bool(arrivals))
+        )
 
     def _not_arrived(self) -> list[Trial]:
-        """The slots whose new task neither runs nor has failed."""
+        """The slots whose new task does not run now, and whose failure has not been counted."""
+        view = self._view
         coming = [
             trial
             for trial in self._trials
             if trial.slot.wanted
-            and trial.arrived_at is None
-            and not self._view.is_dirty(trial.newest)
+            and trial.failure is None
+            and not _is_up(trial.newest, view)
+            and not view.is_dirty(trial.newest)
         ]
-        if not any(map(is_running, self._view.tasks)):
+        if not any(map(is_running, view.tasks)) or not any(map(_is_unplaced, coming)):
             return coming
-        keeps_all = displaced(self._trials, self._view) == 0
-        return [trial for trial in coming if not _had_no_room(trial, keeps_all=keeps_all)]
+        keeps_all = displaced(self._trials, view) == 0
+        return [one for one in coming if not _is_unplaced(one) or (one.had_node and not keeps_all)]
 
     # ----------------------------------------------------------------------------------- failures
 
@@ -144,7 +157,7 @@ class _Rollout:
         ratio = self._config.max_failure_ratio
         if self._is_canary_phase:
             failed, ratio = [*failed, *self._failed_canaries()], -1.0
-        concerned = sum(trial.is_tried or trial.is_outdated for trial in self._trials)
+        concerned = max(1, sum(trial.is_tried or trial.is_outdated for trial in self._trials))
         if failed and len(failed) / concerned > ratio:
             task = max(failed, key=lambda task: (task.status.applied_at, task.id))
             cause = f"due to failure or early termination of task {task.id}"
@@ -153,9 +166,9 @@ class _Rollout:
 
     def _failed_canaries(self) -> Iterable[Task]:
         """Canaries are monitored until their promotion."""
-        version = current_revision(self._service).version
-        tasks = (task for trial in self._trials if trial.is_tried for task in trial.slot.tasks)
-        own = (task for task in tasks if task.spec_version == version)
+        number, since = current_revision(self._service).number, self._service.rollout.started_at
+        tasks = (task for trial in self._trials for task in trial.slot.tasks)
+        own = (task for task in tasks if task.revision == number and task.status.applied_at > since)
         return (task for task in own if has_failed(task) and not was_refused(task))
 
     def _obstacle(self, trial: Trial) -> str:
@@ -170,13 +183,8 @@ class _Rollout:
 
     def _fail(self, cause: str) -> Verdict:
         service, view = self._service, self._view
-        good = last_good_revision(service)
-        spec = None if good is None else spec_of(service, good)
-        # The store accepts the previous spec even if its secrets are gone; old tasks may still run with them.
-        can_return = spec is not None and (
-            spec == service.previous_spec or view.can_run(spec.task_template)
-        )
-        rolls_back = self._config.failure_action == FailureAction.ROLLBACK and can_return
+        is_asked = self._config.failure_action == FailureAction.ROLLBACK
+        rolls_back = is_asked and view.restorable_revision() is not None
         return _stored(
             transitions.failed(service, view.tasks, self._now, cause, rolls_back=rolls_back)
         )
@@ -188,9 +196,11 @@ class _Rollout:
         view, now = self._view, self._now
         waits = [(deadline_of(trial.newest, trial.slot, view), trial) for trial in self._coming]
         stalls = misplaced or ("" if is_allocated(self._service) else self._service.endpoint.err)
+        if self._is_canary_phase and self._waiting and not canaries_of(self._trials, view):
+            stalls = stalls or "no task runs that a canary could start beside"
         deadlines: list[tuple[float, Trial | None]] = [*waits]
         if stalls:
-            arrivals = filter(None, (trial.arrived_at for trial in self._trials))
+            arrivals = filter(None, (trial.monitored_from for trial in self._trials))
             last = max(arrivals, default=0.0) + self._config.delay_seconds
             deadlines.append((deadline_after(last, view), None))
         if not deadlines:
@@ -223,11 +233,13 @@ class _Rollout:
     def _judge_canaries(self) -> Verdict:
         """Records when the canaries are ready, and promotes them after the configured time."""
         service, rollout, now = self._service, self._service.rollout, self._now
-        number = current_revision(service).number
-        canaries = [one.newest for one in self._trials if one.newest.revision == number]
+        canaries = canaries_of(self._trials, self._view)
         is_full = len(canaries) >= rollout.canaries or not self._waiting
-        are_up = is_full and all(task.running_at and is_running(task) for task in canaries)
-        since = max((task.running_at for task in canaries), default=rollout.started_at)
+        are_up = is_full and all(_is_up(task, self._view) for task in canaries)
+        since = max(
+            (task.running_at or task.status.applied_at for task in canaries),
+            default=rollout.started_at,
+        )
         ready_at = since + configured_monitor_seconds(self._config)
         is_ready = are_up and ready_at <= now
         if is_ready != bool(rollout.canaries_ready_at):
@@ -241,18 +253,22 @@ class _Rollout:
         return _stored(transitions.promoted(service, now))
 
 
-def _had_no_room(trial: Trial, *, keeps_all: bool) -> bool:
-    """Whether a slot is without a node as before the update, or has only given its room to such a slot."""
-    task = trial.newest
-    if trial.successor is not None or not is_unschedulable(task):
-        return False
-    return keeps_all or reason_of(task) is not ReplaceReason.UPDATE
+def _is_up(task: Task, view: ServiceView) -> bool:
+    """Whether the task runs on a node that is not down, or has done its work."""
+    node = view.node_of(task)
+    is_reachable = node is not None and node.status.state is not NodeState.DOWN
+    return (is_running(task) and is_reachable) or has_completed(task)
+
+
+def _is_unplaced(trial: Trial) -> bool:
+    """Such a slot holds up the rollout only if it had a node, and has not merely left its room to another slot."""
+    return trial.successor is None and is_unschedulable(trial.incumbent)
 
 
 def _why_late(task: Task, view: ServiceView) -> str:
     waits = view.waits_for if task.desired_state is TaskState.READY else ""
     state = f"task {task.id} is {task.status.state.name.lower()}"
-    detail = task.status.err or waits
+    detail = task.status.err or waits or ("its node is down" if is_running(task) else "")
     if task.status.state is TaskState.STARTING and not detail:
         detail = "it is not healthy yet"
     return f"{state}: {detail}" if detail else state

@@ -8,17 +8,14 @@ from dataclasses import replace
 from operator import attrgetter
 from typing import TypeVar
 
-from common.disconnect import must_end_first
 from common.model.node import Node
 from common.model.policies import UpdateOrder
 from common.model.service import Outcome
-from common.model.task import ReplaceReason, Task, TaskState
+from common.model.task import Task, TaskState
 from common.revisions import (
     awaits_promotion,
     current_revision,
     is_paused,
-    last_good_revision,
-    spec_of,
 )
 from common.rollout_labels import drain_deadline
 from manager.orchestrator.node_loss import is_leaving, is_lost, takes_no_tasks
@@ -30,19 +27,22 @@ from manager.orchestrator.slots import (
     has_ended,
     incumbent_and_successor,
     is_running,
+    was_assigned,
 )
 from manager.orchestrator.steps import (
     clear_move,
     create_successor,
+    has_exclusive_data,
     is_wanted_beside,
     may_run_at,
     reason_beside,
+    revision_for_new_replica,
     starts_first,
     stop,
     stop_and_fill,
 )
 from manager.orchestrator.tasks import has_image, is_dirty, is_of_failed_revision
-from manager.orchestrator.trials import has_completed, reason_of
+from manager.orchestrator.trials import has_completed
 from manager.store.changes import SetDesiredState
 from manager.store.verdict import NewId, Verdict, merged
 
@@ -89,19 +89,17 @@ def _is_gone(task: Task, slot: Slot, view: ServiceView, now: float) -> bool:
 
 
 def _is_stranded(slot: Slot, view: ServiceView) -> bool:
-    """Whether a failed update has stopped the slot's task for one that never got a node or an image.
+    """Whether a failed update has left the slot with a task that never got a node or an image.
 
-    The new revision has not touched any data there, so the last good one can run again.
+    The new revision has not touched any data there, so the last good one can run.
     """
-    service, task = view.service, slot.wanted[0]
-    if len(slot.wanted) > 1 or reason_of(task) is not ReplaceReason.UPDATE or has_image(task):
+    revision, task = current_revision(view.service), slot.wanted[0]
+    if not is_paused(view.service) or revision.outcome is not Outcome.FAILED or revision.restores:
         return False
-    revision = current_revision(service)
-    if not is_paused(service) or revision.outcome is not Outcome.FAILED or revision.restores:
+    if len(slot.wanted) > 1 or task.spec_version != revision.version:
         return False
-    good = last_good_revision(service)
-    can_return = good is not None and view.can_run(spec_of(service, good).task_template)
-    return can_return and task.spec_version == revision.version
+    has_started = any(has_image(one) and one.revision == revision.number for one in slot.tasks)
+    return not has_started and revision_for_new_replica(slot, view) is not None
 
 
 def _keep(
@@ -132,21 +130,22 @@ def _one_of_two(
     if _must_bridge(slot, gone, live, view):
         if (turn := _turn(gone, slot, view, now)) > now:
             return Verdict(look_again_at=turn)
-        return stop_and_fill(slot, (gone,), view, now, new_id, restarts=gone)
+        # Two tasks that start at once could both write to a volume: the successor is created again later.
+        is_exclusive = has_exclusive_data(gone, view) and starts_first(live, view)
+        stopped = (gone, live) if is_exclusive else (gone,)
+        return stop_and_fill(slot, stopped, view, now, new_id, restarts=gone)
     return _keep(slot, (live,), (gone,), view, now)
 
 
 def _must_bridge(slot: Slot, old: Task, successor: Task, view: ServiceView) -> bool:
-    """Whether the old task is restarted on its revision, since its successor is a canary or has no image yet."""
+    """Whether the old task is restarted on its revision, since its successor cannot take over yet."""
     service = view.service
     is_update = view.is_dirty(old) and not view.is_dirty(successor)
     if not is_update or current_revision(service).outcome is Outcome.SUCCEEDED:
         return False
     if is_of_failed_revision(old, service) or not view.can_run(old.spec):
         return False
-    if view.volumes is not None or must_end_first(old):
-        return False  # two tasks that start at once could both write
-    is_waiting = awaits_promotion(service) or not has_image(successor)
+    is_waiting = awaits_promotion(service) or view.waits_for_update or not has_image(successor)
     return is_waiting and should_restart(old, slot)
 
 
@@ -179,7 +178,7 @@ def _replace(
     if turn > now:
         return Verdict(changes=stop(others, view), look_again_at=turn)
     ended = replace(slot, wanted=(), past=tuple(sorted((*slot.past, *gone), key=age)))
-    decisive = ended.last_tried
+    decisive = last if was_assigned(last) else ended.last_tried
     is_evicted = bool(view.eviction(last))  # no end of its own: the restart policy does not apply
     if not is_evicted and decisive is not None and not should_restart(decisive, ended):
         return Verdict(changes=stop(gone, view))

@@ -4,8 +4,9 @@ from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 
 from common.model.node import Node
-from common.model.service import Service
+from common.model.service import Revision, Service
 from common.model.task import Task, TaskSpec, TaskState
+from common.revisions import last_good_revision, spec_of
 from common.rollout_labels import update_deadline_seconds
 from manager.orchestrator.tasks import is_dirty
 from manager.volumes.placed_tasks import PlacedTasks
@@ -39,14 +40,19 @@ class Slot:
     def last_tried(self) -> Task | None:
         """The newest stopped task that was assigned to a node: its end decides about a restart.
 
-        A successor that never ran does not count against a task that was still there to end by itself.
+        A successor that never ran does not count if the task that it was to replace has outlasted it.
         """
-        ended = {task.id for task in self.past if ended_by_itself(task)}
+        stopped_at = {task.id: task.updated_at for task in self.past}
         tried = (
             task
             for task in self.past
             if was_assigned(task)
-            and (task.running_at or not task.replacement or task.replacement.task_id not in ended)
+            and (
+                task.replacement is None
+                or task.running_at
+                or task.status.state is TaskState.COMPLETE
+                or stopped_at.get(task.replacement.task_id, -1.0) < task.updated_at
+            )
         )
         return max(tried, key=age, default=None)
 
@@ -196,6 +202,11 @@ class ServiceView:
     def is_dirty(self, task: Task) -> bool:
         """Whether the task must be replaced for the current revision."""
         return is_dirty(task, self.service, self.nodes.get(task.node_id))
+
+    def restorable_revision(self) -> Revision | None:
+        """The last good revision, if it can still run."""
+        good = last_good_revision(self.service)
+        return good if good and self.can_run(spec_of(self.service, good).task_template) else None
 
     def moved_at(self, now: float) -> float:
         """When one of its volumes last arrived on another node; ``now`` during a move; 0.0 if there was none."""

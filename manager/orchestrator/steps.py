@@ -3,8 +3,9 @@
 from collections.abc import Iterable
 from dataclasses import replace
 
+from common.disconnect import must_end_first
 from common.model.policies import UpdateOrder
-from common.model.service import Outcome
+from common.model.service import Outcome, Revision
 from common.model.task import Replacement, ReplaceReason, Task, TaskState
 from common.revisions import (
     awaits_promotion,
@@ -12,7 +13,6 @@ from common.revisions import (
     is_paused,
     is_rollback,
     is_under_way,
-    last_good_revision,
     spec_of,
 )
 from common.volume_labels import keeps_anonymous_volumes
@@ -35,6 +35,7 @@ from manager.orchestrator.tasks import (
 )
 from manager.store.changes import Change, Create, SetDesiredState, Update
 from manager.store.verdict import NEVER, NewId, Verdict, soonest
+from manager.volumes.claims import suits
 
 UPDATE, DRAIN, REBALANCE = ReplaceReason.UPDATE, ReplaceReason.DRAIN, ReplaceReason.REBALANCE
 
@@ -67,8 +68,20 @@ def clear_move(old: Task, successor: Task | None = None) -> tuple[Change, ...]:
 
 
 def may_run_at(task: Task, past: Iterable[Task], view: ServiceView, now: float) -> float:
-    """When a task may run; a service that waits for others is reconciled again once they are ready."""
-    return NEVER if view.waits_for else start_at(task, past, view.nodes, now)
+    """When a task may run; a service that waits for others is reconciled again once they are ready.
+
+    Only the rollout waits for the update of a dependency: a task that has failed meanwhile is restarted.
+    """
+    revision = current_revision(view.service)
+    is_restart = task.revision != revision.number or revision.outcome is not Outcome.PENDING
+    if view.waits_for and not (view.waits_for_update and is_restart):
+        return NEVER
+    return start_at(task, past, view.nodes, now)
+
+
+def has_exclusive_data(task: Task, view: ServiceView) -> bool:
+    """Whether another task of the slot must not start at the same time as this one."""
+    return view.volumes is not None or must_end_first(task)
 
 
 # ---------------------------------------------------------------------------- the slot's only task
@@ -122,8 +135,8 @@ def _restart(slot: Slot, last: Task | None, view: ServiceView, now: float, new_i
         return task
     if last is not None and not is_of_failed_revision(last, service) and view.can_run(last.spec):
         return with_revision_of(task, last, service)
-    good = last_good_revision(service) if _holds_back_new_replicas(view) else None
-    if good is None or not view.can_run(spec_of(service, good).task_template):
+    good = revision_for_new_replica(slot, view)
+    if good is None:
         return task
     return new_task(
         service, task_id=task.id, now=now, slot=slot.number, node_id=slot.node_id, revision=good
@@ -143,13 +156,20 @@ def _unfinished(last: Task, view: ServiceView, now: float) -> Replacement | None
     return None
 
 
-def _holds_back_new_replicas(view: ServiceView) -> bool:
-    """Whether replicas that are added get the last good revision: scaling must not hurry a rollout."""
+def revision_for_new_replica(slot: Slot, view: ServiceView) -> Revision | None:
+    """The last good revision, if a replica that is added gets it: scaling must not hurry a rollout."""
     service, rollout = view.service, view.service.rollout
-    if is_rollback(service):
-        return False
     is_unpromoted = bool(rollout.canaries) and not rollout.promoted_at
-    return is_paused(service) or is_unpromoted or (rollout.is_scaled and is_under_way(service))
+    is_held = is_paused(service) or is_unpromoted or (rollout.is_scaled and is_under_way(service))
+    good = view.restorable_revision() if is_held and not is_rollback(service) else None
+    node = view.nodes.get(slot.node_id)
+    if (
+        good is not None
+        and node is not None
+        and not suits(spec_of(service, good).task_template, node)
+    ):
+        return None  # a node that a global service covers only from now on
+    return good
 
 
 def _created(task: Task, slot: Slot, view: ServiceView, now: float) -> Verdict:
@@ -234,6 +254,8 @@ def _is_update_wanted(successor: Task, old: Task, view: ServiceView, now: float)
     if view.is_dirty(successor) or not view.is_dirty(old):
         return False
     outcome = current_revision(service).outcome
+    if awaits_promotion(service) and is_leaving(successor, view, now):
+        return False  # the next canary gets another node
     if is_paused(service):  # canaries stay through a pause that a user has asked for
         return outcome is Outcome.PENDING and awaits_promotion(service) and is_running(successor)
     blocks_drain = is_unschedulable(successor) and is_leaving(old, view, now)

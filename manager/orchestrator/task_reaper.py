@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from common.model.node import Node
 from common.model.service import Service
 from common.model.task import Task, TaskState
-from common.revisions import current_revision, is_paused, is_under_way
+from common.revisions import current_revision, is_unfinished
 from manager.orchestrator.restart import last_refusals, policy_of
 from manager.orchestrator.slots import (
     Slot,
@@ -15,6 +15,7 @@ from manager.orchestrator.slots import (
     by_number,
     ended_by_itself,
     has_ended,
+    has_failed,
     is_running,
     is_wanted,
     was_assigned,
@@ -96,10 +97,15 @@ def _needed(slot: Slot, service: Service) -> set[str]:
     ]
     failed = [task for task in followers if ended_by_itself(task)]
     needed.update(task.id for task in failed[-1:])  # the replacement is not started again
-    version = current_revision(service).version
+    revision = current_revision(service)
+    version = revision.version
     is_passed_over = wanted and any(task.spec_version != version for task in slot.wanted)
-    if is_under_way(service) or is_paused(service) or is_passed_over:
+    if is_unfinished(service) or is_passed_over:
         needed.update(task.id for task in tries(slot, version))
+        own = [
+            task.id for task in slot.past if has_failed(task) and task.revision == revision.number
+        ]
+        needed.update(own[-1:])  # a retry monitors the slot before it takes another one
     if not any(map(is_running, slot.wanted)) or len(wanted) > 1:
         needed.update(task.id for task in last_refusals(slot.past))
     return needed

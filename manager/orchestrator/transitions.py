@@ -27,6 +27,7 @@ from common.revisions import (
     is_paused,
     is_rollback,
     is_under_way,
+    is_unfinished,
     last_good_revision,
     revision_numbered,
     revisions_of,
@@ -113,16 +114,34 @@ def updated(
     return after
 
 
-def restarted(service: Service, tasks: Tasks, now: float, message: str = "restart") -> Service:
-    """A new revision that replaces all tasks by equal ones, with the same image."""
+def restarted(service: Service, tasks: Tasks, now: float) -> Service:
+    """A new revision that replaces all tasks by equal ones, with the same image.
+
+    Raises:
+        ConflictError: that would roll out an update that waits for the user.
+    """
+    if is_paused(service) or awaits_promotion(service):
+        state, command = (
+            ("is paused", "resume") if is_paused(service) else ("has canaries", "promote")
+        )
+        raise ConflictError(
+            f"the update of service {service.spec.name} {state}",
+            hint=f"{command} it or roll it back first",
+        )
+    return restarted_after(service, tasks, now, "")
+
+
+def restarted_after(service: Service, tasks: Tasks, now: float, dependency: str) -> Service:
+    """Restarts a service because one that it depends on has a new revision. Its pause and its canaries stay."""
     template = service.spec.task_template
-    spec = replace(
-        service.spec, task_template=replace(template, force_update=template.force_update + 1)
-    )
+    forced = replace(template, force_update=template.force_update + 1)
+    spec = replace(service.spec, task_template=forced)
     after = _released(service, spec, tasks, now, current_revision(service).image)
-    if awaits_promotion(service) or current_revision(service).outcome is Outcome.FAILED:
-        return _with_current(after, message=message)
-    return _with_current(replace(after, rollout=Rollout(started_at=now)), message=message)
+    if not awaits_promotion(service):
+        after = replace(after, rollout=Rollout(started_at=now))
+    if is_paused(service):
+        after = replace(after, update_status=service.update_status)
+    return _with_current(after, message=f"restart after {dependency}" if dependency else "restart")
 
 
 def rolled_back(
@@ -152,10 +171,7 @@ def rolled_back(
 def _undoes_settings(service: Service) -> bool:
     """Whether a rollback would only undo a change of replicas, labels or update settings."""
     is_failed = current_revision(service).outcome is Outcome.FAILED
-    is_unfinished = current_revision(service).outcome is Outcome.PENDING and (
-        is_under_way(service) or is_paused(service)
-    )
-    return service.undo_spec is not None and not is_failed and not is_unfinished
+    return service.undo_spec is not None and not is_failed and not is_unfinished(service)
 
 
 def paused(service: Service) -> Service:
@@ -238,8 +254,12 @@ def failed(service: Service, tasks: Tasks, now: float, cause: str, *, rolls_back
     return replace(back, previous_spec=None, previous_spec_version=0)
 
 
-def completed(service: Service, now: float, failure: str = "") -> Service:
-    """The rollout has reached every slot; ``failure`` is the cause that the failure action ``continue`` has ignored."""
+def completed(service: Service, now: float, failure: str = "", *, has_run: bool = True) -> Service:
+    """The rollout has reached every slot.
+
+    ``failure`` is the cause that the failure action ``continue`` has ignored. Unless a task ``has_run``, the outcome
+    stays pending.
+    """
     state, message = UpdateState.COMPLETED, "update completed"
     if is_rollback(service):
         state, message = UpdateState.ROLLBACK_COMPLETED, "rollback completed"
@@ -249,7 +269,7 @@ def completed(service: Service, now: float, failure: str = "") -> Service:
     after = replace(service, update_status=status, rollout=replace(service.rollout, waits_for=""))
     if failure:
         return _with_current(after, outcome=Outcome.FAILED, reason=_short(_reason(failure)))
-    return succeeded(after)
+    return succeeded(after) if has_run else after
 
 
 def succeeded(service: Service) -> Service:
@@ -276,7 +296,7 @@ def _released(
     )
     after = replace(
         _with_spec(service, spec),
-        revisions=(*earlier, closed(current, service.spec, tasks), new),
+        revisions=(*earlier, closed(service, tasks, now), new),
         rollout=rollout,
         undo_spec=None,
         update_status=None,
@@ -294,7 +314,6 @@ def _restored(service: Service, target: Revision, tasks: Tasks, now: float, caus
 
 def _within_revision(service: Service, spec: ServiceSpec) -> Service:
     """The service with a spec that needs no other tasks. An unfinished rollout is left as it is."""
-    is_unfinished = is_under_way(service) or is_paused(service)
     is_scaled = service.rollout.is_scaled or spec.mode != service.spec.mode
     has_changed = difference(service.spec, spec) is not Difference.NONE
     return replace(
@@ -302,7 +321,7 @@ def _within_revision(service: Service, spec: ServiceSpec) -> Service:
         revisions=amended(service, spec),
         rollout=replace(service.rollout, is_scaled=is_scaled),
         undo_spec=service.spec if has_changed else service.undo_spec,
-        update_status=service.update_status if is_unfinished else None,
+        update_status=service.update_status if is_unfinished(service) else None,
     )
 
 
@@ -367,11 +386,10 @@ def _is_another(image: PinnedImage, current: Revision, tasks: Tasks) -> bool:
 
 
 def _can_be_retried(service: Service, tasks: Tasks) -> bool:
-    """Whether the rollout is paused or has failed, or the restart policy has given up a slot of a new service."""
-    outcome = current_revision(service).outcome
-    if is_paused(service) or outcome is Outcome.FAILED:
+    """Whether the rollout is paused or has failed, or the restart policy has given up a slot."""
+    if is_paused(service) or current_revision(service).outcome is Outcome.FAILED:
         return True
-    if outcome is not Outcome.PENDING or is_under_way(service):
+    if is_under_way(service):
         return False
     alive = (task for task in tasks if is_wanted(task) or task.status.state is TaskState.COMPLETE)
     filled = {task.slot or task.node_id for task in alive}
@@ -398,16 +416,16 @@ def _numbered(service: Service, number: int) -> Revision:
 
 
 def _rollback_target(service: Service) -> Revision:
-    """A rollback that is repeated after a failed update must not undo the good release before it, too."""
+    """Repeating a rollback retries it while it is unfinished, and must not undo the release before a failed one."""
     *earlier, current = revisions_of(service)
     refusal = f"service {service.spec.name} does not have a previous spec"
     choose = "choose a revision of `swarmctl service history` with `service rollback --to N`"
-    if current.restores and earlier[-1].outcome in (Outcome.FAILED, Outcome.SUPERSEDED):
-        if _has_succeeded(service):
-            raise InvalidInputError(
-                f"{refusal}: it was already rolled back to revision {current.restores}", hint=choose
-            )
+    if current.restores and not _has_succeeded(service):
         return revision_numbered(service, current.restores) or current
+    if current.restores and earlier[-1].outcome in (Outcome.FAILED, Outcome.SUPERSEDED):
+        raise InvalidInputError(
+            f"{refusal}: it was already rolled back to revision {current.restores}", hint=choose
+        )
     target = last_good_revision(service)
     if target is None:
         failures = ": all earlier revisions have failed" if earlier else ""

@@ -25,6 +25,8 @@ from manager.orchestrator.slots import (
 )
 from manager.orchestrator.tasks import has_image, monitor_seconds, update_config
 
+PROGRESS_SECONDS_MAX = 24 * 3600.0
+"""For how long a pull counts as progress: a worker could report that forever."""
 LEADER_GRACE_SECONDS = 60.0
 """How long agents have to report their progress to a new leader."""
 
@@ -41,11 +43,15 @@ class Trial:
     is_outdated: bool
     """The incumbent must be replaced for the current revision."""
     first: Task | None = None
-    """The first task of this attempt that a node has accepted, or else the last one."""
+    """The first task of this attempt that a node has accepted and kept, or else the last rejected one."""
     failure: Task | None = None
     """The task whose end counts as a failure of the rollout."""
     is_tried: bool = False
     """This attempt has created a task in the slot."""
+    had_node: bool = False
+    """This attempt has replaced a task that had a node, or has had one itself."""
+    updated_at: float | None = None
+    """When a task of this attempt first ran or failed in place of an outdated one: the update's delay starts."""
 
     @property
     def newest(self) -> Task:
@@ -53,20 +59,18 @@ class Trial:
         return self.successor or self.incumbent
 
     @property
-    def arrived_at(self) -> float | None:
-        """When the current revision first ran, completed or failed in the slot; None: not yet."""
+    def monitored_from(self) -> float | None:
+        """When the current revision started to run, completed or failed in the slot; None: not yet."""
         task = self.failure or self.first or (None if self.is_outdated else self.incumbent)
-        if task is None or not (task.running_at or is_running(task) or has_ended(task)):
-            return None
-        if not task.running_at and was_refused(task) and self.failure is None:
+        if task is None or (was_refused(task) and self.failure is None):
             return None  # another node is being tried
-        return task.running_at or task.status.applied_at
+        return _arrival(task)
 
-    @property
-    def was_updated(self) -> bool:
-        """Whether this attempt has replaced a task in the slot that had a node."""
-        first = self.failure or self.first
-        return first is not None and reason_of(first) is ReplaceReason.UPDATE
+
+def _arrival(task: Task) -> float | None:
+    return task.running_at or (
+        task.status.applied_at if is_running(task) or has_ended(task) else None
+    )
 
 
 def reason_of(task: Task) -> ReplaceReason | None:
@@ -89,48 +93,60 @@ def _trial(slot: Slot, view: ServiceView, version: int, monitor: float) -> Trial
     is_given_up = not slot.wanted and has_failed(incumbent) and incumbent.spec_version != version
     is_outdated = view.is_dirty(incumbent) or (is_given_up and is_under_way(view.service))
     own = tries(slot, version)
+    if not own:
+        return Trial(slot=slot, incumbent=incumbent, successor=successor, is_outdated=is_outdated)
     judged = [task for task in own if not _was_cancelled(task)]
+    first = next((task for task in judged if not was_refused(task)), judged[-1] if judged else None)
+    failure = None if first is None else _failure(first, judged, view, monitor)
+    updates = [task for task in own if reason_of(task) is ReplaceReason.UPDATE]
+    arrived = next((task for task in updates if task.running_at or task is failure), None)
     return Trial(
         slot=slot,
         incumbent=incumbent,
         successor=successor,
         is_outdated=is_outdated,
-        first=judged[-1] if judged else None,
-        failure=_failure(judged, view, monitor) if judged else None,
-        is_tried=bool(own),
+        first=first,
+        failure=failure,
+        is_tried=True,
+        had_node=bool(updates) or any(map(was_assigned, own)),
+        updated_at=None if arrived is None else _arrival(arrived),
     )
 
 
 def tries(slot: Slot, version: int) -> list[Task]:
-    """The tasks that decide about an attempt in a slot: rejected ones, then the first that a node has accepted.
+    """The tasks that decide about an attempt in a slot, oldest first.
 
-    If all were cancelled, it is the first of them.
+    These are its first task, the first that ran, the first rejected ones, and the first two that a node has kept.
     """
     own = [task for task in (*slot.past, *slot.wanted) if task.spec_version == version]
-    if len(own) > 1:
-        own.sort(key=lambda task: (task.created_at, not was_refused(task), is_wanted(task)))
-    found: list[Task] = []
-    for task in own:
-        if was_refused(task):
-            found += [task] * (len(found) < REFUSALS_MAX)
-        elif not _was_cancelled(task):
-            return [*found, task]
-    return found or own[:1]
+    if len(own) <= 1:
+        return own
+    own.sort(key=lambda task: (task.created_at, not was_refused(task), is_wanted(task)))
+    kept = [task for task in own if not was_refused(task) and not _was_cancelled(task)][:2]
+    before = own[: own.index(kept[0])] if kept else own
+    refused = [task for task in before if was_refused(task)][:REFUSALS_MAX]
+    ran = [task for task in own if task.running_at][:1]
+    chosen = {task.id for task in (own[0], *ran, *refused, *kept)}
+    return [task for task in own if task.id in chosen]
 
 
 def _was_cancelled(task: Task) -> bool:
-    return not is_wanted(task) and not task.running_at and not ended_by_itself(task)
+    """Whether the task was stopped or lost with its node, which says nothing about its revision."""
+    return not is_wanted(task) and not ended_by_itself(task)
 
 
-def _failure(own: Sequence[Task], view: ServiceView, monitor: float) -> Task | None:
-    last, refused = own[-1], [task for task in own if was_refused(task)]
-    if refused and (last is refused[-1] or not has_image(last)):
-        is_retried = is_wanted(last) and is_passed_on(refused, view.nodes)
+def _failure(first: Task, judged: Sequence[Task], view: ServiceView, monitor: float) -> Task | None:
+    """The first task fails the slot if it ends within the monitor period; after that it takes two failures."""
+    refused = [task for task in judged if was_refused(task)]
+    if refused and (first is refused[-1] or not has_image(first)):
+        is_retried = is_wanted(first) and is_passed_on(refused, view.nodes)
         return None if is_retried else refused[-1]
-    if not ended_by_itself(last) or has_completed(last):
+    if not ended_by_itself(first) or has_completed(first):
         return None
-    is_early = not last.running_at or last.status.applied_at - last.running_at <= monitor
-    return last if is_early else None
+    if not first.running_at or first.status.applied_at - first.running_at <= monitor:
+        return first
+    last = judged[-1]
+    return last if last is not first and has_failed(last) and has_failed(first) else None
 
 
 def has_completed(task: Task) -> bool:
@@ -146,6 +162,7 @@ def deadline_of(task: Task, slot: Slot, view: ServiceView) -> float:
     it waits for.
     """
     progress = max(task.created_at, task.progress_at)
+    progress = min(progress, task.created_at + PROGRESS_SECONDS_MAX)
     if task.status.state is TaskState.STARTING:
         progress += _start_period_seconds(task)
     elif task.status.state is TaskState.READY:

@@ -3,7 +3,7 @@
 from common.model.node import NodeState
 from common.model.service import Outcome, Replicated, Service
 from common.model.task import Task
-from common.revisions import current_revision
+from common.revisions import current_revision, is_unfinished
 from manager.orchestrator import transitions
 from manager.orchestrator.slots import ServiceView, is_running, is_unschedulable, is_wanted
 from manager.orchestrator.tasks import configured_monitor_seconds, is_allocated, update_config
@@ -16,7 +16,7 @@ _NOTHING = Verdict()
 
 def is_unverified(service: Service) -> bool:
     """Whether the current revision has neither an outcome nor a rollout that will give it one."""
-    return service.update_status is None and current_revision(service).outcome is Outcome.PENDING
+    return current_revision(service).outcome is Outcome.PENDING and not is_unfinished(service)
 
 
 def decide(view: ServiceView, now: float) -> Verdict:
@@ -31,7 +31,9 @@ def decide(view: ServiceView, now: float) -> Verdict:
                 return _NOTHING
             slots[task.slot or task.node_id] = task
     mode = service.spec.mode
-    placed = [task for task in slots.values() if not is_unschedulable(task)]
+    placed = [
+        task for task in slots.values() if not is_unschedulable(task) and _is_reachable(task, view)
+    ]
     if not placed or (isinstance(mode, Replicated) and len(slots) < mode.replicas):
         return _NOTHING
     running = (task.running_at for task in placed if is_running(task))
@@ -42,6 +44,10 @@ def decide(view: ServiceView, now: float) -> Verdict:
 
 
 def _is_settled(task: Task, view: ServiceView) -> bool:
+    is_waiting = is_unschedulable(task) or not _is_reachable(task, view)
+    return is_running(task) or has_completed(task) or is_waiting
+
+
+def _is_reachable(task: Task, view: ServiceView) -> bool:
     node = view.node_of(task)
-    is_down = node is not None and node.status.state is NodeState.DOWN
-    return is_running(task) or has_completed(task) or is_unschedulable(task) or is_down
+    return node is None or node.status.state is not NodeState.DOWN

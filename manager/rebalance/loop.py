@@ -1,14 +1,17 @@
 """The control loop for services with the label ``swarmd.rebalance=auto``."""
 
 from collections.abc import Collection, Iterable
+from dataclasses import dataclass, field
 from typing import Final
 
 from common.labels.table import REBALANCE
-from common.model.node import Availability, Node, NodeState
+from common.model.node import Node, is_open
 from common.model.service import Service
-from common.model.task import Task
-from manager.orchestrator.slots import has_ended, is_running, is_wanted
-from manager.rebalance.planner import failed_targets, plan
+from common.model.task import ReplaceReason, Task
+from common.revisions import current_revision
+from manager.orchestrator.slots import has_ended, has_failed, is_running, is_wanted
+from manager.orchestrator.trials import reason_of
+from manager.rebalance.planner import plan
 from manager.store.state import State
 from manager.store.verdict import NewId, Verdict
 from manager.store.watch import Changed
@@ -18,6 +21,16 @@ STABLE_SECONDS: Final = 30.0
 RETRY_SECONDS: Final = 600.0
 """The pause after a move has failed."""
 _AUTO: Final = f"{REBALANCE.name}=auto"
+
+
+@dataclass(slots=True)
+class _Failures:
+    """The failed moves of one revision of a service."""
+
+    revision: int
+    last_at: float
+    node_ids: set[str] = field(default_factory=set)
+    """No task of the revision moves to them again."""
 
 
 class RebalanceLoop:
@@ -30,7 +43,7 @@ class RebalanceLoop:
     def __init__(self) -> None:
         self._open_since: dict[str, float] = {}
         """By node, since this loop first saw it ready and active."""
-        self._failed_at: dict[str, float] = {}
+        self._failures: dict[str, _Failures] = {}
         """By service."""
 
     def keys(self, state: State) -> Iterable[str]:
@@ -46,34 +59,52 @@ class RebalanceLoop:
                     state, task.service_id
                 ):
                     return ()
-                if old.move_to and not task.move_to and is_wanted(task):
-                    self._failed_at[task.service_id] = task.updated_at
+                self._note_failure(old, task, state)
                 return (task.service_id,)
             case _, Service(id=service_id):
                 return (service_id,) if _is_automatic(state, service_id) else ()
             case Service(id=service_id), None:
-                self._failed_at.pop(service_id, None)
+                self._failures.pop(service_id, None)
             case (Node() as node, None) | (_, Node() as node):
-                if changed.new is None or not _is_open(node):
+                if changed.new is None or not is_open(node):
                     self._open_since.pop(node.id, None)
                 return [service.id for service in _automatic(state)]
             case _:
                 pass
         return ()
 
+    def _note_failure(self, old: Task, task: Task, state: State) -> None:
+        """Notes a move that was given up, or whose task has failed on its new node."""
+        is_given_up = old.move_to and not task.move_to and is_wanted(task)
+        has_crashed = (
+            reason_of(task) is ReplaceReason.REBALANCE and has_failed(task) and not has_failed(old)
+        )
+        if is_given_up or has_crashed:
+            failures = self._failures_of(state.services[task.service_id])
+            failures.last_at = task.updated_at
+            if has_crashed and task.status.applied_at < task.created_at + RETRY_SECONDS:
+                failures.node_ids.add(task.node_id)
+
+    def _failures_of(self, service: Service) -> _Failures:
+        number, found = current_revision(service).number, self._failures.get(service.id)
+        if found is None or found.revision != number:
+            found = self._failures[service.id] = _Failures(number, -RETRY_SECONDS)
+        return found
+
     def reconcile(self, state: State, key: str, now: float, new_id: NewId) -> Verdict:  # noqa: ARG002 - a Loop's
         """Plans the moves of one service."""
         if not _is_automatic(state, key):
             return Verdict()
-        if (retry_at := self._failed_at.get(key, -RETRY_SECONDS) + RETRY_SECONDS) > now:
+        failures = self._failures_of(state.services[key])
+        if (retry_at := failures.last_at + RETRY_SECONDS) > now:
             return Verdict(look_again_at=retry_at)
         stable_at = {
             node.id: self._open_since.setdefault(node.id, now) + STABLE_SECONDS
             for node in state.nodes.values()
-            if _is_open(node)
+            if is_open(node)
         }
         young = {node_id: at for node_id, at in stable_at.items() if at > now}
-        avoided = young.keys() | failed_targets(state.tasks_of_service(key))
+        avoided = young.keys() | failures.node_ids
         changes = plan(state, state.services[key], avoided).changes
         return Verdict(changes=changes, look_again_at=min(young.values(), default=None))
 
@@ -85,7 +116,3 @@ def _automatic(state: State) -> Collection[Service]:
 def _is_automatic(state: State, service_id: str) -> bool:
     service = state.services.get(service_id)
     return service is not None and service.spec.labels.get(REBALANCE.name) == "auto"
-
-
-def _is_open(node: Node) -> bool:
-    return node.status.state is NodeState.READY and node.spec.availability is Availability.ACTIVE

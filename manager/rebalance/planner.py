@@ -5,7 +5,7 @@ then per node. A move must make it strictly smaller, so moves cannot undo each o
 """
 
 from collections import Counter
-from collections.abc import Collection, Iterable, Iterator
+from collections.abc import Collection, Iterator
 from dataclasses import dataclass, replace
 from typing import Final
 
@@ -14,20 +14,18 @@ from common.model.container_spec import MountType
 from common.model.node import Node
 from common.model.policies import RestartCondition
 from common.model.service import Replicated, Service
-from common.model.task import ReplaceReason, Task
-from common.revisions import is_paused, is_under_way
+from common.model.task import Task
+from common.revisions import is_unfinished
 from common.volume_labels import keeps_anonymous_volumes
 from manager.orchestrator.restart import policy_of
 from manager.orchestrator.slots import (
     has_ended,
-    has_failed,
     is_running,
     is_unschedulable,
     is_wanted,
     was_assigned,
 )
 from manager.orchestrator.tasks import is_dirty
-from manager.orchestrator.trials import reason_of
 from manager.scheduler.filters import load_filters, site_filters
 from manager.scheduler.node_load import NodeLoad
 from manager.scheduler.requirements import Requirements
@@ -87,19 +85,13 @@ def plan(state: State, service: Service, avoided: Collection[str] = ()) -> Moves
     return Moves(moves=tuple(moves), reason=reason)
 
 
-def failed_targets(tasks: Iterable[Task]) -> set[str]:
-    """The nodes on which a moved task has failed, as far as the task history shows."""
-    moved = (task for task in tasks if reason_of(task) is ReplaceReason.REBALANCE)
-    return {task.node_id for task in moved if has_failed(task)}
-
-
 def _obstacle(state: State, service: Service, tasks: Collection[Task]) -> str:
     if not isinstance(service.spec.mode, Replicated):
         return "only replicated services are rebalanced"
     if _has_local_data(service):
         return "its tasks have volumes or bind mounts; `swarmctl volume move` moves a volume"
     is_outdated = any(is_dirty(task, service, state.nodes.get(task.node_id)) for task in tasks)
-    if is_under_way(service) or is_paused(service) or is_outdated:
+    if is_unfinished(service) or is_outdated:
         return "its update has not completed"
     placed = [task for task in tasks if not is_unschedulable(task)]
     if (

@@ -12,7 +12,7 @@ from collections.abc import Mapping, Sequence
 
 from common.model.node import Node
 from common.model.resources import GenericResource
-from common.model.task import Task, TaskState, was_refused
+from common.model.task import ReplaceReason, Task, TaskState, was_refused
 from manager.scheduler.node_load import NodeLoad
 from manager.scheduler.pools import Changelog, Pool, Pools
 from manager.scheduler.requirements import Requirement, Requirements
@@ -229,7 +229,10 @@ class Cluster:
         if load is None or (old is not None and old.status.state == new.status.state):
             return
         version = new.service_id, new.spec_version
-        for _ in range(FAILURES_MAX if was_refused(new) else 1):  # a rejection counts fully at once
+        is_move = new.replacement is not None and new.replacement.reason is ReplaceReason.REBALANCE
+        for _ in range(
+            FAILURES_MAX if is_move or was_refused(new) else 1
+        ):  # these count fully at once
             self.failures.add(version, load, new.status.applied_at)
         self.stamp += 1
 

@@ -4,6 +4,7 @@ Decisions are made for one group at a time; the caller must ``expect`` them befo
 """
 
 from collections.abc import Iterable, Iterator
+from itertools import repeat
 
 from common.model.resources import GenericResource
 from common.model.task import Task
@@ -36,7 +37,10 @@ def decide_on(node_id: str, group: Group, cluster: Cluster, now: float) -> list[
     """Assigns as many tasks of the group as one node has room for, unless they have been failing there."""
     if cluster.node(node_id) in cluster.failing(group.key[:2], now):
         return []
-    return _assignments(group, _among((node_id,), group, cluster, now))
+    load = cluster.node(node_id)
+    filters = all_filters(group.requirement, cluster.service_tasks(group.service_id))
+    room = 0 if load is None else min(one.room(load) for one in filters)
+    return [] if load is None else _assignments(group, repeat(load, min(room, len(group.tasks))))
 
 
 def _until_repeated(loads: Iterator[NodeLoad]) -> Iterator[NodeLoad]:

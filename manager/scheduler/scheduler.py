@@ -29,6 +29,7 @@ REFRESH_SECONDS = 5.0
 """The maximum age of an explanation while the cluster changes."""
 DETAILS_SECONDS = 60.0
 """The same for its details: each change of them is a write for each task that waits."""
+NEEDS_STOP = "; it needs the place of the task that it replaces"
 
 PENDING, COMPLETE = TaskState.PENDING, TaskState.COMPLETE
 
@@ -249,14 +250,16 @@ class Scheduler:
         requirement: Requirement,
         now: float,
     ) -> None:
-        status, text = task.status, str(why)
         needs_stop = self._successors.needs_predecessor_stopped(task, requirement)
-        if needs_stop == status.needs_predecessor_stopped:
-            if status.err == text:
-                return
-            if why.has_reasons_of(status.err) and now < status.applied_at + DETAILS_SECONDS:
-                self._refreshed_stamp = -1  # look again later, even if nothing else changes
-                return
+        status, text = task.status, f"{why}{NEEDS_STOP if needs_stop else ''}"
+        if status.err == text:
+            return
+        is_detail = needs_stop == status.needs_predecessor_stopped and why.has_reasons_of(
+            status.err
+        )
+        if is_detail and now < status.applied_at + DETAILS_SECONDS:
+            self._refreshed_stamp = -1  # look again later, even if nothing else changes
+            return
         changes.append(
             ExplainTask(
                 task_id=task.id, basis=task.version, err=text, needs_predecessor_stopped=needs_stop

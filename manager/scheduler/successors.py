@@ -48,15 +48,21 @@ class Successors:
         return counts
 
     def staying(self, group: Group, now: float) -> tuple[Group, list[AssignTask]] | None:
-        """Assigns the first successor that has data on the node of its predecessor, which no claim ties it to."""
+        """Assigns successors to the nodes of their predecessors, if they have data there that no claim ties them to."""
         location = group.requirement.site.volumes
-        if location.nodes is not None or not _has_local_data(group.tasks[0]):
+        if location.nodes is not None or not _writes_to_node(group.tasks[0]):
             return None
+        by_node: dict[str, list[Task]] = {}
         for task in group.tasks:
-            old, single = self._predecessor(task), replace(group, tasks=(task,))
-            if old is not None and (changes := decide_on(old.node_id, single, self._cluster, now)):
-                return single, changes
-        return None
+            if (old := self._predecessor(task)) is not None:
+                by_node.setdefault(old.node_id, []).append(task)
+        assigned: list[Task] = []
+        changes: list[AssignTask] = []
+        for node_id, tasks in by_node.items():
+            found = decide_on(node_id, Group(key=group.key, tasks=tasks), self._cluster, now)
+            assigned += tasks[: len(found)]
+            changes += found
+        return (replace(group, tasks=assigned), changes) if changes else None
 
     def needs_predecessor_stopped(self, task: Task, requirement: Requirement) -> bool:
         """Whether an unschedulable task would fit on the node of its predecessor, if that one had stopped."""
@@ -79,7 +85,7 @@ def _is_live(task: Task) -> bool:
     return task.desired_state <= TaskState.COMPLETE and task.status.state <= TaskState.RUNNING
 
 
-def _has_local_data(task: Task) -> bool:
+def _writes_to_node(task: Task) -> bool:
     container = task.spec.container_spec
     return container is not None and any(
         mount.type in (MountType.VOLUME, MountType.BIND) and not mount.read_only

@@ -343,11 +343,15 @@ def _assign(draft: _Draft, change: AssignTask) -> None:
 
 def _explain(draft: _Draft, change: ExplainTask) -> None:
     old = _task_at(draft, change.task_id, change.basis, None)
-    status = changed(
-        old.status, err=change.err, needs_predecessor_stopped=change.needs_predecessor_stopped
-    )
-    if status != old.status:
-        _write(draft, old, status=changed(status, timestamp=draft.at, applied_at=draft.at))
+    if old.status.err != change.err:  # as release 0.1.0 decides it, or the versions would differ
+        status = changed(
+            old.status,
+            err=change.err,
+            needs_predecessor_stopped=change.needs_predecessor_stopped,
+            timestamp=draft.at,
+            applied_at=draft.at,
+        )
+        _write(draft, old, status=status)
 
 
 def _desire(draft: _Draft, change: SetDesiredState) -> None:

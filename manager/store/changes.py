@@ -118,6 +118,7 @@ class ExplainTask:
     basis: int
     err: str
     needs_predecessor_stopped: bool = False
+    """Written only together with another ``err``."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -1,7 +1,7 @@
 """Basic questions about volume copies and the slots that have claimed them."""
 
 from collections.abc import Collection, Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from common.constraints import node_satisfies, parse_constraints, runs_on
 from common.disconnect import REPLACE_LABEL, STOP_AFTER_LABEL
@@ -10,6 +10,7 @@ from common.model.node import Availability, Node, NodeState, node_name
 from common.model.service import Replicated, Service
 from common.model.task import Task, TaskSpec, TaskState
 from common.model.volume import VolumeCopy, VolumeMove, VolumeUser
+from common.revisions import is_paused, last_good_revision, spec_of
 from common.service_volumes import NamedVolume, slot_of_volume, volumes_of_service, volumes_of_task
 from common.volume_labels import is_pinned, leaves_volumes
 from manager.store.state import State
@@ -82,13 +83,22 @@ def live_users(state: State, copy: VolumeCopy) -> Iterator[LiveUser]:
     first_slots: dict[str, int] = {}
     for user in copy.users:
         service = state.service_named(user.service)
-        volume = None if service is None else pinned_volume(service, user.slot, copy.name)
+        volume = None if service is None else _followed(service, user.slot, copy.name)
         if service is not None and volume is not None:
             may_be_dormant = user.slot > 1 and not volume.is_per_slot and is_single(service, volume)
             if may_be_dormant and service.id not in first_slots:
                 first_slots[service.id] = min(claimed_slots(state, service, copy.name))
             is_dormant = may_be_dormant and user.slot > first_slots[service.id]
             yield LiveUser(service, user.slot, volume, is_dormant)
+
+
+def _followed(service: Service, slot: int, name: str) -> NamedVolume | None:
+    """While an update is paused, old tasks still follow a volume that it has removed from the spec."""
+    volume = pinned_volume(service, slot, name)
+    good = last_good_revision(service) if volume is None and is_paused(service) else None
+    if good is None or not follows_volumes(service):
+        return volume
+    return pinned_volume(replace(service, spec=spec_of(service, good)), slot, name)
 
 
 def claimed_slots(state: State, service: Service, name: str) -> Iterator[int]:

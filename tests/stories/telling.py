@@ -27,7 +27,7 @@ from common.revisions import revisions_of, spec_of
 from common.volume_labels import PIN
 from manager.orchestrator.spec_changes import image_of
 from manager.rebalance.planner import plan
-from manager.store.changes import Delete
+from manager.store.changes import Delete, Update
 from tests.stories.volume_commands import VolumeCommands, mount_of
 from tests.support.builders import template
 from tests.support.world import World, container_of
@@ -123,6 +123,12 @@ class Teller:
             await self._world.store.propose(found.changes)
         moves = [f"{one.task.slot}: {one.task.node_id} to {one.node_id}" for one in found.moves]
         return ", ".join([*moves, found.reason])
+
+    async def _limit(self, tasks: str) -> None:
+        cluster = self._world.state.cluster()
+        config = replace(cluster.spec.orchestration, task_history_retention_limit=int(tasks))
+        spec = replace(cluster.spec, orchestration=config)
+        await self._world.store.propose([Update(object=replace(cluster, spec=spec))])
 
     async def _build(self, tag: str, image: str) -> None:
         self._world.tags[tag] = image

@@ -211,7 +211,8 @@ def steady(task: Task, now: float) -> tuple[TaskState | None, float | None]:
     """What the image says: ``missing`` is no image, ``crash:N`` fails after N seconds, ``exit:N`` completes,
     ``slow:N`` stops N seconds after it is told, ``hang`` never gets ready, ``late:N`` can be pulled N seconds after its
     task was made, ``private`` only with the credentials ``good``, ``only-on:n1`` only on that node,
-    ``starts:N`` is healthy after N seconds, ``unhealthy:N`` fails then instead; all else runs.
+    ``starts:N`` is healthy after N seconds, ``unhealthy:N`` fails then instead, ``fails-on:n2`` does not start there;
+    all else runs.
     """
     container = container_of(task)
     word, _, number = container.image.partition(":")
@@ -227,10 +228,17 @@ def steady(task: Task, now: float) -> tuple[TaskState | None, float | None]:
         return _prepare(task, container, now)
     if state == S.READY and task.desired_state < S.RUNNING:
         return None, None
-    if state == S.STARTING and word in ("starts", "unhealthy"):
-        until = task.status.applied_at + float(number)
-        return (None, until) if now < until else (S.RUNNING if word == "starts" else S.FAILED, now)
+    if state == S.STARTING and word in ("starts", "unhealthy", "fails-on"):
+        return _start(task, word, number, now)
     return _WALK[_WALK.index(state) + 1], now
+
+
+def _start(task: Task, word: str, number: str, now: float) -> tuple[TaskState | None, float | None]:
+    """How a task fares that is not healthy at once."""
+    if word == "fails-on":
+        return S.FAILED if number == task.node_id else S.RUNNING, now
+    until = task.status.applied_at + float(number)
+    return (None, until) if now < until else (S.RUNNING if word == "starts" else S.FAILED, now)
 
 
 def _prepare(
