@@ -1,10 +1,60 @@
-"""The releases of a stack."""
+"""A stack and its releases."""
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
+from typing import Final
 
+from common.model.fields import Timestamp
 from common.model.meta import Stored
+from common.model.service import Outcome, PinnedImage, ServiceSpec
+
+STACK_LABEL: Final = "com.docker.stack.namespace"
+"""On a service, network, secret or config: the name of its stack."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Stack(Stored):
-    """A stack; its id is its name."""
+    """A stack; its id is its name. Its releases are separate objects, so that a write carries only one of them."""
+
+    release_ids: tuple[str, ...] = ()
+    """Oldest first. Only the last one can be pending."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Member:
+    """One service in a release."""
+
+    name: str
+    service_id: str
+    revision: int
+    submitted_at: Timestamp = 0.0
+    spec: ServiceSpec | None = None
+    """Saved in a good release, which may outlive the revision and the service; None if it is too large."""
+    image: PinnedImage = field(default_factory=PinnedImage)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Release(Stored):
+    """One deploy or rollback of a stack. The client chooses the id, and sends it with each write."""
+
+    stack: str
+    number: int
+    message: str = ""
+    outcome: Outcome = Outcome.PENDING
+    """UNTESTED: the state that was found at the start of a release, with a service that is not known to be good."""
+    reason: str = ""
+    """Why it failed or was superseded."""
+    members: tuple[Member, ...] = ()
+    """The services that it has written; in a good release, all services of the stack."""
+    is_submitted: bool = False
+    """All of its services have been written."""
+    is_atomic: bool = False
+    """If it fails, the leader starts a rollback to ``previous``."""
+    previous: int = 0
+    """The number of the good release that it replaces, or that a rollback returns to; 0: no services."""
+    is_rollback: bool = False
+    undoes: int = 0
+    """For an automatic rollback, the number of the release that failed."""
+    failed_service: str = ""
+    """The name of the member that made it fail."""
+    is_unchanged: bool = False
+    """It is good, and has the same services as the good release directly before it."""

@@ -20,6 +20,7 @@ from manager.api.rollouts import ACTIONS, Rollouts
 from manager.api.secrets_and_configs import CONFIGS, SECRETS, SecretsAndConfigs
 from manager.api.services import Services
 from manager.api.snapshots import Snapshots
+from manager.api.stacks import Stacks
 from manager.api.swarm import Swarm
 from manager.api.system import System
 from manager.api.tasks import Tasks
@@ -38,6 +39,7 @@ def routes(
     snapshots = Snapshots(node, clock)
     services = Services(node, engine, clock, rng)
     rollouts = Rollouts(node, clock)
+    stacks = Stacks(node, clock, rng)
     volumes = Volumes(node, clock, rng)
     networks = Networks(node, engine, clock, rng)
     secrets, configs = SecretsAndConfigs(node, SECRETS, rng), SecretsAndConfigs(node, CONFIGS, rng)
@@ -93,6 +95,13 @@ def routes(
                 web.get("/services/{id}/logs", logs.of_service),
                 web.get("/swarmd/services/{id}/revisions", rollouts.revisions),
                 web.post(f"/swarmd/services/{{id}}/{{action:{'|'.join(ACTIONS)}}}", rollouts.act),
+                # stacks
+                web.get("/swarmd/stacks/{name}", stacks.inspect),
+                web.delete("/swarmd/stacks/{name}", stacks.remove),
+                web.post("/swarmd/stacks/{name}/deploy", stacks.deploy),
+                web.post("/swarmd/stacks/{name}/rollback", stacks.rollback),
+                web.get("/swarmd/releases/{id}", stacks.inspect_release),
+                web.post("/swarmd/releases/{id}/{action:renew|submit|fail}", stacks.act),
                 # tasks
                 web.get("/tasks", tasks.list),
                 web.get("/tasks/{id}", tasks.inspect),

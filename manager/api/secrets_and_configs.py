@@ -30,9 +30,12 @@ from manager.api.parse.secret_and_config_spec import (
     parse_secret_spec,
 )
 from manager.api.render.objects import render_config, render_secret
-from manager.api.version_check import out_of_sequence
-from manager.store.changes import Create, Delete, Update
+from manager.api.stacks import release_id_of
+from manager.api.version_check import out_of_sequence, update_in_sequence
+from manager.stacks import releases
+from manager.store.changes import Change, Create, Delete, Update
 from manager.store.state import State
+from manager.store.store import Store
 
 PAYLOAD_FILTERS = ("id", "label", "name", "names")
 Item = TypeVar("Item", Secret, Config)
@@ -106,7 +109,9 @@ class SecretsAndConfigs(Generic[Item]):
         self._noun.check(spec)
         item = self._noun.make(self._new_id(), spec)
         try:
-            await store.propose([Create(object=item)])
+            await _propose(store, Create(object=item), release_id_of(request))
+        except (StaleVersionError, releases.ReleaseEndedError):
+            raise
         except ConflictError:
             raise _name_taken(self._noun.word, spec.name) from None
         return json_response({"ID": item.id}, status=201)
@@ -132,8 +137,16 @@ class SecretsAndConfigs(Generic[Item]):
         """``DELETE /secrets/{id}``, ``DELETE /configs/{id}``."""
         store = manager_of(self._node).store
         found = self._noun.find(store.state, request.match_info["id"])
-        await store.propose([Delete(table=self._noun.word, id=found.id)])
+        await _propose(store, Delete(table=self._noun.word, id=found.id), release_id_of(request))
         return web.Response(status=204)
+
+
+async def _propose(store: Store, change: Change, release_id: str) -> None:
+    """Commits a change; one of a deploy only while that is the latest release of its stack."""
+    if release_id:
+        await update_in_sequence(store, lambda: [change, releases.fence(store.state, release_id)])
+    else:
+        await store.propose([change])
 
 
 def _shows(wanted: Filters, item: Secret | Config) -> bool:

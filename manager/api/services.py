@@ -58,10 +58,12 @@ from manager.api.rollouts import (
 from manager.api.service_checks import check_service
 from manager.api.service_images import pinned_image, with_registry_facts
 from manager.api.service_uses import USE_FILTERS, resolved_uses, uses
+from manager.api.stacks import release_id_of
 from manager.api.version_check import check_in_sequence, update_in_sequence
 from manager.orchestrator import transitions
 from manager.orchestrator.defaults import with_defaults
 from manager.orchestrator.tasks import is_allocated
+from manager.stacks import releases
 from manager.store.changes import Change, Create, Delete
 from manager.store.state import State
 from manager.store.store import Store
@@ -118,13 +120,13 @@ class Services:
             raise InvalidInputError(f"{UPDATE_ACTION.name} applies to an existing service")
         spec, warnings = await with_registry_facts(spec, request, self._engine)
         image, about_image = await pinned_image(spec, manager.store.state, self._engine)
-        service = await self._committed(manager, spec, image)
+        service = await self._committed(manager, spec, image, release_id_of(request))
         warnings = [*warnings, *about_image, *await _warnings(manager.store, service.id)]
         answer = {"ID": service.id, "Warnings": warnings}
         return json_response(answer | revision_field(manager.store.state, service), status=201)
 
     async def _committed(
-        self, manager: RunningManager, spec: ServiceSpec, image: PinnedImage
+        self, manager: RunningManager, spec: ServiceSpec, image: PinnedImage, release_id: str
     ) -> Service:
         """The new service once it is committed.
 
@@ -132,6 +134,8 @@ class Services:
         refuse the service: its state may be outdated.
         """
         store = manager.store
+        if release_id:
+            return await self._commit_in_release(store, spec, image, release_id)
         if manager.leads:
             try:
                 return await self._commit(store, spec, image, only_this_epoch=True)
@@ -145,20 +149,35 @@ class Services:
     async def _commit(
         self, store: Store, spec: ServiceSpec, image: PinnedImage, *, only_this_epoch: bool = False
     ) -> Service:
-        taken = store.state.service_holding_name
+        service = self._new_service(store.state, spec, image)
+        try:
+            await store.propose([Create(object=service)], only_this_epoch=only_this_epoch)
+        except ConflictError:
+            raise _name_taken(service.spec.name) from None
+        return service
+
+    async def _commit_in_release(
+        self, store: Store, spec: ServiceSpec, image: PinnedImage, release_id: str
+    ) -> Service:
+        await store.up_to_date()
+        releases.open_release(store.state, release_id)
+        service = self._new_service(store.state, spec, image)
+        changes = [Create(object=service)]
+        await update_in_sequence(
+            store, lambda: releases.recorded(store.state, release_id, changes, self._clock.now())
+        )
+        return service
+
+    def _new_service(self, state: State, spec: ServiceSpec, image: PinnedImage) -> Service:
+        taken = state.service_holding_name
         if not spec.name:
             spec = replace(spec, name=unused_name(self._rng, lambda name: taken(name) is not None))
         elif taken(spec.name) is not None:
             raise _name_taken(spec.name)
-        spec = self._with_network_ids(store.state, spec)
-        check_rollout_labels(store.state, spec.labels)
-        check_service(store.state, spec)
-        service = transitions.created(self._new_id(), spec, self._clock.now(), image)
-        try:
-            await store.propose([Create(object=service)], only_this_epoch=only_this_epoch)
-        except ConflictError:
-            raise _name_taken(spec.name) from None
-        return service
+        spec = self._with_network_ids(state, spec)
+        check_rollout_labels(state, spec.labels)
+        check_service(state, spec)
+        return transitions.created(self._new_id(), spec, self._clock.now(), image)
 
     async def update(self, request: web.Request) -> web.Response:
         """``POST /services/{id}/update``."""
@@ -168,7 +187,7 @@ class Services:
         body = await read_json(request)
         before = store.state.find_service(request.match_info["id"])
         if is_rollback:
-            return await self._update(store, before, version, self._action(Action("rollback")))
+            return await self._update(request, before, version, self._action(Action("rollback")))
         spec = parse_service_spec(body)
         check_rollout_labels(store.state, spec.labels)
         spec, warnings = await with_registry_facts(spec, request, self._engine, before)
@@ -176,7 +195,7 @@ class Services:
             store.state, replace(spec, name=spec.name or before.spec.name)
         )
         if (action := split_action(spec, before)) is not None:
-            return await self._update(store, before, version, self._action(action))
+            return await self._update(request, before, version, self._action(action))
         redeploys, image = flag(request, "redeploy"), None
         if transitions.resolves_image(before, spec, redeploys=redeploys):
             image, about_image = await pinned_image(spec, store.state, self._engine)
@@ -188,23 +207,28 @@ class Services:
             check_service(state, after.spec, own_id=service.id)
             return after, warnings
 
-        return await self._update(store, before, version, transition)
+        return await self._update(request, before, version, transition)
 
     def _action(self, action: Action) -> _Transition:
         return lambda state, service: acted(state, service, action, self._clock.now())
 
     async def _update(
-        self, store: Store, before: Service, version: int, transition: _Transition
+        self, request: web.Request, before: Service, version: int, transition: _Transition
     ) -> web.Response:
+        store, release_id = manager_of(self._node).store, release_id_of(request)
         answer: dict[str, Any] = {}
 
         def decide() -> list[Change]:
+            if release_id:
+                releases.open_release(store.state, release_id)
             service = store.state.find_service(before.id)
             after, warnings = transition(store.state, service)
             # After this check, the credentials and the image were looked up for the present spec.
             check_in_sequence(service, version)
             answer.update(revision_field(store.state, after), Warnings=warnings)
-            return changes_of(store.state, service, after, self._clock.now())
+            now = self._clock.now()
+            changes = changes_of(store.state, service, after, now)
+            return releases.recorded(store.state, release_id, changes, now) if release_id else changes
 
         await update_in_sequence(store, decide)
         answer["Warnings"] = [*answer["Warnings"], *await _warnings(store, before.id)]
@@ -218,7 +242,14 @@ class Services:
         """``DELETE /services/{id}``."""
         store = manager_of(self._node).store
         service = store.state.find_service(request.match_info["id"])
-        await store.propose([Delete(table="service", id=service.id)])
+        changes = [Delete(table="service", id=service.id)]
+        if release_id := release_id_of(request):
+            now = self._clock.now()
+            await update_in_sequence(
+                store, lambda: releases.recorded(store.state, release_id, changes, now)
+            )
+        else:
+            await store.propose(changes)
         return web.Response()
 
 

@@ -21,6 +21,7 @@ from manager.orchestrator.loops import (
     TaskReaperLoop,
 )
 from manager.scheduler.loop import run_scheduler
+from manager.stacks.loop import ReleaseLoop
 from manager.store.store import Store
 from manager.volume_moves.loops import EvacuationLoop, GatheringLoop, MoveLoop
 from manager.volumes.loops import AdoptionLoop, CopyLoop
@@ -44,6 +45,7 @@ async def run_loops(store: Store, clock: Clock, rng: random.Random) -> Never:
         EvacuationLoop(),
         GatheringLoop(),
         MoveLoop(),
+        ReleaseLoop(),
     )
     async with asyncio.TaskGroup() as group:
         group.create_task(run_together(loops, store, clock, id_source(rng)))

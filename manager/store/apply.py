@@ -17,7 +17,7 @@ from common.model.network import Network
 from common.model.node import Node, node_name
 from common.model.secret import Secret
 from common.model.service import Revision, Service
-from common.model.stack import Stack
+from common.model.stack import Release, Stack
 from common.model.task import Task, TaskState, TaskStatus
 from common.model.volume import Staleness, StaleReason, VolumeCopy, VolumeMove, copy_id
 from manager.store.changes import (
@@ -97,6 +97,7 @@ class _Draft:
             VolumeCopy: self.copies,
             VolumeMove: self.moves,
             Stack: _Table(state.stacks),
+            Release: _Table(state.releases),
             ImageTag: _Table(state.image_tags),
         }
         self._names: dict[tuple[type, str], str | None] = {}

@@ -19,7 +19,7 @@ from common.model.node import Node
 from common.model.resources import GenericResource
 from common.model.secret import Secret
 from common.model.service import Service
-from common.model.stack import Stack
+from common.model.stack import Release, Stack
 from common.model.task import NetworkAttachment, Task, TaskState, TaskStatus
 from common.model.volume import VolumeCopy, VolumeMove, VolumeUser
 
@@ -34,6 +34,7 @@ StoredObject = (
     | VolumeCopy
     | VolumeMove
     | Stack
+    | Release
     | ImageTag
 )
 KINDS: Mapping[str, type[StoredObject]] = {
@@ -47,6 +48,7 @@ KINDS: Mapping[str, type[StoredObject]] = {
     "volume": VolumeCopy,
     "volume_move": VolumeMove,
     "stack": Stack,
+    "release": Release,
     "image_tag": ImageTag,
 }
 """The class of the objects in each table."""
@@ -190,4 +192,4 @@ class Entry:
 tagged(Cluster, Node, Service, Task, Secret, Config, Network)
 tagged(Create, Update, Delete, AllocateTask, AssignTask, ExplainTask, SetDesiredState, ObserveTask)
 tagged(VolumeCopy, VolumeMove, ClaimVolume)
-tagged(Stack, ImageTag)
+tagged(Stack, Release, ImageTag)

@@ -14,7 +14,7 @@ from common.model.network import Network
 from common.model.node import Node
 from common.model.secret import Secret
 from common.model.service import Service
-from common.model.stack import Stack
+from common.model.stack import Release, Stack
 from common.model.task import Task, TaskState, task_name
 from common.model.volume import VolumeCopy, VolumeMove
 from manager.store.changes import StoredObject
@@ -64,8 +64,10 @@ class State:
         self._copies: dict[str, VolumeCopy] = {}
         self._moves: dict[str, VolumeMove] = {}
         self._stacks: dict[str, Stack] = {}
+        self._releases: dict[str, Release] = {}
         self._image_tags: dict[str, ImageTag] = {}
         self.stacks: Mapping[str, Stack] = self._stacks
+        self.releases: Mapping[str, Release] = self._releases
         self.image_tags: Mapping[str, ImageTag] = self._image_tags
         self.copies: Mapping[str, VolumeCopy] = self._copies
         self.moves: Mapping[str, VolumeMove] = self._moves
@@ -293,6 +295,7 @@ class State:
             "volume": [*self._copies.values()],
             "volume_move": [*self._moves.values()],
             "stack": [*self._stacks.values()],
+            "release": [*self._releases.values()],
             "image_tag": [*self._image_tags.values()],
         }
         return known | {table: rows for table, rows in since.items() if rows}
@@ -343,6 +346,8 @@ class State:
         match item.new or item.old:
             case Stack():
                 _put(self._stacks, item)
+            case Release():
+                _put(self._releases, item)
             case ImageTag():
                 _put(self._image_tags, item)
             case _:

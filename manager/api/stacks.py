@@ -1,0 +1,181 @@
+"""``/swarmd/stacks`` and ``/swarmd/releases``: deploys, rollbacks and the history of stacks."""
+
+import random  # noqa: TID251 - only named as a type
+import re
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from typing import Any, Final
+
+from aiohttp import web
+
+from common.clock import Clock
+from common.engine_api.http import flag, integer, json_response
+from common.engine_json import rfc3339
+from common.errors import ConflictError, InvalidInputError, NotFoundError
+from common.ids import id_source
+from common.model.service import Outcome
+from common.model.stack import Release
+from manager.api.interfaces import SwarmNode
+from manager.api.manager_access import manager_of, state_of
+from manager.api.rollouts import require_feature
+from manager.api.version_check import out_of_sequence
+from manager.stacks import history, releases
+from manager.stacks.outcome import Finding, judge_member
+from manager.store.changes import Change, Update
+from manager.store.state import State
+
+RELEASE_HEADER: Final = "X-Swarmd-Release"
+ATTEMPTS_MAX: Final = 200
+"""Each write of a deploy that is being superseded can cost one attempt."""
+_ID: Final = re.compile(r"[a-zA-Z0-9]{16,64}")
+_NAME: Final = re.compile(r"[a-zA-Z0-9][a-zA-Z0-9_.-]{0,62}")
+Json = dict[str, Any]
+
+
+def release_id_of(request: web.Request) -> str:
+    """The release that a write belongs to; "" if there is none."""
+    return request.headers.get(RELEASE_HEADER, "")
+
+
+class Stacks:
+    """The handlers of stacks and their releases."""
+
+    def __init__(self, node: SwarmNode, clock: Clock, rng: random.Random) -> None:
+        self._node, self._clock, self._new_id = node, clock, id_source(rng)
+
+    async def inspect(self, request: web.Request) -> web.Response:
+        """``GET /swarmd/stacks/{name}``; a stack without a record has no releases."""
+        state, name = state_of(self._node), request.match_info["name"]
+        require_feature(state, "the history of a stack")
+        found = history.history_of(state, name)
+        earlier = history.needed_ids(state, history.previous_good(found))
+        earlier |= history.needed_by_services(history.services_of(state, name))
+        return json_response(
+            {
+                "Name": name,
+                "Releases": [_rendered(state, one) for one in found],
+                "InUse": sorted(history.needed_ids(state, history.last_good(found))),
+                "KeptForRollback": sorted(earlier),
+            }
+        )
+
+    async def remove(self, request: web.Request) -> web.Response:
+        """``DELETE /swarmd/stacks/{name}``: the record only."""
+        await self._write(lambda state: releases.removed(state, request.match_info["name"]))
+        return web.Response(status=204)
+
+    async def deploy(self, request: web.Request) -> web.Response:
+        """``POST /swarmd/stacks/{name}/deploy``."""
+        return await self._start(request, is_rollback=False)
+
+    async def rollback(self, request: web.Request) -> web.Response:
+        """``POST /swarmd/stacks/{name}/rollback``."""
+        return await self._start(request, is_rollback=True)
+
+    async def _start(self, request: web.Request, *, is_rollback: bool) -> web.Response:
+        """With the parameter ``id`` the request can be repeated."""
+        require_feature(state_of(self._node), "a release of a stack")
+        draft = Release(
+            id=request.query.get("id") or self._new_id(),
+            stack=request.match_info["name"],
+            number=0,
+            message=request.query.get("message", ""),
+            is_atomic=flag(request, "atomic") and not is_rollback,
+            is_rollback=is_rollback,
+        )
+        to = integer(request, "to", default=0)
+        if not _NAME.fullmatch(draft.stack):
+            raise InvalidInputError(f"invalid stack name: {draft.stack[:100]!r}")
+        if not _ID.fullmatch(draft.id):
+            raise InvalidInputError("the id of a release must be 16 to 64 letters and digits")
+
+        def decide(state: State) -> list[Change]:
+            known = state.releases.get(draft.id)
+            if known is None:
+                return releases.started(state, draft, self._clock.now(), self._new_id, to=to)
+            if known.stack != draft.stack:
+                raise InvalidInputError(f"release {draft.id} belongs to stack {known.stack}")
+            return []
+
+        await self._write(decide)
+        return self._release_response(draft.id, status=201)
+
+    async def inspect_release(self, request: web.Request) -> web.Response:
+        """``GET /swarmd/releases/{id}``."""
+        return self._release_response(request.match_info["id"])
+
+    async def act(self, request: web.Request) -> web.Response:
+        """``POST /swarmd/releases/{id}/{renew,submit,fail}``. A release that has ended keeps its outcome."""
+        release_id, query = request.match_info["id"], request.query
+
+        def decide(state: State) -> Sequence[Change]:
+            match request.match_info["action"]:
+                case "renew":
+                    return [Update(object=releases.open_release(state, release_id))]
+                case "submit":
+                    return releases.submitted(state, release_id)
+                case _:
+                    return self._failed(state, _find(state, release_id), query.get("reason", ""))
+
+        await self._write(decide)
+        return self._release_response(release_id)
+
+    def _failed(self, state: State, release: Release, reason: str) -> list[Change]:
+        if release.is_rollback:
+            raise InvalidInputError("a rollback cannot be cancelled", hint="deploy the stack again")
+        if release.outcome is not Outcome.PENDING:
+            return []
+        finding = Finding(Outcome.FAILED, reason or "cancelled by the client")
+        return releases.ended(state, release, finding, self._new_id)
+
+    async def _write(self, decide: Callable[[State], Sequence[Change]]) -> None:
+        store = manager_of(self._node).store
+        for _ in range(ATTEMPTS_MAX):
+            changes = decide(store.state)
+            # Not found, or a conflict: another request has removed or created the record meanwhile.
+            with suppress(ConflictError, NotFoundError):
+                await store.propose(changes)
+                return
+        raise out_of_sequence()
+
+    def _release_response(self, release_id: str, status: int = 200) -> web.Response:
+        state = state_of(self._node)
+        release = _find(state, release_id)
+        shown = _rendered(state, release)
+        if shown["Current"] and not history.is_good(release):
+            for member, item in zip(release.members, shown["Services"], strict=True):
+                finding = judge_member(state, release, member, self._clock.now())
+                item.update(Outcome=finding.outcome.value, Reason=finding.reason)
+        return json_response(shown, status=status)
+
+
+def _find(state: State, release_id: str) -> Release:
+    release = state.releases.get(release_id)
+    if release is None:
+        raise NotFoundError(f"release {release_id[:100]} not found")
+    return release
+
+
+def _rendered(state: State, release: Release) -> Json:
+    others = history.history_of(state, release.stack)
+    return {
+        "ID": release.id,
+        "Stack": release.stack,
+        "Release": release.number,
+        "Current": release is others[-1],
+        "CreatedAt": rfc3339(release.created_at),
+        "Message": release.message,
+        "Outcome": release.outcome.value,
+        "Reason": release.reason,
+        "FailedService": release.failed_service,
+        "Submitted": release.is_submitted,
+        "Atomic": release.is_atomic,
+        "Unchanged": release.is_unchanged,
+        "Rollback": release.is_rollback,
+        "Previous": release.previous,
+        "RollbackID": next((one.id for one in others if one.undoes == release.number), ""),
+        "Services": [
+            {"Name": one.name, "ID": one.service_id, "Revision": one.revision}
+            for one in release.members
+        ],
+    }

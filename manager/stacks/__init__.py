@@ -1,0 +1,1 @@
+"""Releases of stacks: their history, their outcome, and rollbacks."""

@@ -1,0 +1,169 @@
+"""The history of a stack: what a good release saves, which one to return to, and what is kept. Pure."""
+
+from collections.abc import Collection, Iterable, Iterator, Sequence
+from dataclasses import replace
+from typing import Final
+
+from common.codec import encode
+from common.errors import InvalidInputError
+from common.model.service import Outcome, Revision, Service, ServiceSpec
+from common.model.stack import STACK_LABEL, Member, Release
+from common.revisions import (
+    current_revision,
+    is_paused,
+    is_under_way,
+    last_good_revision,
+    revision_numbered,
+    spec_of,
+)
+from manager.orchestrator.spec_changes import Difference, difference
+from manager.store.state import State
+
+RELEASES_MAX: Final = 10
+"""Per stack. The releases that a rollback would return to are kept in addition."""
+SPECS_BYTES_MAX: Final = 1024 * 1024
+"""Of one release. Services beyond it are restored from their own revisions, while they have them."""
+History = Sequence[Release]
+"""Oldest first."""
+
+
+def history_of(state: State, name: str) -> list[Release]:
+    """The releases of a stack, oldest first."""
+    stack = state.stacks.get(name)
+    return [state.releases[one] for one in stack.release_ids] if stack else []
+
+
+def services_of(state: State, name: str) -> Collection[Service]:
+    """The services of a stack, whichever client has created them."""
+    return state.services_labelled(f"{STACK_LABEL}={name}")
+
+
+def is_good(release: Release) -> bool:
+    """Whether a rollback can return to the release."""
+    return release.outcome in (Outcome.SUCCEEDED, Outcome.UNTESTED)
+
+
+def last_good(history: History) -> Release | None:
+    """The latest good release."""
+    return next(filter(is_good, reversed(history)), None)
+
+
+def previous_good(history: History) -> Release | None:
+    """The good release before the last one, skipping those that changed nothing."""
+    good = [one for one in history if is_good(one)]
+    if not good:
+        return None
+    return next((one for one in reversed(good) if not is_same(one.members, good[-1].members)), None)
+
+
+def numbered(history: History, number: int) -> Release | None:
+    """The release with that number, if the history still has it."""
+    return next((one for one in history if one.number == number), None)
+
+
+def trimmed(history: History) -> list[Release]:
+    """The history within its limit. Releases that changed nothing are dropped first, then the oldest."""
+    needed = (last_good(history), previous_good(history), numbered(history, history[-1].previous))
+    numbers = {one.number for one in needed if one is not None}
+    ranked = sorted(history, key=lambda one: (not one.is_unchanged, one.number))
+    numbers |= {one.number for one in (*ranked[-RELEASES_MAX:], *history[-2:])}
+    return [one for one in history if one.number in numbers]
+
+
+# ---------------------------------------------------------------------------------- saved services
+
+
+def saved(services: Iterable[Service], own: Iterable[Member] = ()) -> tuple[Member, ...]:
+    """The services with their specs: those in ``own`` as they are, the others at their best known revision."""
+    own_ids = {one.service_id for one in own}
+    members, size = [], 0
+    for service in sorted(services, key=lambda one: one.spec.name):
+        revision = current_revision(service) if service.id in own_ids else _best_revision(service)
+        spec = spec_of(service, revision)
+        fits = size + (spec_bytes := len(encode(spec))) <= SPECS_BYTES_MAX
+        size += spec_bytes * fits
+        member = Member(name=spec.name, service_id=service.id, revision=revision.number)
+        members.append(replace(member, spec=spec if fits else None, image=revision.image))
+    return tuple(members)
+
+
+def _best_revision(service: Service) -> Revision:
+    current = current_revision(service)
+    is_doubtful = current.outcome is Outcome.FAILED or is_under_way(service) or is_paused(service)
+    return (last_good_revision(service) if is_doubtful else None) or current
+
+
+def is_same(one: Sequence[Member], other: Sequence[Member]) -> bool:
+    """Whether two sets of saved services have the same specs and images."""
+    return len(one) == len(other) and all(map(_is_same_service, one, other))
+
+
+def _is_same_service(one: Member, other: Member) -> bool:
+    is_same_revision = (one.service_id, one.revision) == (other.service_id, other.revision)
+    if one.spec is None or other.spec is None:
+        return is_same_revision
+    has_same_image = is_same_revision or one.image.digest == other.image.digest
+    return has_same_image and difference(one.spec, other.spec) is Difference.NONE
+
+
+def saved_spec(state: State, member: Member) -> ServiceSpec | None:
+    """The spec of a service in a good release, if it is still known."""
+    service = state.services.get(member.service_id)
+    revision = revision_numbered(service, member.revision) if service else None
+    return member.spec or (spec_of(service, revision) if service and revision else None)
+
+
+def objects_of(spec: ServiceSpec) -> Iterator[tuple[str, str, str]]:
+    """The secrets, configs and networks that a spec refers to: kind, id and name."""
+    container = spec.task_template.container_spec
+    if container is not None:
+        yield from (("secret", one.secret_id, one.secret_name) for one in container.secrets)
+        yield from (("config", one.config_id, one.config_name) for one in container.configs)
+    for network in (*spec.task_template.networks, *spec.networks):
+        yield "network", network.target, network.target
+
+
+def needed_ids(state: State, release: Release | None) -> set[str]:
+    """The ids of the secrets, configs and networks that a rollback to the release needs."""
+    specs = (saved_spec(state, member) for member in (release.members if release else ()))
+    return {key for spec in specs if spec is not None for _, key, _ in objects_of(spec)}
+
+
+def needed_by_services(services: Iterable[Service]) -> set[str]:
+    """The ids of the secrets and configs that ``service rollback`` needs."""
+    good = (last_good_revision(service) for service in services)
+    specs = (revision.spec for revision in good if revision and revision.spec)
+    return {key for spec in specs for kind, key, _ in objects_of(spec) if kind != "network"}
+
+
+# ---------------------------------------------------------------------------------------- rollbacks
+
+
+def rollback_target(name: str, history: History, services: Collection[Service], to: int) -> Release:
+    """The release that ``stack rollback`` returns to; ``to`` is 0 for the default.
+
+    Raises:
+        InvalidInputError: there is none.
+    """
+    good = ", ".join(str(one.number) for one in history if is_good(one))
+    hint = f"`--to` takes one of its good releases: {good}" if good else None
+    if to:
+        found = numbered(history, to)
+        if found is None or not is_good(found):
+            why = f"has no release {to}" if found is None else f"did not succeed in release {to}"
+            raise InvalidInputError(f"stack {name} {why}", hint=hint)
+        return found
+    latest, target = history[-1], last_good(history)
+    if not is_good(latest):
+        target = numbered(history, latest.previous) if latest.is_rollback else target
+    elif is_same(latest.members, saved(services, latest.members)):
+        # A rollback that is repeated must not undo the good release before it, too.
+        changed = next((one for one in reversed(history) if not one.is_unchanged), latest)
+        if changed.is_rollback:
+            raise InvalidInputError(
+                f"stack {name} was already rolled back to release {changed.previous}", hint=hint
+            )
+        target = previous_good(history)
+    if target is None:
+        raise InvalidInputError(f"stack {name} has no earlier release that succeeded")
+    return target

@@ -1,0 +1,122 @@
+"""Carries out the rollback of a stack: returns its services to those of a good release. Pure."""
+
+from collections.abc import Sequence
+from dataclasses import replace
+from typing import Final
+
+from common.codec import encode
+from common.model.network import NODE_NETWORKS
+from common.model.service import Outcome, Service, ServiceSpec
+from common.model.stack import STACK_LABEL, Member, Release
+from common.model.task import with_registry_auth
+from common.revisions import current_revision, is_paused, revision_numbered, spec_of
+from manager.orchestrator import transitions
+from manager.orchestrator.spec_changes import Difference, auth_of, difference
+from manager.stacks.history import History, numbered, objects_of, saved_spec, services_of
+from manager.store.changes import Change, Create, Delete, Update
+from manager.store.state import State
+from manager.store.verdict import NewId, Verdict
+
+SERVICES_PER_ENTRY_MAX: Final = 50
+ENTRY_BYTES: Final = 1024 * 1024
+"""The service that reaches this size is the last one in its entry."""
+REMOVAL_DELAY_SECONDS: Final = 3.0
+"""How long an automatic rollback leaves the services that it removes, so that the client can read their logs."""
+
+
+def obstacle(state: State, stack: str, member: Member) -> str:
+    """Why a service of a good release cannot be restored; "" if it can."""
+    spec, holder = saved_spec(state, member), state.service_holding_name(member.name)
+    if spec is None:
+        return f"its revision {member.revision} is no longer stored"
+    if holder is not None and holder.spec.labels.get(STACK_LABEL) != stack:
+        return "a service outside of the stack has its name"
+    tables = {"secret": state.secrets, "config": state.configs, "network": state.networks}
+    for kind, key, name in objects_of(spec):
+        if key not in tables[kind] and key not in NODE_NETWORKS:
+            return f"its {kind} {name} has been removed"
+    return ""
+
+
+def advance(state: State, history: History, now: float, new_id: NewId) -> Verdict:
+    """The next writes of the pending rollback. It is submitted when none is left."""
+    release = history[-1]
+    target = numbered(history, release.previous)
+    wanted = target.members if target else ()
+    done = {one.name for one in release.members}
+    todo = [one for one in wanted if one.name not in done and not obstacle(state, release.stack, one)]
+    if todo:
+        return Verdict(changes=_restore_some(state, release, todo, now, new_id))
+    names = {one.name for one in wanted}
+    later = {m.service_id for one in history if one.number > release.previous for m in one.members}
+    surplus = [
+        Delete(table="service", id=service.id)
+        for service in services_of(state, release.stack)
+        if service.id in later and service.spec.name not in names
+    ]
+    due = release.created_at + REMOVAL_DELAY_SECONDS
+    if surplus and release.undoes and now < due:
+        return Verdict(look_again_at=due)
+    if surplus:
+        return Verdict(changes=(*surplus[:SERVICES_PER_ENTRY_MAX], Update(object=release)))
+    return Verdict(changes=(Update(object=_submitted(state, release, wanted)),))
+
+
+def _submitted(state: State, release: Release, wanted: Sequence[Member]) -> Release:
+    """A service that could not be restored makes the rollback fail, after all others have been written."""
+    done = {one.name for one in release.members}
+    left = next((one for one in wanted if one.name not in done), None)
+    if left is None:
+        return replace(release, is_submitted=True)
+    reason = f"service {left.name}: {obstacle(state, release.stack, left)}"
+    return replace(release, outcome=Outcome.FAILED, reason=reason)
+
+
+def _restore_some(
+    state: State, release: Release, todo: Sequence[Member], now: float, new_id: NewId
+) -> tuple[Change, ...]:
+    changes: list[Change] = []
+    members, size = list(release.members), 0
+    for member in todo[:SERVICES_PER_ENTRY_MAX]:
+        spec, before = saved_spec(state, member), state.service_holding_name(member.name)
+        assert spec is not None  # noqa: S101 - it has no obstacle
+        if before and (type(before.spec.mode), before.spec.name) == (type(spec.mode), spec.name):
+            after = _restored(state, before, member, spec, now)
+            changes.append(Update(object=after))
+        else:
+            after = transitions.created(new_id(), spec, now, member.image)
+            changes += [Delete(table="service", id=before.id)] if before else []
+            changes.append(Create(object=after))
+        number = current_revision(after).number
+        members.append(Member(name=spec.name, service_id=after.id, revision=number, submitted_at=now))
+        size += len(encode(after))
+        if size >= ENTRY_BYTES:
+            break
+    return (*changes, Update(object=replace(release, members=tuple(members))))
+
+
+def _restored(
+    state: State, service: Service, member: Member, spec: ServiceSpec, now: float
+) -> Service:
+    """The service with the spec and image of the release; tasks that have both already keep running."""
+    tasks, current = state.tasks_of_service(service.id), current_revision(service)
+    cause = "rollback of the stack"
+    is_own = service.id == member.service_id
+    revision = revision_numbered(service, member.revision) if is_own else None
+    image = revision.image if revision else member.image
+    if revision is not None:  # its credentials may have been renewed since
+        auth = auth_of(spec_of(service, revision))
+        spec = replace(spec, task_template=with_registry_auth(spec.task_template, auth))
+    has_image = revision == current or current.image.digest == image.digest
+    has_tasks = has_image and difference(service.spec, spec) in (Difference.NONE, Difference.SETTINGS)
+    if not has_tasks or current.outcome is Outcome.FAILED or is_paused(service):
+        if revision is not None:
+            service = transitions.rolled_back(service, tasks, now, to=revision.number, cause=cause)
+        else:
+            service = transitions.updated(service, spec, tasks, now, image=image, redeploys=True)
+            if service.rollout.canaries:  # a rollback waits for no promotion
+                number = current_revision(service).number
+                service = transitions.rolled_back(service, tasks, now, to=number, cause=cause)
+    if difference(service.spec, spec) is Difference.NONE:
+        return service
+    return transitions.updated(service, spec, tasks, now)
