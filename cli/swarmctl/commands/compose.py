@@ -13,7 +13,7 @@ from cli.swarmctl.compose.files import load_project, project_options, show_warni
 from cli.swarmctl.compose.logs import Asked, show_logs
 from cli.swarmctl.compose.project import Project
 from cli.swarmctl.compose.remove import remove_stack, stop_stack
-from cli.swarmctl.compose.run import Options, deploy, planned
+from cli.swarmctl.compose.run import Options, Planner, Waiting, deploy
 from cli.swarmctl.compose.screen import Screen
 from cli.swarmctl.compose.text import project_text
 from cli.swarmctl.compose.volumes import nodes_of_stack, remove_volumes
@@ -80,9 +80,9 @@ def up(
         all_here=True,
         builds="always" if build else "missing",
     )
-    found = planned(client, project, options)
+    planner = Planner(client, project, options)
     try:
-        deploy(client, found, waits=True, is_quiet=False)
+        deploy(client, planner, Waiting())
         if not detach:
             asked = Asked(follow=True, prefix=not no_log_prefix)
             show_logs(client, services_of(project.name, ()), asked)

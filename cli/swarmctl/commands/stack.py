@@ -16,7 +16,7 @@ from cli.swarmctl.compose.files import (
 from cli.swarmctl.compose.load import merged
 from cli.swarmctl.compose.logs import Asked, show_logs
 from cli.swarmctl.compose.remove import remove_stack
-from cli.swarmctl.compose.run import Options, planned
+from cli.swarmctl.compose.run import Options, Planner, Waiting, roll_back
 from cli.swarmctl.compose.run import deploy as deploy_plan
 from cli.swarmctl.compose.screen import Screen
 from cli.swarmctl.compose.text import model_text, plan_json, plan_text, project_text
@@ -63,7 +63,9 @@ _resolve = click.option(
 @click.option("-d", "--detach", is_flag=True, help="do not wait until all services have converged")
 @click.option("-q", "--quiet", is_flag=True, help="wait without showing progress")
 @wait_timeout
-@click.option("--build", is_flag=True, help="build images again that have no name of their own")
+@click.option("--build", is_flag=True, help="build the images of all services that have a build section")
+@click.option("--atomic", is_flag=True, help="if one service fails, return all to the previous release")
+@click.option("-m", "--message", default="", help="describe the release in the stack's history")
 def deploy(  # noqa: PLR0913 - docker's flags
     stack: str,
     files: tuple[str, ...],
@@ -75,6 +77,8 @@ def deploy(  # noqa: PLR0913 - docker's flags
     quiet: bool,
     wait_seconds: float,
     build: bool,
+    atomic: bool,
+    message: str,
     **options: Any,  # noqa: ANN401 - how files are read
 ) -> None:
     """Deploy a stack, or update it."""
@@ -84,9 +88,25 @@ def deploy(  # noqa: PLR0913 - docker's flags
         resolve=resolve_image,
         sends_credentials=with_registry_auth,
         builds="always" if build else "missing",
+        is_atomic=atomic,
+        message=message,
     )
-    found = planned(client, project, wanted)
-    deploy_plan(client, found, waits=not detach, is_quiet=quiet, wait_seconds=wait_seconds)
+    waiting = Waiting(waits=not detach, is_quiet=quiet, seconds=wait_seconds)
+    deploy_plan(client, Planner(client, project, wanted), waiting)
+
+
+@command.command()
+@click.argument("stack")
+@click.option(
+    "--to", type=click.IntRange(min=1), metavar="N", help="the release (the previous good one)"
+)
+@click.option("-d", "--detach", is_flag=True, help="do not wait until all services have converged")
+@click.option("-q", "--quiet", is_flag=True, help="wait without showing progress")
+@wait_timeout
+def rollback(stack: str, *, to: int | None, detach: bool, quiet: bool, wait_seconds: float) -> None:
+    """Return all services of a stack to an earlier release."""
+    waiting = Waiting(waits=not detach, is_quiet=quiet, seconds=wait_seconds)
+    roll_back(current_client(), stack, to or 0, waiting)
 
 
 @command.command()
@@ -111,9 +131,8 @@ def plan(
 ) -> None:
     """Show what deploying a stack would change; change nothing."""
     project = load_project(files, stack, **options)
-    _cluster, _stack, found = planned(
-        current_client(), project, Options(prunes=prune, resolve=resolve_image, builds="never")
-    )
+    wanted = Options(prunes=prune, resolve=resolve_image, builds="never")
+    _stack, found = Planner(current_client(), project, wanted).checked_plan()
     click.echo(plan_json(found) if format_ == "json" else plan_text(found))
     if exit_code and found.steps:
         raise click.exceptions.Exit(CHANGES)
@@ -161,7 +180,7 @@ def remove(stacks: tuple[str, ...], *, detach: bool) -> None:
 # ------------------------------------------------------------------------------------------- look
 
 
-for shown in (stack_lists.ls, stack_lists.services, stack_lists.ps):
+for shown in (stack_lists.ls, stack_lists.services, stack_lists.ps, stack_lists.history):
     command.add_command(as_click(shown))
 
 

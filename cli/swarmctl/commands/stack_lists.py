@@ -1,8 +1,9 @@
-"""swarmctl stack ls, services and ps."""
+"""swarmctl stack ls, services, ps and history."""
 
+import time
 from typing import Any
 
-from cli.swarmctl.client import current_client
+from cli.swarmctl.client import ApiError, current_client, is_unknown_route
 from cli.swarmctl.commands.service_lists import SERVICE_COLUMNS, service_row
 from cli.swarmctl.compose.labels import NAMESPACE
 from cli.swarmctl.errors import failure
@@ -14,6 +15,14 @@ from cli.swarmctl.output.table import show_list
 from cli.swarmctl.output.tasks import show_tasks
 
 _COLUMNS = {"Name": "NAME", "Services": "SERVICES"}
+_REVISIONS_SHOWN = 4
+_HISTORY_COLUMNS = {
+    "Label": "RELEASE",
+    "Created": "CREATED",
+    "Outcome": "OUTCOME",
+    "Revisions": "REVISIONS",
+    "Description": "MESSAGE",
+}
 
 
 @command("ls")
@@ -59,3 +68,37 @@ def ps(stack: str, filters: tuple[str, ...], format_: str | None, **more: Any) -
     if not current_client().get("/tasks", **asked):
         raise failure(f"nothing found in stack: {stack}")
     show_tasks(asked, format_=format_, **more)
+
+
+@command("history")
+@argument("stack")
+@options(FORMAT, QUIET)
+def history(stack: str, format_: str | None, *, quiet: bool) -> None:
+    """List the releases of a stack."""
+    client = current_client()
+    try:
+        releases = client.get(f"/swarmd/stacks/{stack}")["Releases"]
+    except ApiError as error:
+        if is_unknown_route(error):
+            raise failure("this manager keeps no history of stacks: upgrade swarmd") from None
+        raise
+    if not releases and not client.get("/services", **in_one_stack(stack, ())):
+        raise failure(f"nothing found in stack: {stack}")
+    if not releases:
+        echo(f"The history of stack {stack} starts with its next `swarmctl stack deploy`.", err=True)
+    rows = [_release_row(one, time.time()) for one in releases]
+    show_list(rows, _HISTORY_COLUMNS, format_=format_, quiet=quiet, key="Release", whole=True)
+
+
+def _release_row(release: dict[str, Any], now: float) -> dict[str, Any]:
+    prefix = f"{release['Stack']}_"
+    revisions = [f"{one['Name'].removeprefix(prefix)}={one['Revision']}" for one in release["Services"]]
+    more = len(revisions) - _REVISIONS_SHOWN
+    texts = (release["Message"], "no changes" * release["Unchanged"], release["Reason"])
+    return {
+        **release,
+        "Label": f"{release['Release']}{' *' * release['Current']}",
+        "Created": formatting.ago(release["CreatedAt"], now),
+        "Revisions": " ".join(revisions[:_REVISIONS_SHOWN]) + (f" +{more}" if more > 0 else ""),
+        "Description": " ".join(": ".join(filter(None, texts)).split()),
+    }

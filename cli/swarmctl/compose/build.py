@@ -15,14 +15,19 @@ from cli.swarmctl.build.build import Build, build_image
 from cli.swarmctl.build.display import Display, PlainLines, Quiet, Screen
 from cli.swarmctl.build.secrets import BuildSecrets, build_secrets
 from cli.swarmctl.client import ApiError, Client
+from cli.swarmctl.compose.cluster import in_stack
 from cli.swarmctl.compose.project import Project
 from cli.swarmctl.compose.service_spec import ulimit
+from cli.swarmctl.compose.shared_volumes import constraints
+from cli.swarmctl.flags.filters import query
 from common.file_targets import SECRETS_DIRECTORY
+from common.image_reference import parse_reference
 
 Json = Any
 _NOT_FOUND: Final = 404
 _DOCKERFILE: Final = "Dockerfile"
 _IMAGE, _SERVICE = "docker-image://", "service:"
+_ON_NODE: Final = "node.id=="
 _WITHOUT_EFFECT: Final = (
     "cache_to",
     "entitlements",
@@ -106,12 +111,32 @@ def build_images(
     for name in names:
         image = image_of(project, name)
         ids[name] = "" if when is When.ALWAYS else _id_of(client, image)
-        is_due = project.services[name].get("pull_policy") == "build" and when is not When.NEVER
-        if (ids[name] or when is When.NEVER) and not is_due:
+        is_forced = project.services[name].get("pull_policy") == "build" and when is not When.NEVER
+        if (ids[name] or when is When.NEVER) and not is_forced:
             continue
         click.echo(f"Building {image}", err=True)
         ids[name] = build_image(client, build_of(project, name, options), _display(options))
     return ids
+
+
+def is_due(client: Client, project: Project, name: str, when: When) -> bool:
+    """Whether the image of a service must be built although the newest build of any node would do."""
+    if when is When.NEVER:
+        return False
+    if project.services[name].get("pull_policy") == "build":
+        return True
+    image = image_of(project, name)
+    if _id_of(client, image):
+        return False
+    wanted = query((), reference=[parse_reference(image).tagged().familiar])
+    return not client.get("/swarmd/images", **wanted)["Images"]
+
+
+def runs_elsewhere(client: Client, project: Project) -> bool:
+    """Whether ``compose up`` last ran on another node, whose builds may be newer than those of this one."""
+    services = client.get("/services", **in_stack(project.name))
+    pins = {one for item in services for one in constraints(item["Spec"]) if one.startswith(_ON_NODE)}
+    return bool(pins) and f"{_ON_NODE}{client.get('/info')['Swarm']['NodeID']}" not in pins
 
 
 def _id_of(client: Client, image: str) -> str:

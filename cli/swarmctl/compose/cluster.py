@@ -6,15 +6,16 @@ from collections.abc import Iterable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
 from http import HTTPStatus
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 import click
 
-from cli.swarmctl.client import ApiError, Client
-from cli.swarmctl.compose.plan import Action, Present, Step
+from cli.swarmctl.client import ApiError, CannotConnectError, Client
+from cli.swarmctl.compose.plan import Action, Present, Step, id_of, network_names, service_step
 from cli.swarmctl.compose.service_spec import BUILT_IMAGE
 from cli.swarmctl.compose.shared_volumes import constraints
 from cli.swarmctl.compose.stack import IMAGE_LABEL, NAMESPACE_LABEL, Json, Payload, Stack
+from cli.swarmctl.failover import UNAVAILABLE
 from cli.swarmctl.flags.filters import query
 from cli.swarmctl.flags.service_files import with_ids
 from cli.swarmctl.service_images import RegistryError, RegistryFacts, registry_facts
@@ -24,6 +25,9 @@ from common.service_labels import PULL, PullPolicy
 
 REGISTRY_CALLS_MAX: Final = 8
 """Images that registries are asked about at the same time."""
+WRITE_ATTEMPTS_MAX: Final = 4
+"""Of a service whose spec changes meanwhile, as by its own rollback."""
+_EXISTS: Final = "already exists"
 _ONLY_LABELS: Final = "only updates to Labels are allowed"
 _OUT_OF_SEQUENCE: Final = "update out of sequence"
 
@@ -33,11 +37,28 @@ def in_stack(name: str) -> dict[str, str]:
     return query((), label=[f"{NAMESPACE_LABEL}={name}"])
 
 
+class Applied(NamedTuple):
+    """The manager's response to a step."""
+
+    warnings: Sequence[str] = ()
+    revision: int = 0
+    """Of a service; 0 if the manager keeps none."""
+
+
 class Cluster:
     """One swarm, as a stack sees it."""
 
     def __init__(self, client: Client, *, sends_credentials: bool = False) -> None:
         self._client, self._sends_credentials = client, sends_credentials
+        self._writer, self._is_in_release = client, False
+        self._answers: dict[str, RegistryFacts | RegistryError] = {}
+        self._networks: dict[str, str] = {}
+        self._in_doubt: set[tuple[str, str]] = set()
+        """The steps whose response was lost: they may have been applied."""
+
+    def write_in_release(self, writer: Client) -> None:
+        """Sends all further changes through the client of a release."""
+        self._writer, self._is_in_release = writer, True
 
     def present(self, stack: Stack) -> Present:
         """What there is of a stack, and what it names of others.
@@ -64,6 +85,7 @@ class Cluster:
                     f'{noun} "{name}" is declared as external, but could not be found',
                     hint=f"create it first: swarmctl {noun} create",
                 )
+        self._networks = network_names(present)
         return present
 
     def _listed(self, nouns: str, stack: str) -> list[Json]:
@@ -131,9 +153,11 @@ class Cluster:
 
     def _facts(self, images: Iterable[str]) -> dict[str, RegistryFacts]:
         """What registries tell of images; a warning for each that they tell nothing of."""
-        names = sorted(images)
-        if not names:
-            return {}
+        if names := sorted(set(images) - self._answers.keys()):
+            self._ask_registries(names)
+        return {name: one for name, one in self._answers.items() if isinstance(one, RegistryFacts)}
+
+    def _ask_registries(self, names: Sequence[str]) -> None:
         from cli.swarmctl.credentials.store import authorized_if_possible  # noqa: PLC0415 - often not needed
 
         def ask(image: str) -> RegistryFacts | RegistryError:
@@ -149,27 +173,54 @@ class Cluster:
         for answer in answers.values():
             if isinstance(answer, RegistryError):
                 click.echo(str(answer), err=True)
-        return {name: one for name, one in answers.items() if isinstance(one, RegistryFacts)}
+        self._answers |= answers
 
     def _for_image(self, image: str) -> Client:
         if not self._sends_credentials:
-            return self._client
+            return self._writer
         from cli.swarmctl.credentials.store import authorized  # noqa: PLC0415 - rarely needed
 
-        return authorized(self._client, parse_reference(image).domain)
+        return authorized(self._writer, parse_reference(image).domain)
 
     # ------------------------------------------------------------------------------------- changes
 
-    def apply(self, step: Step) -> list[str]:
-        """Does one step of a plan; returns the manager's warnings."""
-        match step.action, step.noun:
-            case Action.REMOVE, _:
-                self._client.delete(f"/{step.noun}s/{step.found.get('ID') or step.found['Id']}")
-            case _, "service":
+    def apply(self, step: Step) -> Applied:
+        """Does one step of a plan. It can be repeated after a lost response."""
+        may_be_done = (step.noun, step.name) in self._in_doubt
+        try:
+            return self._apply(step, retries=may_be_done or self._is_in_release)
+        except (ApiError, CannotConnectError) as error:
+            if not isinstance(error, ApiError) or error.status == UNAVAILABLE:
+                self._in_doubt.add((step.noun, step.name))
+                raise
+            if step.action is Action.REMOVE and error.status == HTTPStatus.NOT_FOUND:
+                return Applied()
+            # The deploy that this one has superseded may have created a network at its end.
+            is_shared = step.noun == "network" and self._is_in_release
+            if step.noun != "service" and _EXISTS in str(error) and (may_be_done or is_shared):
+                return Applied()
+            raise
+
+    def _apply(self, step: Step, *, retries: bool) -> Applied:
+        if step.action is Action.REMOVE:
+            self._writer.delete(f"/{step.noun}s/{id_of(step.found)}")
+            return Applied()
+        if step.noun != "service":
+            self._writer.post(f"/{step.noun}s/create", step.spec)
+            return Applied()
+        for _ in range(WRITE_ATTEMPTS_MAX - 1 if retries else 0):
+            try:
                 return self._apply_service(step)
-            case _:
-                self._client.post(f"/{step.noun}s/create", step.spec)
-        return []
+            except ApiError as error:
+                if _OUT_OF_SEQUENCE not in str(error) and _EXISTS not in str(error):
+                    raise
+                stack = step.spec["Labels"][NAMESPACE_LABEL]
+                own = (one for one in self._listed("services", stack))
+                found = next((one for one in own if one["Spec"]["Name"] == step.name), None)
+                if found is None:
+                    raise
+                step = service_step(step.spec, found, self._networks)
+        return self._apply_service(step)
 
     def apply_constraints(self, step: Step) -> Step:
         """Applies only the placement constraints of an update; returns the step that does the rest."""
@@ -177,7 +228,7 @@ class Cluster:
         task = spec["TaskTemplate"]
         task["Placement"] = {**(task.get("Placement") or {}), "Constraints": constraints(step.spec)}
         version = str(step.found["Version"]["Index"])
-        self._client.post(f"{path}/update", spec, version=version, registryAuthFrom="spec")
+        self._writer.post(f"{path}/update", spec, version=version, registryAuthFrom="spec")
         return replace(step, found=self._client.get(path))
 
     def warnings_of(self, service: str) -> list[str]:
@@ -189,20 +240,23 @@ class Cluster:
                 return []
             return [f"cannot check the volumes of service {service}: {error}"]
 
-    def _apply_service(self, step: Step) -> list[str]:
-        spec = with_ids(copy.deepcopy(step.spec), self._named)
+    def _apply_service(self, step: Step) -> Applied:
+        if step.action is Action.KEEP:  # another order of its lists would be a new revision
+            spec = step.found["Spec"]
+        else:
+            spec = with_ids(copy.deepcopy(step.spec), self._named)
         client = self._for_image(spec["TaskTemplate"]["ContainerSpec"]["Image"])
         if step.action is Action.CREATE:
             answer = client.post("/services/create", spec)
         else:
             before = step.found["Spec"].get("TaskTemplate", {}).get("ForceUpdate", 0)
             spec["TaskTemplate"]["ForceUpdate"] = before
-            kept = {} if self._sends_credentials else {"registryAuthFrom": "spec"}
-            version = str(step.found["Version"]["Index"])
-            answer = client.post(
-                f"/services/{step.found['ID']}/update", spec, version=version, **kept
-            )
-        return list((answer or {}).get("Warnings") or ())
+            asked = {"version": str(step.found["Version"]["Index"])}
+            asked |= {} if self._sends_credentials else {"registryAuthFrom": "spec"}
+            asked |= {"redeploy": "1"} if self._is_in_release else {}
+            answer = client.post(f"/services/{step.found['ID']}/update", spec, **asked)
+        answer = answer or {}
+        return Applied(answer.get("Warnings") or (), answer.get("SwarmdRevision", 0))
 
     def _named(self, nouns: str, names: Sequence[str]) -> list[dict[str, Any]]:
         found: list[dict[str, Any]] = self._client.get(f"/{nouns}", **query((), names=names))

@@ -1,44 +1,37 @@
 """Deploys a plan: services start when those that they depend on are there; it is done when all have converged."""
 
-import re
-from collections.abc import Collection, Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import Any, Final
+from functools import partial
+from typing import Final, TypeVar
 
 import click
 
-from cli.swarmctl.client import ApiError, CannotConnectError, Client
+from cli.swarmctl.client import ApiError, Client
 from cli.swarmctl.compose import shared_volumes
-from cli.swarmctl.compose.cluster import Cluster, in_stack
-from cli.swarmctl.compose.plan import Action, Plan, Step
+from cli.swarmctl.compose.cluster import Cluster
+from cli.swarmctl.compose.plan import Action, Plan, Step, id_of
+from cli.swarmctl.compose.release import Release, stack_record
 from cli.swarmctl.compose.screen import Screen
-from cli.swarmctl.compose.stack import NAMESPACE_LABEL, Stack
-from cli.swarmctl.flags.filters import query
-from cli.swarmctl.output.convergence import Look, Task, Verdict, judge, runs, without_past_update
-from cli.swarmctl.output.progress import (
-    POLL_SECONDS,
-    RECONNECT_SECONDS,
-    VERIFY_SECONDS,
-    Patience,
-    able_nodes,
-)
+from cli.swarmctl.compose.stack import Stack
+from cli.swarmctl.compose.watch import Seen, log_of, look_at, revisions_of
+from cli.swarmctl.failover import Failover
+from cli.swarmctl.output.convergence import Verdict
+from cli.swarmctl.output.failure_report import failure_reason
+from cli.swarmctl.output.progress import POLL_SECONDS, VERIFY_SECONDS, Patience, able_nodes
 from cli.swarmctl.volume_copies import volume_copies
-from common.depends_on import Condition, Dependency
+from common.depends_on import Dependency
+from common.labels.table import PROMOTE_AFTER
 from common.stopwatch import Stopwatch
 
-LOG_LINES: Final = 10
-"""Shown of a service that did not converge."""
+Result = TypeVar("Result")
 UNPLACED_SECONDS: Final = 60.0
 """How long a service may wait for a node that can take it, where the user sets no bound."""
-_UNPLACED: Final = ("new", "pending")
 _OLDER_MANAGER: Final = "unknown label swarmd."
 _TALK_TO_ANOTHER: Final = """
 This manager is of an earlier release of swarmd, which does not know what the stack asks for.
 Talk to one that is upgraded (-H), or upgrade this one, and run the command again."""
-_INTERRUPTED: Final = """
-What was begun goes on in the background; services that waited for others were not deployed.
-Run the command again to go on."""
+_CONVERGED, _CANARIES, _FAILED = "converged", "canaries ready", "failed"
 _VERBS: Final = {
     Action.CREATE: "Creating",
     Action.UPDATE: "Updating",
@@ -47,53 +40,25 @@ _VERBS: Final = {
 }
 
 
-@dataclass(frozen=True, slots=True)
-class Seen:
-    """One service at one look."""
-
-    look: Look
-    tasks: Sequence[Task]
-    is_global: bool = False
-
-    def satisfies(self, condition: Condition) -> bool:
-        """Whether a service that depends on it may start. A task with a healthcheck runs once it is healthy."""
-        if condition is Condition.COMPLETED:
-            is_there = any(task["Status"]["State"] == "complete" for task in self.tasks)
-        else:
-            is_there = any(map(runs, self.tasks))
-        return is_there or self.look.wanted == 0
-
-    def lacks_node(self) -> str:
-        """Why no node can take a task, as its managers tell; empty: there is no such task."""
-        if not self.tasks and self.look.wanted and self.is_global:
-            return "no suitable node: none satisfies its constraints"
-        return next(
-            (
-                str(task["Status"]["Err"])
-                for task in self.tasks
-                if task["Status"].get("Err") and _has_no_usable_node(task)
-            ),
-            self.look.update_waits_for,
-        )
-
-
 @dataclass(slots=True, kw_only=True)
 class _Progress:
     """How far a deployment has come."""
 
     todo: dict[str, Step]
     """Services that wait for others."""
-    changed: frozenset[str]
-    """Services that this deployment creates or updates: their tasks are watched for a while."""
     moving: dict[str, list[str]]
     """Services whose new constraints are not sent yet, with those that share their volumes and must move with them."""
-    unfinished: set[str]
     patience: Mapping[str, Patience]
     begun: float
+    ended: dict[str, str] = field(default_factory=dict)
+    """The services that are no longer waited for, and why."""
     unplaced: dict[str, float] = field(default_factory=dict)
     """Since when no node can take a service."""
-    failed: dict[str, str] = field(default_factory=dict)
-    """With the reasons."""
+    failed: dict[str, list[str]] = field(default_factory=dict)
+    """With the reason and the log."""
+
+    def fail(self, name: str, reason: str, log: Sequence[str] = ()) -> None:
+        self.ended[name], self.failed[name] = _FAILED, [f"service {name}: {reason}", *log]
 
 
 @dataclass(slots=True)
@@ -108,6 +73,12 @@ class Deployment:
     stopwatch: Stopwatch = field(default_factory=Stopwatch)
     wait_seconds: float = 0.0
     """How long the services may take to converge; 0: as long as they need, if there are nodes that can take them."""
+    release: Release | None = None
+    """None if the swarm keeps no releases. With one, only the managers decide that a service has converged."""
+    changed: dict[str, int] = field(default_factory=dict, init=False)
+    """The services that it has created, updated or retried, with their revisions."""
+    canaries: list[str] = field(default_factory=list, init=False)
+    """The services whose canaries await promotion at its end."""
 
     def run(self, *, waits: bool) -> None:
         """Does all steps; ``waits`` says whether to return only when the services have converged.
@@ -115,37 +86,38 @@ class Deployment:
         Raises:
             click.ClickException: a service failed; the message says which and why. Exit code 1.
         """
-        removals = self.plan.of(Action.REMOVE)
-        for step in removals:
-            if step.noun == "service":
-                self._apply(step)
+        for step in self.plan.of(Action.REMOVE, noun="service"):
+            self._apply(step)
         for step in self.plan.of(Action.CREATE, Action.REPLACE):
             if step.noun != "service":
                 self._apply(step)
-        steps = {
-            step.name: step for step in self.plan.of(Action.CREATE, Action.UPDATE, noun="service")
-        }
+        services = self.plan.of(Action.CREATE, Action.UPDATE, noun="service")
+        steps = {step.name: step for step in (*services, *(self.plan.kept if self.release else ()))}
         steps = shared_volumes.most_constrained_first(steps, self.plan.specs)
         moving = shared_volumes.moving_together(steps, self.plan.specs)
         if waits:
-            try:
-                self._follow(steps, moving)
-            except KeyboardInterrupt:
-                self.screen.close()
-                click.echo(_INTERRUPTED, err=True)
-                raise
+            self._follow(steps, moving)
         else:
             for name in in_order(self.stack.dependencies, list(steps)):
                 self._apply_service(steps[name], moving)
+            self._submit()
             self._warn_about_unchanged(steps)
-        for step in removals:
-            if step.noun != "service":
-                self._remove(step, waits=waits)
+        self._remove_unused(waits=waits)
 
-    def _apply(self, step: Step) -> list[str]:
-        self.screen.say(f"{_VERBS[step.action]} {step.noun} {step.name}")
-        with self._explaining(step):
-            return self.cluster.apply(step)
+    def _retried(self, request: Callable[[], Result]) -> Result:
+        return Failover(self.stopwatch, has_reached_manager=True).call(request)
+
+    def _apply(self, step: Step) -> Sequence[str]:
+        if step.action is not Action.KEEP:
+            self.screen.say(f"{_VERBS[step.action]} {step.noun} {step.name}")
+        applied = self._explained(step, partial(self.cluster.apply, step))
+        if step.action is Action.KEEP:
+            if not (text := _effect_on_unchanged(step, applied.revision)):
+                return applied.warnings
+            self.screen.say(text)
+        if step.noun == "service" and step.action is not Action.REMOVE:
+            self.changed[step.name] = applied.revision
+        return applied.warnings
 
     def _apply_service(self, step: Step, moving: dict[str, list[str]]) -> None:
         """Applies a step and prints its warnings, except about services whose new constraints follow at once."""
@@ -153,89 +125,133 @@ class Deployment:
         following = [name for name in moving.pop(step.name, ()) if name in moving]
         self.screen.warn(one for one in warnings if not shared_volumes.mentions(one, following))
 
-    def _warn_about_unchanged(self, changed: Collection[str]) -> None:
+    def _submit(self) -> None:
+        if self.release is not None and not self.release.state["Submitted"]:
+            self.release.submit()
+
+    def _warn_about_unchanged(self, sent: Collection[str]) -> None:
         """Prints the warnings that an update would have returned."""
         for name, spec in self.plan.specs.items():
-            if name not in changed and shared_volumes.named_volumes(spec):
+            if name not in sent and shared_volumes.named_volumes(spec):
                 self.screen.warn(self.cluster.warnings_of(name))
 
-    @contextmanager
-    def _explaining(self, step: Step) -> Iterator[None]:
+    def _explained(self, step: Step, request: Callable[[], Result]) -> Result:
         try:
-            yield
+            return self._retried(request)
         except ApiError as error:
-            reason = f"failed to {step.action.value} {step.noun} {step.name}: {error}"
+            verb = "update" if step.action is Action.KEEP else step.action.value
+            reason = f"failed to {verb} {step.noun} {step.name}: {error}"
             if _OLDER_MANAGER in str(error):
                 reason += _TALK_TO_ANOTHER
             raise click.ClickException(reason) from None
 
-    def _remove(self, step: Step, *, waits: bool) -> None:
-        """Removes what services used; where nobody waits, what is still in use goes with the next deployment."""
-        try:
-            self.cluster.apply(step)
-        except ApiError as error:
-            if waits:
-                click.echo(f"WARNING: {step.noun} {step.name} was not removed: {error}", err=True)
-            return
-        self.screen.say(f"Removing {step.noun} {step.name}")
+    def _remove_unused(self, *, waits: bool) -> None:
+        """Removes what services used. What a task or a rollback still needs is left to the next deploy."""
+        steps = [step for step in self.plan.of(Action.REMOVE) if step.noun != "service"]
+        if steps and self.release is not None:
+            failover = Failover(self.stopwatch, has_reached_manager=True)
+            record = stack_record(self.client, self.stack.name, failover) or {}
+            if [one["ID"] for one in record.get("Releases", ())][-1:] != [self.release.state["ID"]]:
+                return
+            needed = {*record["InUse"], *record["KeptForRollback"]}
+            steps = [step for step in steps if id_of(step.found) not in needed]
+        for step in steps:
+            try:
+                self._retried(partial(self.cluster.apply, step))
+            except ApiError as error:
+                if waits:
+                    self.screen.warn([f"{step.noun} {step.name} was not removed: {error}"])
+            else:
+                self.screen.say(f"Removing {step.noun} {step.name}")
 
     # ------------------------------------------------------------------------------------- waiting
 
     def _follow(self, steps: Mapping[str, Step], moving: dict[str, list[str]]) -> None:
         """Applies the steps of services as their dependencies allow, until all services have converged."""
+        nodes = partial(self._retried, partial(able_nodes, self.client))
         progress = _Progress(
             todo=dict(steps),
-            changed=frozenset(steps),
             moving=moving,
-            unfinished=set(self.plan.specs),
-            patience={
-                name: Patience(self.stopwatch, lambda: able_nodes(self.client))
-                for name in self.plan.specs
-            },
+            patience={name: Patience(self.stopwatch, nodes) for name in self.plan.specs},
             begun=self.stopwatch.read(),
         )
-        last_answer = progress.begun
-        while not self._is_over(progress):
-            try:
-                self._advance(progress, self._look(progress.changed))
-                last_answer = self.stopwatch.read()
-            except CannotConnectError:
-                if self.stopwatch.read() - last_answer > RECONNECT_SECONDS:
-                    raise
-            if progress.unfinished:
+        while True:
+            left = len(progress.todo)
+            self._advance(progress)
+            if self._is_over(progress):
+                break
+            if len(progress.todo) == left:
                 self.stopwatch.sleep(POLL_SECONDS)
         self.screen.close()
         self._warn_about_unchanged(steps)
-        if progress.failed:
-            self._fail(progress.failed, sorted(progress.todo.keys() - progress.failed))
+        if lines := self._failure(progress):
+            raise click.ClickException("\n".join(lines))
+        self.canaries = sorted(name for name, end in progress.ended.items() if end == _CANARIES)
 
-    def _advance(self, progress: "_Progress", seen: dict[str, Seen]) -> None:
+    def _advance(self, progress: _Progress) -> None:
         """One look at all services, and what follows from it."""
-        waiting = {name: self._waits_for(name, seen, progress.todo) for name in progress.todo}
-        for name in self._apply_ready([name for name in waiting if not waiting[name]], progress):
-            del waiting[name]
-            seen.pop(name, None)  # as it was before
-        for name in seen.keys() & progress.unfinished - progress.todo.keys():
-            verify = VERIFY_SECONDS if name in progress.changed else 0.0
-            outcome = progress.patience[name].outcome(seen[name].look, verify)
-            if outcome is Verdict.FAILED:
-                progress.failed[name] = seen[name].look.reason
-            elif outcome is Verdict.WAITING and (
-                reason := self._without_node(name, seen, progress)
-            ):
-                progress.failed[name] = reason
-            if outcome is not Verdict.WAITING or name in progress.failed:
-                progress.unfinished.discard(name)
-        if self.wait_seconds and self.stopwatch.read() - progress.begun >= self.wait_seconds:
-            self._give_up(progress, seen, waiting)
+        if self.release is not None:
+            self.release.read()
+        submitted = revisions_of(self.release) if self.release else self.changed
+        found = self._retried(partial(look_at, self.client, self.stack.name, submitted))
+        seen = {name: one for name, one in found.items() if name in self.plan.specs}
+        for name in sorted(self.plan.specs.keys() - progress.todo.keys() - progress.failed.keys()):
+            self._judge(name, seen.get(name), progress)
+        waiting = {name: self._waits_for(name, seen, progress) for name in progress.todo}
+        if not self._has_ended(progress):
+            ready = [name for name in waiting if not waiting[name]]
+            for name in self._apply_ready(ready, progress):
+                del waiting[name]
+                seen.pop(name, None)  # as it was before
+            if not progress.todo:
+                self._submit()
+            if self.wait_seconds and self.stopwatch.read() - progress.begun >= self.wait_seconds:
+                self._time_out(progress, seen, waiting)
         looks = {name: one.look for name, one in seen.items()}
-        ended = {
-            name: "failed" if name in progress.failed else "converged"
-            for name in self.plan.specs.keys() - progress.unfinished
-        }
-        self.screen.show(looks, waiting, ended)
+        self.screen.show(looks, waiting, progress.ended)
 
-    def _apply_ready(self, ready: Sequence[str], progress: "_Progress") -> list[str]:
+    def _judge(self, name: str, seen: Seen | None, progress: _Progress) -> None:
+        """Notes whether a service that has been sent has converged or failed."""
+        if self.release is not None:
+            self._judge_in_release(self.release, name, seen, progress)
+        elif seen is not None and name not in progress.ended:
+            verify = VERIFY_SECONDS if name in self.changed else 0.0
+            outcome = progress.patience[name].outcome(seen.look, verify)
+            if outcome is Verdict.CONVERGED:
+                progress.ended[name] = _CONVERGED
+            elif reason := self._why_failed(name, seen, outcome, progress):
+                progress.fail(name, reason, log_of(self.client, seen.service["ID"], 0))
+
+    def _judge_in_release(
+        self, release: Release, name: str, seen: Seen | None, progress: _Progress
+    ) -> None:
+        state, member = release.state, release.service(name)
+        progress.ended.pop(name, None)
+        if "succeeded" in (state["Outcome"], member.get("Outcome")):
+            progress.ended[name] = _CONVERGED
+            return
+        reason = member.get("Reason", "")
+        if name == state["FailedService"] and not reason:
+            reason = state["Reason"].removeprefix(f"service {name}: ")
+        if seen is not None and state["Current"]:
+            look = seen.look
+            if look.replaced_by and look.verdict is Verdict.WAITING and not state["Atomic"]:
+                return  # its own rollback is awaited
+            outcome = progress.patience[name].outcome(look)
+            reason = self._why_failed(name, seen, outcome, progress) or reason
+            is_manual = PROMOTE_AFTER.name not in (seen.service["Spec"].get("Labels") or {})
+            if look.are_canaries_ready and is_manual and look.running >= min(look.canaries, look.wanted):
+                progress.ended[name] = _CANARIES
+        if reason and member:
+            progress.fail(name, reason, log_of(self.client, member["ID"], member["Revision"]))
+
+    def _why_failed(self, name: str, seen: Seen, outcome: Verdict, progress: _Progress) -> str:
+        if outcome is Verdict.FAILED:
+            revision = self.release.service(name).get("Revision", 0) if self.release else 0
+            return failure_reason(self.client, seen.service["ID"], seen.look, revision)
+        return self._without_node(name, seen, progress)
+
+    def _apply_ready(self, ready: Sequence[str], progress: _Progress) -> list[str]:
         """Applies the steps of services whose dependencies are met; returns the services that are now deployed.
 
         Services that share a volume get their new constraints together, or the managers would give each its own copy.
@@ -243,140 +259,114 @@ class Deployment:
         """
         moving, deployed = progress.moving, list(ready)
         for name in ready:
-            self._apply_service(progress.todo[name], moving)
-            del progress.todo[name]  # only now: after a connection error it is tried again
+            self._apply_service(progress.todo.pop(name), moving)
         for name in [name for name in moving if not moving.keys() >= set(moving[name])]:
             step = progress.todo[name]
             if shared_volumes.changes_only_placement(step):
-                self._apply_service(step, moving)
-                del progress.todo[name]
+                self._apply_service(progress.todo.pop(name), moving)
                 deployed.append(name)
             else:
                 self.screen.say(f"Updating the constraints of service {name}")
-                with self._explaining(step):
-                    progress.todo[name] = self.cluster.apply_constraints(step)
+                request = partial(self.cluster.apply_constraints, step)
+                progress.todo[name] = self._explained(step, request)
                 del moving[name]
         return deployed
 
-    def _without_node(self, name: str, seen: Mapping[str, Seen], progress: "_Progress") -> str:
+    def _without_node(self, name: str, seen: Seen, progress: _Progress) -> str:
         """Why no node can take a service, once it has been so for too long."""
-        reason = seen[name].lacks_node()
+        reason = seen.lacks_node()
         if not reason:
             progress.unplaced.pop(name, None)
             return ""
         lasts = self.stopwatch.read() - progress.unplaced.setdefault(name, self.stopwatch.read())
         is_over = not self.wait_seconds and lasts >= UNPLACED_SECONDS
-        if is_over and self._is_volume_moving(reason):
+        if is_over and self._is_volume_moving(name):
             del progress.unplaced[name]
             return ""
         return f"{reason}, for {lasts:.0f} seconds" if is_over else ""
 
-    def _is_volume_moving(self, reason: str) -> bool:
-        """Whether the volume that the reason names is being moved, which takes as long as its size requires."""
-        named = re.search(r"\bvolume (\S+)", reason)
-        copies = volume_copies(self.client, name=named[1]) if named else []
-        return any(copy["State"] == "moving" for copy in copies)
+    def _is_volume_moving(self, name: str) -> bool:
+        """Whether a volume of the service is being moved, which takes as long as its size requires."""
+        mounted = shared_volumes.named_volumes(self.plan.specs[name])
+        return any(
+            copy["State"] == "moving" and (copy["Name"] in mounted or name in copy["Services"])
+            for copy in (self._retried(partial(volume_copies, self.client)) if mounted else ())
+        )
 
-    def _give_up(
-        self,
-        progress: "_Progress",
-        seen: Mapping[str, Seen],
-        waiting: Mapping[str, Sequence[str]],
+    def _time_out(
+        self, progress: _Progress, seen: Mapping[str, Seen], waiting: Mapping[str, Sequence[str]]
     ) -> None:
         """Ends the waiting: what has not converged by now has failed."""
-        for name in sorted(progress.unfinished):
+        for name in sorted(self.plan.specs.keys() - progress.ended.keys()):
+            why, log = "it has no task", []
             if name in waiting:
                 why = f"waits for {', '.join(waiting[name])}"
-            else:
-                why = seen[name].look.why_waiting() if name in seen else "it has no task"
-            progress.failed[name] = f"not converged after {self.wait_seconds:g} seconds: {why}"
-        progress.unfinished.clear()
+            elif name in seen:
+                why = seen[name].look.why_waiting()
+                log = log_of(self.client, seen[name].service["ID"], self.changed.get(name, 0))
+            progress.fail(name, f"not converged after {self.wait_seconds:g} seconds: {why}", log)
 
-    def _is_over(self, progress: "_Progress") -> bool:
-        """Whether all have converged or failed, but for those that wait for one that failed."""
-        return all(self._is_hopeless(name, progress.failed) for name in progress.unfinished)
+    def _has_ended(self, progress: _Progress) -> bool:
+        """Whether the release has an outcome that waiting for other services does not change."""
+        if self.release is None:
+            return False
+        state = self.release.state
+        if state["Outcome"] == "pending":
+            return bool(state["Atomic"] and progress.failed)
+        return state["Outcome"] == "succeeded" or not (state["Current"] and state["Submitted"])
 
-    def _look(self, changed: frozenset[str]) -> dict[str, Seen]:
-        """All services of the stack, with their tasks of the present version."""
-        services = self.client.get("/services", **in_stack(self.stack.name))
-        found = self.client.get("/tasks", **_up_to_date(self.stack.name))
-        tasks: dict[str, list[Task]] = {}
-        for task in found:
-            tasks.setdefault(task["ServiceID"], []).append(task)
-        nodes = _nodes(self.client, services)
-        seen = {}
-        for service in services:
-            own = tasks.get(service["ID"], [])
-            covered = len({task["NodeID"] for task in own if task.get("NodeID") in nodes}) or len(
-                nodes
-            )
-            name = service["Spec"]["Name"]
-            if name in self.plan.specs:
-                judged = service if name in changed else without_past_update(service)
-                seen[name] = Seen(
-                    judge(judged, own, covered), own, "Global" in service["Spec"]["Mode"]
-                )
-        return seen
+    def _is_over(self, progress: _Progress) -> bool:
+        """Whether all services have converged or failed, except those that wait for one that failed."""
+        if self._has_ended(progress):
+            return True
+        unfinished = self.plan.specs.keys() - progress.ended.keys()
+        if not all(self._is_hopeless(name, progress) for name in unfinished):
+            return False
+        is_pending = self.release is not None and self.release.state["Outcome"] == "pending"
+        return not is_pending or bool(set(progress.ended.values()) - {_CONVERGED})
 
-    def _waits_for(
-        self, name: str, seen: Mapping[str, Seen], todo: Mapping[str, Step]
-    ) -> list[str]:
+    def _waits_for(self, name: str, seen: Mapping[str, Seen], progress: _Progress) -> list[str]:
         """The services that must be there first, and are not."""
         return [
             one.service
             for one in self.stack.dependencies.get(name, ())
-            if one.service in todo
+            if one.service in progress.todo
+            or one.service in progress.failed
             or one.service not in seen
             or not seen[one.service].satisfies(one.condition)
         ]
 
-    def _is_hopeless(self, name: str, failed: Mapping[str, str]) -> bool:
+    def _is_hopeless(self, name: str, progress: _Progress) -> bool:
         """Whether a service waits for one that failed, or for one that does."""
         return any(
-            one.service in failed or self._is_hopeless(one.service, failed)
+            one.service in progress.failed or self._is_hopeless(one.service, progress)
             for one in self.stack.dependencies.get(name, ())
         )
 
-    def _fail(self, failed: Mapping[str, str], never_started: Sequence[str]) -> None:
-        lines = []
-        for name, reason in failed.items():
-            lines.append(f"service {name}: {reason}")
-            lines += [f"  | {line}" for line in self._last_lines(name)]
-        lines += [
-            f"service {name}: not deployed, for it depends on these" for name in never_started
+    def _failure(self, progress: _Progress) -> list[str]:
+        """The lines of the error message; none if it has succeeded."""
+        lines = [line for failure in progress.failed.values() for line in failure]
+        if not lines and self.release and self.release.state["Outcome"] in ("failed", "superseded"):
+            return [f"{self.release.title} did not converge: {self.release.state['Reason']}"]
+        return lines + [
+            f"service {name}: not deployed, because another service failed"
+            for name, step in sorted(progress.todo.items())
+            if name not in progress.failed and step.action is not Action.KEEP
         ]
-        raise click.ClickException("\n".join(lines))
-
-    def _last_lines(self, name: str) -> list[str]:
-        """What the tasks of a service wrote last."""
-        from cli.swarmctl.output.log_stream import StreamError, frames  # noqa: PLC0415 - rarely needed
-
-        asked = {"stdout": "1", "stderr": "1", "tail": str(LOG_LINES)}
-        try:
-            stream = self.client.with_timeout(RECONNECT_SECONDS).stream(
-                f"/services/{name}/logs", **asked
-            )
-            text = b"".join(data for _channel, data in frames(stream))
-        except (ApiError, CannotConnectError, StreamError):
-            return []
-        return text.decode(errors="replace").splitlines()[-LOG_LINES:]
 
 
-def _has_no_usable_node(task: Task) -> bool:
-    """For a task with an error: it is not scheduled, or was last seen running on a node that is down."""
-    state = task["Status"]["State"]
-    return state in _UNPLACED or state == task["DesiredState"] == "running"
-
-
-def _up_to_date(stack: str) -> dict[str, str]:
-    return query((), **{"label": [f"{NAMESPACE_LABEL}={stack}"], "_up-to-date": ["true"]})
-
-
-def _nodes(client: Client, services: Sequence[Mapping[str, Any]]) -> set[str]:
-    """The nodes that global services cover."""
-    if not any("Global" in service["Spec"]["Mode"] for service in services):
-        return set()
-    return {str(node["ID"]) for node in client.get("/nodes") if node["Status"]["State"] == "ready"}
+def _effect_on_unchanged(step: Step, revision: int) -> str:
+    """What the manager does with a service that is sent again as it is, as a line for the user; "" if nothing."""
+    rollout, update = step.found.get("SwarmdRollout") or {}, step.found.get("UpdateStatus") or {}
+    if revision != rollout.get("Revision"):
+        return f"Updating service {step.name}"
+    if update.get("State", "").endswith("paused"):
+        return f"Resuming the update of service {step.name}"
+    if rollout["Outcome"] == "failed":
+        return f"Retrying the update of service {step.name}"
+    if update.get("State") in ("updating", "rollback_started"):
+        return f"Service {step.name} is still being updated to this version"
+    return ""
 
 
 def in_order(dependencies: Mapping[str, Sequence[Dependency]], names: Sequence[str]) -> list[str]:

@@ -1,7 +1,7 @@
 """The difference between a stack and what the cluster has of it, field by field. Pure."""
 
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from enum import StrEnum
 from typing import Any, Final
 
@@ -22,6 +22,8 @@ class Action(StrEnum):
     REPLACE = "replace"
     """A secret or config with new content gets a new name, and the services that use it are updated."""
     REMOVE = "remove"
+    KEEP = "keep"
+    """A service is sent again as it is: the manager resolves its tag and retries a failed rollout."""
 
 
 @dataclass(frozen=True, slots=True, order=True)
@@ -56,6 +58,10 @@ class Present:
     networks: Mapping[str, Json] = field(default_factory=dict)
     secrets: Mapping[str, Json] = field(default_factory=dict)
     configs: Mapping[str, Json] = field(default_factory=dict)
+    in_use: frozenset[str] = frozenset()
+    """The ids of the networks, secrets and configs of the last good release."""
+    kept_for_rollback: frozenset[str] = frozenset()
+    """Those of the good release before it."""
 
     def of(self, noun: str) -> Mapping[str, Json]:
         """Those of one noun."""
@@ -71,6 +77,8 @@ class Plan:
     specs: Mapping[str, Json] = field(default_factory=dict, repr=False)
     """Of all services of the stack, those that stay as they are, too."""
     warnings: tuple[Fault, ...] = ()
+    kept: tuple[Step, ...] = ()
+    """The services without differences."""
 
     def of(self, *actions: Action, noun: str = "") -> list[Step]:
         """The steps with these actions."""
@@ -106,11 +114,22 @@ def plan(stack: Stack, present: Present, has_content: HasContent, *, prunes: boo
             names[noun, payload.name] = chosen
             steps += [step] if step else []
     specs = {name: _renamed(spec, names) for name, spec in stack.services.items()}
-    steps += _service_steps(specs, present)
+    networks = network_names(present)
+    services = [service_step(spec, present.services.get(name), networks) for name, spec in specs.items()]
+    kept = tuple(step for step in services if step.action is Action.KEEP)
+    steps += [step for step in services if step.action is not Action.KEEP]
     updated = {step.name for step in steps if step.action is Action.UPDATE}
     used = set(names.values()) | set(_held_for_rollback(present, updated))
-    steps += _removals(stack, present, used, prunes=prunes)
-    return Plan(steps=tuple(steps), specs=specs, warnings=tuple(warnings))
+    removals = list(_removals(stack, present, used, prunes=prunes))
+    is_new_release = any(step.noun == "service" for step in (*steps, *removals))
+    needed = present.in_use if is_new_release else present.in_use | present.kept_for_rollback
+    steps += [step for step in removals if id_of(step.found) not in needed]
+    return Plan(steps=tuple(steps), specs=specs, warnings=tuple(warnings), kept=kept)
+
+
+def id_of(item: Json) -> str:
+    """The id of an object as the API shows it."""
+    return str(item.get("ID") or item.get("Id", ""))
 
 
 # ------------------------------------------------------------------------- networks, secrets, configs
@@ -170,24 +189,21 @@ def _renamed(spec: Json, names: Mapping[tuple[str, str], str]) -> Json:
 # ------------------------------------------------------------------------------------------ services
 
 
-def _service_steps(specs: Mapping[str, Json], present: Present) -> Iterator[Step]:
-    networks = {item["Id"]: name for name, item in present.networks.items()}
-    for name, spec in specs.items():
-        found = present.services.get(name)
-        if found is None:
-            yield Step(action=Action.CREATE, noun="service", name=name, spec=spec)
-            continue
-        old, new = comparable(found["Spec"], networks), comparable(spec, networks)
-        old.get("TaskTemplate", {}).pop("ForceUpdate", None)
-        if changed := tuple(differences(old, new)):
-            yield Step(
-                action=Action.UPDATE,
-                noun="service",
-                name=name,
-                spec=spec,
-                found=found,
-                differences=changed,
-            )
+def network_names(present: Present) -> dict[str, str]:
+    """The names of the networks by id."""
+    return {item["Id"]: name for name, item in present.networks.items()}
+
+
+def service_step(spec: Json, found: Json | None, networks: Mapping[str, str]) -> Step:
+    """What gives a service this spec; ``networks`` has their names by id."""
+    step = Step(action=Action.CREATE, noun="service", name=spec["Name"], spec=spec)
+    if found is None:
+        return step
+    old, new = comparable(found["Spec"], networks), comparable(spec, networks)
+    old.get("TaskTemplate", {}).pop("ForceUpdate", None)
+    changed = tuple(differences(old, new))
+    action = Action.UPDATE if changed else Action.KEEP
+    return replace(step, action=action, found=found, differences=changed)
 
 
 def comparable(spec: Json, networks: Mapping[str, str]) -> Json:

@@ -5,10 +5,11 @@ from typing import Final
 
 import click
 
-from cli.swarmctl.client import ApiError, Client
+from cli.swarmctl.client import ApiError, Client, is_unknown_route
 from cli.swarmctl.compose.cluster import in_stack
 from cli.swarmctl.compose.labels import SERVICE_NAME
 from cli.swarmctl.compose.screen import Screen
+from cli.swarmctl.compose.shared_volumes import constraints
 from cli.swarmctl.compose.stack import Json
 from cli.swarmctl.output.progress import POLL_SECONDS
 from common.stopwatch import Stopwatch
@@ -16,6 +17,7 @@ from common.stopwatch import Stopwatch
 GONE_SECONDS_MAX: Final = 600.0
 """How long tasks may take to stop; beyond it the command fails, and they go on stopping."""
 _NOUNS: Final = ("service", "secret", "config", "network")
+_NO_NODE: Final = "node.id==stopped"
 _ENDED: Final = ("complete", "failed", "rejected", "shutdown", "orphaned")
 
 
@@ -34,6 +36,7 @@ def remove_stack(
     Raises:
         click.ClickException: something could not be removed, or containers are still there after a long time.
     """
+    _forget_releases(client, name)
     found = [(noun, item) for noun in _NOUNS for item in client.get(f"/{noun}s", **in_stack(name))]
     failed = []
     for noun, item in found:
@@ -52,16 +55,25 @@ def remove_stack(
     return bool(found)
 
 
+def _forget_releases(client: Client, name: str) -> None:
+    """Comes first: it stops a running deploy, and a rollback that would bring services back."""
+    try:
+        client.delete(f"/swarmd/stacks/{name}")
+    except ApiError as error:
+        if not is_unknown_route(error):
+            raise
+
+
 def stop_stack(client: Client, name: str, screen: Screen) -> None:
     """Stops the containers of a stack on this node without losing data.
 
-    Anonymous volumes belong to a service's id, so a service that has one stays, without replicas and published ports.
+    Anonymous volumes belong to a service's id, so a service that has one stays, without tasks and published ports.
     A stack without such a service is removed.
     """
     volumes = client.get("/volumes", **in_stack(name))["Volumes"] or ()
     owners = {(volume["Labels"] or {}).get(SERVICE_NAME) for volume in volumes}
     services = client.get("/services", **in_stack(name))
-    kept = [one for one in services if _name(one) in owners and "Replicated" in one["Spec"]["Mode"]]
+    kept = [one for one in services if _name(one) in owners]
     if not kept:
         remove_stack(client, name, screen, waits=True)
         return
@@ -69,18 +81,23 @@ def stop_stack(client: Client, name: str, screen: Screen) -> None:
         path = f"/services/{service['ID']}"
         if service in kept:
             screen.say(f"Stopping service {_name(service)}")
-            endpoint = {**(service["Spec"].get("EndpointSpec") or {}), "Ports": []}
-            spec = {
-                **service["Spec"],
-                "Mode": {"Replicated": {"Replicas": 0}},
-                "EndpointSpec": endpoint,
-            }
+            spec = _stopped(service["Spec"])
             version = str(service["Version"]["Index"])
             client.post(f"{path}/update", spec, version=version, registryAuthFrom="spec")
         else:
             screen.say(f"Removing service {_name(service)}")
             client.delete(path)
     _wait_for_tasks(client, name, Stopwatch())
+
+
+def _stopped(spec: Json) -> Json:
+    """A global service has no number of replicas: it gets a constraint that no node satisfies."""
+    spec = {**spec, "EndpointSpec": {**(spec.get("EndpointSpec") or {}), "Ports": []}}
+    if "Replicated" in spec["Mode"]:
+        return {**spec, "Mode": {"Replicated": {"Replicas": 0}}}
+    task = spec["TaskTemplate"]
+    placement = {**(task.get("Placement") or {}), "Constraints": [*constraints(spec), _NO_NODE]}
+    return {**spec, "TaskTemplate": {**task, "Placement": placement}}
 
 
 def _name(item: Json) -> str:

@@ -3,21 +3,36 @@
 from dataclasses import dataclass, replace
 from typing import Final
 
-from cli.swarmctl.client import Client
+import click
+
+from cli.swarmctl.client import ApiError, CannotConnectError, Client
 from cli.swarmctl.compose.cluster import Cluster
 from cli.swarmctl.compose.deploy import Deployment
 from cli.swarmctl.compose.files import show_warnings
 from cli.swarmctl.compose.plan import Plan, plan
 from cli.swarmctl.compose.project import Project
+from cli.swarmctl.compose.release import Release, stack_record, unsupported
 from cli.swarmctl.compose.screen import Screen
-from cli.swarmctl.compose.service_spec import Placed
-from cli.swarmctl.compose.stack import Stack, stack_of
+from cli.swarmctl.compose.service_spec import BUILT_IMAGE, Placed
+from cli.swarmctl.compose.stack import Json, Stack, stack_of
+from cli.swarmctl.compose.watch import follow_rollback
+from cli.swarmctl.failover import Failover
+from common.errors import SwarmdError
+from common.stopwatch import Stopwatch
 
 LOCAL_HOSTS: Final = "unix://"
 """Only behind a socket of this machine has swarmd the files that are here."""
 _VOLUMES_FEATURE: Final = "volumes"
 """``common.features.VOLUMES``; that module is slow to load."""
 _ELSEWHERE: Final = "these folders must be on every node, for swarmd is on another machine: {}"
+
+_INTERRUPTED: Final = """
+Updates that have started continue in the background; services that waited for others were not deployed.
+Run the command again to resume."""
+_PROMOTE: Final = (
+    "The canaries of service {0} are healthy. Run `swarmctl service promote {0}` to update all replicas, "
+    "or `swarmctl stack rollback {1}` to remove them."
+)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -33,71 +48,226 @@ class Options:
     all_here: bool = False
     """All services stay on this node."""
     builds: str = "missing"
-    """When images are built for services that have no other: "always", "missing", "never"."""
+    """When images are built: "always", "missing" (only for services without ``image``), "never"."""
+    is_atomic: bool = False
+    """If one service fails, all return to the previous release."""
+    message: str = ""
+    """For the history."""
 
 
-def planned(client: Client, project: Project, options: Options) -> tuple[Cluster, Stack, Plan]:
-    """What deploying a project would do. Images are built first."""
-    if project.local_paths and not client.host.startswith(LOCAL_HOSTS):
-        show_warnings([_ELSEWHERE.format(", ".join(sorted(project.local_paths)))])
-        project = replace(project, local_paths=frozenset())
-    built: dict[str, str] = {}
-    if any("build" in service for service in project.services.values()):
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Waiting:
+    """How a command waits for the services."""
+
+    waits: bool = True
+    is_quiet: bool = False
+    seconds: float = 0.0
+    """How long they may take; 0: as long as they need."""
+
+
+class Planner:
+    """Plans the deploy of a project, again if necessary. Images are built and resolved once."""
+
+    def __init__(self, client: Client, project: Project, options: Options) -> None:
+        self._client, self.options = client, options
+        self.failover = Failover(Stopwatch())
+        self.cluster = Cluster(client, sends_credentials=options.sends_credentials)
+        self.has_releases = stack_record(client, project.name, self.failover) is not None
+        if not self.has_releases and (options.is_atomic or options.message):
+            raise unsupported("--atomic" if options.is_atomic else "--message")
+        self._built: dict[str, str] = {}
+        """By service: the id of its image if this command has built it, else ""."""
+        self._stack = self._stack_of(project)
+
+    def _stack_of(self, project: Project) -> Stack:
+        client, options = self._client, self.options
+        if project.local_paths and not client.host.startswith(LOCAL_HOSTS):
+            show_warnings([_ELSEWHERE.format(", ".join(sorted(project.local_paths)))])
+            project = replace(project, local_paths=frozenset())
+        built: dict[str, str] = {}
+        if any("build" in service for service in project.services.values()):
+            project, built = self._build(project)
+        is_here = options.all_here or bool(project.local_paths)
+        swarm = client.get("/info")["Swarm"] if is_here else {}
+        # Until the feature is enabled, the swarm may have a manager that refuses the label.
+        features = (swarm.get("Cluster") or {}).get("SwarmdFeatures") or ()
+        placed = Placed(
+            node_id=swarm.get("NodeID", ""),
+            everything=options.all_here,
+            built=built,
+            keeps_anonymous_volumes=options.all_here and _VOLUMES_FEATURE in features,
+        )
+        return stack_of(project, placed)
+
+    def _build(self, project: Project) -> tuple[Project, dict[str, str]]:
+        """The project with the names of its images, and the ids of those that come from no registry."""
         from cli.swarmctl.compose import build  # noqa: PLC0415 - slow to load
 
-        names = build.built_here(project, named_too=options.all_here)
+        client, options, when = self._client, self.options, build.When(self.options.builds)
+        local = build.built_here(project, named_too=options.all_here)
+        named = build.built_here(project, named_too=True)
         project = build.with_images(project)
-        stack_of(project, Placed())  # what is wrong is told before anything is built
-        built = build.build_images(client, project, names, build.When(options.builds))
-    is_here = options.all_here or bool(project.local_paths)
-    swarm = client.get("/info")["Swarm"] if is_here else {}
-    # Until the feature is enabled, the swarm may have a manager that refuses the label.
-    features = (swarm.get("Cluster") or {}).get("SwarmdFeatures") or ()
-    placed = Placed(
-        node_id=swarm.get("NodeID", ""),
-        everything=options.all_here,
-        built=built,
-        keeps_anonymous_volumes=options.all_here and _VOLUMES_FEATURE in features,
-    )
-    stack = stack_of(project, placed)
-    cluster = Cluster(client, sends_credentials=options.sends_credentials)
-    present = cluster.present(stack)
-    stack = replace(stack, services=cluster.with_digests(stack, present.services, options.resolve))
-    found = plan(stack, present, cluster.has_content, prunes=options.prunes)
-    show_warnings([*stack.warnings, *found.warnings])
-    if external := stack.external["volumes"]:
-        from cli.swarmctl.compose import volumes  # noqa: PLC0415 - rarely needed
+        stack_of(project, Placed())  # errors are reported before anything is built
+        is_shared = self.has_releases and not options.all_here
+        names = named if when is build.When.ALWAYS else local
+        if when is build.When.MISSING and options.all_here and build.runs_elsewhere(client, project):
+            when = build.When.ALWAYS
+        elif when is not build.When.ALWAYS and is_shared:
+            names = [name for name in local if build.is_due(client, project, name, when)]
+            when = build.When.ALWAYS
+        ids = build.build_images(client, project, names, when)
+        self._built = {f"{project.name}_{name}": ids.get(name, "") for name in named}
+        return project, {name: ids.get(name, "") for name in local}
 
-        show_warnings(volumes.external_volume_warnings(client, external))
-    return cluster, stack, found
+    def plan(self) -> tuple[Stack, Plan]:
+        """What deploying would do now."""
+        return self.failover.call(self._plan)
+
+    def _plan(self) -> tuple[Stack, Plan]:
+        stack, cluster, options = self._stack, self.cluster, self.options
+        present = cluster.present(stack)
+        if record := stack_record(self._client, stack.name, self.failover):
+            in_use, earlier = frozenset(record["InUse"]), frozenset(record["KeptForRollback"])
+            present = replace(present, in_use=in_use, kept_for_rollback=earlier)
+        specs = dict(stack.services)
+        for name, image_id in self._built.items():
+            specs[name] = _with_build(specs[name], image_id, present.services.get(name))
+        stack = replace(stack, services=specs)
+        stack = replace(stack, services=cluster.with_digests(stack, present.services, options.resolve))
+        return stack, plan(stack, present, cluster.has_content, prunes=options.prunes)
+
+    def checked_plan(self) -> tuple[Stack, Plan]:
+        """The first plan; prints the warnings about it."""
+        stack, found = self.plan()
+        show_warnings([*stack.warnings, *found.warnings])
+        if external := stack.external["volumes"]:
+            from cli.swarmctl.compose import volumes  # noqa: PLC0415 - rarely needed
+
+            show_warnings(volumes.external_volume_warnings(self._client, external))
+        return stack, found
 
 
-def deploy(
-    client: Client,
-    found: tuple[Cluster, Stack, Plan],
-    *,
-    waits: bool,
-    is_quiet: bool,
-    wait_seconds: float = 0.0,
-) -> None:
-    """Does what was planned.
+def _with_build(spec: Json, image_id: str, found: Json | None) -> Json:
+    """The spec with the label of a new build. Without one the label stays: this node's image may be an older build."""
+    before = found["Spec"]["TaskTemplate"]["ContainerSpec"].get("Labels") or {} if found else {}
+    task = spec["TaskTemplate"]
+    labels = {**task["ContainerSpec"].get("Labels", {}), BUILT_IMAGE: image_id or before.get(BUILT_IMAGE)}
+    if labels[BUILT_IMAGE] is None:
+        del labels[BUILT_IMAGE]
+    container = {**task["ContainerSpec"], "Labels": labels}
+    return {**spec, "TaskTemplate": {**task, "ContainerSpec": container}}
 
-    Args:
-        client: Of the cluster.
-        found: What ``planned`` gave.
-        waits: Whether to return only when the services have converged.
-        is_quiet: Whether to show no progress.
-        wait_seconds: How long they may take; 0: as long as they need.
+
+def deploy(client: Client, planner: Planner, waiting: Waiting) -> None:
+    """Deploys a project.
 
     Raises:
-        click.ClickException: a service failed.
+        click.ClickException: a service failed, or a newer deploy has superseded this one.
     """
-    cluster, stack, steps = found
-    screen = Screen(is_quiet=is_quiet)
+    screen = Screen(is_quiet=waiting.is_quiet)
+    stack, found = planner.checked_plan()  # invalid files supersede no running deploy
+    release = _start(client, planner, stack.name, screen) if planner.has_releases else None
+    run = Deployment(
+        client, planner.cluster, stack, found, screen, wait_seconds=waiting.seconds, release=release
+    )
     try:
-        deployment = Deployment(client, cluster, stack, steps, screen, wait_seconds=wait_seconds)
-        deployment.run(waits=waits)
+        if release is not None:  # only now no other deploy can change the stack
+            run.stack, run.plan = planner.plan()
+        run.run(waits=waiting.waits)
+    except KeyboardInterrupt:
+        screen.close()
+        _interrupt(release)
+        raise
+    except (click.ClickException, ApiError, SwarmdError) as error:
+        screen.close()
+        if release is None:
+            raise
+        _fail(client, release, str(error), waiting)
     finally:
         screen.close()
-    if not steps.steps:
+        if release is not None:
+            release.close()
+    for name in run.canaries:
+        click.echo(_PROMOTE.format(name, stack.name), err=waiting.is_quiet)
+    if not run.plan.steps and not run.changed:
         screen.say(f"Nothing changes in the stack {stack.name}.")
+
+
+def _start(client: Client, planner: Planner, name: str, screen: Screen) -> Release:
+    options = planner.options
+    query = {"atomic": str(int(options.is_atomic)), "message": options.message}
+    release = Release.start(client, planner.failover, name, "deploy", **query)
+    release.keep_alive()
+    planner.cluster.write_in_release(release.writer)
+    if release.state["Atomic"] and not options.is_atomic:
+        screen.warn([f"{release.title} is atomic, because it supersedes an atomic release"])
+    return release
+
+
+def _interrupt(release: Release | None) -> None:
+    """A release that lacks services is given up at once, instead of when its lease expires."""
+    if release is not None and release.state["Submitted"]:
+        click.echo(f"\nThe {release.title} continues in the background.", err=True)
+        return
+    if release is not None:
+        try:
+            release.give_up("the client was interrupted before it had submitted all services")
+        except (ApiError, CannotConnectError) as error:
+            click.echo(f"WARNING: {release.title} fails when its lease expires: {error}", err=True)
+    is_atomic = release is not None and release.state["Atomic"]
+    click.echo("\nThe stack is rolled back in the background." if is_atomic else _INTERRUPTED, err=True)
+
+
+def _fail(client: Client, release: Release, message: str, waiting: Waiting) -> None:
+    """Ends a release that has failed and waits for its rollback. Returns only if it has succeeded after all."""
+    release.give_up(message.partition("\n")[0])
+    state = release.state
+    if state["Outcome"] == "succeeded":
+        return
+    if state["Outcome"] != "pending" and state["Reason"].rpartition(": ")[2] not in message:
+        message += f"\n{release.title} did not converge: {state['Reason']}"
+    rollback = release.rollback()
+    if rollback is None:
+        raise click.ClickException(message)
+    target = f"release {state['Previous']}" if state["Previous"] else "its state without services"
+    if not waiting.waits:
+        raise click.ClickException(f"{message}\nThe stack is returning to {target}.")
+    screen = Screen(is_quiet=waiting.is_quiet)
+    screen.say(f"Release {state['Release']} failed; returning to {target}")
+    try:
+        reason = follow_rollback(client, rollback, screen, Stopwatch())
+    except (ApiError, CannotConnectError) as error:
+        reason = f"its outcome is unknown: {error}"
+    finally:
+        screen.close()
+    result = f"The stack {state['Stack']} was rolled back to {target}."
+    if reason:
+        result = f"The rollback to {target} did not converge: {reason}"
+    raise click.ClickException(f"{message}\n{result}")
+
+
+def roll_back(client: Client, name: str, to: int, waiting: Waiting) -> None:
+    """Returns a stack to a good release; ``to`` is 0 for the previous one.
+
+    Raises:
+        click.ClickException: the rollback failed or was superseded.
+    """
+    failover, screen = Failover(Stopwatch()), Screen(is_quiet=waiting.is_quiet)
+    if stack_record(client, name, failover) is None:
+        raise unsupported("stack rollback")
+    release = Release.start(client, failover, name, "rollback", to=str(to))
+    target = f"release {release.state['Previous']}"
+    screen.say(f"Rolling back stack {name} to {target}")
+    if not waiting.waits:
+        return
+    try:
+        reason = follow_rollback(client, release, screen, Stopwatch(), waiting.seconds)
+    except KeyboardInterrupt:
+        screen.close()
+        click.echo("\nThe rollback continues in the background.", err=True)
+        raise
+    finally:
+        screen.close()
+    if reason:
+        raise click.ClickException(f"the rollback to {target} did not converge: {reason}")
+    screen.say(f"The stack {name} was rolled back to {target}.")

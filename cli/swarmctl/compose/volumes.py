@@ -12,6 +12,7 @@ from cli.swarmctl.compose.cluster import in_stack
 from cli.swarmctl.compose.stack import Json
 from cli.swarmctl.flags.filters import query
 from cli.swarmctl.output.progress import POLL_SECONDS
+from cli.swarmctl.volume_copies import volume_copies
 from common.stopwatch import Stopwatch
 
 NODES_QUERIED_MAX: Final = 32
@@ -119,12 +120,7 @@ def _remove(client: Client, name: str, watch: Stopwatch, end: float) -> ApiError
 
 def _recorded_copies(client: Client, name: str) -> list[Json]:
     """The existing copies of a volume that the managers know; a manager of release 0.1.0 knows none."""
-    try:
-        copies = client.get("/swarmd/volumes", name=name)["Volumes"]
-    except ApiError as error:
-        if error.status != HTTPStatus.NOT_FOUND:
-            raise
-        return []
+    copies = volume_copies(client, name=name)
     return [one for one in copies if one["State"] != "missing" and one["NodeState"] != "removed"]
 
 

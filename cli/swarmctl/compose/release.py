@@ -1,0 +1,122 @@
+"""A release of a stack as its client sees it: starts it, keeps its lease, reads its outcome, and gives it up."""
+
+import os
+import threading
+from http import HTTPStatus
+from typing import Final
+
+import click
+
+from cli.swarmctl.client import ApiError, CannotConnectError, Client, is_unknown_route
+from cli.swarmctl.compose.stack import Json
+from cli.swarmctl.failover import Failover
+
+RENEW_SECONDS: Final = 5.0
+"""The managers give up a release whose client is silent for 30 seconds before it has submitted all services."""
+_HEADER: Final = "X-Swarmd-Release"
+_ID_BYTES: Final = 13
+_UNSUPPORTED: Final = (
+    "{} needs the feature rollouts, which this swarm has not enabled yet: upgrade swarmd on all managers"
+)
+
+
+def stack_record(client: Client, stack: str, failover: Failover) -> Json | None:
+    """The releases of a stack; None if the swarm keeps none, as with a manager of release 0.1.0."""
+    try:
+        record: Json = failover.call(lambda: client.get(f"/swarmd/stacks/{stack}"))
+    except ApiError as error:
+        if is_unknown_route(error) or error.status == HTTPStatus.CONFLICT:
+            return None
+        raise
+    return record
+
+
+def unsupported(what: str) -> click.ClickException:
+    """The error for something that needs releases."""
+    return click.ClickException(_UNSUPPORTED.format(what))
+
+
+class Release:
+    """One deploy or rollback. Its requests are repeated during a leader election."""
+
+    def __init__(self, client: Client, failover: Failover, state: Json) -> None:
+        self._client, self._failover = client, failover
+        self._path = f"/swarmd/releases/{state['ID']}"
+        self._stop_renewing = threading.Event()
+        self.state = state
+        """As it was last read."""
+
+    @classmethod
+    def start(
+        cls, client: Client, failover: Failover, stack: str, kind: str, **query: str
+    ) -> "Release":
+        """Starts a "deploy" or a "rollback", which supersedes a pending release of the stack."""
+        path, own_id = f"/swarmd/stacks/{stack}/{kind}", os.urandom(_ID_BYTES).hex()
+        return cls(client, failover, failover.call(lambda: client.post(path, id=own_id, **query)))
+
+    @property
+    def title(self) -> str:
+        """For messages."""
+        return f"release {self.state['Release']} of stack {self.state['Stack']}"
+
+    @property
+    def writer(self) -> Client:
+        """A client whose writes are refused once the release is no longer active."""
+        return self._client.with_headers(**{_HEADER: self.state["ID"]})
+
+    def service(self, name: str) -> Json:
+        """The id, revision and outcome of a service in the release; empty if it has not been submitted."""
+        return next((one for one in self.state["Services"] if one["Name"] == name), {})
+
+    def read(self) -> Json:
+        """Reads the present state."""
+        return self._request("GET", "")
+
+    def submit(self) -> None:
+        """Reports that all services are written: from here on the release does not need its client."""
+        self._request("POST", "/submit")
+        self.close()
+
+    def give_up(self, reason: str) -> None:
+        """Records the failure, unless the release may still succeed without its client and need not be undone."""
+        self.close()
+        state = self.read()
+        if state["Outcome"] == "pending" and (state["Atomic"] or not state["Submitted"]):
+            self._request("POST", "/fail", reason=reason[:500])
+
+    def rollback(self) -> "Release | None":
+        """The automatic rollback of this release, if one has started."""
+        if not self.state["RollbackID"]:
+            return None
+        state = {**self.state, "ID": self.state["RollbackID"], "Outcome": "pending"}
+        rollback = Release(self._client, self._failover, state | {"RollbackID": ""})
+        rollback.read()
+        return rollback
+
+    def _request(self, method: str, action: str, **query: str) -> Json:
+        send = self._client.get if method == "GET" else self._client.post
+        try:
+            self.state = self._failover.call(lambda: send(self._path + action, **query))
+        except ApiError as error:
+            if error.status != HTTPStatus.NOT_FOUND:
+                raise
+            self.state = {**self.state, "Current": False}
+            if self.state["Outcome"] == "pending":
+                self.state |= {"Outcome": "superseded", "Reason": "the stack was removed"}
+        return self.state
+
+    def keep_alive(self) -> None:
+        """Renews the lease in a thread, since one write may wait for a slow registry."""
+        threading.Thread(target=self._renew, daemon=True).start()
+
+    def close(self) -> None:
+        """Stops renewing the lease."""
+        self._stop_renewing.set()
+
+    def _renew(self) -> None:
+        client = self._client.with_timeout(RENEW_SECONDS)
+        while not self._stop_renewing.wait(RENEW_SECONDS):
+            try:
+                client.post(f"{self._path}/renew")
+            except (ApiError, CannotConnectError):
+                continue  # if the lease expires or the release has ended, the command reads that

@@ -1,0 +1,136 @@
+"""Reads the services of a stack with their tasks, and follows a rollback of the stack."""
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from functools import partial
+
+from cli.swarmctl.client import Client
+from cli.swarmctl.compose.cluster import in_stack
+from cli.swarmctl.compose.labels import NAMESPACE
+from cli.swarmctl.compose.release import Release
+from cli.swarmctl.compose.screen import Screen
+from cli.swarmctl.compose.stack import Json
+from cli.swarmctl.failover import Failover
+from cli.swarmctl.flags.filters import query
+from cli.swarmctl.output.convergence import Look, Task, judge, runs, without_past_update
+from cli.swarmctl.output.failure_report import last_log_lines
+from cli.swarmctl.output.progress import POLL_SECONDS
+from common.depends_on import Condition
+from common.stopwatch import Stopwatch
+
+_UNPLACED = ("new", "pending")
+
+
+@dataclass(frozen=True, slots=True)
+class Seen:
+    """One service at one look."""
+
+    service: Json
+    look: Look
+    tasks: Sequence[Task]
+
+    def satisfies(self, condition: Condition) -> bool:
+        """Whether a service that depends on it may start. A task with a healthcheck runs once it is healthy."""
+        if self.look.replaced_by:
+            return False
+        if condition is Condition.COMPLETED:
+            is_there = any(task["Status"]["State"] == "complete" for task in self.tasks)
+        else:
+            is_there = any(map(runs, self.tasks))
+        return is_there or self.look.wanted == 0
+
+    def is_paused_by_user(self) -> bool:
+        """Whether its rollout is paused although it has not failed."""
+        state = (self.service.get("UpdateStatus") or {}).get("State", "")
+        outcome = (self.service.get("SwarmdRollout") or {}).get("Outcome")
+        return bool(state.endswith("paused") and outcome == "pending")
+
+    def lacks_node(self) -> str:
+        """Why no node can take a task, as the managers report it; empty if there is no such task."""
+        if not self.tasks and self.look.wanted and _is_global(self.service):
+            return "no suitable node: none satisfies its constraints"
+        return next(
+            (
+                str(task["Status"]["Err"])
+                for task in self.tasks
+                if task["Status"].get("Err") and _has_no_usable_node(task)
+            ),
+            self.look.update_waits_for,
+        )
+
+
+def look_at(client: Client, stack: str, submitted: Mapping[str, int]) -> dict[str, Seen]:
+    """All services of a stack by name. ``submitted`` has the revision of those that the command has written, or 0."""
+    services = client.get("/services", **in_stack(stack))
+    tasks, outdated, nodes = _tasks(client, stack, "true"), {}, set()
+    if any(map(_is_global, services)):
+        nodes = {node["ID"] for node in client.get("/nodes") if node["Status"]["State"] == "ready"}
+        outdated = _tasks(client, stack, "false") if any(submitted.values()) else {}
+    seen = {}
+    for service in services:
+        name, own = service["Spec"]["Name"], tasks.get(service["ID"], [])
+        covered = len({task["NodeID"] for task in own if task.get("NodeID") in nodes}) or len(nodes)
+        look = judge(
+            service if name in submitted else without_past_update(service),
+            own,
+            covered,
+            submitted=submitted.get(name, 0),
+            outdated=outdated.get(service["ID"], []),
+        )
+        seen[name] = Seen(service, look, own)
+    return seen
+
+
+def revisions_of(release: Release) -> dict[str, int]:
+    """The revisions that a release has submitted, by service."""
+    return {one["Name"]: one["Revision"] for one in release.state["Services"]}
+
+
+def log_of(client: Client, service_id: str, revision: int) -> list[str]:
+    """The last log lines of a revision that has failed, indented for a message."""
+    return [f"  | {line}" for line in last_log_lines(client, service_id, revision)]
+
+
+def follow_rollback(
+    client: Client, release: Release, screen: Screen, stopwatch: Stopwatch, wait_seconds: float = 0.0
+) -> str:
+    """Waits for a rollback, which the leader carries out; returns why it did not succeed, or ""."""
+    failover, started = Failover(stopwatch, has_reached_manager=True), stopwatch.read()
+    while True:
+        state, submitted = release.read(), revisions_of(release)
+        if state["Outcome"] not in ("pending", "succeeded"):
+            failed = release.service(state["FailedService"])
+            log = log_of(client, failed["ID"], failed["Revision"]) if failed else []
+            return "\n".join([state["Reason"], *log])
+        seen = failover.call(partial(look_at, client, state["Stack"], submitted))
+        looks = {name: seen[name].look for name in submitted if name in seen}
+        if state["Outcome"] == "succeeded":
+            screen.show(looks, {}, dict.fromkeys(looks, "converged"))
+            return ""
+        screen.show(looks, {}, {})
+        pending = [name for name in looks if release.service(name).get("Outcome") == "pending"]
+        for name in pending:
+            if seen[name].is_paused_by_user():
+                return f"service {name}: {looks[name].reason}"
+        if wait_seconds and stopwatch.read() - started >= wait_seconds:
+            reasons = (f"service {name}: {looks[name].why_waiting()}" for name in pending)
+            return "\n".join([f"not converged after {wait_seconds:g} seconds", *reasons])
+        stopwatch.sleep(POLL_SECONDS)
+
+
+def _tasks(client: Client, stack: str, up_to_date: str) -> dict[str, list[Task]]:
+    wanted = query((), **{"label": [f"{NAMESPACE}={stack}"], "_up-to-date": [up_to_date]})
+    tasks: dict[str, list[Task]] = {}
+    for task in client.get("/tasks", **wanted):
+        tasks.setdefault(task["ServiceID"], []).append(task)
+    return tasks
+
+
+def _is_global(service: Json) -> bool:
+    return "Global" in service["Spec"]["Mode"]
+
+
+def _has_no_usable_node(task: Task) -> bool:
+    """For a task with an error: it is not scheduled, or was last seen running on a node that is down."""
+    state = task["Status"]["State"]
+    return state in _UNPLACED or state == task["DesiredState"] == "running"
