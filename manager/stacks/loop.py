@@ -34,7 +34,7 @@ class ReleaseLoop:
         self._pending: dict[str, tuple[int, float]] = {}
         """By stack: the version of its pending release, and when this leader first saw it.
 
-        So leases need no synchronized clocks, and a new leader grants a full one: without a leader, no client can renew.
+        So leases need no synchronized clocks. A new leader grants a full one: no client can renew during an election.
         """
 
     def keys(self, state: State) -> Iterable[str]:

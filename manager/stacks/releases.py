@@ -35,7 +35,9 @@ class ReleaseEndedError(ConflictError):
     """A write belongs to a release that is no longer active."""
 
 
-def started(state: State, draft: Release, now: float, new_id: NewId, *, to: int = 0) -> list[Change]:
+def started(
+    state: State, draft: Release, now: float, new_id: NewId, *, to: int = 0
+) -> list[Change]:
     """Starts a deploy or a rollback, which supersedes a pending release.
 
     Args:
@@ -173,7 +175,9 @@ def removed(state: State, name: str) -> list[Change]:
 def _latest(state: State, release_id: str) -> Release:
     release = state.releases.get(release_id)
     if release is None:
-        raise ReleaseEndedError("the release is no longer active: its stack was removed or deployed again")
+        raise ReleaseEndedError(
+            "the release is no longer active: its stack was removed or deployed again"
+        )
     if state.stacks[release.stack].release_ids[-1] != release_id:
         raise _has_ended(release, release.reason or "a newer release has started")
     return release
@@ -227,7 +231,9 @@ def recorded(state: State, release_id: str, changes: Sequence[Change], now: floa
             members.pop(name, None)
         else:
             number = current_revision(service).number
-            members[name] = Member(name=name, service_id=service.id, revision=number, submitted_at=now)
+            members[name] = Member(
+                name=name, service_id=service.id, revision=number, submitted_at=now
+            )
     return [
         *(change for change in changes if _has_effect(state, change)),
         Update(object=replace(release, members=tuple(members.values()))),

@@ -2,8 +2,8 @@
 
 import asyncio
 import logging
-from collections.abc import Callable, Collection, Coroutine, Iterator
-from contextlib import AbstractContextManager, contextmanager
+from collections.abc import AsyncIterator, Callable, Collection, Coroutine, Iterator
+from contextlib import AbstractContextManager, asynccontextmanager, contextmanager
 from dataclasses import dataclass, field
 from typing import Any, Final, TypeVar
 
@@ -13,7 +13,13 @@ from common.errors import (
     SwarmdError,
     UnavailableError,
 )
-from common.image_reference import DEFAULT_DOMAIN, Reference, id_prefix, parse_reference
+from common.image_reference import (
+    DEFAULT_DOMAIN,
+    Reference,
+    id_prefix,
+    is_image_reference,
+    parse_reference,
+)
 from common.registry_auth import (
     Credentials,
     decode_credentials,
@@ -28,8 +34,8 @@ from worker.images.sharing.reader import ReadAhead
 from worker.images.sharing.source import NoRegistry, SwarmSource
 from worker.images.store import ImageStore
 
-KNOWN_SECONDS_MAX: Final = 2.0
-"""For a registry to say what a tag is now, where an image with that tag is here and will do."""
+REGISTRY_SECONDS_MAX: Final = 20.0
+"""For a registry to say what a tag is now; longer than the leader waits for one."""
 CLOSED_SHOWN: Final = 3
 """Addresses that a warning names."""
 _NOT_FOUND: Final = "No such image"
@@ -62,6 +68,7 @@ class ImageSupply:
     def __init__(self, store: ImageStore, registries: Registries, puller: Puller) -> None:
         self._store, self._registries, self._puller = store, registries, puller
         self._key_locks = KeyLocks()
+        self._listeners: dict[str, list[Callable[[str], None]]] = {}
         self._read_ahead = ReadAhead()
         self.swarm: Swarm | None = None
         """Set while this node is in a swarm."""
@@ -84,6 +91,23 @@ class ImageSupply:
 
     # ------------------------------------------------------------------------------ for tasks
 
+    async def pinned(self, image: str, task_id: str) -> str:
+        """As ``worker.agent.interfaces.Images.pinned``."""
+        if self.swarm is None or not self.can_be_pinned(image):
+            return image
+        found = await self.swarm.managers.find_image(task_id)
+        if found.error:
+            raise _no_such_image(image, NotFoundError(found.error))
+        return f"{image}@{found.digest}" if found.digest else image
+
+    def can_be_pinned(self, image: str) -> bool:
+        """False for an image id, and for an image that was stored here without a manifest."""
+        if image.startswith("sha256:") or not is_image_reference(image):
+            return False
+        if not self.has(image):
+            return True
+        return self._store.has_name(image) and bool(self._store.inspect(image).stored.manifest)
+
     async def ensure(
         self,
         image: str,
@@ -103,10 +127,10 @@ class ImageSupply:
             UnavailableError: the registry cannot be reached, and the image is not here.
             SwarmdError: the registry refuses, or has nothing that could run here; the disk is full.
         """
-        async with self._key_locks.one(image):
+        async with self._turn(image, tell) as tell_all:
             if self._will_do(image, policy):
                 return ""
-            wanted = _Wanted(image=image, policy=policy, auth=auth, tell=tell)
+            wanted = _Wanted(image=image, policy=policy, auth=auth, tell=tell_all)
             if not task_id or self.swarm is None or policy is PullPolicy.ALWAYS:
                 # "always" asks for what the tag is now
                 return await self._pull(wanted, self._registries)
@@ -115,6 +139,26 @@ class ImageSupply:
             except UnavailableError as error:
                 # Nodes that reach the registry have taken over meanwhile, if there are any.
                 return await self._pull_for(task_id, wanted, NoRegistry(error))
+
+    @asynccontextmanager
+    async def _turn(
+        self, image: str, tell: Callable[[str], None]
+    ) -> AsyncIterator[Callable[[str], None]]:
+        """Holds the image's lock; yields a callback that reports progress to all callers that wait for the image."""
+        listeners = self._listeners.setdefault(image, [])
+        listeners.append(tell)
+
+        def tell_all(text: str) -> None:
+            for listener in listeners:
+                listener(text)
+
+        try:
+            async with self._key_locks.one(image):
+                yield tell_all
+        finally:
+            listeners.remove(tell)
+            if not listeners:
+                del self._listeners[image]
 
     async def _pull_for(self, task_id: str, wanted: "_Wanted", registries: Registries) -> str:
         """Pulls the image of a task, from other nodes first."""
@@ -170,11 +214,8 @@ class ImageSupply:
             if not is_here or policy is not None:
                 if isinstance(source, SwarmSource):
                     error.hint = error.hint or source.hint or None
-                if isinstance(error, NotFoundError) and not error.message.startswith(
-                    (_NOT_FOUND, name.familiar)  # it says by itself which image
-                ):
-                    message = f"{_NOT_FOUND}: {image}: {error.message}"
-                    raise NotFoundError(message, hint=error.hint) from error
+                if isinstance(error, NotFoundError):
+                    raise _no_such_image(image, error) from None
                 raise
             self._go_on_with(image, error)
         else:
@@ -223,9 +264,16 @@ class ImageSupply:
     async def _is_current(
         self, name: Reference, credentials: Credentials, source: Registries
     ) -> bool:
-        found = await within(source.resolve(name, credentials), name, KNOWN_SECONDS_MAX)
+        found = await within(source.resolve(name, credentials), name, REGISTRY_SECONDS_MAX)
         image_id = self._store.id_of(name)
         return bool(image_id) and self._store.id_of(name.with_digest(found.digest)) == image_id
+
+
+def _no_such_image(image: str, error: NotFoundError) -> NotFoundError:
+    """Docker's error, unless this one names the image already."""
+    if error.message.startswith((_NOT_FOUND, parse_reference(image).familiar)):
+        return error
+    return NotFoundError(f"{_NOT_FOUND}: {image}: {error.message}", hint=error.hint)
 
 
 async def within(work: Coroutine[Any, Any, T], name: Reference, seconds: float) -> T:

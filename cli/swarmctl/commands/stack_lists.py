@@ -1,6 +1,5 @@
 """swarmctl stack ls, services, ps and history."""
 
-import time
 from typing import Any
 
 from cli.swarmctl.client import ApiError, current_client, is_unknown_route
@@ -13,6 +12,7 @@ from cli.swarmctl.output import formatting
 from cli.swarmctl.output.display import echo
 from cli.swarmctl.output.table import show_list
 from cli.swarmctl.output.tasks import show_tasks
+from common.stopwatch import now
 
 _COLUMNS = {"Name": "NAME", "Services": "SERVICES"}
 _REVISIONS_SHOWN = 4
@@ -85,20 +85,24 @@ def history(stack: str, format_: str | None, *, quiet: bool) -> None:
     if not releases and not client.get("/services", **in_one_stack(stack, ())):
         raise failure(f"nothing found in stack: {stack}")
     if not releases:
-        echo(f"The history of stack {stack} starts with its next `swarmctl stack deploy`.", err=True)
-    rows = [_release_row(one, time.time()) for one in releases]
+        echo(
+            f"The history of stack {stack} starts with its next `swarmctl stack deploy`.", err=True
+        )
+    rows = [_release_row(one) for one in releases]
     show_list(rows, _HISTORY_COLUMNS, format_=format_, quiet=quiet, key="Release", whole=True)
 
 
-def _release_row(release: dict[str, Any], now: float) -> dict[str, Any]:
+def _release_row(release: dict[str, Any]) -> dict[str, Any]:
     prefix = f"{release['Stack']}_"
-    revisions = [f"{one['Name'].removeprefix(prefix)}={one['Revision']}" for one in release["Services"]]
+    revisions = [
+        f"{one['Name'].removeprefix(prefix)}={one['Revision']}" for one in release["Services"]
+    ]
     more = len(revisions) - _REVISIONS_SHOWN
     texts = (release["Message"], "no changes" * release["Unchanged"], release["Reason"])
     return {
         **release,
         "Label": f"{release['Release']}{' *' * release['Current']}",
-        "Created": formatting.ago(release["CreatedAt"], now),
+        "Created": formatting.ago(release["CreatedAt"], now()),
         "Revisions": " ".join(revisions[:_REVISIONS_SHOWN]) + (f" +{more}" if more > 0 else ""),
         "Description": " ".join(": ".join(filter(None, texts)).split()),
     }

@@ -42,7 +42,7 @@ _NAMING: Final[Mapping[str, Mapping[str, str]]] = {
         "swarm-image": "create",
         "": "ls",
     },
-    "stack": {"stack": "deploy logs plan ps services", "stack*": "rm", "": "config ls"},
+    "stack": {"stack": "deploy history logs plan ps rollback services", "stack*": "rm", "": "config ls"},
     "compose": {"": "build config down logs ps pull up"},
     "node": {"node": "update", "node*": "demote drain inspect promote ps rm", "": "ls"},
     "secret": {"secret*": "inspect rm", "": "create ls"},

@@ -135,7 +135,9 @@ def is_due(client: Client, project: Project, name: str, when: When) -> bool:
 def runs_elsewhere(client: Client, project: Project) -> bool:
     """Whether ``compose up`` last ran on another node, whose builds may be newer than those of this one."""
     services = client.get("/services", **in_stack(project.name))
-    pins = {one for item in services for one in constraints(item["Spec"]) if one.startswith(_ON_NODE)}
+    pins = {
+        one for item in services for one in constraints(item["Spec"]) if one.startswith(_ON_NODE)
+    }
     return bool(pins) and f"{_ON_NODE}{client.get('/info')['Swarm']['NodeID']}" not in pins
 
 

@@ -241,9 +241,8 @@ class Cluster:
             return [f"cannot check the volumes of service {service}: {error}"]
 
     def _apply_service(self, step: Step) -> Applied:
-        if step.action is Action.KEEP:  # another order of its lists would be a new revision
-            spec = step.found["Spec"]
-        else:
+        spec = step.found.get("Spec", {})  # in another order, its lists would be a new revision
+        if step.action is not Action.KEEP:
             spec = with_ids(copy.deepcopy(step.spec), self._named)
         client = self._for_image(spec["TaskTemplate"]["ContainerSpec"]["Image"])
         if step.action is Action.CREATE:

@@ -240,7 +240,11 @@ class Deployment:
             outcome = progress.patience[name].outcome(look)
             reason = self._why_failed(name, seen, outcome, progress) or reason
             is_manual = PROMOTE_AFTER.name not in (seen.service["Spec"].get("Labels") or {})
-            if look.are_canaries_ready and is_manual and look.running >= min(look.canaries, look.wanted):
+            if (
+                look.are_canaries_ready
+                and is_manual
+                and look.running >= min(look.canaries, look.wanted)
+            ):
                 progress.ended[name] = _CANARIES
         if reason and member:
             progress.fail(name, reason, log_of(self.client, member["ID"], member["Revision"]))

@@ -115,7 +115,9 @@ def plan(stack: Stack, present: Present, has_content: HasContent, *, prunes: boo
             steps += [step] if step else []
     specs = {name: _renamed(spec, names) for name, spec in stack.services.items()}
     networks = network_names(present)
-    services = [service_step(spec, present.services.get(name), networks) for name, spec in specs.items()]
+    services = [
+        service_step(spec, present.services.get(name), networks) for name, spec in specs.items()
+    ]
     kept = tuple(step for step in services if step.action is Action.KEEP)
     steps += [step for step in services if step.action is not Action.KEEP]
     updated = {step.name for step in steps if step.action is Action.UPDATE}

@@ -16,7 +16,7 @@ RENEW_SECONDS: Final = 5.0
 _HEADER: Final = "X-Swarmd-Release"
 _ID_BYTES: Final = 13
 _UNSUPPORTED: Final = (
-    "{} needs the feature rollouts, which this swarm has not enabled yet: upgrade swarmd on all managers"
+    "{} needs the feature rollouts, which is not enabled yet: upgrade swarmd on all managers"
 )
 
 
