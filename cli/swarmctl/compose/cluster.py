@@ -12,7 +12,6 @@ import click
 
 from cli.swarmctl.client import ApiError, CannotConnectError, Client
 from cli.swarmctl.compose.plan import Action, Present, Step, id_of, network_names, service_step
-from cli.swarmctl.compose.service_spec import BUILT_IMAGE
 from cli.swarmctl.compose.shared_volumes import constraints
 from cli.swarmctl.compose.stack import IMAGE_LABEL, NAMESPACE_LABEL, Json, Payload, Stack
 from cli.swarmctl.failover import UNAVAILABLE
@@ -52,6 +51,7 @@ class Cluster:
         self._client, self._sends_credentials = client, sends_credentials
         self._writer, self._is_in_release = client, False
         self._answers: dict[str, RegistryFacts | RegistryError] = {}
+        self._warnings: set[str] = set()
         self._networks: dict[str, str] = {}
         self._in_doubt: set[tuple[str, str]] = set()
         """The steps whose response was lost: they may have been applied."""
@@ -120,36 +120,63 @@ class Cluster:
     # -------------------------------------------------------------------------------------- images
 
     def with_digests(
-        self, stack: Stack, services: Mapping[str, Json], resolve: str
+        self, stack: Stack, services: Mapping[str, Json], resolve: str, builds: Mapping[str, str]
     ) -> dict[str, Json]:
-        """The stack's services, with their images pinned by the digests that registries have for them.
+        """The stack's services, with their images pinned by digests.
 
         Args:
             stack: The stack.
             services: Its services as the cluster has them.
             resolve: "always"; "changed", where the file names another image than before; or "never".
+            builds: The services with a build section, and the ids of the images that this command has built.
         """
         known = {
             name: item["Spec"]
             for name, item in services.items()
             if item["Spec"].get("Labels", {}).get(IMAGE_LABEL)
             == stack.services.get(name, {}).get("Labels", {}).get(IMAGE_LABEL)
-            and not (name in stack.services and _is_built(stack.services[name]))
+            and not builds.get(name)
         }
-        asked = {
+        images = {
             name: str(spec["Labels"][IMAGE_LABEL])
             for name, spec in stack.services.items()
             if spec["Labels"].get(PULL) != PullPolicy.NEVER
-            and (resolve == "always" or (resolve == "changed" and name not in known))
         }
-        facts = self._facts(set(asked.values()))
-        specs = {}
+        own = {name: self._built(images[name], builds[name]) for name in images if builds.get(name)}
+
+        def is_asked(name: str) -> bool:
+            if resolve == "never":  # a pinned build is not unpinned, which would replace its tasks
+                return name in builds and name in known and "@" in _image_of(known[name])
+            return resolve == "always" or name not in known or name in builds
+
+        asked = {name: images[name] for name in images if not own.get(name) and is_asked(name)}
+        facts, specs = self._facts(asked.values()), {}
         for name, spec in stack.services.items():
-            found = facts.get(asked.get(name, ""))
-            specs[name] = (
-                _pinned(spec, found) if found else _as_before(spec, known.get(name), resolve)
-            )
+            if found := own.get(name) or facts.get(asked.get(name, "")):
+                specs[name] = _pinned(spec, found)
+            elif name in known and (resolve != "never" or name in asked):
+                specs[name] = _as_before(spec, known[name])
+                if name in asked and "@" in _image_of(known[name]):
+                    self._warn_once(f"service {name} keeps its image {_image_of(known[name])}")
+            else:
+                specs[name] = spec
         return specs
+
+    def _built(self, image: str, image_id: str) -> RegistryFacts | None:
+        """The build itself: its tag may mean another image, of a registry or of a concurrent build."""
+        found = self._client.get(f"/images/{image_id}/json")
+        if not found.get("SwarmdManifest"):
+            return None
+        architecture = "" if found["Architecture"] == "arm" else found["Architecture"]
+        return RegistryFacts(
+            f"{parse_reference(image).tagged().familiar}@{found['SwarmdManifest']}",
+            ({"Architecture": architecture, "OS": found["Os"]},),
+        )
+
+    def _warn_once(self, warning: str) -> None:
+        if warning not in self._warnings:
+            self._warnings.add(warning)
+            click.echo(f"WARNING: {warning}", err=True)
 
     def _facts(self, images: Iterable[str]) -> dict[str, RegistryFacts]:
         """What registries tell of images; a warning for each that they tell nothing of."""
@@ -262,9 +289,8 @@ class Cluster:
         return found
 
 
-def _is_built(spec: Json) -> bool:
-    """Whether the image was built for this stack: it may be another one under the same name."""
-    return BUILT_IMAGE in spec["TaskTemplate"]["ContainerSpec"].get("Labels", {})
+def _image_of(spec: Json) -> str:
+    return str(spec["TaskTemplate"]["ContainerSpec"]["Image"])
 
 
 def _pinned(spec: Json, facts: RegistryFacts) -> Json:
@@ -278,10 +304,8 @@ def _pinned(spec: Json, facts: RegistryFacts) -> Json:
     return {**spec, "TaskTemplate": {**task, "ContainerSpec": container, "Placement": placement}}
 
 
-def _as_before(spec: Json, before: Json | None, resolve: str) -> Json:
+def _as_before(spec: Json, before: Json) -> Json:
     """The spec with the image that the service has now: a registry that is away is no reason to replace its tasks."""
-    if before is None or resolve == "never":
-        return spec
     task, former = spec["TaskTemplate"], before["TaskTemplate"]
     container = {**task["ContainerSpec"], "Image": former["ContainerSpec"]["Image"]}
     placement = dict(task.get("Placement", {}))

@@ -137,9 +137,8 @@ class Planner:
         for name, image_id in self._built.items():
             specs[name] = _with_build(specs[name], image_id, present.services.get(name))
         stack = replace(stack, services=specs)
-        stack = replace(
-            stack, services=cluster.with_digests(stack, present.services, options.resolve)
-        )
+        specs = cluster.with_digests(stack, present.services, options.resolve, self._built)
+        stack = replace(stack, services=specs)
         return stack, plan(stack, present, cluster.has_content, prunes=options.prunes)
 
     def checked_plan(self) -> tuple[Stack, Plan]:

@@ -42,6 +42,7 @@ def render_image(image: Image) -> dict[str, Any]:
         "GraphDriver": {"Name": "overlay2", "Data": None},
         "RootFS": {"Type": "layers", "Layers": list(image.config.diff_ids)},
         "Metadata": {"LastTagTime": rfc3339(image.stored.tagged_at)},
+        "SwarmdManifest": image.stored.manifest,
     }
 
 

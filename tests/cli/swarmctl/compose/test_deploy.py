@@ -1,5 +1,6 @@
 """The order in which services are deployed, and when it is done: with a cluster of values."""
 
+import json
 from typing import Any
 
 import click
@@ -7,7 +8,7 @@ import pytest
 from typing_extensions import override
 
 from cli.swarmctl.client import Client
-from cli.swarmctl.compose.cluster import Cluster
+from cli.swarmctl.compose.cluster import Applied, Cluster
 from cli.swarmctl.compose.deploy import Deployment, in_order
 from cli.swarmctl.compose.plan import Present, Step, plan
 from cli.swarmctl.compose.screen import Screen
@@ -20,8 +21,9 @@ TEXT = """
 services:
   web: {image: a, depends_on: {api: {condition: service_healthy}}}
   api: {image: a, depends_on: {db: {condition: service_healthy}, migrate: {condition: service_completed_successfully}}}
-  db: {image: a}
+  db: {image: a, volumes: ["data:/data"]}
   migrate: {image: a, depends_on: [db]}
+volumes: {data: }
 """
 
 
@@ -42,19 +44,22 @@ class FakeCluster(Client):
         self._ages: dict[str, int] = {}
         self._takes, self._fails, self._homeless = takes, fails, homeless
 
-    def apply(self, step: Step) -> list[str]:
+    def apply(self, step: Step) -> Applied:
         if step.noun == "service":
             self.created.append(step.name.removeprefix("shop_"))
             self._specs[step.name], self._ages[step.name] = step.spec, 0
-        return []
+        return Applied()
 
     @override
     def get(self, path: str, /, **query: str) -> Any:
         if path == "/services":
             return [{"ID": name, "Spec": spec} for name, spec in self._specs.items()]
+        if path == "/swarmd/volumes":
+            return {"Volumes": []}
         assert path == "/tasks"
         self._ages = {name: age + 1 for name, age in self._ages.items()}
-        return [task for name in self._specs for task in self._tasks(name)]
+        asked = json.loads(query["filters"]).get("service", self._specs)
+        return [task for name in asked for task in self._tasks(name)]
 
     def _tasks(self, name: str) -> list[dict[str, Any]]:
         state = "running" if self._ages[name] > self._takes else "starting"
@@ -74,10 +79,15 @@ class FakeCluster(Client):
                 }
             ]
         error = "exit 3" if state == "failed" else self.errors.get(name, "")
-        task = {"ServiceID": name, "Slot": 1, "CreatedAt": "1", "DesiredState": "running"}
-        return [{**task, "Status": {"State": state, "Err": error}}] * (
-            3 if state == "failed" else 1
-        )
+        task = {
+            "ID": name,
+            "ServiceID": name,
+            "Slot": 1,
+            "CreatedAt": "1",
+            "DesiredState": "running",
+        }
+        status = {"State": state, "Err": error, "ContainerStatus": {"ContainerID": "c"}}
+        return [{**task, "Status": status}] * (3 if state == "failed" else 1)
 
     @override
     def with_timeout(self, seconds: float | None) -> "FakeCluster":
@@ -122,8 +132,13 @@ def test_an_update_waits_for_a_move_but_not_for_a_volume_that_cannot_move(folder
         @override
         def get(self, path: str, /, **query: str) -> Any:
             if path == "/swarmd/volumes":
-                assert query == {"name": "data"}
-                return {"Volumes": [{"State": states.pop(0)}]}
+                other = {"Name": "other", "State": "moving", "Services": ["blog"]}
+                return {
+                    "Volumes": [
+                        other,
+                        {"Name": "shop_data", "State": states.pop(0), "Services": []},
+                    ]
+                }
             found = super().get(path, **query)
             if path == "/services" and found:
                 found[0]["UpdateStatus"] = update
@@ -148,8 +163,8 @@ def test_what_depends_on_a_service_that_fails_is_not_deployed(folder: Folder) ->
     assert caught.value.message.splitlines() == [
         "service shop_migrate: exit 3 (3 attempts)",
         "  | oops",
-        "service shop_api: not deployed, for it depends on these",
-        "service shop_web: not deployed, for it depends on these",
+        "service shop_api: not deployed, because another service failed",
+        "service shop_web: not deployed, because another service failed",
     ]
 
 

@@ -12,7 +12,7 @@ from cli.swarmctl.compose.cluster import Cluster
 from cli.swarmctl.compose.deploy import Deployment
 from cli.swarmctl.compose.plan import Present, plan
 from cli.swarmctl.compose.remove import stop_stack
-from cli.swarmctl.compose.run import Options, planned
+from cli.swarmctl.compose.run import Options, Planner
 from cli.swarmctl.compose.screen import Screen
 from cli.swarmctl.compose.service_spec import Placed
 from cli.swarmctl.compose.stack import stack_of
@@ -72,7 +72,7 @@ def test_compose_up_keeps_anonymous_volumes_if_all_managers_know_the_label(
     project = folder.load(
         json.dumps({"services": {"db": {"image": "a", "deploy": {"labels": own}}}})
     )
-    _, stack, _ = planned(client, project, Options(resolve="never", all_here=is_compose))
+    stack, _ = Planner(client, project, Options(resolve="never", all_here=is_compose)).plan()
     assert stack.services["shop_db"]["Labels"].get(KEEP) == expected
 
 

@@ -1,0 +1,375 @@
+"""Releases of a stack with all loops in virtual time: outcome, fencing, history, rollbacks and killed clients."""
+
+import random
+from contextlib import asynccontextmanager, suppress
+from dataclasses import replace
+
+import pytest
+
+from common.errors import InvalidInputError, StaleVersionError
+from common.ids import id_source
+from common.model.policies import FailureAction, RestartCondition, RestartPolicy, UpdateConfig
+from common.model.service import Global, Outcome, Replicated, ServiceSpec
+from common.model.stack import STACK_LABEL, Release
+from common.revisions import current_revision
+from manager.orchestrator import transitions
+from manager.orchestrator.slots import is_running
+from manager.orchestrator.spec_changes import image_of
+from manager.stacks import history, releases
+from manager.stacks.loop import EMPTY_STACK_SECONDS, LEASE_SECONDS
+from manager.store.changes import Create, Delete, Update
+from tests.support.builders import secret, template, template_with
+from tests.support.world import world
+
+OK, FAILED, SUPERSEDED = Outcome.SUCCEEDED, Outcome.FAILED, Outcome.SUPERSEDED
+DEADLINE = {"swarmd.update.deadline": "60s"}
+BAD_IMAGES = ("crash:1", "missing", "hang", "unhealthy:3")
+
+
+def spec(name, image, replicas=2, *, labels=None, action=FailureAction.PAUSE, **task):
+    return ServiceSpec(
+        name=name,
+        labels={STACK_LABEL: "shop", **DEADLINE, **(labels or {})},
+        task_template=template(image, **task),
+        mode=Global() if replicas is None else Replicated(replicas=replicas),
+        update_config=UpdateConfig(parallelism=1, failure_action=action),
+    )
+
+
+class Shop:
+    """The clients of the stack "shop"; they write what the API would."""
+
+    def __init__(self, made):
+        self.world, self.new_id = made, id_source(made.rng)
+        self.advance = made.clock.advance
+
+    async def commit(self, decide):
+        for _ in range(20):
+            with suppress(StaleVersionError):
+                return await self.world.store.propose(
+                    decide(self.world.state, self.world.clock.now())
+                )
+        raise AssertionError("the stack is never at rest")
+
+    async def start(self, *, to=0, **kind):
+        draft = Release(id=self.new_id(), stack="shop", number=0, **kind)
+        await self.commit(
+            lambda state, now: releases.started(state, draft, now, self.new_id, to=to)
+        )
+        return draft.id
+
+    async def write(self, release_id, wanted):
+        def decide(state, now):
+            old = state.service_named(wanted.name)
+            if old is None:
+                change = Create(object=transitions.created(self.new_id(), wanted, now))
+            else:
+                tasks = state.tasks_of_service(old.id)
+                change = Update(object=transitions.updated(old, wanted, tasks, now, redeploys=True))
+            return releases.recorded(state, release_id, [change], now) if release_id else [change]
+
+        await self.commit(decide)
+
+    async def prune(self, release_id, name):
+        change = Delete(table="service", id=self.world.state.service_named(name).id)
+        await self.commit(lambda state, now: releases.recorded(state, release_id, [change], now))
+
+    async def submit(self, release_id):
+        await self.commit(lambda state, _: releases.submitted(state, release_id))
+
+    async def deploy(self, *specs, atomic=False, prunes=(), seconds=200):
+        release_id = await self.start(is_atomic=atomic)
+        for name in prunes:
+            await self.prune(release_id, name)
+        for one in specs:
+            await self.write(release_id, one)
+        await self.submit(release_id)
+        await self.advance(seconds)
+
+    async def roll_back(self, to=0):
+        await self.start(is_rollback=True, to=to)
+        await self.advance(200)
+
+    @property
+    def history(self):
+        return history.history_of(self.world.state, "shop")
+
+    def outcomes(self):
+        return [one.outcome for one in self.history]
+
+    def running(self):
+        """The images of all running tasks, by service."""
+        found = {}
+        for task in filter(is_running, self.world.state.tasks.values()):
+            found.setdefault(task.service_name, []).append(task.spec.container_spec.image)
+        return found
+
+    def task_ids(self):
+        return {task.id for task in self.world.state.tasks.values() if is_running(task)}
+
+
+@asynccontextmanager
+async def new_shop(seed=0):
+    async with world(seed=seed, nodes=("n1", "n2")) as made:
+        await made.upgrade()
+        yield Shop(made)
+
+
+@pytest.fixture
+async def shop():
+    """With one good release."""
+    async with new_shop() as made:
+        await made.deploy(spec("a", "v1"), spec("b", "v1"))
+        yield made
+
+
+V1 = {"a": ["v1"] * 2, "b": ["v1"] * 2}
+ONCE = RestartPolicy(condition=RestartCondition.NONE)
+NEW_SERVICES = {
+    "runs": (spec("c", "v1"), OK, ""),
+    "has no replicas": (spec("c", "missing", 0), OK, ""),
+    "is global": (spec("c", "v1", None), OK, ""),
+    "runs once": (spec("c", "exit:1", restart=ONCE), OK, ""),
+    "starts slowly": (spec("c", "starts:50"), OK, ""),
+    "fails its only run": (spec("c", "crash:1", restart=ONCE), FAILED, "its task failed"),
+    "crashes": (spec("c", "crash:1"), FAILED, "(3 attempts)"),
+    "crashes on every node": (spec("c", "crash:1", None), FAILED, "(3 attempts)"),
+    "has no image": (spec("c", "missing"), FAILED, "No such image"),
+    "hangs": (spec("c", "hang"), FAILED, "no progress for 60 seconds: a task is still preparing"),
+    "has no node": (spec("c", "v1", constraints=["node.id==x"]), FAILED, "no suitable node"),
+    "covers no node": (spec("c", "v1", None, constraints=["node.id==x"]), FAILED, "it has no task"),
+    "is scaled beyond the nodes": (spec("a", "v1", 2, constraints=["node.id==x"]), FAILED, "no suitable node"),
+}  # fmt: skip
+
+
+@pytest.mark.parametrize(("service", "outcome", "reason"), NEW_SERVICES.values(), ids=NEW_SERVICES)
+async def test_the_leader_records_the_outcome_without_a_client(shop, service, outcome, reason):
+    await shop.deploy(service)
+    assert shop.outcomes() == [OK, outcome]
+    assert reason in shop.history[-1].reason
+    assert shop.history[-1].failed_service == (service.name if reason else "")
+
+
+async def test_a_deploy_without_changes_writes_no_service(shop):
+    before = dict(shop.world.state.services)
+    await shop.deploy(spec("a", "v1"), spec("b", "v1"), seconds=1)
+    assert dict(shop.world.state.services) == before
+    assert (shop.outcomes(), shop.history[-1].is_unchanged) == ([OK, OK], True)
+
+
+async def test_an_unchanged_service_that_still_rolls_out_is_not_a_success(shop):
+    await shop.deploy(spec("a", "hang"), seconds=5)
+    await shop.deploy(spec("a", "hang"))
+    assert shop.outcomes() == [OK, SUPERSEDED, FAILED]
+
+
+async def test_the_writes_of_a_superseded_release_are_refused_also_if_decided_before(shop):
+    first = await shop.start()
+    state, now = shop.world.state, shop.world.clock.now()
+    service = transitions.created("late", spec("c", "v2"), now)
+    late = releases.recorded(state, first, [Create(object=service)], now)
+    late_secret = [Create(object=secret()), releases.fence(state, first)]
+    await shop.start()
+    for changes in (late, late_secret):
+        with pytest.raises(StaleVersionError):
+            await shop.world.store.propose(changes)
+    with pytest.raises(releases.ReleaseEndedError, match="superseded by release 3"):
+        await shop.write(first, spec("a", "v2"))
+
+
+async def test_a_silent_client_is_noticed_also_across_a_leader_change(shop):
+    await shop.write(await shop.start(is_atomic=True), spec("a", "v2"))
+    await shop.advance(LEASE_SECONDS - 1)
+    await shop.world.lead()
+    await shop.advance(LEASE_SECONDS - 1)
+    assert shop.outcomes() == [OK, Outcome.PENDING]
+    await shop.advance(60)
+    assert (shop.outcomes(), shop.running()) == ([OK, FAILED, OK], V1)
+    assert "stopped responding" in shop.history[1].reason
+
+
+@pytest.mark.parametrize("action", FailureAction)
+async def test_an_atomic_release_is_undone_whatever_the_failure_action(shop, action):
+    await shop.deploy(spec("a", "v1"), spec("b", "v1"), spec("c", "v1"), spec("d", "v1"))
+    before = {one.spec.name: one.spec for one in shop.world.state.services.values()}
+    changed = (
+        spec("a", "v2"),
+        spec("b", "crash:1", action=action),
+        spec("d", "v1", 3, labels={"x": "y"}),
+    )
+    await shop.deploy(*changed, spec("e", "v2"), prunes=["c"], atomic=True)
+    assert shop.outcomes() == [OK, OK, FAILED, OK]
+    assert {one.spec.name: one.spec for one in shop.world.state.services.values()} == before
+    assert shop.running() == {name: ["v1"] * 2 for name in "abcd"}
+
+
+async def test_a_rollback_leaves_the_tasks_of_unchanged_services(shop):
+    before = shop.task_ids()
+    await shop.deploy(spec("a", "v1"), spec("b", "v1"), spec("c", "hang"), atomic=True)
+    assert (shop.outcomes(), shop.task_ids()) == ([OK, FAILED, OK], before)
+
+
+@pytest.mark.parametrize("atomic", [True, False])
+async def test_an_atomic_release_is_undone_when_its_successor_fails(shop, atomic):
+    await shop.deploy(spec("a", "v2"), spec("b", "hang"), spec("c", "v2"), atomic=True, seconds=30)
+    await shop.deploy(spec("b", "crash:1"), atomic=atomic)
+    assert (shop.outcomes(), shop.running()) == ([OK, SUPERSEDED, FAILED, OK], V1)
+
+
+async def test_a_first_atomic_release_that_fails_leaves_nothing():
+    async with new_shop() as shop:
+        await shop.deploy(spec("a", "v1"), spec("b", "crash:1"), atomic=True, seconds=50)
+        assert (shop.outcomes(), shop.running()) == ([FAILED, OK], {})
+        await shop.advance(EMPTY_STACK_SECONDS)
+        assert (dict(shop.world.state.stacks), dict(shop.world.state.releases)) == ({}, {})
+
+
+async def test_what_other_clients_have_deployed_becomes_the_baseline():
+    async with new_shop() as shop:
+        await shop.write("", spec("a", "v1"))
+        await shop.advance(30)
+        await shop.deploy(spec("a", "crash:1"), atomic=True)
+        assert (shop.outcomes(), shop.running()) == ([OK, FAILED, OK], {"a": ["v1"] * 2})
+        await shop.write("", spec("a", "v2"))
+        await shop.advance(60)
+        await shop.deploy(spec("a", "v3"))
+        await shop.write("", spec("a", "v3", 3))
+        await shop.deploy(spec("a", "crash:1"), atomic=True)
+        assert [one.number for one in shop.history if one.message == releases.BASELINE] == [1, 4]
+        assert shop.running() == {"a": ["v3"] * 3}
+        await shop.roll_back(to=4)
+        assert shop.running() == {"a": ["v2"] * 2}
+
+
+async def test_a_stack_that_another_client_removes_does_not_come_back(shop):
+    await shop.deploy(spec("a", "hang"), atomic=True, seconds=5)
+    await shop.commit(lambda state, _: [Delete(table="service", id=key) for key in state.services])
+    await shop.advance(EMPTY_STACK_SECONDS + 5)
+    assert (dict(shop.world.state.services), shop.history) == ({}, [])
+
+
+async def test_a_rollback_skips_failed_and_unchanged_releases_and_is_not_repeated(shop):
+    for image in ("crash:1", "v2", "v2"):
+        await shop.deploy(spec("a", image))
+    await shop.roll_back()
+    assert (shop.running(), shop.history[-1].previous) == (V1, 1)
+    with pytest.raises(InvalidInputError, match="already rolled back to release 1"):
+        await shop.roll_back()
+    with pytest.raises(InvalidInputError, match="did not succeed in release 2"):
+        await shop.roll_back(to=2)
+
+
+async def test_the_last_good_release_outlives_the_limits_of_both_histories(shop):
+    for number in range(14):
+        await shop.deploy(
+            spec("a", f"v{number + 2}"), spec("b", f"crash:0.{number + 1}"), seconds=40
+        )
+    assert [one.number for one in shop.history] == [1, *range(6, 16)]
+    assert len(shop.world.state.releases) == 11
+    await shop.roll_back()
+    assert (shop.outcomes()[-1], shop.running()) == (OK, V1)
+
+
+async def test_a_rollback_waits_for_no_promotion(shop):
+    canary = {"swarmd.update.canary": "1"}
+    await shop.deploy(spec("a", "v1", labels=canary))
+    for number in range(12):
+        await shop.write("", spec("a", f"v{number + 2}"))
+        await shop.advance(30)
+    await shop.roll_back(to=2)
+    assert (shop.outcomes()[-1], shop.running()) == (OK, V1)
+
+
+async def test_a_rollback_needs_the_secrets_of_its_release(shop):
+    key = secret()
+    await shop.world.store.propose([Create(object=key)])
+    await shop.deploy(replace(spec("a", ""), task_template=template_with(key)))
+    release_id = await shop.start(is_atomic=True)
+    assert history.needed_ids(shop.world.state, history.last_good(shop.history)) == {"key"}
+    await shop.write(release_id, spec("a", "v2"))
+    await shop.write(release_id, spec("b", "v2"))
+    await shop.world.store.propose([Delete(table="secret", id="key")])
+    await shop.advance(200)
+    assert shop.history[-1].reason == "service a: its secret key has been removed"
+    assert shop.running() == {"a": ["v2"] * 2, "b": ["v1"] * 2}
+    with pytest.raises(InvalidInputError, match="cannot return to release 2: service a"):
+        await shop.roll_back()
+
+
+async def test_large_specs_are_restored_from_the_revisions_of_their_services(shop, monkeypatch):
+    monkeypatch.setattr(history, "SPECS_BYTES_MAX", 10)
+    await shop.deploy(spec("a", "v2"))
+    assert [one.spec for one in shop.history[-1].members] == [None, None]
+    await shop.deploy(spec("a", "crash:1"), atomic=True)
+    assert shop.running() == {"a": ["v2"] * 2, "b": ["v1"] * 2}
+
+
+# ------------------------------------------------------------------------------------- at random
+
+
+def random_specs(rng, number):
+    specs = []
+    for name in rng.sample("abcd", rng.randint(1, 4)):
+        image = rng.choice(BAD_IMAGES) if rng.random() < 0.2 else f"v{rng.choice((1, number))}"
+        specs.append(spec(name, image, rng.randint(1, 3), action=rng.choice(list(FailureAction))))
+    return specs
+
+
+async def pass_time(shop, rng, *choices):
+    await shop.advance(rng.choice(choices))
+    if rng.random() < 0.2:
+        await shop.world.lead()
+
+
+async def run_client(shop, rng, release_id, specs):
+    """Writes a release until it is killed or refused; returns whether it has submitted all."""
+    names = {one.name for one in specs}
+    with suppress(releases.ReleaseEndedError):
+        for name in sorted(one.spec.name for one in shop.world.state.services.values()):
+            if name not in names:
+                await shop.prune(release_id, name)
+        for one in specs:
+            if rng.random() < 0.1:
+                return False
+            await shop.write(release_id, one)
+            await pass_time(shop, rng, 0, 0, 1, 8)
+        await shop.submit(release_id)
+        return True
+    return False
+
+
+@pytest.mark.parametrize("seed", range(25))
+async def test_atomic_releases_always_end_in_the_last_one_that_succeeded(seed):
+    rng, expected, deploys = random.Random(seed), [], {}
+    async with new_shop(seed) as shop:
+        for number in range(2, 10):
+            specs, release_id = random_specs(rng, number), await shop.start(is_atomic=True)
+            expected = succeeded(shop, deploys) or expected
+            is_submitted = await run_client(shop, rng, release_id, specs)
+            deploys = {release_id: specs if is_submitted else None}
+            await pass_time(shop, rng, 0, 2, 10, 25, 40)
+            if number < 9 and rng.random() < 0.6:
+                continue
+            await shop.advance(400)
+            expected = succeeded(shop, deploys) or expected
+            assert Outcome.PENDING not in shop.outcomes()
+            assert not shop.history or shop.outcomes()[-1] is OK
+            assert shop.running() == {
+                one.name: [image_of(one)] * one.mode.replicas for one in expected
+            }
+            services = shop.world.state.services.values()
+            assert {one.spec.name: one.spec for one in services} == {
+                one.name: one for one in expected
+            }
+            assert all(current_revision(one).outcome is OK for one in services)
+
+
+def succeeded(shop, deploys):
+    """The specs of the deploy, if it has succeeded; only a complete one with good images may."""
+    for release in shop.history:
+        if release.id in deploys and release.outcome is OK:
+            specs = deploys[release.id]
+            assert specs is not None
+            assert not {image_of(one) for one in specs} & set(BAD_IMAGES)
+            return specs
+    return None
