@@ -7,7 +7,7 @@ from typing import Final
 
 import click
 
-from cli.swarmctl.client import ApiError, CannotConnectError, Client, is_unknown_route
+from cli.swarmctl.client import ApiError, CannotConnectError, Client
 from cli.swarmctl.compose.stack import Json
 from cli.swarmctl.failover import Failover
 
@@ -25,7 +25,7 @@ def stack_record(client: Client, stack: str, failover: Failover) -> Json | None:
     try:
         record: Json = failover.call(lambda: client.get(f"/swarmd/stacks/{stack}"))
     except ApiError as error:
-        if is_unknown_route(error) or error.status == HTTPStatus.CONFLICT:
+        if error.status in (HTTPStatus.NOT_FOUND, HTTPStatus.CONFLICT):
             return None
         raise
     return record

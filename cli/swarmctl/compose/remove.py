@@ -1,11 +1,12 @@
 """Stops or removes a stack: its services, then what they used, when their tasks are gone."""
 
 from collections.abc import Sequence
+from http import HTTPStatus
 from typing import Final
 
 import click
 
-from cli.swarmctl.client import ApiError, Client, is_unknown_route
+from cli.swarmctl.client import ApiError, Client
 from cli.swarmctl.compose.cluster import in_stack
 from cli.swarmctl.compose.labels import SERVICE_NAME
 from cli.swarmctl.compose.screen import Screen
@@ -60,7 +61,7 @@ def _forget_releases(client: Client, name: str) -> None:
     try:
         client.delete(f"/swarmd/stacks/{name}")
     except ApiError as error:
-        if not is_unknown_route(error):
+        if error.status != HTTPStatus.NOT_FOUND:
             raise
 
 
