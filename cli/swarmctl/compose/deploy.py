@@ -324,7 +324,7 @@ class Deployment:
         if self._has_ended(progress):
             return True
         unfinished = self.plan.specs.keys() - progress.ended.keys()
-        if not all(self._is_hopeless(name, progress) for name in unfinished):
+        if not all(self._is_blocked(name, progress) for name in unfinished):
             return False
         is_pending = self.release is not None and self.release.state["Outcome"] == "pending"
         return not is_pending or bool(set(progress.ended.values()) - {_CONVERGED})
@@ -340,10 +340,16 @@ class Deployment:
             or not seen[one.service].satisfies(one.condition)
         ]
 
-    def _is_hopeless(self, name: str, progress: _Progress) -> bool:
-        """Whether a service waits for one that failed, or for one that does."""
+    def _is_blocked(self, name: str, progress: _Progress) -> bool:
+        """Whether a service waits for one that has failed, or restarts after one that awaits promotion."""
         return any(
-            one.service in progress.failed or self._is_hopeless(one.service, progress)
+            one.service in progress.failed
+            or (
+                one.restart
+                and name not in progress.todo
+                and progress.ended.get(one.service) == _CANARIES
+            )
+            or self._is_blocked(one.service, progress)
             for one in self.stack.dependencies.get(name, ())
         )
 
@@ -352,8 +358,9 @@ class Deployment:
         lines = [line for failure in progress.failed.values() for line in failure]
         if not lines and self.release and self.release.state["Outcome"] in ("failed", "superseded"):
             return [f"{self.release.title} did not converge: {self.release.state['Reason']}"]
+        cause = "another service failed" if lines else "it waits for a promotion"
         return lines + [
-            f"service {name}: not deployed, because another service failed"
+            f"service {name}: not deployed, because {cause}"
             for name, step in sorted(progress.todo.items())
             if name not in progress.failed and step.action is not Action.KEEP
         ]

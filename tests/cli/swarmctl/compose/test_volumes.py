@@ -97,6 +97,18 @@ def test_stopping_keeps_only_the_services_with_anonymous_volumes(api, client):
     assert [one.path for one in requests(api, "DELETE")] == ["/services/web"]
 
 
+def test_stopping_keeps_a_global_service_with_anonymous_volumes(api, client):
+    task = {"Placement": {"Constraints": ["node.id==m1"]}}
+    spec = {"Name": "db", "Mode": {"Global": {}}, "TaskTemplate": task}
+    api.answer("GET /services", [{"ID": "db", "Version": {"Index": 1}, "Spec": spec}])
+    api.answer("GET /volumes", listed("ab12", labels={"com.docker.swarm.service.name": "db"}))
+    api.answer("POST /services/db/update", {})
+    stop_stack(client, "shop", Screen())
+    placement = api.sent("POST /services/db/update").json["TaskTemplate"]["Placement"]
+    assert placement == {"Constraints": ["node.id==m1", "node.id==stopped"]}
+    assert requests(api, "DELETE") == []
+
+
 # ---------------------------------------------------------------------------------- external volumes
 
 NOWHERE = 'volume "data" is declared as external, but no node has it; an empty one is created'

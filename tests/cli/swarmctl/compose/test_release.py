@@ -1,0 +1,175 @@
+"""``stack deploy``, ``rollback`` and ``history`` against a manager with releases, whose answers are chosen."""
+
+import base64
+import json
+
+import pytest
+
+from cli.swarmctl.compose import build
+from tests.support.unix_api import Answer
+
+DIGEST, OTHER = "sha256:" + "1" * 64, "sha256:" + "2" * 64
+FILE = "services: {web: {image: 'registry.test/web:1', network_mode: host, build: .}}\n"
+UPDATE, READ = "POST /services/s1/update", "GET /swarmd/releases/r1"
+
+
+def release(outcome="pending", *, reason="", **more):
+    member = {"Name": "shop_web", "ID": "s1", "Revision": 1, "Outcome": outcome, "Reason": reason}
+    return {
+        "ID": "r1", "Stack": "shop", "Release": 2, "Current": True, "Outcome": outcome, "Reason": reason,
+        "FailedService": "", "Submitted": True, "Atomic": False, "Previous": 1, "RollbackID": "",
+        "Services": [member], "CreatedAt": "2026-01-01T00:00:00Z", "Message": "", "Unchanged": False, **more,
+    }  # fmt: skip
+
+
+STARTED = release(Submitted=False, Services=[])
+
+
+def error(status, message):
+    return Answer(status=status, body={"message": message})
+
+
+class Shop:
+    """A stack of one service, which has been deployed once."""
+
+    def __init__(self, api, run, file):
+        self.api, self._run, self._file = api, run, file
+        self.service = {}
+
+    def deploy(self, *words, resolve="never"):
+        return self._run(
+            "stack", "deploy", "--resolve-image", resolve, "-c", self._file, *words, "shop"
+        )
+
+    def has(self, spec, **rollout):
+        rollout = {"Revision": 1, "Outcome": "succeeded", **rollout}
+        self.service = {"ID": "s1", "Version": {"Index": 5}, "Spec": spec, "SwarmdRollout": rollout}
+        self.api.answer("GET /services", [self.service])
+
+
+@pytest.fixture
+def shop(api, run, tmp_path):
+    (tmp_path / "compose.yaml").write_text(FILE)
+    made = Shop(api, run, str(tmp_path / "compose.yaml"))
+    for path in ("services", "networks", "secrets", "configs", "tasks"):
+        api.answer(f"GET /{path}", [])
+    api.answer("POST /services/create", {})
+    assert made.deploy("--detach")[0] == 0
+    made.has(api.sent("POST /services/create").json)
+    api.answer("GET /swarmd/stacks/shop", {"Releases": [], "InUse": [], "KeptForRollback": []})
+    api.answer("POST /swarmd/stacks/shop/deploy", STARTED)
+    api.answer("POST /swarmd/releases/r1/submit", release())
+    api.answer(READ, STARTED, release("succeeded"))
+    api.answer(UPDATE, {"SwarmdRevision": 1})
+    return made
+
+
+def test_an_unchanged_service_is_sent_again_in_the_release(api, shop):
+    code, out, _ = shop.deploy()
+    sent = api.sent(UPDATE)
+    assert (code, out.splitlines()[-1]) == (0, "Nothing changes in the stack shop.")
+    assert (sent.json["TaskTemplate"]["ContainerSpec"]["Image"]) == "registry.test/web:1"
+    assert (sent.headers["X-Swarmd-Release"], sent.query["redeploy"]) == ("r1", "1")
+
+
+def test_a_rebuilt_tag_is_reported_as_an_update(api, shop):
+    api.answer(UPDATE, {"SwarmdRevision": 2})
+    _, out, _ = shop.deploy()
+    assert ("Updating service shop_web" in out, "Nothing changes" in out) == (True, False)
+
+
+def test_credentials_are_renewed_although_the_file_is_unchanged(api, shop, docker_config):
+    auth = base64.b64encode(b"ci:new").decode()
+    docker_config.parent.mkdir()
+    docker_config.write_text(json.dumps({"auths": {"registry.test": {"auth": auth}}}))
+    assert shop.deploy("--with-registry-auth", "--detach")[0] == 0
+    assert b'"new"' in base64.urlsafe_b64decode(api.sent(UPDATE).headers["X-Registry-Auth"])
+
+
+def test_a_build_is_deployed_although_the_registry_has_its_tag(api, shop, monkeypatch):
+    monkeypatch.setattr(build, "build_image", lambda *_: "id1")
+    api.answer("GET /distribution/registry.test/web:1/json", {"Descriptor": {"digest": OTHER}})
+    api.answer(
+        "GET /images/id1/json", {"SwarmdManifest": DIGEST, "Architecture": "amd64", "Os": "linux"}
+    )
+    assert shop.deploy("--build", resolve="always")[0] == 0
+    built = api.sent(UPDATE).json
+    assert built["TaskTemplate"]["ContainerSpec"]["Image"] == f"registry.test/web:1@{DIGEST}"
+    shop.has(built)
+    api.answer("GET /distribution/registry.test/web:1/json", error(503, "timeout"))
+    _, out, err = shop.deploy("--detach", resolve="always")
+    assert "Nothing changes" in out
+    assert f"service shop_web keeps its image registry.test/web:1@{DIGEST}" in err
+
+
+def test_a_leader_change_is_survived_while_writing_and_waiting(api, shop):
+    no_leader = error(503, "The swarm does not have a leader.")
+    api.answer(UPDATE, no_leader, error(500, "update out of sequence"), {"SwarmdRevision": 1})
+    api.answer(READ, STARTED, no_leader, release("succeeded"))
+    assert shop.deploy()[0] == 0
+
+
+ENDS = {
+    "superseded": (
+        release("superseded", reason="superseded by release 3", Current=False, Services=[]),
+        "Error: release 2 of stack shop did not converge: superseded by release 3\n",
+    ),
+    "removed": (
+        error(404, "release r1 not found"),
+        "Error: release 2 of stack shop did not converge: the stack was removed\n",
+    ),
+    "an unchanged service fails": (
+        release("failed", reason="no progress"),
+        "Error: service shop_web: no progress\n",
+    ),
+}
+
+
+@pytest.mark.parametrize(("end", "message"), ENDS.values(), ids=ENDS)
+def test_only_the_success_of_its_own_release_exits_with_0(api, shop, end, message):
+    api.answer(READ, STARTED, end)
+    code, _, err = shop.deploy()
+    assert (code, err) == (1, message)
+
+
+@pytest.mark.parametrize(
+    ("outcome", "result"),
+    [
+        ("succeeded", "The stack shop was rolled back to release 1."),
+        ("failed", "The rollback to release 1 did not converge: no image"),
+    ],
+)
+def test_an_atomic_deploy_that_times_out_reports_its_rollback(api, shop, outcome, result):
+    api.answer(READ, STARTED, release(Atomic=True))
+    api.answer("POST /swarmd/releases/r1/fail", release("failed", Atomic=True, RollbackID="r2"))
+    api.answer("GET /swarmd/releases/r2", release(outcome, reason="no image", ID="r2"))
+    code, _, err = shop.deploy("--atomic", "--wait-timeout", "200ms")
+    assert (code, err.splitlines()[-1]) == (1, result)
+    assert "shop_web: not converged after 0.2 seconds" in err
+
+
+def test_manual_canaries_end_the_deploy_when_they_are_ready(api, shop):
+    shop.has(shop.service["Spec"], Outcome="pending", Canaries=1, CanariesReady=True)
+    shop.service["UpdateStatus"] = {"State": "updating"}
+    task = {"ServiceID": "s1", "Slot": 1, "CreatedAt": "1", "DesiredState": "running"}
+    api.answer("GET /tasks", [{**task, "Status": {"State": "running"}}])
+    api.answer(READ, STARTED, release())
+    code, out, _ = shop.deploy()
+    assert (code, "`swarmctl service promote shop_web`" in out) == (0, True)
+
+
+@pytest.mark.parametrize("answer", [error(404, "page not found"), error(409, "needs the feature")])
+def test_without_releases_a_deploy_works_and_atomic_is_refused(api, shop, run, answer):
+    api.answer("GET /swarmd/stacks/shop", answer)
+    for code, _, err in (shop.deploy("--atomic"), run("stack", "rollback", "shop")):
+        assert (code, "upgrade swarmd on all managers" in err) == (1, True)
+    assert shop.deploy("--detach")[:2] == (0, "Nothing changes in the stack shop.\n")
+    assert [one.path for one in api.requests if one.method == "POST"] == ["/services/create"]
+
+
+def test_the_history_shows_outcome_revisions_and_reason(api, run):
+    failed = release("failed", reason="service shop_web: exit 1", Message="v2")
+    api.answer("GET /swarmd/stacks/shop", {"Releases": [failed]})
+    row = " ".join(run("stack", "history", "shop")[1].splitlines()[1].split())
+    assert row.startswith("2 * ")
+    assert row.endswith(" ago failed web=1 v2: service shop_web: exit 1")
