@@ -43,6 +43,8 @@ class ReleaseLoop:
 
     def touched(self, state: State, changed: Changed) -> Iterable[str]:
         """The stack of a release or of a service; of tasks and nodes only while it has a pending release."""
+        if not state.stacks and not self._pending:
+            return ()
         match changed.new or changed.old:
             case Task(service_id=service_id):
                 service = state.services.get(service_id) if self._pending else None

@@ -190,10 +190,9 @@ class Deployment:
 
     def _advance(self, progress: _Progress) -> None:
         """One look at all services, and what follows from it."""
-        if self.release is not None:
-            self.release.read()
+        since = self.release.read()["CreatedAt"] if self.release else ""
         submitted = revisions_of(self.release) if self.release else self.changed
-        found = self._retried(partial(look_at, self.client, self.stack.name, submitted))
+        found = self._retried(partial(look_at, self.client, self.stack.name, submitted, since))
         seen = {name: one for name, one in found.items() if name in self.plan.specs}
         for name in sorted(self.plan.specs.keys() - progress.todo.keys() - progress.failed.keys()):
             self._judge(name, seen.get(name), progress)

@@ -12,8 +12,17 @@ from cli.swarmctl.compose.screen import Screen
 from cli.swarmctl.compose.stack import Json
 from cli.swarmctl.failover import Failover
 from cli.swarmctl.flags.filters import query
-from cli.swarmctl.output.convergence import Look, Task, judge, runs, without_past_update
+from cli.swarmctl.output.convergence import (
+    Look,
+    Task,
+    has_failed,
+    judge,
+    runs,
+    superseded_failures,
+    without_past_update,
+)
 from cli.swarmctl.output.failure_report import last_log_lines
+from cli.swarmctl.output.formatting import seconds_of
 from cli.swarmctl.output.progress import POLL_SECONDS
 from common.depends_on import Condition
 from common.stopwatch import Stopwatch
@@ -59,8 +68,17 @@ class Seen:
         )
 
 
-def look_at(client: Client, stack: str, submitted: Mapping[str, int]) -> dict[str, Seen]:
-    """All services of a stack by name. ``submitted`` has the revision of those that the command has written, or 0."""
+def look_at(
+    client: Client, stack: str, submitted: Mapping[str, int], since: str = ""
+) -> dict[str, Seen]:
+    """All services of a stack by name.
+
+    Args:
+        client: Of a manager.
+        stack: Its name.
+        submitted: The services that the command has written, with their revisions or 0.
+        since: When the release started; a task from before that has failed and was replaced does not count.
+    """
     services = client.get("/services", **in_stack(stack))
     tasks, outdated, nodes = _tasks(client, stack, "true"), {}, set()
     if any(map(_is_global, services)):
@@ -69,6 +87,7 @@ def look_at(client: Client, stack: str, submitted: Mapping[str, int]) -> dict[st
     seen = {}
     for service in services:
         name, own = service["Spec"]["Name"], tasks.get(service["ID"], [])
+        own = _without_earlier_failures(own, since) if since else own
         covered = len({task["NodeID"] for task in own if task.get("NodeID") in nodes}) or len(nodes)
         look = judge(
             service if name in submitted else without_past_update(service),
@@ -79,6 +98,15 @@ def look_at(client: Client, stack: str, submitted: Mapping[str, int]) -> dict[st
         )
         seen[name] = Seen(service, look, own)
     return seen
+
+
+def _without_earlier_failures(tasks: list[Task], since: str) -> list[Task]:
+    replaced, start = superseded_failures(tasks), seconds_of(since)
+    return [
+        one
+        for one in tasks
+        if not (has_failed(one) and one["ID"] in replaced and seconds_of(one["CreatedAt"]) < start)
+    ]
 
 
 def revisions_of(release: Release) -> dict[str, int]:

@@ -109,6 +109,18 @@ def test_a_leader_change_is_survived_while_writing_and_waiting(api, shop):
     assert shop.deploy()[0] == 0
 
 
+def test_failures_from_before_the_release_do_not_fail_it(api, shop):
+    tasks = [
+        {"ID": str(day), "ServiceID": "s1", "Slot": 1, "CreatedAt": f"2025-01-0{day}T00:00:00Z"}
+        | {"DesiredState": "running", "Status": {"State": "failed" if day < 4 else "preparing"}}
+        for day in range(1, 5)
+    ]
+    api.answer("GET /tasks", tasks)
+    api.answer(READ, STARTED, release(), release("succeeded"))
+    code, out, _ = shop.deploy()
+    assert (code, "failed" in out) == (0, False)
+
+
 ENDS = {
     "superseded": (
         release("superseded", reason="superseded by release 3", Current=False, Services=[]),
