@@ -62,7 +62,7 @@ class RegistryFacts(NamedTuple):
 
 
 def registry_facts(client: Client, image: str) -> RegistryFacts:
-    """Asks the registry of an image, through swarmd.
+    """Asks the registry of an image, through swarmd; prints its warning if the image comes from elsewhere.
 
     Raises:
         RegistryError: it does not answer, or has no such image.
@@ -74,6 +74,8 @@ def registry_facts(client: Client, image: str) -> RegistryFacts:
         pinned = parse_reference(f"{image.partition('@')[0]}@{digest}")
     except (ApiError, LostConnectionError, InvalidInputError) as error:
         raise RegistryError(f"{_NOT_ACCESSED.format(image)}({error})\n") from None
+    for warning in found.get("SwarmdWarnings") or ():
+        click.echo(f"WARNING: {warning}", err=True)
     return RegistryFacts(pinned.familiar, tuple(map(_platform, found.get("Platforms") or [])))
 
 

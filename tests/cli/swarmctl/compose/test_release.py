@@ -102,6 +102,12 @@ def test_a_build_is_deployed_although_the_registry_has_its_tag(api, shop, monkey
     assert f"service shop_web keeps its image registry.test/web:1@{DIGEST}" in err
 
 
+def test_a_warning_about_the_origin_of_an_image_is_printed_once(api, shop):
+    found = {"Descriptor": {"digest": OTHER}, "SwarmdWarnings": ["the build was not pushed"]}
+    api.answer("GET /distribution/registry.test/web:1/json", found)
+    assert shop.deploy("-q", resolve="always") == (0, "", "WARNING: the build was not pushed\n")
+
+
 def test_a_leader_change_is_survived_while_writing_and_waiting(api, shop):
     no_leader = error(503, "The swarm does not have a leader.")
     api.answer(UPDATE, no_leader, error(500, "update out of sequence"), {"SwarmdRevision": 1})
