@@ -16,7 +16,8 @@ usage: ./test.sh [all | lint | unit | integration [PYTEST ARGS…]]
        ./test.sh chaos [--rounds N] [--seed S] [--only PART]
                                                   long runs: simulation, 5,000 simulated agents, kill -9 of a host, faults among
                                                   managers, false alarms on busy processors, kill -9 at every step of a start,
-                                                  PostgreSQL through updates, faults and volume moves (stateful) and an upgrade
+                                                  PostgreSQL through updates, faults and volume moves (stateful), 30 pipeline
+                                                  steps a round under load (releases) and an upgrade
        ./test.sh vm [--list] [NAME…]              whole Debian machines: install, reboot, power cut, other firewalls, AppArmor
 
   all (the default) is lint, unit and integration. Integration, bench and chaos need root: they make network
@@ -150,6 +151,8 @@ chaos() {
     need $integration_needs git
     need_python
     need_docker_client
+    need_newer_clients
+    need_registry
     "$venv/bin/python" -m integration.chaos "$@"
 }
 

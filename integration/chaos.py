@@ -24,6 +24,7 @@ from integration.chaos_heartbeats import keep_busy
 from integration.chaos_managers import kill_managers_for_real
 from integration.chaos_networks import hunt_stale_networks
 from integration.chaos_operations import work_a_week
+from integration.chaos_releases import run_releases
 from integration.chaos_stateful import run_stateful
 from integration.chaos_upgrade import run_upgrades
 from integration.host import REPOSITORY, Host, wait_for
@@ -214,6 +215,7 @@ PARTS = {
     "networks": hunt_stale_networks,
     "operations": work_a_week,
     "stateful": run_stateful,
+    "releases": run_releases,
     "upgrade": run_upgrades,
 }
 

@@ -132,6 +132,8 @@ class Host(lab.Host):
         self.directory = directory
         self.registries = directory / "registries"
         """Its certs.d. The hub is led to port 5000 of the host's own loopback: no test asks the real one."""
+        self.hub = HUB
+        """The hosts.toml of Docker Hub."""
         self.process: subprocess.Popen[bytes] | fork_server.Forked | None = None
         self.release = TODAY
         """Which swarmd ``launch`` starts, and which swarmctl ``ctl`` runs."""
@@ -147,7 +149,7 @@ class Host(lab.Host):
             size = f"size={self._disk_bytes}"
             run("mount", "-t", "tmpfs", "-o", size, "swarmd-disk", self.data_root)
         (self.registries / "docker.io").mkdir(parents=True, exist_ok=True)
-        (self.registries / "docker.io/hosts.toml").write_text(HUB)
+        (self.registries / "docker.io/hosts.toml").write_text(self.hub)
         super().make()
 
     @override
