@@ -14,7 +14,9 @@ from common.model.container_spec import ContainerSpec
 from common.model.endpoint import HostPort, PortConfig, PublishMode
 from common.model.node import NodeDescription
 from common.model.task import PortStatus, Task, TaskState, TaskStatus
+from common.rollout_labels import update_deadline_seconds
 from common.service_labels import PullPolicy, drain_seconds, pull_policy
+from common.task_image import follows_tag, task_image
 from common.template import facts_of
 from worker.agent.container_config import container_of, with_host_ports, with_slot_volumes
 from worker.agent.dataplane_sync import DataplaneSync
@@ -60,6 +62,8 @@ PROGRESS_SECONDS: Final = 5.0
 """After which the managers are told how far a download is; then twice as long each time, up to the longest: each of
 them writes it down."""
 PROGRESS_SECONDS_MAX: Final = 60.0
+PROGRESS_REPORTS_PER_DEADLINE: Final = 4
+"""An advancing pull is reported at least this often within the progress deadline of its service."""
 _LOG_EVERY: Final = 60
 _log = logging.getLogger(__name__)
 
@@ -110,6 +114,8 @@ class TaskRunner:
         self._writers: set[str] = set()
         """Containers of the slot's other tasks that have files of its volumes open for writing."""
         self._last_line: str | None = None
+        self._pinned = ""
+        """The image with the digest that the leader has named, if the task came without one."""
         self._progress = ""
         """How far the download of the image is."""
         self._woken = asyncio.Event()
@@ -388,10 +394,12 @@ class TaskRunner:
 
     async def _tell_progress(self) -> Never:
         """Reports what the task waits for, while its image is pulled."""
-        seconds = PROGRESS_SECONDS
+        deadline = update_deadline_seconds(self.task.service_labels if self.task else {})
+        longest = min(max(deadline / PROGRESS_REPORTS_PER_DEADLINE, 1.0), PROGRESS_SECONDS_MAX)
+        seconds = min(PROGRESS_SECONDS, longest)
         while True:
             await self._deps.clock.sleep(seconds)
-            seconds = min(2 * seconds, PROGRESS_SECONDS_MAX)
+            seconds = min(2 * seconds, longest)
             if self._progress not in ("", self.status.message):
                 self.status = replace(self.status, message=self._progress, err="")
                 self._deps.report(self.task_id, self.status)
@@ -403,10 +411,13 @@ class TaskRunner:
         """Outside of ``work_slots``: a slow registry holds up no container that could be made."""
         self._progress = ""
         if self.task is not None and self._spec is not None:
+            task, image, auth = self.task, task_image(self.task), self._spec.registry_auth
+            if task.revision and "@" not in image and not follows_tag(task):
+                image = self._pinned = await self._deps.images.pinned(image, self.task_id)
             origin = await self._deps.images.ensure(
-                self._spec.image,
-                policy=_pull_policy(self.task),
-                auth=self._spec.registry_auth,
+                image,
+                policy=_pull_policy(task),
+                auth=auth,
                 task_id=self.task_id,
                 tell=self._on_progress,
             )
@@ -420,6 +431,8 @@ class TaskRunner:
         await self._wait_for_networks()
         names = deps.dataplane_sync.network_name
         config = container_of(self.task, deps.node_id, deps.describe(), names)
+        if self._pinned:
+            config = replace(config, spec=replace(config.spec, image=self._pinned))
         config = with_slot_volumes(config, self.task, deps.containers.all)
         await self._reserve_ports()
         container = await deps.containers.create(with_host_ports(config, self._ports))
