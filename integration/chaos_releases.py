@@ -67,8 +67,8 @@ class Run:
         return release
 
     def repair(self, pipeline: Pipeline) -> None:
-        """Replaces a paused rollout by a good release."""
-        if pipeline.is_paused:
+        """Replaces what a failed deploy has left by a good release."""
+        if pipeline.is_paused or pipeline.good != pipeline.released:
             self.deploy(pipeline, order="start-first", parallelism=0)
 
     def wait_for_first_replica(self, release: pipelines.Release, command: Command) -> None:
@@ -212,7 +212,7 @@ def race(run: Run, pipeline: Pipeline) -> None:
             _assert_has_run(run, pipeline, release)
             winners.append(release.versions)
     assert winners or is_one_bad, "both deploys of good releases failed"
-    pipeline.settle(*(winners or [pipeline.good]))
+    pipeline.settle_released(*(winners or [pipeline.good]))
 
 
 def _assert_has_run(run: Run, pipeline: Pipeline, release: pipelines.Release) -> None:
@@ -231,8 +231,7 @@ def kill_client(run: Run) -> None:
     command = run.service.start(release)
     run.wait_for_first_replica(release, command)
     command.kill()
-    run.service.forget_failures()
-    run.service.settle(release.versions)
+    run.service.settle_released(release.versions)
 
 
 def kill_client_and_retry(run: Run) -> None:
@@ -258,7 +257,7 @@ def kill_atomic_deploy(run: Run, fault: Fault) -> None:
     command = stack.start(release)
     run.wait_for_first_replica(release, command)
     command.kill()
-    stack.settle(stack.good if release.victim else release.versions)
+    stack.settle_released(stack.good if release.victim else release.versions)
 
 
 # --------------------------------------------------------------------------------- rollbacks
@@ -487,8 +486,7 @@ def _finish_despite_lost_tasks(
         pipeline.deploy(release)
         return
     _assert_has_run(run, pipeline, release)
-    pipeline.forget_failures()
-    pipeline.settle(release.versions)
+    pipeline.settle_released(release.versions)
 
 
 def _ready(swarm: Swarm) -> set[str]:

@@ -76,6 +76,8 @@ class Pipeline(abc.ABC):
         self.replicas = 2
         self.good: Versions = {}
         """The last good version of each service."""
+        self.released: Versions = {}
+        """The last release that was good in all services. It differs after a stack deploy has failed in one."""
         self.failed: dict[str, set[Version]] = {service: set() for service in services}
         """The versions of paused rollouts, which may still have containers."""
         self.lost = dict.fromkeys(services, 0)
@@ -203,6 +205,8 @@ class Pipeline(abc.ABC):
     def permit(self, release: Release) -> None:
         """Loosens the expectations by what the rollout of a release may do."""
         plan = release.plan
+        if plan.is_atomic and release.victim:
+            self.permit_versions(self.released)
         for service, version in release.versions.items():
             if service not in self.swarm.observer.expected:
                 continue
@@ -243,9 +247,14 @@ class Pipeline(abc.ABC):
                 stopping = before.serving | before.tolerated
                 self.expect(service, serving=frozenset({version}), tolerated=stopping)
         self.assert_running(versions)
-        self.forget_failures()
         self.may_stop_first = is_stop_first
-        self.settle(versions)
+        self.settle_released(versions)
+
+    def settle_released(self, *outcomes: Versions) -> None:
+        """Like ``settle``, for outcomes that are complete releases and leave no paused rollout."""
+        self.forget_failures()
+        self.settle(*outcomes)
+        self.released = self.good
 
     def forget_failures(self, *services: str) -> None:
         for service in services or self.services:
@@ -256,8 +265,9 @@ class Pipeline(abc.ABC):
         plan, victim = release.plan, release.victim
         self.may_stop_first |= plan.order == "stop-first"
         if plan.is_atomic:
+            # What docker has deployed is no release in the stack's history, so it returns to what was running.
             self.forget_failures()
-            self.settle(self.good)
+            self.settle(self.released, self.good)
             return
         others = [service for service in self.services if service != victim]
         if others:
