@@ -23,7 +23,7 @@ from integration.releases.pipeline import (
     ServicePipeline,
     StackPipeline,
 )
-from integration.releases.swarm import MANAGERS, Client, Command, Swarm, running_swarm
+from integration.releases.swarm import Client, Command, Swarm, running_swarm
 
 STEPS_PER_ROUND = 30
 REPLICAS = (2, 3, 4)
@@ -445,7 +445,10 @@ def rebalance(run: Run) -> None:
 
 
 def lose_leader(run: Run, pipeline: Pipeline, fault: str) -> None:
-    """The leader crashes during a rollout. The deploy through another manager still has the right result."""
+    """The leader is lost during a rollout. The deploy through another manager still has the right result.
+
+    After a "kill" its swarmd restarts at once; after a "power cut" the host stays down until the deploy has ended.
+    """
     swarm, cluster = run.swarm, run.swarm.cluster
     leader = cluster.leader()
     builder = swarm.manager(but=[leader] if fault == "power cut" else [])
@@ -461,13 +464,11 @@ def lose_leader(run: Run, pipeline: Pipeline, fault: str) -> None:
             spare = swarm.observer.expected[service].replicas_min - here - 1
             run.service.expect(service, replicas_min=spare)
         cluster.power_cut(leader)
-        cluster.leader([name for name in MANAGERS if name != leader])
+        _finish_despite_lost_tasks(run, pipeline, release, command)
+        cluster.start(leader)
     else:
         cluster.kill(leader)
-    cluster.start(leader)
-    if fault == "power cut":
-        _finish_despite_lost_tasks(run, pipeline, release, command)
-    else:
+        cluster.start(leader)
         pipeline.finish(release, command)
     everyone = set(cluster.hosts)
     swarm.wait_for("all nodes to be ready", lambda: _ready(swarm) == everyone)

@@ -1,4 +1,4 @@
-"""The README and the page of the first service, followed to the letter: each command of a ``console`` block is run."""
+"""The README and the tutorials of the manual, followed to the letter: each command of a ``console`` block is run."""
 
 import json
 import os
@@ -17,9 +17,10 @@ from integration.host import REPOSITORY, Host
 from integration.links import inside
 from integration.registries import Registry, running
 
-PAGES = ("README.md", "docs/first-service.md", "docs/builds.md")
+PAGES = ("README.md", "docs/first-service.md", "docs/builds.md", "docs/ci.md")
 HOSTNAME = "host1"
 HUB_PORT = 5000
+NEWER_CLIENTS = REPOSITORY / ".venv/clients/bin"
 PAGE_SECONDS_MAX = 180
 NGINX = """
 echo '<title>Welcome to nginx!</title>' >/www/index.html
@@ -60,12 +61,18 @@ def steps(page: Path) -> Iterator[Step]:
 def follow(host: Host, commands: Sequence[str]) -> Iterator[str]:
     """Types all into one shell on the host, in the project's directory; gives what each command prints."""
     mark = "---- end of a command ----"
+    given = {
+        **os.environ,
+        "DOCKER_CONFIG": str(host.logins),
+        "PATH": f"{NEWER_CLIENTS}:{os.environ['PATH']}",
+        "REGISTRY": f"127.0.0.1:{HUB_PORT}",
+    }
     done = subprocess.run(
         [*inside(host.name), "bash"],
         input="".join(f"{command}\nprintf '%s\\n' '{mark}'\n" for command in commands),
         stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, check=True,
         timeout=PAGE_SECONDS_MAX, cwd=REPOSITORY,
-        env=command_environment(host, {**os.environ, "DOCKER_CONFIG": str(host.logins)}, REPOSITORY / ".venv/bin"),
+        env=command_environment(host, given, REPOSITORY / ".venv/bin"),
     )  # fmt: skip
     yield from (text.strip("\n") for text in done.stdout.split(f"{mark}\n")[:-1])
 
@@ -85,15 +92,20 @@ def plain(output: str) -> str:
     return "".join(f"{line.rstrip()}\n" for line in output.splitlines())
 
 
-def push_nginx(host: Host, image: str) -> None:
-    """Pushes an image that serves the first page of nginx, and leaves none on the host."""
+def push_stand_in(host: Host, image: str, script: str) -> None:
+    """Pushes an image of busybox that runs a script, and leaves none on the host."""
     files = subprocess.run(
         [REPOSITORY / "examples/hello/build.sh"], stdout=subprocess.PIPE, check=True
     ).stdout
-    archive = host.directory / "nginx.tar"
+    archive = host.directory / "stand-in.tar"
     archive.write_bytes(files)
     host.ctl(
-        "image", "import", "--change", f"CMD {json.dumps(['sh', '-c', NGINX])}", str(archive), image
+        "image",
+        "import",
+        "--change",
+        f"CMD {json.dumps(['sh', '-c', script])}",
+        str(archive),
+        image,
     )
     host.ctl("push", image)
     host.ctl("rmi", image)
@@ -101,7 +113,7 @@ def push_nginx(host: Host, image: str) -> None:
 
 @pytest.fixture(scope="module")
 def host() -> Iterator[Host]:
-    """A host with a swarm of its own; Docker Hub is a registry on its loopback, which has a stand-in for nginx."""
+    """A one-node swarm; Docker Hub is a registry on its loopback, with stand-ins for nginx and busybox."""
     name = f"swarmd-manual{os.getpid()}"
     made = Host(name, Path(tempfile.mkdtemp(prefix=f"{name}-")), hostname=HOSTNAME)
     try:
@@ -110,7 +122,8 @@ def host() -> Iterator[Host]:
         made.init()
         hub = Registry(made.directory / "hub", enter=inside(made.name), port=HUB_PORT)
         with running(hub):
-            push_nginx(made, hub.name("library/nginx:latest"))
+            push_stand_in(made, hub.name("library/nginx:latest"), NGINX)
+            push_stand_in(made, hub.name("library/busybox:latest"), "sh")
             yield made
     except BaseException:
         made.erase()
