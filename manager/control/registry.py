@@ -23,6 +23,7 @@ from manager.orchestrator.loops import (
 )
 from manager.rebalance.loop import RebalanceLoop
 from manager.scheduler.loop import run_scheduler
+from manager.stacks.loop import ReleaseLoop
 from manager.store.store import Store
 from manager.volume_moves.loops import EvacuationLoop, GatheringLoop, MoveLoop
 from manager.volumes.loops import AdoptionLoop, CopyLoop
@@ -47,6 +48,7 @@ async def run_loops(store: Store, clock: Clock, rng: random.Random) -> Never:
         EvacuationLoop(),
         GatheringLoop(),
         MoveLoop(),
+        ReleaseLoop(),
         RebalanceLoop(),
     )
     async with asyncio.TaskGroup() as group:
