@@ -229,7 +229,9 @@ class Services:
             answer.update(revision_field(store.state, after), Warnings=warnings)
             now = self._clock.now()
             changes = changes_of(store.state, service, after, now)
-            return releases.recorded(store.state, release_id, changes, now) if release_id else changes
+            return (
+                releases.recorded(store.state, release_id, changes, now) if release_id else changes
+            )
 
         await update_in_sequence(store, decide)
         answer["Warnings"] = [*answer["Warnings"], *await _warnings(store, before.id)]

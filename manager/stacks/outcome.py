@@ -65,7 +65,9 @@ def judge_member(state: State, release: Release, member: Member, now: float) -> 
     if current.number != member.revision:
         if current.restores:
             return Finding(Outcome.FAILED, "rolled back by another client")
-        return Finding(Outcome.SUPERSEDED, f"updated to revision {current.number} by another client")
+        return Finding(
+            Outcome.SUPERSEDED, f"updated to revision {current.number} by another client"
+        )
     if is_under_way(service) or is_paused(service):
         return _PENDING  # the orchestrator applies the deadline
     return _judge_tasks(state, release, member, service, now)
@@ -106,7 +108,9 @@ def _slots(state: State, service: Service) -> list[list[Task]]:
     def counts(tasks: list[Task]) -> bool:
         last = tasks[-1]
         has_ended_itself = has_failed(last) or last.status.state is TaskState.COMPLETE
-        is_covered = any(map(is_wanted, tasks)) or (has_ended_itself and last.spec_version == version)
+        is_covered = any(map(is_wanted, tasks)) or (
+            has_ended_itself and last.spec_version == version
+        )
         return bool(last.slot) or (is_covered and _is_up(last, state.nodes))
 
     return list(filter(counts, slots.values()))

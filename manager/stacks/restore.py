@@ -44,7 +44,9 @@ def advance(state: State, history: History, now: float, new_id: NewId) -> Verdic
     target = numbered(history, release.previous)
     wanted = target.members if target else ()
     done = {one.name for one in release.members}
-    todo = [one for one in wanted if one.name not in done and not obstacle(state, release.stack, one)]
+    todo = [
+        one for one in wanted if one.name not in done and not obstacle(state, release.stack, one)
+    ]
     if todo:
         return Verdict(changes=_restore_some(state, release, todo, now, new_id))
     names = {one.name for one in wanted}
@@ -88,7 +90,9 @@ def _restore_some(
             changes += [Delete(table="service", id=before.id)] if before else []
             changes.append(Create(object=after))
         number = current_revision(after).number
-        members.append(Member(name=spec.name, service_id=after.id, revision=number, submitted_at=now))
+        members.append(
+            Member(name=spec.name, service_id=after.id, revision=number, submitted_at=now)
+        )
         size += len(encode(after))
         if size >= ENTRY_BYTES:
             break
@@ -108,7 +112,10 @@ def _restored(
         auth = auth_of(spec_of(service, revision))
         spec = replace(spec, task_template=with_registry_auth(spec.task_template, auth))
     has_image = revision == current or current.image.digest == image.digest
-    has_tasks = has_image and difference(service.spec, spec) in (Difference.NONE, Difference.SETTINGS)
+    has_tasks = has_image and difference(service.spec, spec) in (
+        Difference.NONE,
+        Difference.SETTINGS,
+    )
     if not has_tasks or current.outcome is Outcome.FAILED or is_paused(service):
         if revision is not None:
             service = transitions.rolled_back(service, tasks, now, to=revision.number, cause=cause)

@@ -63,8 +63,12 @@ _resolve = click.option(
 @click.option("-d", "--detach", is_flag=True, help="do not wait until all services have converged")
 @click.option("-q", "--quiet", is_flag=True, help="wait without showing progress")
 @wait_timeout
-@click.option("--build", is_flag=True, help="build the images of all services that have a build section")
-@click.option("--atomic", is_flag=True, help="if one service fails, return all to the previous release")
+@click.option(
+    "--build", is_flag=True, help="build the images of all services that have a build section"
+)
+@click.option(
+    "--atomic", is_flag=True, help="if one service fails, return all to the previous release"
+)
 @click.option("-m", "--message", default="", help="describe the release in the stack's history")
 def deploy(  # noqa: PLR0913 - docker's flags
     stack: str,

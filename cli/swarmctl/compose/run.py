@@ -110,7 +110,11 @@ class Planner:
         stack_of(project, Placed())  # errors are reported before anything is built
         is_shared = self.has_releases and not options.all_here
         names = named if when is build.When.ALWAYS else local
-        if when is build.When.MISSING and options.all_here and build.runs_elsewhere(client, project):
+        if (
+            when is build.When.MISSING
+            and options.all_here
+            and build.runs_elsewhere(client, project)
+        ):
             when = build.When.ALWAYS
         elif when is not build.When.ALWAYS and is_shared:
             names = [name for name in local if build.is_due(client, project, name, when)]
@@ -133,7 +137,8 @@ class Planner:
         for name, image_id in self._built.items():
             specs[name] = _with_build(specs[name], image_id, present.services.get(name))
         stack = replace(stack, services=specs)
-        stack = replace(stack, services=cluster.with_digests(stack, present.services, options.resolve))
+        specs = cluster.with_digests(stack, present.services, options.resolve, self._built)
+        stack = replace(stack, services=specs)
         return stack, plan(stack, present, cluster.has_content, prunes=options.prunes)
 
     def checked_plan(self) -> tuple[Stack, Plan]:
@@ -151,7 +156,10 @@ def _with_build(spec: Json, image_id: str, found: Json | None) -> Json:
     """The spec with the label of a new build. Without one the label stays: this node's image may be an older build."""
     before = found["Spec"]["TaskTemplate"]["ContainerSpec"].get("Labels") or {} if found else {}
     task = spec["TaskTemplate"]
-    labels = {**task["ContainerSpec"].get("Labels", {}), BUILT_IMAGE: image_id or before.get(BUILT_IMAGE)}
+    labels = {
+        **task["ContainerSpec"].get("Labels", {}),
+        BUILT_IMAGE: image_id or before.get(BUILT_IMAGE),
+    }
     if labels[BUILT_IMAGE] is None:
         del labels[BUILT_IMAGE]
     container = {**task["ContainerSpec"], "Labels": labels}
@@ -215,7 +223,9 @@ def _interrupt(release: Release | None) -> None:
         except (ApiError, CannotConnectError) as error:
             click.echo(f"WARNING: {release.title} fails when its lease expires: {error}", err=True)
     is_atomic = release is not None and release.state["Atomic"]
-    click.echo("\nThe stack is rolled back in the background." if is_atomic else _INTERRUPTED, err=True)
+    click.echo(
+        "\nThe stack is rolled back in the background." if is_atomic else _INTERRUPTED, err=True
+    )
 
 
 def _fail(client: Client, release: Release, message: str, waiting: Waiting) -> None:

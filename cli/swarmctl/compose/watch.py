@@ -92,7 +92,11 @@ def log_of(client: Client, service_id: str, revision: int) -> list[str]:
 
 
 def follow_rollback(
-    client: Client, release: Release, screen: Screen, stopwatch: Stopwatch, wait_seconds: float = 0.0
+    client: Client,
+    release: Release,
+    screen: Screen,
+    stopwatch: Stopwatch,
+    wait_seconds: float = 0.0,
 ) -> str:
     """Waits for a rollback, which the leader carries out; returns why it did not succeed, or ""."""
     failover, started = Failover(stopwatch, has_reached_manager=True), stopwatch.read()
