@@ -8,6 +8,7 @@ that all the time, against the application's own answers. A step may leave a pau
 import collections
 import dataclasses
 import random
+import signal
 import time
 from collections.abc import Callable, Iterable, Mapping
 from typing import Any
@@ -234,6 +235,20 @@ def kill_client(run: Run) -> None:
     run.service.settle_released(release.versions)
 
 
+def interrupt_client(run: Run, client: Client) -> None:
+    """A cancelled job does not succeed, and its rollout continues."""
+    service = run.service
+    release = service.build(
+        run.plan(client=client, order="start-first", parallelism=1, delay_seconds=1)
+    )
+    command = service.start(release)
+    run.wait_for_first_replica(release, command)
+    command.process.send_signal(signal.SIGINT)
+    if command.wait() == 0 and client == "swarmctl":
+        service.assert_running(release.versions)
+    service.settle_released(release.versions)
+
+
 def kill_client_and_retry(run: Run) -> None:
     """The client is killed at any point, and the job runs again at once."""
     pipeline = run.pipeline()
@@ -316,11 +331,7 @@ def canary(run: Run, end: str) -> None:
         service.deploy(release, "--canary=1", "--promote-after=1s")
         return
     old = set(observer.replicas(SERVICE))
-    service.start(release, "--canary=1", "--detach").succeed()
-    run.swarm.wait_for(
-        "the canary to be ready",
-        lambda: run.swarm.get(f"/services/{SERVICE}")["SwarmdRollout"].get("CanariesReady"),
-    )
+    service.start(release, "--canary=1").succeed()
     now = set(observer.replicas(SERVICE))
     assert old <= now, f"{old - now} stopped before the promotion"
     assert [one.version for one in now - old] == [release.versions[SERVICE]], (
@@ -354,7 +365,7 @@ def pause_and_resume(run: Run) -> None:
     """The deploy of a rollout that is paused fails; resuming it completes the rollout."""
     service = run.service
     run.repair(service)
-    release = service.build(run.plan(order="start-first", parallelism=1, delay="1h"))
+    release = service.build(run.plan(order="start-first", parallelism=1, delay_seconds=3600))
     command = service.start(release)
     run.wait_for_first_replica(release, command)
     run.swarm.start("swarmctl", "service", "pause", SERVICE).succeed()
@@ -526,6 +537,7 @@ STEPS: Mapping[str, tuple[int, Step]] = {
     "failed atomic deploy": (3, fail_atomically),
     "two pipelines at once": (6, lambda run: race(run, run.pipeline())),
     "killed client": (2, kill_client),
+    "interrupted client": (1, lambda run: interrupt_client(run, run.swarm.client())),
     "killed client and retry": (3, kill_client_and_retry),
     "killed atomic deploy": (1, lambda run: kill_atomic_deploy(run, Fault.NONE)),
     "killed atomic deploy that fails": (2, lambda run: kill_atomic_deploy(run, Fault.UNPLACEABLE)),

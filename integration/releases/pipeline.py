@@ -28,8 +28,8 @@ from integration.releases.swarm import Client, Command, Swarm
 SERVICE, STACK = "web", "shop"
 PORTS = {SERVICE: 8080, f"{STACK}_api": 8081, f"{STACK}_front": 8082}
 IMPOSSIBLE = "node.labels.zone==nowhere"
-MONITOR, RESTART_DELAY = "300ms", "1s"
-LONG_MONITOR = f"{LATE_CRASH_SECONDS + 4}s"
+MONITOR_MILLISECONDS, LONG_MONITOR_MILLISECONDS = 300, (LATE_CRASH_SECONDS + 4) * 1000
+MONITOR, RESTART_DELAY = f"{MONITOR_MILLISECONDS}ms", "1s"
 DEADLINE, SHORT_DEADLINE = "30s", "2s"
 """The short one is for releases that can make no progress."""
 Versions = Mapping[str, Version]
@@ -46,7 +46,7 @@ class Plan:
     order: Literal["start-first", "stop-first"] = "start-first"
     parallelism: int = 2
     action: Literal["rollback", "pause"] = "rollback"
-    delay: str = "0s"
+    delay_seconds: int = 0
     reuses_tag: bool = False
     is_pushed: bool = False
     """Whether the image goes through the registry."""
@@ -333,9 +333,9 @@ def _labels(plan: Plan) -> dict[str, str]:
     return {"swarmd.update.deadline": SHORT_DEADLINE if is_stuck else DEADLINE}
 
 
-def _monitor(plan: Plan) -> str:
+def _monitor_milliseconds(plan: Plan) -> int:
     """A crash is certain to be noticed only if the monitor period is much longer than the time until it."""
-    return LONG_MONITOR if plan.fault is Fault.LATE_CRASH else MONITOR
+    return LONG_MONITOR_MILLISECONDS if plan.fault is Fault.LATE_CRASH else MONITOR_MILLISECONDS
 
 
 class ServicePipeline(Pipeline):
@@ -350,8 +350,8 @@ class ServicePipeline(Pipeline):
         plan, image = release.plan, release.images[SERVICE]
         policy = (
             f"--update-order={plan.order}", f"--update-parallelism={plan.parallelism}",
-            f"--update-failure-action={plan.action}", f"--update-monitor={_monitor(plan)}",
-            f"--update-delay={plan.delay}",
+            f"--update-failure-action={plan.action}", f"--update-monitor={_monitor_milliseconds(plan)}ms",
+            f"--update-delay={plan.delay_seconds}s",
         )  # fmt: skip
         if not self.good:
             return (
@@ -365,6 +365,8 @@ class ServicePipeline(Pipeline):
             labels.append("--label-rm=swarmd.update.canary")
         if not any(flag.startswith("--promote-after") for flag in flags):
             labels.append("--label-rm=swarmd.update.promote-after")
+        if plan.client == "docker" and self._changes_only_settings(release):
+            flags = (*flags, "--force")
         constraint = (
             f"--constraint-{'add' if plan.fault is Fault.UNPLACEABLE else 'rm'}={IMPOSSIBLE}"
         )
@@ -377,6 +379,22 @@ class ServicePipeline(Pipeline):
             constraint,
             *flags,
             SERVICE,
+        )
+
+    def _changes_only_settings(self, release: Release) -> bool:
+        """Whether docker needs ``--force`` (docs/ci.md): its request would be that of an update without ``--image``."""
+        plan, spec = release.plan, self.swarm.get(f"/services/{SERVICE}")["Spec"]
+        template, update = spec["TaskTemplate"], spec["UpdateConfig"]
+        if template["ContainerSpec"]["Image"] != release.images[SERVICE]:
+            return False
+        is_constrained = bool(template.get("Placement", {}).get("Constraints"))
+        return (
+            spec["Labels"] != _labels(plan)
+            or is_constrained != (plan.fault is Fault.UNPLACEABLE)
+            or (update["Order"], update["Parallelism"], update["FailureAction"])
+            != (plan.order, plan.parallelism, plan.action)
+            or (update["Monitor"], update.get("Delay", 0))
+            != (_monitor_milliseconds(plan) * 10**6, plan.delay_seconds * 10**9)
         )
 
     @override
@@ -432,7 +450,7 @@ class StackPipeline(Pipeline):
                     "order": plan.order,
                     "parallelism": plan.parallelism,
                     "failure_action": plan.action,
-                    "monitor": _monitor(plan),
+                    "monitor": f"{_monitor_milliseconds(plan)}ms",
                 },
                 "rollback_config": {"order": "start-first", "parallelism": 2, "monitor": MONITOR},
             },

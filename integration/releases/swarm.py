@@ -47,7 +47,8 @@ class Command:
         )
         swarm.note(f"  {self.title}")
         self.process = subprocess.Popen(
-            [*program, "-H", host.socket, *words],
+            # A shell's background jobs ignore SIGINT.
+            ["env", "--default-signal=INT", *program, "-H", host.socket, *words],
             stdin=subprocess.DEVNULL, stdout=self._files[0], stderr=self._files[1],
             cwd=release.source, env=release.environment | {"DOCKER_CONFIG": str(host.logins)},
         )  # fmt: skip
