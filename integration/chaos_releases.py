@@ -6,11 +6,12 @@ that all the time, against the application's own answers. A step may leave a pau
 """
 
 import collections
+import contextlib
 import dataclasses
 import random
 import signal
 import time
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Any
 
 from integration.host import TODAY, Release
@@ -216,6 +217,18 @@ def race(run: Run, pipeline: Pipeline) -> None:
     pipeline.settle_released(*(winners or [pipeline.good]))
 
 
+def overtake(run: Run, client: Client) -> None:
+    """A deploy whose rollout is replaced halfway does not count as a success, although docker exits with 0."""
+    service = run.service
+    fixed: dict[str, Any] = {"reuses_tag": False, "order": "start-first"}
+    slow = service.build(run.plan(client=client, parallelism=1, delay_seconds=3600, **fixed))
+    fast = service.build(run.plan(**fixed))
+    overtaken = service.start(slow)
+    run.wait_for_first_replica(slow, overtaken)
+    service.deploy(fast)
+    assert not service.has_succeeded(slow, overtaken), "an overtaken deploy succeeded"
+
+
 def _assert_has_run(run: Run, pipeline: Pipeline, release: pipelines.Release) -> None:
     """The other pipeline may have begun to replace it already."""
     run.swarm.observer.replicas()
@@ -418,7 +431,12 @@ def prune(run: Run) -> None:
 
 
 def drain(run: Run) -> None:
-    """Drains a node that has replicas, makes it active again, and rebalances."""
+    _drain_node(run)
+    _settle_all(run)
+
+
+def _drain_node(run: Run) -> None:
+    """Drains a node that has replicas, and makes it active again."""
     swarm = run.swarm
     nodes = sorted({replica.node for replica in swarm.observer.replicas()})
     node = nodes[int(run.rng.random() * len(nodes))]
@@ -433,7 +451,6 @@ def drain(run: Run) -> None:
     else:
         swarm.start("docker", "node", "update", "--availability=drain", node).succeed()
         swarm.wait_for(f"the replicas to leave {node}", lambda: not left())
-    _settle_all(run)
     swarm.start("swarmctl", "node", "update", "--availability=active", node).succeed()
 
 
@@ -455,59 +472,101 @@ def rebalance(run: Run) -> None:
     assert max(nodes.values()) == 1, f"the rebalance succeeded, but the replicas are on {nodes}"
 
 
-def lose_leader(run: Run, pipeline: Pipeline, fault: str) -> None:
-    """The leader is lost during a rollout. The deploy through another manager still has the right result.
+def disturb_deploy(run: Run, disturbance: Callable[[Run], None]) -> None:
+    """A drain or a prune during a rollout changes neither its result nor how many replicas must serve."""
+    pipeline = run.pipeline()
+    run.repair(pipeline)
+    release = pipeline.build(run.plan(parallelism=1, client="swarmctl"))
+    command = pipeline.start(release)
+    run.wait_for_first_replica(release, command)
+    disturbance(run)
+    pipeline.finish(release, command)
+    _settle_all(run)
 
-    After a "kill" its swarmd restarts at once; after a "power cut" the host stays down until the deploy has ended.
-    """
+
+def crash_leader(run: Run, pipeline: Pipeline, **fixed: Any) -> None:
+    """The leader's swarmd is killed at any point of a deploy through another manager; the result is the same."""
     swarm, cluster = run.swarm, run.swarm.cluster
     leader = cluster.leader()
-    builder = swarm.manager(but=[leader] if fault == "power cut" else [])
-    release = pipeline.build(run.plan(client="swarmctl", builder=builder, order="start-first"))
+    fault = run.rng.choice((Fault.NONE, Fault.NONE, Fault.UNHEALTHY))
+    is_atomic = pipeline is run.stack and run.rng.random() < 0.5
+    plan = {"client": "swarmctl", "fault": fault, "is_atomic": is_atomic, **fixed}
+    release = pipeline.build(run.plan(**plan))
+    command = pipeline.start(release, node=swarm.manager(but=[leader]))
+    time.sleep(run.rng.random())  # the moment of the fault
+    swarm.note(f"  SIGKILL for swarmd on the leader, {leader}")
+    cluster.kill(leader)
+    cluster.start(leader)
+    pipeline.finish(release, command)
+    _wait_for_all_nodes(run)
+
+
+def cut_leader_power(run: Run, pipeline: Pipeline) -> None:
+    """The leader's host fails during a rollout, and stays down until the deploy has ended."""
+    swarm = run.swarm
+    leader = swarm.cluster.leader()
+    plan = run.plan(builder=swarm.manager(but=[leader]), order="start-first")
+    release = pipeline.build(plan)
     command = pipeline.start(release, node=swarm.manager(but=[leader]))
     run.wait_for_first_replica(release, command)
-    swarm.note(f"  {fault} of the leader, {leader}")
-    if fault == "power cut":
-        swarm.observer.has_lost_host = True
-        for service in PORTS:
-            # A replacement in progress may have started there, too.
-            here = sum(replica.node == leader for replica in swarm.observer.replicas(service))
-            spare = swarm.observer.expected[service].replicas_min - here - 1
-            run.service.expect(service, replicas_min=spare)
-        cluster.power_cut(leader)
-        _finish_despite_lost_tasks(run, pipeline, release, command)
-        cluster.start(leader)
-    else:
-        cluster.kill(leader)
-        cluster.start(leader)
-        pipeline.finish(release, command)
-    everyone = set(cluster.hosts)
-    swarm.wait_for("all nodes to be ready", lambda: _ready(swarm) == everyone)
+    with _powered_off(run, leader):
+        # A new task that was lost with its host may fail the rollout, and docker does not wait for a leader.
+        if pipeline.has_succeeded(release, command):
+            _assert_has_run(run, pipeline, release)
+            pipeline.settle_released(release.versions)
+        else:
+            swarm.wait_for(f"{leader} to be down", lambda: _state_of(swarm, leader) == "down")
+            pipeline.deploy(release)
+
+
+def lose_builder(run: Run) -> None:
+    """A tag whose only image is on a lost host never means the build before; a retry succeeds once the host is back."""
+    swarm, service = run.swarm, run.service
+    plan = Plan(reuses_tag=True, parallelism=0)
+    service.deploy(first := service.build(plan))
+    release = service.build(dataclasses.replace(plan, builder=swarm.manager(but=[first.builder])))
+    with _powered_off(run, release.builder):
+        swarm.wait_for("the host to be down", lambda: _state_of(swarm, release.builder) == "down")
+        hurried = dataclasses.replace(release, plan=dataclasses.replace(plan, is_stuck=True))
+        if service.has_succeeded(hurried, service.start(hurried)):
+            service.assert_running(release.versions)
+            service.settle_released(release.versions)
+    service.deploy(release)
+
+
+@contextlib.contextmanager
+def _powered_off(run: Run, node: str) -> Iterator[None]:
+    swarm, observer = run.swarm, run.swarm.observer
+    swarm.note(f"  power cut of {node}")
+    observer.has_lost_host = True
+    for pipeline in run.pipelines:
+        for service in pipeline.services:
+            here = sum(replica.node == node for replica in observer.replicas(service))
+            # A replacement may be starting there, too.
+            left = observer.expected[service].replicas_min - here - 1
+            pipeline.expect(service, replicas_min=left)
+    swarm.cluster.power_cut(node)
+    yield
+    swarm.cluster.start(node)
+    _wait_for_all_nodes(run)
+    swarm.cluster[swarm.manager()].wait_networks()
+    observer.has_lost_host = False
+
+
+def _state_of(swarm: Swarm, node: str) -> str:
+    return str(swarm.get(f"/nodes/{node}")["Status"]["State"])
+
+
+def _wait_for_all_nodes(run: Run) -> None:
+    def are_ready() -> bool:
+        return all(
+            node["Status"]["State"] == "ready"
+            and node.get("ManagerStatus", {}).get("Reachability", "reachable") == "reachable"
+            for node in run.swarm.get("/nodes")
+        )
+
+    run.swarm.wait_for("all nodes to be ready", are_ready)
     _settle_all(run)
-    if swarm.observer.has_lost_host:
-        cluster[swarm.manager()].wait_networks()
-        swarm.observer.has_lost_host = False
-
-
-def _finish_despite_lost_tasks(
-    run: Run, pipeline: Pipeline, release: pipelines.Release, command: Command
-) -> None:
-    """A new task that was lost with its host may fail the rollout, and the job is then retried."""
-    if not pipeline.has_succeeded(release, command):
-        run.swarm.note("  retrying")
-        pipeline.deploy(release)
-        return
-    _assert_has_run(run, pipeline, release)
-    pipeline.settle_released(release.versions)
-
-
-def _ready(swarm: Swarm) -> set[str]:
-    return {
-        node["Description"]["Hostname"]
-        for node in swarm.get("/nodes")
-        if node["Status"]["State"] == "ready"
-        and node.get("ManagerStatus", {}).get("Reachability", "reachable") == "reachable"
-    }
 
 
 def _permit_moves(run: Run) -> None:
@@ -536,6 +595,7 @@ STEPS: Mapping[str, tuple[int, Step]] = {
     "atomic deploy": (2, lambda run: run.deploy(run.stack, client="swarmctl", is_atomic=True)),
     "failed atomic deploy": (3, fail_atomically),
     "two pipelines at once": (6, lambda run: race(run, run.pipeline())),
+    "overtaken deploy": (2, lambda run: overtake(run, run.swarm.client())),
     "killed client": (2, kill_client),
     "interrupted client": (1, lambda run: interrupt_client(run, run.swarm.client())),
     "killed client and retry": (3, kill_client_and_retry),
@@ -553,8 +613,11 @@ STEPS: Mapping[str, tuple[int, Step]] = {
     "scale while paused": (2, lambda run: scale_while_paused(run, run.pipeline())),
     "prune": (5, prune),
     "drain": (4, drain),
+    "drain during a deploy": (2, lambda run: disturb_deploy(run, _drain_node)),
+    "prune during a deploy": (1, lambda run: disturb_deploy(run, prune)),
     "rebalance": (1, rebalance),
-    "leader crash": (2, lambda run: lose_leader(run, run.pipeline(), "kill")),
-    "leader power cut": (1, lambda run: lose_leader(run, run.pipeline(), "power cut")),
+    "leader crash": (3, lambda run: crash_leader(run, run.pipeline())),
+    "leader power cut": (1, lambda run: cut_leader_power(run, run.pipeline())),
+    "power cut of the builder": (1, lose_builder),
 }  # fmt: skip
 """The relative frequency and the function of each step."""

@@ -20,14 +20,15 @@ STEPS: dict[str, chaos.Step] = {
     "rollback after a prune": lambda run: chaos.roll_back_good_release(
         run, run.service, prunes=True
     ),
-    "two pipelines at once": lambda run: chaos.race(run, run.service),
+    "overtaken deploy": lambda run: chaos.overtake(run, "swarmctl"),
+    "overtaken deploy, by docker": lambda run: chaos.overtake(run, "docker"),
     "canary": lambda run: chaos.canary(run, "promote"),
     "retry after a fix": lambda run: chaos.retry_after_fix(
         run, run.stack, fault=Fault.CRASH, client="swarmctl", action="pause"
     ),
     "killed atomic deploy": lambda run: chaos.kill_atomic_deploy(run, Fault.UNPLACEABLE),
     "drain": chaos.drain,
-    "leader crash": lambda run: chaos.lose_leader(run, run.service, "kill"),
+    "leader crash": lambda run: chaos.crash_leader(run, run.service, fault=Fault.NONE),
 }
 
 

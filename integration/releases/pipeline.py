@@ -52,6 +52,8 @@ class Plan:
     """Whether the image goes through the registry."""
     changes_config: bool = False
     is_atomic: bool = False
+    is_stuck: bool = False
+    """Whether a release without a fault may make no progress, and so gets the short deadline."""
     builder: str = ""
     """The manager that builds it; random by default."""
 
@@ -329,7 +331,7 @@ def _update_state(service: Mapping[str, Any]) -> str:
 
 
 def _labels(plan: Plan) -> dict[str, str]:
-    is_stuck = plan.fault in (Fault.UNPLACEABLE, Fault.MISSING)
+    is_stuck = plan.is_stuck or plan.fault in (Fault.UNPLACEABLE, Fault.MISSING)
     return {"swarmd.update.deadline": SHORT_DEADLINE if is_stuck else DEADLINE}
 
 
