@@ -227,6 +227,7 @@ def overtake(run: Run, client: Client) -> None:
     run.wait_for_first_replica(slow, overtaken)
     service.deploy(fast)
     assert not service.has_succeeded(slow, overtaken), "an overtaken deploy succeeded"
+    assert overtaken.wait() == {"swarmctl": 1, "docker": 0}[client], "docs/ci.md gives another code"
 
 
 def _assert_has_run(run: Run, pipeline: Pipeline, release: pipelines.Release) -> None:
