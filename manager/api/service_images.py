@@ -19,6 +19,7 @@ from common.labels.table import PULL
 from common.model.service import PinnedImage, Service, ServiceSpec
 from common.model.task import with_registry_auth
 from common.registry_auth import AUTH_HEADER, decode_credentials
+from common.revisions import current_revision
 from manager.api.interfaces import LocalEngine, RunningManager
 from manager.images.tags import overrides_registry
 from manager.orchestrator.spec_changes import auth_of, image_of
@@ -143,6 +144,18 @@ def with_newest_tag(image: PinnedImage, spec: ServiceSpec, state: State) -> Pinn
     if tag is None or not overrides_registry(tag) or image.digest in ("", tag.digest):
         return image
     return PinnedImage(digest=tag.digest)
+
+
+def moved_tag_warnings(service: Service, state: State) -> list[str]:
+    """For an update that keeps the image: the docker CLI sends the same request with and without ``--image``."""
+    tag = state.image_tags.get(_tag_to_pin(service.spec, state) or "")
+    if tag is None or tag.is_released or current_revision(service).image.digest in ("", tag.digest):
+        return []
+    image, name = image_of(service.spec), service.spec.name
+    return [
+        f"{image} now refers to another image than the one that service {name} runs. An update of only replicas, "
+        f"labels, placement or update settings does not deploy it: run `service update --image {image} {name}`"
+    ]
 
 
 def _tag_to_pin(spec: ServiceSpec, state: State) -> str | None:

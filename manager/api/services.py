@@ -56,7 +56,12 @@ from manager.api.rollouts import (
     split_action,
 )
 from manager.api.service_checks import check_service
-from manager.api.service_images import ImagePinning, with_newest_tag, with_registry_facts
+from manager.api.service_images import (
+    ImagePinning,
+    moved_tag_warnings,
+    with_newest_tag,
+    with_registry_facts,
+)
 from manager.api.service_uses import USE_FILTERS, resolved_uses, uses
 from manager.api.stacks import release_id_of
 from manager.api.version_check import check_in_sequence, update_in_sequence
@@ -201,6 +206,8 @@ class Services:
         if transitions.resolves_image(before, spec, redeploys=redeploys):
             image, about_image = await self._images.for_update(spec, store.state, before)
             warnings += about_image
+        else:
+            warnings += moved_tag_warnings(before, store.state)
 
         def transition(state: State, service: Service) -> tuple[Service, list[str]]:
             tasks, now = state.tasks_of_service(service.id), self._clock.now()

@@ -181,8 +181,9 @@ class _Budget:
             self._in_flight += 1
             self._down += 1
             return
-        task, is_alone = trial.newest, trial.successor is None
-        reason = reason_of(task) if is_alone else reason_beside(task, trial.incumbent, self._view)
+        task, old, is_alone = trial.newest, trial.incumbent, trial.successor is None
+        self._down += not is_alone and old.replacement is not None and not is_running(old)
+        reason = reason_of(task) if is_alone else reason_beside(task, old, self._view)
         if reason is None or not self._is_in_flight(trial, reason):
             return
         if reason is UPDATE and self._view.is_dirty(task):
@@ -260,7 +261,7 @@ class _Budget:
         if is_running(old) and self._down >= self._limit:
             self.has_waiting = True
             return _NOTHING
-        self._down += 1
+        self._down += is_running(old)
         return Verdict(changes=stop((old,), view))
 
     # ------------------------------------------------------------------------- new replacements

@@ -316,6 +316,8 @@ def _within_revision(service: Service, spec: ServiceSpec) -> Service:
     """The service with a spec that needs no other tasks. An unfinished rollout is left as it is."""
     is_scaled = service.rollout.is_scaled or spec.mode != service.spec.mode
     has_changed = difference(service.spec, spec) is not Difference.NONE
+    if len(revisions_of(service)) == 1:  # later, a rollback must not stop at renewed credentials
+        has_changed |= auth_of(spec) != auth_of(service.spec)
     return replace(
         _with_spec(service, spec),
         revisions=amended(service, spec),

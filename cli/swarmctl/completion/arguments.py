@@ -42,7 +42,11 @@ _NAMING: Final[Mapping[str, Mapping[str, str]]] = {
         "swarm-image": "create",
         "": "ls",
     },
-    "stack": {"stack": "deploy history logs plan ps rollback services", "stack*": "rm", "": "config ls"},
+    "stack": {
+        "stack": "deploy history logs plan ps rollback services",
+        "stack*": "rm",
+        "": "config ls",
+    },
     "compose": {"": "build config down logs ps pull up"},
     "node": {"node": "update", "node*": "demote drain inspect promote ps rm", "": "ls"},
     "secret": {"secret*": "inspect rm", "": "create ls"},
