@@ -159,12 +159,18 @@ def upgraded(former: Release) -> Iterator[Upgraded]:
         )
 
 
+def without_revision(service):
+    """The leader records the outcome of a service's first revision, which is a write."""
+    return {k: v for k, v in service.items() if k not in ("SwarmdRollout", "Version", "UpdatedAt")}
+
+
 def test_everything_is_there_and_goes_on(upgraded: Upgraded) -> None:
     assert upgraded.failures == []
     assert images_of(upgraded.host) == upgraded.images
     assert {"hello:1", "hello:2", "app:1", "team/app:1", "made:1"} <= upgraded.images.keys()
     assert containers_of(upgraded.host) == upgraded.containers
-    assert upgraded.host.engine.get("/services") == upgraded.services
+    services = upgraded.host.engine.get("/services")
+    assert list(map(without_revision, services)) == list(map(without_revision, upgraded.services))
     assert upgraded.host.tasks("hello") == upgraded.tasks
 
 

@@ -152,10 +152,11 @@ def moved_tag_warnings(service: Service, state: State) -> list[str]:
     if tag is None or tag.is_released or current_revision(service).image.digest in ("", tag.digest):
         return []
     image, name = image_of(service.spec), service.spec.name
-    return [
+    warning = (
         f"{image} now refers to another image than the one that service {name} runs. An update of only replicas, "
         f"labels, placement or update settings does not deploy it: run `service update --image {image} {name}`"
-    ]
+    )
+    return [warning]
 
 
 def _tag_to_pin(spec: ServiceSpec, state: State) -> str | None:
