@@ -41,6 +41,7 @@ from common.model.service import (
 )
 from common.model.task import TaskState
 from common.random_names import unused_name
+from common.wording import and_more
 from manager.allocator.service_networks import lacks_virtual_ips
 from manager.api.filters import SERVICE_FILTERS, shows_service
 from manager.api.interfaces import LocalEngine, RunningManager, SwarmNode
@@ -67,7 +68,7 @@ from manager.api.stacks import release_id_of
 from manager.api.version_check import check_in_sequence, update_in_sequence
 from manager.orchestrator import transitions
 from manager.orchestrator.defaults import with_defaults
-from manager.orchestrator.tasks import is_allocated
+from manager.orchestrator.tasks import is_allocated, satisfies_placement
 from manager.stacks import releases
 from manager.store.changes import Change, Create, Delete
 from manager.store.state import State
@@ -300,8 +301,21 @@ async def until(
 async def _warnings(store: Store, service_id: str) -> Sequence[str]:
     """What the user should know about a service that was just created or updated."""
     service = store.state.services.get(service_id)
-    about_volumes = () if service is None else service_warnings(store.state, service)
-    return [*await _until_allocated(store, service_id), *about_volumes]
+    if service is None:
+        return ()
+    found = [*_without_nodes(store.state, service), *service_warnings(store.state, service)]
+    return [*await _until_allocated(store, service_id), *found]
+
+
+def _without_nodes(state: State, service: Service) -> Sequence[str]:
+    """Constraints stop the tasks of a global service at once, so a typo must not go unnoticed."""
+    if not isinstance(service.spec.mode, Global) or not state.tasks_of_service(service.id):
+        return ()
+    if any(satisfies_placement(service, node) for node in state.nodes.values()):
+        return ()
+    placement = service.spec.task_template.placement
+    constraints = and_more(placement.constraints if placement is not None else ())
+    return (f"no node satisfies {constraints}: all tasks of service {service.spec.name} stop",)
 
 
 async def _until_allocated(store: Store, service_id: str) -> Sequence[str]:

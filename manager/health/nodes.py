@@ -47,11 +47,11 @@ def upgrade_problems(
     outdated = next(iter(outdated_nodes([node], cluster, managers)), None)
     reasons = [f"others run {newest}"] if version != newest else []
     if outdated is not None and outdated.blocks:
-        reasons.append(f"upgrade this manager to enable the feature: {', '.join(outdated.blocks)}")
+        reasons.append(f"upgrade this manager to enable {_features(outdated.blocks)}")
     elif node.status.state is not NodeState.READY:
         return
     elif outdated is not None:
-        reasons.append(f"upgrade this node, which lacks the feature: {', '.join(outdated.missing)}")
+        reasons.append(f"upgrade this node, which lacks {_features(outdated.missing)}")
     if reasons:
         yield _problem(node, "outdated", f"version {version}", "; ".join(reasons))
 
@@ -87,3 +87,7 @@ def _problem(node: Node, kind: str, state: str, reason: str) -> Problem:
         state=state,
         reasons=(reason,) if reason else (),
     )
+
+
+def _features(names: tuple[str, ...]) -> str:
+    return f"the feature{'s' * (len(names) > 1)}: {', '.join(names)}"

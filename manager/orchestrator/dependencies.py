@@ -7,9 +7,9 @@ services that they depend on are started, healthy or completed. Tasks that run a
 from collections.abc import Callable, Collection, Iterable
 
 from common.depends_on import Condition, known_dependencies
-from common.model.service import Replicated, Service
+from common.model.service import Outcome, Replicated, Service
 from common.model.task import Task, TaskState
-from common.revisions import is_under_way
+from common.revisions import is_under_way, revisions_of
 from manager.orchestrator.tasks import is_dirty
 from manager.store.indexes import dependencies_of
 
@@ -23,14 +23,26 @@ _NOT_YET = {
 }
 
 
-def waits_for(service: Service, find: FindService, tasks_of: TasksOfService) -> str:
-    """Why new tasks of the service do not start yet, as a sentence for users; "" if they may."""
+def waits_for(
+    service: Service, find: FindService, tasks_of: TasksOfService, *, is_restart: bool = False
+) -> str:
+    """Why new tasks of the service do not start yet, as a sentence for users; "" if they may.
+
+    A task of a revision that already serves ``is_restart``: it waits neither for the update of a dependency, nor for
+    another run of one that has completed before.
+    """
     for dependency in known_dependencies(service.spec.labels):
         other = find(dependency.service)
         if other is None:
             if dependency.required:
                 return f"waiting for service {dependency.service}, which does not exist"
-        elif dependency.restart and is_under_way(other):
+        elif (
+            is_restart
+            and dependency.condition is Condition.COMPLETED
+            and _has_succeeded_before(other)
+        ):
+            continue
+        elif dependency.restart and is_under_way(other) and not is_restart:
             return f"waiting for the update of service {dependency.service}"
         elif not _is_met(dependency.condition, other, tasks_of(other.id)):
             return _NOT_YET[dependency.condition].format(dependency.service)
@@ -56,6 +68,10 @@ def circle(name: str, needed: Iterable[str], find: FindService) -> tuple[str, ..
             other = find(way[-1])
             ways += [(*way, one) for one in dependencies_of(other)] if other is not None else []
     return ()
+
+
+def _has_succeeded_before(service: Service) -> bool:
+    return any(one.outcome is Outcome.SUCCEEDED for one in revisions_of(service)[:-1])
 
 
 def _is_met(condition: Condition, service: Service, tasks: Collection[Task]) -> bool:

@@ -129,6 +129,11 @@ class _Rollout:
         watched = max(arrivals, default=-NEVER) + monitor_seconds(self._config)
         if watched > self._now:
             return Verdict(look_again_at=watched)
+        failures = [trial.failure for trial in self._trials if trial.failure is not None]
+        if failures and len(failures) == len(
+            arrivals
+        ):  # no failure ratio makes that a good revision
+            cause = cause or _cause(failures)
         return _stored(
             transitions.completed(self._service, self._now, cause, has_run=bool(arrivals))
         )
@@ -159,9 +164,7 @@ class _Rollout:
             failed, ratio = [*failed, *self._failed_canaries()], -1.0
         concerned = max(1, sum(trial.is_tried or trial.is_outdated for trial in self._trials))
         if failed and len(failed) / concerned > ratio:
-            task = max(failed, key=lambda task: (task.status.applied_at, task.id))
-            cause = f"due to failure or early termination of task {task.id}"
-            return f"{cause}: {task.status.err}" if task.status.err else cause
+            return _cause(failed)
         return next(filter(None, map(self._obstacle, self._coming)), "")
 
     def _failed_canaries(self) -> Iterable[Task]:
@@ -177,9 +180,11 @@ class _Rollout:
         if new is None or not needs_its_place(old, new):
             return ""
         if self._is_canary_phase:
-            return f"due to canary {new.id}, which cannot run beside the old task: {new.status.err}"
+            return f"because canary {new.id} cannot run beside the old task; use --canary 0: {new.status.err}"
         missing = current_revision(self._service).image.missing
-        return f"due to a missing image: {missing}" if missing and not was_assigned(new) else ""
+        return (
+            f"because the image is missing: {missing}" if missing and not was_assigned(new) else ""
+        )
 
     def _fail(self, cause: str) -> Verdict:
         service, view = self._service, self._view
@@ -215,7 +220,7 @@ class _Rollout:
         if not late:
             return due, ""
         why = stalls if late[0] is None else _why_late(late[0].newest, view)
-        return due, f"due to no progress for {view.deadline_seconds:g} seconds: {why}"
+        return due, f"because there was no progress for {view.deadline_seconds:g} seconds: {why}"
 
     def _is_blocked(self) -> bool:
         """Whether no slot that is still outdated can be updated."""
@@ -251,6 +256,13 @@ class _Rollout:
         if promote_at > now:
             return Verdict(look_again_at=promote_at)
         return _stored(transitions.promoted(service, now))
+
+
+def _cause(failed: Iterable[Task]) -> str:
+    """Docker's sentence about the latest failure, and its error."""
+    task = max(failed, key=lambda task: (task.status.applied_at, task.id))
+    cause = f"due to failure or early termination of task {task.id}"
+    return f"{cause}: {task.status.err}" if task.status.err else cause
 
 
 def _is_up(task: Task, view: ServiceView) -> bool:

@@ -145,7 +145,7 @@ def _must_bridge(slot: Slot, old: Task, successor: Task, view: ServiceView) -> b
         return False
     if is_of_failed_revision(old, service) or not view.can_run(old.spec):
         return False
-    is_waiting = awaits_promotion(service) or view.waits_for_update or not has_image(successor)
+    is_waiting = awaits_promotion(service) or bool(view.waits_for) or not has_image(successor)
     return is_waiting and should_restart(old, slot)
 
 

@@ -187,6 +187,8 @@ class ServiceView:
     """Why new tasks do not start yet (``dependencies``); "" if they may."""
     volumes: PlacedTasks | None = None
     """None if the service has claimed no volume."""
+    holds_restarts: bool = False
+    """Tasks of a revision that already serves have to wait, too."""
     waits_for_update: bool = False
     """What it waits for is the update of another service, which has its own deadline."""
     can_run: Callable[[TaskSpec], bool] = lambda _spec: True

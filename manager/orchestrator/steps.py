@@ -68,13 +68,10 @@ def clear_move(old: Task, successor: Task | None = None) -> tuple[Change, ...]:
 
 
 def may_run_at(task: Task, past: Iterable[Task], view: ServiceView, now: float) -> float:
-    """When a task may run; a service that waits for others is reconciled again once they are ready.
-
-    Only the rollout waits for the update of a dependency: a task that has failed meanwhile is restarted.
-    """
+    """When a task may run; a service that waits for others is reconciled again once they are ready."""
     revision = current_revision(view.service)
-    is_restart = task.revision != revision.number or revision.outcome is not Outcome.PENDING
-    if view.waits_for and not (view.waits_for_update and is_restart):
+    is_restart = task.revision != revision.number or revision.outcome is Outcome.SUCCEEDED
+    if view.holds_restarts if is_restart else view.waits_for:
         return NEVER
     return start_at(task, past, view.nodes, now)
 

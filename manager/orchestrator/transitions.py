@@ -170,8 +170,11 @@ def rolled_back(
 
 def _undoes_settings(service: Service) -> bool:
     """Whether a rollback would only undo a change of replicas, labels or update settings."""
-    is_failed = current_revision(service).outcome is Outcome.FAILED
-    return service.undo_spec is not None and not is_failed and not is_unfinished(service)
+    if service.undo_spec is None or is_unfinished(service):
+        return False
+    outcome = current_revision(service).outcome
+    is_only_choice = outcome is Outcome.PENDING and last_good_revision(service) is None
+    return outcome is Outcome.SUCCEEDED or is_only_choice
 
 
 def paused(service: Service) -> Service:
@@ -188,12 +191,14 @@ def paused(service: Service) -> Service:
 
 
 def resumed(service: Service, now: float) -> Service:
-    """Resumes a paused rollout; earlier failures no longer count. One that is in progress is left as it is.
+    """Resumes a paused rollout; earlier failures no longer count. Resuming it again changes nothing.
 
     Raises:
-        ConflictError: there is neither.
+        ConflictError: it has failed or was rolled back, or there was none.
     """
-    if is_under_way(service):
+    status = service.update_status
+    has_completed = status is not None and status.state is UpdateState.COMPLETED
+    if is_under_way(service) or (has_completed and _has_succeeded(service)):
         return service
     if not is_paused(service):
         raise ConflictError(f"service {service.spec.name} has no paused update")
@@ -321,9 +326,22 @@ def _within_revision(service: Service, spec: ServiceSpec) -> Service:
     return replace(
         _with_spec(service, spec),
         revisions=amended(service, spec),
-        rollout=replace(service.rollout, is_scaled=is_scaled),
+        rollout=replace(_with_canary_labels(service, spec), is_scaled=is_scaled),
         undo_spec=service.spec if has_changed else service.undo_spec,
         update_status=service.update_status if is_unfinished(service) else None,
+    )
+
+
+def _with_canary_labels(service: Service, spec: ServiceSpec) -> Rollout:
+    """Until the promotion, the canaries follow their labels: with 0 the rollout needs none."""
+    rollout, count = service.rollout, canary_count(spec.labels)
+    if not rollout.canaries or rollout.promoted_at:
+        return rollout
+    return replace(
+        rollout,
+        canaries=count,
+        promote_after_seconds=promote_after_seconds(spec.labels),
+        canaries_ready_at=rollout.canaries_ready_at if count == rollout.canaries else 0.0,
     )
 
 
@@ -368,7 +386,7 @@ def _rollback_status(now: float, message: str) -> UpdateStatus:
 
 
 def _reason(cause: str) -> str:
-    return cause.removeprefix("due to ")
+    return cause.removeprefix("due to ").removeprefix("because ")
 
 
 def _short(text: str) -> str:

@@ -31,13 +31,15 @@ class ServiceViews:
         """The view of a service with all of its tasks."""
         if self._leads_since is None:
             self._leads_since = now
-        reason = waits_for(service, state.service_named, state.tasks_of_service)
+        why = partial(waits_for, service, state.service_named, state.tasks_of_service)
+        reason = why()
         self.waiting.note(service.id, dependencies_of(service) if reason else ())
         return ServiceView(
             service=service,
             tasks=state.tasks_of_service(service.id),
             nodes=state.nodes,
             waits_for=reason,
+            holds_restarts=bool(reason and why(is_restart=True)),
             waits_for_update=bool(reason) and waits_for_update(service, state.service_named),
             volumes=placed_tasks(state, service),
             can_run=partial(can_run, state),

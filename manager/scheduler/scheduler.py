@@ -29,7 +29,7 @@ REFRESH_SECONDS = 5.0
 """The maximum age of an explanation while the cluster changes."""
 DETAILS_SECONDS = 60.0
 """The same for its details: each change of them is a write for each task that waits."""
-NEEDS_STOP = "; it needs the place of the task that it replaces"
+NEEDS_STOP = "; it fits once the old task has stopped"
 
 PENDING, COMPLETE = TaskState.PENDING, TaskState.COMPLETE
 

@@ -13,7 +13,7 @@ from common.model.cluster import DEFAULT_CERT_EXPIRY_SECONDS, Cluster, ClusterSp
 from common.model.container_spec import ContainerSpec, FileTarget, HealthConfig, SecretReference
 from common.model.node import Availability, Node, NodeSpec, Role, TlsInfo
 from common.model.policies import UpdateConfig
-from common.model.service import Global, Replicated, Service, ServiceSpec
+from common.model.service import Global, Replicated, Rollout, Service, ServiceSpec
 from common.model.task import Task, TaskSpec, TaskState, TaskStatus, with_registry_auth
 from tests.support.any_model import EARLIEST, LATEST, any_of
 
@@ -61,23 +61,42 @@ def without_kept_back(value: Any) -> Any:
                 number=0,
                 spec_version=0,
                 has_abandoned_volumes=False,
+                drained_at=0.0,
             )
         case Task():
             ports = value.status.port_status and replace(value.status.port_status, at_addresses=())
-            status = replace(value.status, places=(), port_status=ports)
+            status = replace(
+                value.status,
+                places=(),
+                port_status=ports,
+                start_period_seconds=0.0,
+                needs_predecessor_stopped=False,
+            )
             spec = with_registry_auth(value.spec, "")
             return replace(
                 value,
                 networks=(),
                 why_stopped="",
                 update_order=None,
+                revision=0,
+                image_digest="",
+                replacement=None,
+                progress_at=0.0,
+                move_to="",
                 status=status,
                 spec=spec,
                 waits_for_writers=False,
             )
         case Service():
             spec, previous = without_kept_back(value.spec), without_kept_back(value.previous_spec)
-            return replace(value, spec=spec, previous_spec=previous)
+            return replace(
+                value,
+                spec=spec,
+                previous_spec=previous,
+                revisions=(),
+                rollout=Rollout(),
+                undo_spec=None,
+            )
         case ServiceSpec():
             return replace(value, task_template=with_registry_auth(value.task_template, ""))
         case _:

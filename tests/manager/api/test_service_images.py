@@ -16,7 +16,6 @@ from common.protocol.image_messages import HeldImages
 from common.registry_auth import Credentials, encode_credentials
 from manager.api.events import events_of
 from manager.api.service_images import auth_of
-from manager.orchestrator import transitions
 from manager.store.changes import Update
 from manager.store.watch import Changed
 from tests.support.api_swarm import ApiSwarm, service_body, task_of
@@ -272,9 +271,7 @@ async def test_an_update_that_keeps_the_image_warns_of_a_tag_that_has_moved(
     pinning: ApiSwarm,
 ) -> None:
     await create(pinning)
-    pinned = transitions.pinned(pinning.service(), 1, PinnedImage(digest=DIGEST))
-    await pinning.store.propose([Update(object=pinned)])
-    await pinning.add(ImageTag(id=IMAGE, digest="sha256:" + "b" * 64, is_from_manager=True))
-    _, answer = await update(pinning, replicas=3)
+    await pinning.add(ImageTag(id=IMAGE, digest=OTHER_DIGEST, is_from_manager=True))
+    _, answer = await update(pinning, replicas=7)
     assert f"{IMAGE} now refers to another image" in answer["Warnings"][0]
     assert pinning.service().revisions[-1].image.digest == DIGEST

@@ -49,7 +49,7 @@ CASES: dict[str, tuple[Service | None, list[Task], int, set[str]]] = {
         UPDATED,
         [ended(0), ended(1), *(ended(n, UPDATED) for n in (2, 3, 4)), wanted(of=UPDATED)],
         1,
-        {"t0", "t1"},
+        {"t0", "t1", "t4"},
     ),
     "what still runs stays, however old": (
         WEB,
