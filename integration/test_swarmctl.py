@@ -55,7 +55,7 @@ def test_a_program_that_ends_badly_fails(shared_host: Host) -> None:
 
 def test_a_rolled_back_and_a_paused_update_fail_with_the_reason(web: Host) -> None:
     for action, says in (
-        ("rollback", "service rolled back to revision 1: revision 2 failed: "),
+        ("rollback", "service rolled back: from revision 2 to revision 1: "),
         ("pause", "service update paused: "),
     ):
         words = ("--image", "nowhere:1", *NOT_PULLED, "--update-failure-action", action, "web")

@@ -146,8 +146,8 @@ def why_replaced(history: Sequence[Mapping[str, Any]], submitted: int) -> str:
     if successor["Restores"] and successor["Revision"] == submitted + 1:
         target = f"revision {successor['Restores']}"
         if is_failed:
-            return f"service rolled back to {target}: revision {submitted} failed{cause}"
-        return f"service rolled back to {target} by another client before revision {submitted} converged"
+            return f"service rolled back: from revision {submitted} to {target}{cause}"
+        return f"service rolled back: from revision {submitted} to {target} by another client, before it converged"
     newer = f"revision {successor['Revision']}"
     newer += f" ({successor['Message']})" if successor["Message"] else ""
     if is_failed:

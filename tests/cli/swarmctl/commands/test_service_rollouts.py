@@ -154,7 +154,7 @@ def test_a_rollback_is_awaited_and_shows_the_failed_revisions_log(
     code, _, err = run(*DEPLOY, "web")
     assert (code, swarm.clock) == (1, [9])
     assert err.splitlines() == [
-        "Error: service rolled back to revision 1: revision 2 failed: exit 3",
+        "Error: service rolled back: from revision 2 to revision 1: exit 3",
         "  | starting",
         "  | no database",
     ]
@@ -326,7 +326,7 @@ def test_other_update_settings_retry_a_failed_revision_and_are_judged_by_it(
     swarm.at(0, service(2, "updating"), task(1, 1))
     swarm.at(9, service(3, "rollback_completed", Restores=1), task(1, 3))
     code, _, err = run("service", "update", "-q", "--update-failure-action", "rollback", "web")
-    assert (code, err) == (1, "Error: service rolled back to revision 1: revision 2 failed\n")
+    assert (code, err) == (1, "Error: service rolled back: from revision 2 to revision 1\n")
 
 
 def test_the_same_image_on_a_paused_service_is_judged_by_its_revision(

@@ -252,11 +252,11 @@ def revision(number: int, outcome: str = "pending", restores: int = 0) -> dict[s
 
 
 REPLACED = {
-    "service rolled back to revision 1: revision 2 failed: exit 1": [
+    "service rolled back: from revision 2 to revision 1: exit 1": [
         revision(2, "failed"),
         revision(3, restores=1),
     ],
-    "service rolled back to revision 1 by another client before revision 2 converged": [
+    "service rolled back: from revision 2 to revision 1 by another client, before it converged": [
         revision(2, "superseded"),
         revision(3, restores=1),
     ],
