@@ -80,10 +80,11 @@ def look_at(
         since: When the release started; a task from before that has failed and was replaced does not count.
     """
     services = client.get("/services", **in_stack(stack))
-    tasks, outdated, nodes = _tasks(client, stack, "true"), {}, set()
+    tasks, outdated, known_nodes = _tasks(client, stack, "true"), {}, []
     if any(map(_is_global, services)):
-        nodes = {node["ID"] for node in client.get("/nodes") if node["Status"]["State"] == "ready"}
+        known_nodes = client.get("/nodes")
         outdated = _tasks(client, stack, "false") if any(submitted.values()) else {}
+    nodes = {node["ID"] for node in known_nodes if node["Status"]["State"] == "ready"}
     seen = {}
     for service in services:
         name, own = service["Spec"]["Name"], tasks.get(service["ID"], [])
@@ -95,6 +96,7 @@ def look_at(
             covered,
             submitted=submitted.get(name, 0),
             outdated=outdated.get(service["ID"], []),
+            known_nodes=known_nodes,
         )
         seen[name] = Seen(service, look, own)
     return seen

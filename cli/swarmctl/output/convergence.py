@@ -73,7 +73,7 @@ class Look:
         return ", ".join((self.troubles or self.states)[:_STATES_MAX]) or "it has no task"
 
 
-def judge(
+def judge(  # noqa: PLR0913 - options with defaults
     service: Mapping[str, Any],
     tasks: Sequence[Task],
     nodes: int,
@@ -81,6 +81,7 @@ def judge(
     rollback_asked: bool = False,
     submitted: int = 0,
     outdated: Sequence[Task] = (),
+    known_nodes: Sequence[Mapping[str, Any]] = (),
 ) -> Look:
     """Judges a service by its tasks of the current version (``_up-to-date``).
 
@@ -91,6 +92,7 @@ def judge(
         rollback_asked: Whether ending rolled back is what the user wanted; only used without ``submitted``.
         submitted: The ``SwarmdRevision`` of the response to the write; 0 if the manager sent none.
         outdated: The other tasks (``_up-to-date=false``). They are not needed while an update is in progress.
+        known_nodes: As ``GET /nodes`` gives them, to name the nodes of such tasks.
     """
     tasks = [task for task in tasks if not _failed_before(task, submitted)]
     slots = _Slots(tasks)
@@ -98,7 +100,7 @@ def judge(
     is_done = look.running >= look.wanted and sum(map(runs, tasks)) <= look.wanted
     if submitted:
         look = _of_revision(look, service, submitted, slots, is_done=is_done)
-        look = _with_outdated(look, service, outdated)
+        look = _with_outdated(look, service, outdated, known_nodes)
     else:
         update = service.get("UpdateStatus") or {}
         verdict, reason = _verdict(update, slots, is_done=is_done, rollback_asked=rollback_asked)
@@ -209,14 +211,24 @@ def _of_revision(
     return replace(look, verdict=verdict, reason=reason or look.reason)
 
 
-def _with_outdated(look: Look, service: Mapping[str, Any], outdated: Sequence[Task]) -> Look:
+def _with_outdated(
+    look: Look,
+    service: Mapping[str, Any],
+    outdated: Sequence[Task],
+    known_nodes: Sequence[Mapping[str, Any]],
+) -> Look:
     """No success while a task of an earlier revision is meant to keep running, as on a paused node."""
     left = sorted(filter(runs, outdated), key=_slot_key)
     if not left or look.is_under_way or look.verdict in (Verdict.FAILED, Verdict.STUCK):
         return look
     if (service.get("SwarmdRollout") or {}).get("Outcome") != "succeeded":
         return replace(look, verdict=Verdict.WAITING)
-    nodes = and_more(sorted({str(task.get("NodeID", ""))[:_SHORT_ID] for task in left}))
+    names = {
+        node["ID"]: node["Spec"].get("Name") or node.get("Description", {}).get("Hostname")
+        for node in known_nodes
+    }
+    node_ids = {str(task.get("NodeID", "")) for task in left}
+    nodes = and_more(sorted(names.get(one) or one[:_SHORT_ID] for one in node_ids))
     reason = (
         f"the update skipped {len(left)} task{'s' * (len(left) > 1)} of an earlier revision on node {nodes}: "
         "tasks are not replaced on a paused node (see `swarmctl node ls`)"

@@ -127,6 +127,17 @@ def able_nodes(client: Client) -> set[str]:
     }
 
 
+def _covered(nodes: Sequence[dict[str, Any]], tasks: Sequence[Task]) -> int:
+    """How many of the nodes a global service covers."""
+    able = {
+        node["ID"]
+        for node in nodes
+        if node["Status"]["State"] == "ready" and node["Spec"]["Availability"] != "drain"
+    }
+    used = {task.get("NodeID") for task in tasks if task["Status"]["State"] != "shutdown"}
+    return len(used & able) or len(able)
+
+
 class Patience:
     """How long what looks at one service show must last until it is its outcome."""
 
@@ -255,17 +266,19 @@ class _Wait:
         outdated: list[Task] = []
         if submission.any_revision or (submission.revision > 1 and not is_updating):
             outdated = self._listed(**{"_up-to-date": ["false"]})
+        nodes = self._client.get("/nodes") if "Global" in service["Spec"]["Mode"] else []
         if submission.any_revision:
             self._tasks = [*tasks, *self._still_relevant(outdated)]
-            return judge_replicas(service, self._tasks, self._nodes(self._tasks))
+            return judge_replicas(service, self._tasks, _covered(nodes, self._tasks))
         self._tasks = tasks
         return judge(
             service if self._goal.is_changed else without_past_update(service),
             tasks,
-            self._nodes(tasks),
+            _covered(nodes, tasks),
             rollback_asked=self._goal.rollback_asked,
             submitted=submission.revision,
             outdated=outdated,
+            known_nodes=nodes,
         )
 
     def _listed(self, **filters: Sequence[str]) -> list[Task]:
@@ -292,18 +305,6 @@ class _Wait:
             or task["Status"]["State"] == "complete"
             or (has_failed(task) and task["CreatedAt"] >= written)
         ]
-
-    def _nodes(self, tasks: Sequence[Task]) -> int:
-        """How many nodes a global service covers."""
-        if "Global" not in self._service["Spec"]["Mode"]:
-            return 0
-        able = {
-            node["ID"]
-            for node in self._client.get("/nodes")
-            if node["Status"]["State"] == "ready" and node["Spec"]["Availability"] != "drain"
-        }
-        used = {task.get("NodeID") for task in tasks if task["Status"]["State"] != "shutdown"}
-        return len(used & able) or len(able)
 
     def _at_canaries(self, look: Look) -> _Result | None:
         """Ends the wait at canaries that the command asked for; else says once what it waits for."""

@@ -178,9 +178,12 @@ def test_a_task_that_the_update_skipped_fails_it(api: UnixApi, swarm: Timeline, 
     found["Spec"]["Mode"] = {"Global": {}}
     swarm.at(0, found, task(0, 2), task(0, 1) | {"NodeID": "n2"})
     ready = {"Status": {"State": "ready"}, "Spec": {"Availability": "active"}}
-    api.answer("GET /nodes", [{"ID": "n1"} | ready, {"ID": "n2"} | ready])
+    api.answer(
+        "GET /nodes",
+        [{"ID": "n1"} | ready, {"ID": "n2", "Description": {"Hostname": "w2"}} | ready],
+    )
     code, _, err = run(*DEPLOY, "web")
-    assert (code, "skipped 1 task of an earlier revision on node n2" in err) == (1, True)
+    assert (code, "skipped 1 task of an earlier revision on node w2" in err) == (1, True)
 
 
 def test_failures_from_before_the_write_do_not_count(swarm: Timeline, run: Run) -> None:
