@@ -9,6 +9,7 @@ from cli.swarmctl.client import ApiError, Client, LostConnectionError
 from cli.swarmctl.flags.flag_tables import Spec
 from common.errors import InvalidInputError
 from common.image_reference import parse_reference
+from common.labels.table import PULL
 
 REGISTRY_SECONDS_MAX: Final = 60.0
 """Timeout of the registry lookup; after it the service is created without a digest."""
@@ -28,28 +29,44 @@ def with_tag(image: str) -> str:
         return image
 
 
-def pin(client: Client, spec: Spec) -> None:
+def pin(client: Client, spec: Spec) -> "RegistryError | None":
     """Adds the image's digest to a spec, and its platforms to the placement.
 
-    If the registry does not answer, it prints a warning, and each node resolves the tag itself.
+    If the lookup fails, the spec keeps its tag, and the error is returned for ``warn_if_unpinned``.
     """
     task = spec["TaskTemplate"]
     try:
         image = parse_reference(task["ContainerSpec"]["Image"]).familiar
     except InvalidInputError:
-        return  # swarmd refuses it
+        return None  # swarmd refuses it
     try:
         found = registry_facts(client, image)
     except RegistryError as error:
-        click.echo(str(error), err=True)
-        return
+        return error
     task["ContainerSpec"]["Image"] = found.image
     if found.platforms:
         task["Placement"] = {**(task.get("Placement") or {}), "Platforms": [*found.platforms]}
+    return None
+
+
+def warn_if_unpinned(error: "RegistryError | None", spec: Spec, revision: int) -> None:
+    """Prints Docker's warning after a write, unless the manager has resolved the tag and sent its own warning."""
+    if error is None:
+        return
+    if not revision or PULL.name in (spec.get("Labels") or {}):
+        click.echo(error.docker_warning, err=True)
+    elif "@" in error.image:  # the manager does not look up a digest
+        click.echo(f"WARNING: {error}", err=True)
 
 
 class RegistryError(Exception):
-    """No registry tells of an image; the text is docker's warning."""
+    """The lookup of an image has failed. The text equals the manager's warning for the same cause."""
+
+    def __init__(self, image: str, reason: str) -> None:
+        super().__init__(f"image {image} could not be resolved: {reason}")
+        self.image = image
+        self.docker_warning = f"{_NOT_ACCESSED.format(image)}({reason})\n"
+        """True only if the manager does not pin the image."""
 
 
 class RegistryFacts(NamedTuple):
@@ -73,7 +90,7 @@ def registry_facts(client: Client, image: str) -> RegistryFacts:
         digest = given.digest or (found.get("Descriptor") or {}).get("digest", "")
         pinned = parse_reference(f"{image.partition('@')[0]}@{digest}")
     except (ApiError, LostConnectionError, InvalidInputError) as error:
-        raise RegistryError(f"{_NOT_ACCESSED.format(image)}({error})\n") from None
+        raise RegistryError(image, str(error)) from None
     for warning in found.get("SwarmdWarnings") or ():
         click.echo(f"WARNING: {warning}", err=True)
     return RegistryFacts(pinned.familiar, tuple(map(_platform, found.get("Platforms") or [])))

@@ -25,7 +25,7 @@ from cli.swarmctl.flags.service_files import with_ids
 from cli.swarmctl.flags.service_flags import with_network_ids
 from cli.swarmctl.output.service_text import pretty_service
 from cli.swarmctl.output.table import each, exit_on_failure, inspect_each
-from cli.swarmctl.service_images import pin, with_tag
+from cli.swarmctl.service_images import RegistryError, pin, warn_if_unpinned, with_tag
 from cli.swarmctl.service_writes import Waiting, Written, create_service, update_service
 from common.image_reference import parse_reference
 from common.labels.table import CANARY, UPDATE_ACTION
@@ -123,17 +123,15 @@ def _registry_flags(options: dict[str, Any]) -> _RegistryFlags:
     return _RegistryFlags(options.pop("with_registry_auth"), not options.pop("no_resolve_image"))
 
 
-def _with_registry(spec: Spec, asked: _RegistryFlags) -> Client:
-    """Pins the image of a spec; returns the client to send it with, which carries registry credentials if requested."""
+def _with_registry(spec: Spec, asked: _RegistryFlags) -> tuple[Client, RegistryError | None]:
+    """Pins the image of a spec; returns a client with the requested credentials, and the lookup's error."""
     client = current_client()
     if asked.authorized:
         from cli.swarmctl.credentials.store import authorized  # noqa: PLC0415 - rarely needed
 
         image = parse_reference(spec["TaskTemplate"]["ContainerSpec"]["Image"])
         client = authorized(client, image.domain)
-    if asked.pinned:
-        pin(client, spec)
-    return client
+    return client, pin(client, spec) if asked.pinned else None
 
 
 @_with_flags(creating=True)
@@ -163,8 +161,9 @@ def create(
     given["env"] = (*variables, *given.get("env", ()))
     tagged = with_tag(image)
     spec = _with_ids(_spec(lambda: service_flags.created(name or "", tagged, args, given)))
-    client = _with_registry(spec, asked)
+    client, unpinned = _with_registry(spec, asked)
     written = create_service(client, spec)
+    warn_if_unpinned(unpinned, spec, written.revision)
     click.echo(written.service_id)
     replicas = given.get("replicas") if "Replicated" in spec["Mode"] else None
     Waiting(detach, quiet, wait_seconds).wait(written, written.service_id, replicas=replicas)
@@ -224,15 +223,22 @@ def _action_label(given: dict[str, Any]) -> str:
 def _update(
     service: str, given: dict[str, Any], asked: _RegistryFlags, *, skips_unchanged: bool
 ) -> Written:
+    spec: Spec = {}
+    unpinned: RegistryError | None = None
+
     def prepare(present: Spec) -> tuple[Client, Spec]:
+        nonlocal spec, unpinned
         spec = _with_ids(_spec(lambda: service_flags.updated(present, given)))
         registry = asked if "image" in given else asked._replace(pinned=False)
-        return _with_registry(spec, registry), spec
+        client, unpinned = _with_registry(spec, registry)
+        return client, spec
 
     parameters = {} if asked.authorized else {"registryAuthFrom": "spec"}
     if "image" in given or not given:
         parameters["redeploy"] = "1"
-    return update_service(service, prepare, parameters, skips_unchanged=skips_unchanged)
+    written = update_service(service, prepare, parameters, skips_unchanged=skips_unchanged)
+    warn_if_unpinned(unpinned, spec, written.revision)
+    return written
 
 
 @command.command()

@@ -47,7 +47,10 @@ class Applied(NamedTuple):
 class Cluster:
     """One swarm, as a stack sees it."""
 
-    def __init__(self, client: Client, *, sends_credentials: bool = False) -> None:
+    def __init__(
+        self, client: Client, *, sends_credentials: bool = False, has_revisions: bool = False
+    ) -> None:
+        self._has_revisions = has_revisions
         self._client, self._sends_credentials = client, sends_credentials
         self._writer, self._is_in_release = client, False
         self._answers: dict[str, RegistryFacts | RegistryError] = {}
@@ -198,8 +201,10 @@ class Cluster:
         with ThreadPoolExecutor(REGISTRY_CALLS_MAX) as pool:
             answers = dict(zip(names, pool.map(ask, names), strict=True))
         for answer in answers.values():
-            if isinstance(answer, RegistryError):
-                click.echo(str(answer), err=True)
+            if isinstance(answer, RegistryError) and self._has_revisions:
+                self._warn_once(str(answer))
+            elif isinstance(answer, RegistryError):
+                click.echo(answer.docker_warning, err=True)
         self._answers |= answers
 
     def _for_image(self, image: str) -> Client:
@@ -282,7 +287,8 @@ class Cluster:
             asked |= {"redeploy": "1"} if self._is_in_release else {}
             answer = client.post(f"/services/{step.found['ID']}/update", spec, **asked)
         answer = answer or {}
-        return Applied(answer.get("Warnings") or (), answer.get("SwarmdRevision", 0))
+        warnings = [one for one in answer.get("Warnings") or () if one not in self._warnings]
+        return Applied(warnings, answer.get("SwarmdRevision", 0))
 
     def _named(self, nouns: str, names: Sequence[str]) -> list[dict[str, Any]]:
         found: list[dict[str, Any]] = self._client.get(f"/{nouns}", **query((), names=names))

@@ -71,8 +71,10 @@ class Planner:
     def __init__(self, client: Client, project: Project, options: Options) -> None:
         self._client, self.options = client, options
         self.failover = Failover(Stopwatch())
-        self.cluster = Cluster(client, sends_credentials=options.sends_credentials)
         self.has_releases = stack_record(client, project.name, self.failover) is not None
+        self.cluster = Cluster(
+            client, sends_credentials=options.sends_credentials, has_revisions=self.has_releases
+        )
         if not self.has_releases and (options.is_atomic or options.message):
             raise unsupported("--atomic" if options.is_atomic else "--message")
         self._built: dict[str, str] = {}

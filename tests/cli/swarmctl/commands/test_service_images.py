@@ -137,3 +137,28 @@ def test_credentials_that_cannot_be_had_are_an_error(
     code, _, err = run("service", "create", "-d", "--with-registry-auth", APP)
     assert (code, "docker-credential-nowhere is not installed" in err) == (1, True)
     assert api.requests == []
+
+
+@pytest.mark.parametrize("words", ["create -d {}", "update -d --image {} web"])
+def test_a_manager_with_revisions_gives_the_only_warning(
+    api: UnixApi, run: Run, words: str
+) -> None:
+    api.answer(f"GET /distribution/{APP}:2/json", Answer(status=404, body={"message": "not found"}))
+    answer = {"ID": "new", "SwarmdRevision": 2, "Warnings": ["it is missing"]}
+    api.answer("POST /services/create", answer)
+    api.answer("POST /services/s1/update", answer)
+    assert run("service", *words.format(f"{APP}:2").split())[2] == "WARNING: it is missing\n"
+
+
+@pytest.mark.parametrize(
+    ("words", "warning"),
+    [
+        (f"--label swarmd.pull=always {APP}:2", "independently"),
+        (f"{APP}:2@{OLD}", "could not be resolved"),
+    ],
+)
+def test_the_client_warns_about_an_image_that_the_manager_does_not_look_up(
+    api: UnixApi, run: Run, words: str, warning: str
+) -> None:
+    api.answer("POST /services/create", {"ID": "new", "SwarmdRevision": 1})
+    assert warning in run("service", "create", "-d", *words.split())[2]
