@@ -270,6 +270,7 @@ class WorkerNode:
         self._make_directories()
         self._engine_id = self._load_engine_id()
         self._images.find_needed, self._images.share_tags = self._needed_images, self._share_tags
+        self._images.warn_of_tags = self._tag_warning
         async with contextlib.AsyncExitStack() as stack:
             stack.callback(self._netfilter.close)
             stack.callback(self._network.close)
@@ -445,6 +446,9 @@ class WorkerNode:
     async def _share_tags(self, names: Sequence[str]) -> None:
         if self._is_in_swarm():
             await self.image_requests.share_tags(names)
+
+    def _tag_warning(self, names: Sequence[str]) -> str:
+        return self._tags.warning(names) if self._is_in_swarm() else ""
 
     async def _needed_images(self, images: Sequence[Image]) -> Collection[str]:
         if not self._is_in_swarm():

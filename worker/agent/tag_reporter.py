@@ -1,7 +1,7 @@
 """Reports the tags that were set or removed on this node to the leader, which stores them for the whole swarm."""
 
 import logging
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Sequence
 from itertools import islice
 from typing import Final, Never, Protocol
 
@@ -52,8 +52,13 @@ class TagReporter:
     @property
     def fault(self) -> str:
         """A warning if tags wait for a manager although their clients have returned; "" otherwise."""
-        names = [name for name, one in self._index.pending_tags.items() if one.digest]
-        if not names or self._waiters or not self.is_supported:
+        return "" if self._waiters else self.warning(self._index.pending_tags)
+
+    def warning(self, tags: Iterable[str]) -> str:
+        """A warning if some of these tags were set here and are not stored yet; "" otherwise."""
+        pending = self._index.pending_tags
+        names = [name for name in tags if name in pending and pending[name].digest]
+        if not names or not self.is_supported:
             return ""
         more = f" and {len(names) - 1} more" if len(names) > 1 else ""
         return (

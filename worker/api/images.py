@@ -80,7 +80,9 @@ class Images:
             return _messages(failure(error))
         named = [f"Loaded image: {name.familiar}" for image in loaded for name in image.names]
         unnamed = [f"Loaded image ID: {image.id}" for image in loaded if not image.names]
-        return _messages(*({"stream": f"{text}\n"} for text in (*named, *unnamed)))
+        names = [name for image in loaded for name in image.names]
+        warnings = [f"WARNING: {text}" for text in self._images.tag_warnings(names)]
+        return _messages(*({"stream": f"{text}\n"} for text in (*warnings, *named, *unnamed)))
 
     async def save(self, request: web.Request) -> web.StreamResponse:
         """``GET /images/{name}/get`` and ``GET /images/get``: images as an archive."""
@@ -104,6 +106,8 @@ class Images:
         if name is None:
             raise InvalidInputError("invalid reference format")
         await self._images.tag(request.match_info["name"], name)
+        if warnings := self._images.tag_warnings([name]):
+            return json_response({"SwarmdWarnings": warnings}, status=201)
         return web.Response(status=201)
 
     async def remove(self, request: web.Request) -> web.Response:

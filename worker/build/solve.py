@@ -420,6 +420,8 @@ class Build:
         images, cache = self.machinery.images, self.machinery.cache
         is_new, before = not images.has(digest_of(config)), cache.now()
         manifest = await images.add_built(config, blobs, self.options.names)
+        for warning in images.tag_warnings(self.options.names):
+            self.progress.warned(warning)
         await in_build_thread(lambda _: cache.save(before if is_new else None))
         return BuiltImage(
             id=digest_of(config),

@@ -160,6 +160,8 @@ class ImageStore:
         """Called after each change of the index."""
         self.share_tags: Callable[[Sequence[str]], Awaitable[None]] = _share_no_tags
         """Waits until the swarm has stored the changes of these tags; called before a client gets its answer."""
+        self.warn_of_tags: Callable[[Sequence[str]], str] = lambda _: ""
+        """The warning if the swarm has not stored some of these tags."""
         self.find_needed: Callable[[Sequence[Image]], Awaitable[Collection[str]]] = _need_none
         """The ids of those images that services need: a prune leaves them."""
 
@@ -668,6 +670,11 @@ class ImageStore:
 
     async def _share(self, names: Iterable[Reference]) -> None:
         await self.share_tags([name.key for name in names])
+
+    def tag_warnings(self, names: Iterable[Reference]) -> list[str]:
+        """For the client that has just set these tags: a warning if the wait for the swarm was given up."""
+        warning = self.warn_of_tags([name.key for name in names])
+        return [warning] if warning else []
 
     async def forget_pending(self, stored: PendingTags) -> None:
         """The managers have stored these changes of tags.

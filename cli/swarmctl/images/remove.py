@@ -20,7 +20,9 @@ def tag(source: str, target: str) -> None:
     if name.digest:
         raise click.ClickException("refusing to create a tag with a digest reference")
     name = name.tagged()
-    current_client().post(f"/images/{source}/tag", None, repo=name.name, tag=name.tag)
+    answer = current_client().post(f"/images/{source}/tag", None, repo=name.name, tag=name.tag)
+    for warning in (answer or {}).get("SwarmdWarnings") or ():
+        click.echo(f"WARNING: {warning}", err=True)
 
 
 @click.command("rm", cls=NodeCommand)

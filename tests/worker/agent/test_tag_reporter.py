@@ -88,7 +88,7 @@ async def test_a_load_returns_once_its_tag_is_stored(node: Node) -> None:
         assert not loading.done()
         assert await node.store_tags(manager) == (TagChange(name=NAME, digest=image.manifest),)
         await loading
-    assert (node.store.pending_tags, node.tags.fault) == ({}, "")
+    assert (node.store.pending_tags, node.tags.fault, node.tags.warning([NAME])) == ({}, "", "")
 
 
 async def test_a_tag_that_was_set_without_a_leader_is_reported_with_its_age_after_a_restart(
@@ -96,6 +96,7 @@ async def test_a_tag_that_was_set_without_a_leader_is_reported_with_its_age_afte
 ) -> None:
     digest = await node.load()
     assert NAME in node.tags.fault
+    assert (node.tags.warning([NAME]), node.tags.warning([f"{NAME}0"])) == (node.tags.fault, "")
     node.clock.skip(60)
     restarted = Node(tmp_path, node.clock)
     await restarted.store.open()

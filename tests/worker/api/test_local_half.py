@@ -40,6 +40,18 @@ async def test_load_says_what_it_loaded_and_the_list_shows_it(node: Node) -> Non
     assert listed[0]["Size"] == len("hello")
 
 
+async def test_load_and_tag_warn_of_tags_that_the_swarm_has_not_stored(node: Node) -> None:
+    node.images.warn_of_tags = lambda names: f"{names[0]} is not stored"
+    _, text = await node.send("POST", "/images/load", docker_archive([LAYER], tags=["a:1"]))
+    assert [json.loads(line)["stream"] for line in text.splitlines()] == [
+        "WARNING: docker.io/library/a:1 is not stored\n",
+        "Loaded image: a:1\n",
+    ]
+    status, text = await node.send("POST", "/images/a:1/tag", repo="a", tag="2")
+    warnings = {"SwarmdWarnings": ["docker.io/library/a:2 is not stored"]}
+    assert (status, json.loads(text)) == (201, warnings)
+
+
 async def test_load_tells_of_a_bad_archive_within_its_answer(node: Node) -> None:
     status, text = await node.send("POST", "/images/load", b"garbage")
 

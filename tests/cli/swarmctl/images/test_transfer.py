@@ -170,6 +170,13 @@ def test_tags(api: UnixApi, run: Run) -> None:
     assert api.sent("POST /images/web:1/tag").query == {"repo": "docker.io/library/web", "tag": "2"}
 
 
+def test_tag_prints_the_warning_of_the_node(api: UnixApi, run: Run) -> None:
+    api.answer(
+        "POST /images/web:1/tag", Answer(status=201, body={"SwarmdWarnings": ["not stored"]})
+    )
+    assert run("tag", "web:1", "web:2") == (0, "", "WARNING: not stored\n")
+
+
 def test_saves_into_a_file_whole_or_not_at_all(api: UnixApi, run: Run, tmp_path: Path) -> None:
     path = tmp_path / "images.tar"
     api.answer("GET /images/get", Answer(chunks=[b"one", b"two"]))
