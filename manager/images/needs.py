@@ -22,6 +22,7 @@ from common.revisions import (
 from manager.images.catalog import digests_of
 from manager.orchestrator.slots import is_wanted
 from manager.orchestrator.spec_changes import image_of
+from manager.stacks.history import history_of, last_good, numbered, previous_good, saved_spec
 from manager.store.state import State
 
 SERVICES_PER_TURN: Final = 500
@@ -69,6 +70,9 @@ async def needs_of(state: State, cached: CachedDigest) -> Needs:
             _add_next_builds(needs, state, service, newest)
         if number % SERVICES_PER_TURN == 0:
             await asyncio.sleep(0)
+    for name in [*state.stacks]:
+        _add_releases(needs, state, name)
+        await asyncio.sleep(0)
     return needs
 
 
@@ -116,6 +120,20 @@ def _add_revision(needs: Needs, service: Service, revision: Revision, cached: Ca
         digest = cached(service.id, revision.version)
     if name is not None and digest:
         needs.add(name, digest, template.placement or _ANYWHERE)
+
+
+def _add_releases(needs: Needs, state: State, stack: str) -> None:
+    """A stack rollback may create a removed service again, or go back further than the last good revision."""
+    history = history_of(state, stack)
+    if not history:
+        return
+    targets = last_good(history), previous_good(history), numbered(history, history[-1].previous)
+    for release in {one.id: one for one in targets if one is not None}.values():
+        for member in release.members:
+            spec = saved_spec(state, member)
+            name = _parsed(image_of(spec)) if spec else None
+            if spec and name and (digest := name.digest or member.image.digest):
+                needs.add(name, digest, spec.task_template.placement or _ANYWHERE)
 
 
 def _add_next_builds(

@@ -7,6 +7,7 @@ from dataclasses import replace
 from common.features import ROLLOUTS
 from common.model.cluster import Cluster
 from common.model.service import Outcome, PinnedImage, Revision, Service
+from common.model.stack import Member, Release, Stack
 from common.model.task import TaskState
 from common.oci import digest_of
 from common.protocol.image_messages import (
@@ -284,6 +285,35 @@ def test_a_prune_leaves_the_current_the_last_good_and_running_revisions() -> Non
         assert await needed(swarm, *untagged) == (V2.id, V4.id)
         await swarm.leader.propose([Create(object=replace(task(of=app), spec_version=3))])
         assert await needed(swarm, *untagged) == (V2.id, V3.id, V4.id)
+
+    Swarm().run(test)
+
+
+def test_a_prune_leaves_the_images_that_a_stack_rollback_needs() -> None:
+    async def test(swarm: Swarm) -> None:
+        spec = service(0, image="app:1").spec
+        releases = [
+            Release(
+                id=f"r{number}",
+                stack="shop",
+                number=number,
+                outcome=Outcome.SUCCEEDED,
+                members=(
+                    Member(
+                        name="app",
+                        service_id="removed",
+                        revision=number,
+                        spec=spec,
+                        image=PinnedImage(digest=image.manifest),
+                    ),
+                ),
+            )
+            for number, image in enumerate((V1, V2, V3), 1)
+        ]
+        stack = Stack(id="shop", release_ids=tuple(one.id for one in releases))
+        await swarm.leader.propose([Create(object=one) for one in (stack, *releases)])
+        untagged = [replace(image, names=()) for image in (V1, V2, V3, V4)]
+        assert await needed(swarm, *untagged) == (V2.id, V3.id)
 
     Swarm().run(test)
 
