@@ -529,6 +529,13 @@ def test_an_action_waits_for_the_revision_of_its_response(
     assert api.sent(route).query == ({"to": "1"} if "--to" in words else {})
 
 
+def test_a_restart_that_is_refused_is_not_repeated(api: UnixApi, run: Run) -> None:
+    refusal = "the update of service web is paused"
+    api.answer("POST /swarmd/services/s1/restart", Answer(status=409, body={"message": refusal}))
+    code, out, err = run("service", "restart", "web")
+    assert (code, out, refusal in err, posts(api)) == (1, "", True, 1)
+
+
 def test_pause_waits_for_the_replica_that_was_being_replaced(
     api: UnixApi, swarm: Timeline, run: Run
 ) -> None:
