@@ -388,6 +388,12 @@ RUN cat /g/code
     assert list((node.root / "images" / "tmp").iterdir()) == []
 
 
+async def test_warns_of_a_tag_that_the_swarm_has_not_stored(node: BuildNode) -> None:
+    node.images.warn_of_tags = lambda names: f"{names[0]} is not stored"
+    _, seen = await node.build("FROM box:1\n", name="app:1")
+    assert seen.warnings == ["docker.io/library/app:1 is not stored"]
+
+
 async def test_takes_steps_from_an_image_that_is_named_as_cache(node: BuildNode) -> None:
     text = "FROM box:1\nWORKDIR /w\nRUN echo one > one\nRUN echo two > two\n"
     _built, _ = await node.build(text, name="cache:1")
