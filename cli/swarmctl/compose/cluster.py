@@ -287,8 +287,17 @@ class Cluster:
             asked |= {"redeploy": "1"} if self._is_in_release else {}
             answer = client.post(f"/services/{step.found['ID']}/update", spec, **asked)
         answer = answer or {}
-        warnings = [one for one in answer.get("Warnings") or () if one not in self._warnings]
+        warnings = [
+            *filter(
+                None, (self._without_repetition(step, one) for one in answer.get("Warnings") or ())
+            )
+        ]
         return Applied(warnings, answer.get("SwarmdRevision", 0))
+
+    def _without_repetition(self, step: Step, warning: str) -> str:
+        """A manager's warning without its first line, if the client's own lookup has printed that."""
+        first, _, rest = warning.partition("\n")
+        return (rest and f"service {step.name}: {rest}") if first in self._warnings else warning
 
     def _named(self, nouns: str, names: Sequence[str]) -> list[dict[str, Any]]:
         found: list[dict[str, Any]] = self._client.get(f"/{nouns}", **query((), names=names))

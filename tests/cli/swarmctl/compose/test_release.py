@@ -191,3 +191,14 @@ def test_the_history_shows_outcome_revisions_and_reason(api, run):
     row = " ".join(run("stack", "history", "shop")[1].splitlines()[1].split())
     assert row.startswith("2 * ")
     assert row.endswith(" ago failed web=1 v2: service shop_web: exit 1")
+
+
+def test_an_image_that_cannot_be_resolved_is_reported_once(api, shop):
+    warning = "image registry.test/web:1 could not be resolved: not found"
+    api.answer("GET /distribution/registry.test/web:1/json", error(404, "not found"))
+    api.answer(UPDATE, {"SwarmdRevision": 1, "Warnings": [warning]})
+    assert shop.deploy("-q", resolve="always") == (0, "", f"WARNING: {warning}\n")
+    api.answer(READ, STARTED, release("succeeded"))
+    api.answer(UPDATE, {"SwarmdRevision": 1, "Warnings": [f"{warning}\nUsing a cached image"]})
+    lines = shop.deploy("-q", resolve="always")[2].splitlines()
+    assert lines == [f"WARNING: {warning}", "WARNING: service shop_web: Using a cached image"]
