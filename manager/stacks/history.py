@@ -49,8 +49,8 @@ def last_good(history: History) -> Release | None:
 
 
 def previous_good(history: History) -> Release | None:
-    """The good release before the last one, skipping those that changed nothing."""
-    good = [one for one in history if is_good(one)]
+    """The good release before the last one, skipping those that changed nothing or have no services."""
+    good = [one for one in history if is_good(one) and one.members]
     if not good:
         return None
     return next((one for one in reversed(good) if not is_same(one.members, good[-1].members)), None)
@@ -145,13 +145,17 @@ def rollback_target(name: str, history: History, services: Collection[Service], 
     Raises:
         InvalidInputError: there is none.
     """
-    good = ", ".join(str(one.number) for one in history if is_good(one))
+    good = ", ".join(str(one.number) for one in history if is_good(one) and one.members)
     hint = f"`--to` takes one of its good releases: {good}" if good else None
     if to:
         found = numbered(history, to)
         if found is None or not is_good(found):
             why = f"has no release {to}" if found is None else f"did not succeed in release {to}"
             raise InvalidInputError(f"stack {name} {why}", hint=hint)
+        if not found.members:
+            raise InvalidInputError(
+                f"stack {name} has no services in release {to}", hint="use `stack rm` to remove it"
+            )
         return found
     latest, target = history[-1], last_good(history)
     if not is_good(latest):
@@ -164,6 +168,6 @@ def rollback_target(name: str, history: History, services: Collection[Service], 
                 f"stack {name} was already rolled back to release {changed.previous}", hint=hint
             )
         target = previous_good(history)
-    if target is None:
+    if target is None or not target.members:
         raise InvalidInputError(f"stack {name} has no earlier release that succeeded")
     return target

@@ -224,6 +224,19 @@ async def test_a_first_atomic_release_that_fails_leaves_nothing():
         assert (dict(shop.world.state.stacks), dict(shop.world.state.releases)) == ({}, {})
 
 
+async def test_a_rollback_does_not_return_to_the_removal_of_a_first_release():
+    async with new_shop() as shop:
+        await shop.deploy(spec("a", "crash:1"), atomic=True, seconds=50)
+        await shop.write("", spec("a", "v1"))
+        await shop.advance(30)
+        assert shop.outcomes() == [FAILED, OK]
+        with pytest.raises(InvalidInputError, match="no earlier release that succeeded"):
+            await shop.roll_back()
+        with pytest.raises(InvalidInputError, match="has no services in release 2"):
+            await shop.roll_back(to=2)
+        assert shop.running() == {"a": ["v1"] * 2}
+
+
 async def test_what_other_clients_have_deployed_becomes_the_baseline():
     async with new_shop() as shop:
         await shop.write("", spec("a", "v1"))
