@@ -154,7 +154,7 @@ def test_a_rollback_is_awaited_and_shows_the_failed_revisions_log(
     code, _, err = run(*DEPLOY, "web")
     assert (code, swarm.clock) == (1, [9])
     assert err.splitlines() == [
-        "Error: service rolled back to revision 1: revision 2 failed: exit 3",
+        "Error: service rolled back: from revision 2 to revision 1: exit 3",
         "  | starting",
         "  | no database",
     ]
@@ -178,9 +178,12 @@ def test_a_task_that_the_update_skipped_fails_it(api: UnixApi, swarm: Timeline, 
     found["Spec"]["Mode"] = {"Global": {}}
     swarm.at(0, found, task(0, 2), task(0, 1) | {"NodeID": "n2"})
     ready = {"Status": {"State": "ready"}, "Spec": {"Availability": "active"}}
-    api.answer("GET /nodes", [{"ID": "n1"} | ready, {"ID": "n2"} | ready])
+    api.answer(
+        "GET /nodes",
+        [{"ID": "n1"} | ready, {"ID": "n2", "Description": {"Hostname": "w2"}} | ready],
+    )
     code, _, err = run(*DEPLOY, "web")
-    assert (code, "skipped 1 task of an earlier revision on node n2" in err) == (1, True)
+    assert (code, "skipped 1 task of an earlier revision on node w2" in err) == (1, True)
 
 
 def test_failures_from_before_the_write_do_not_count(swarm: Timeline, run: Run) -> None:
@@ -326,7 +329,7 @@ def test_other_update_settings_retry_a_failed_revision_and_are_judged_by_it(
     swarm.at(0, service(2, "updating"), task(1, 1))
     swarm.at(9, service(3, "rollback_completed", Restores=1), task(1, 3))
     code, _, err = run("service", "update", "-q", "--update-failure-action", "rollback", "web")
-    assert (code, err) == (1, "Error: service rolled back to revision 1: revision 2 failed\n")
+    assert (code, err) == (1, "Error: service rolled back: from revision 2 to revision 1\n")
 
 
 def test_the_same_image_on_a_paused_service_is_judged_by_its_revision(
@@ -524,6 +527,13 @@ def test_an_action_waits_for_the_revision_of_its_response(
     assert run("service", *words.split(), "-q", "web") == (0, "web\n", "WARNING: careful\n")
     assert swarm.clock == [9]
     assert api.sent(route).query == ({"to": "1"} if "--to" in words else {})
+
+
+def test_a_restart_that_is_refused_is_not_repeated(api: UnixApi, run: Run) -> None:
+    refusal = "the update of service web is paused"
+    api.answer("POST /swarmd/services/s1/restart", Answer(status=409, body={"message": refusal}))
+    code, out, err = run("service", "restart", "web")
+    assert (code, out, refusal in err, posts(api)) == (1, "", True, 1)
 
 
 def test_pause_waits_for_the_replica_that_was_being_replaced(
