@@ -610,7 +610,7 @@ STEPS: Mapping[str, tuple[int, Step]] = {
     "bad canary": (1, bad_canary),
     "pause and resume": (1, pause_and_resume),
     "restart": (1, restart),
-    "scale": (8, lambda run: scale(run, run.pipeline())),
+    "scale": (6, lambda run: scale(run, run.pipeline())),
     "scale while paused": (2, lambda run: scale_while_paused(run, run.pipeline())),
     "prune": (5, prune),
     "drain": (4, drain),

@@ -166,8 +166,13 @@ class Pipeline(abc.ABC):
         if command.client == "docker":
             if plan.action == "pause":
                 assert command.wait() != 0, "docker exited with 0 although the update was paused"
-            reason = r"update paused|roll(ed|ing)? ?back"
-            assert re.search(reason, command.output), f"docker gave no reason:\n{command.output}"
+                assert "update paused" in command.stderr, command.stderr
+            # docker prints nothing about a rollback that starts and ends between two of its requests.
+            history = self.swarm.get(f"/swarmd/services/{release.victim}/revisions")
+            reason = next(one["Reason"] for one in reversed(history) if not one["Restores"])
+            assert re.search(REASONS[plan.fault], reason), (
+                f"the history gives the reason {reason!r}"
+            )
             return
         assert re.search(REASONS[plan.fault], command.stderr), (
             f"the error does not say that the release is {plan.fault}:\n{command.stderr}"
