@@ -102,11 +102,29 @@ def test_a_build_is_deployed_although_the_registry_has_its_tag(api, shop, monkey
     assert f"service shop_web keeps its image registry.test/web:1@{DIGEST}" in err
 
 
+def test_a_warning_about_the_origin_of_an_image_is_printed_once(api, shop):
+    found = {"Descriptor": {"digest": OTHER}, "SwarmdWarnings": ["the build was not pushed"]}
+    api.answer("GET /distribution/registry.test/web:1/json", found)
+    assert shop.deploy("-q", resolve="always") == (0, "", "WARNING: the build was not pushed\n")
+
+
 def test_a_leader_change_is_survived_while_writing_and_waiting(api, shop):
     no_leader = error(503, "The swarm does not have a leader.")
     api.answer(UPDATE, no_leader, error(500, "update out of sequence"), {"SwarmdRevision": 1})
     api.answer(READ, STARTED, no_leader, release("succeeded"))
     assert shop.deploy()[0] == 0
+
+
+def test_failures_from_before_the_release_do_not_fail_it(api, shop):
+    tasks = [
+        {"ID": str(day), "ServiceID": "s1", "Slot": 1, "CreatedAt": f"2025-01-0{day}T00:00:00Z"}
+        | {"DesiredState": "running", "Status": {"State": "failed" if day < 4 else "preparing"}}
+        for day in range(1, 5)
+    ]
+    api.answer("GET /tasks", tasks)
+    api.answer(READ, STARTED, release(), release("succeeded"))
+    code, out, _ = shop.deploy()
+    assert (code, "failed" in out) == (0, False)
 
 
 ENDS = {
