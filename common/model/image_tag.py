@@ -20,3 +20,5 @@ class ImageTag(Stored):
     """By the leader's clock. It only orders tags that nodes report late."""
     is_released: bool = False
     """It was pushed, pulled or removed on that node since: its registry comes first again."""
+    ignored_node_id: str = ""
+    """A worker that has set it to another image since, which does not replace a manager's. Deploys warn of it."""

@@ -16,6 +16,7 @@ from common.features import ROLLOUTS, is_enabled
 from common.image_lookup import ImageLookup, unresolved_warning
 from common.image_reference import is_image_reference, parse_reference
 from common.labels.table import PULL
+from common.model.image_tag import ImageTag
 from common.model.service import PinnedImage, Service, ServiceSpec
 from common.model.task import with_registry_auth
 from common.registry_auth import AUTH_HEADER, decode_credentials
@@ -94,7 +95,7 @@ class ImagePinning:
             until, warning = self._unresolved.get(key, (0.0, ""))
             if warning and self._clock.monotonic() < until:
                 return PinnedImage(), [warning]
-        elif overrides_registry(tag) and known and known.is_settled and tag.digest in known.catalog:
+        elif _is_undisputed(tag) and known and known.is_settled and tag.digest in known.catalog:
             return PinnedImage(digest=tag.digest, platforms=known.catalog.platforms(tag.digest)), []
         found = await self._look_up_briefly(*key)
         if found.digest or found.is_missing or not found.warning:
@@ -157,6 +158,10 @@ def moved_tag_warnings(service: Service, state: State) -> list[str]:
         f"labels, placement or update settings does not deploy it: run `service update --image {image} {name}`"
     )
     return [warning]
+
+
+def _is_undisputed(tag: ImageTag) -> bool:
+    return overrides_registry(tag) and not tag.ignored_node_id
 
 
 def _tag_to_pin(spec: ServiceSpec, state: State) -> str | None:

@@ -27,6 +27,7 @@ from manager.images.needs import deployed_digests
 from manager.images.pins import LatePins
 from manager.images.pulls import Pulls
 from manager.images.resolver import ImageResolver, Resolved, cache_warning
+from manager.images.tags import overrides_registry
 from manager.images.take_over import TakeOver
 
 LOOK_AGAIN_SECONDS: Final = 0.2
@@ -160,6 +161,8 @@ class ImageFinder:
         """An image of the swarm whose registry is unreachable. A worker's does not replace one from that registry."""
         state = self._store.state
         tag = state.image_tags.get(str(name))
+        if tag is not None and overrides_registry(tag):
+            return built  # no registry was asked: the warning is about something else
         if tag is None or not tag.is_from_manager:
             for digest in deployed_digests(state, name):
                 if any(is_in_registry(name, held) for held in self._catalog.images_with(digest)):

@@ -257,7 +257,13 @@ class ImageResolver:
                 hint="start that node, or build or load the image again",
             )
         is_local = not tag.is_released or not any(is_in_registry(name, held) for held in copies)
-        resolved = Resolved(name=name.with_digest(tag.digest), is_local=is_local)
+        worker, warning = self._nodes().get(tag.ignored_node_id), ""
+        if worker is not None:
+            warning = (
+                f"image {name.familiar} was tagged on worker {node_name(worker)}, which does not replace a manager's"
+                f" tag: the earlier image from {self._origin(tag)} is used. Build on a manager, or use a new tag"
+            )
+        resolved = Resolved(name=name.with_digest(tag.digest), is_local=is_local, warning=warning)
         _remember(self._local, str(resolved.name), is_local)
         return resolved
 

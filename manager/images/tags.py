@@ -77,8 +77,13 @@ def _changed(before: ImageTag | None, node: Node, change: TagChange, now: float)
         is_from_manager=node.spec.role is Role.MANAGER,
         set_at=now - age,
         is_released=change.is_pushed,
+        ignored_node_id="",
     )
-    return after if before is None or _replaces(after, before, is_late=age > 0.0) else before
+    if before is None or _replaces(after, before, is_late=age > 0.0):
+        return after
+    is_newer = after.digest != before.digest and (not age or after.set_at > before.set_at)
+    is_noted = is_newer and not after.is_from_manager and not before.ignored_node_id
+    return replace(before, ignored_node_id=node.id) if is_noted else before
 
 
 def _replaces(after: ImageTag, before: ImageTag, *, is_late: bool) -> bool:

@@ -241,7 +241,7 @@ def _fail(client: Client, release: Release, message: str, waiting: Waiting) -> N
     rollback = release.rollback()
     if rollback is None:
         raise click.ClickException(message)
-    target = f"release {state['Previous']}" if state["Previous"] else "its state without services"
+    target = f"release {state['Previous']}" if state["Previous"] else "an empty stack"
     if not waiting.waits:
         raise click.ClickException(f"{message}\nThe stack is returning to {target}.")
     screen = Screen(is_quiet=waiting.is_quiet)

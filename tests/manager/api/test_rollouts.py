@@ -351,12 +351,12 @@ async def test_without_the_feature_updates_and_rollbacks_return_no_revision(
 async def test_constraints_that_stop_a_global_service_everywhere_give_a_warning(
     swarm: ApiSwarm,
 ) -> None:
-    body = service_body() | {"Mode": {"Global": {}}}
+    body = service_body("agent", Mode={"Global": {}})
     await swarm.call("POST", "/services/create", json=body)
-    await swarm.add(task_of(swarm.service(), 0))
+    await swarm.add(task_of(swarm.service("agent"), 0))
     body["TaskTemplate"]["Placement"] = {"Constraints": ["node.labels.typo==1"]}
-    path = f"/services/web/update?version={swarm.service().version}"
+    path = f"/services/agent/update?version={swarm.service('agent').version}"
     _, answer = await swarm.call("POST", path, json=body)
     assert answer["Warnings"] == [
-        "no node satisfies node.labels.typo==1: all tasks of service web stop"
+        "no node satisfies node.labels.typo==1: all tasks of service agent stop"
     ]

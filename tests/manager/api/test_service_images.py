@@ -272,6 +272,6 @@ async def test_an_update_that_keeps_the_image_warns_of_a_tag_that_has_moved(
 ) -> None:
     await create(pinning)
     await pinning.add(ImageTag(id=IMAGE, digest=OTHER_DIGEST, is_from_manager=True))
-    _, answer = await update(pinning, replicas=7)
+    _, answer = await update(pinning, Labels={"sha": "abc"})
     assert f"{IMAGE} now refers to another image" in answer["Warnings"][0]
     assert pinning.service().revisions[-1].image.digest == DIGEST

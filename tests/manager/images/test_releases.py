@@ -144,6 +144,19 @@ def test_the_newest_build_of_workers_counts_until_the_registry_has_the_tag() -> 
     Swarm().run(test)
 
 
+def test_a_workers_build_that_does_not_replace_a_managers_tag_is_reported() -> None:
+    async def test(swarm: Swarm) -> None:
+        await swarm.build("m1", V1)
+        await swarm.build("w1", V2)
+        found = await swarm.find()
+        assert found.digest == V1.manifest
+        assert "tagged on worker w1, which does not replace a manager's tag" in found.warning
+        await swarm.build("m1", V2)
+        assert (await swarm.find()).warning == ""
+
+    Swarm().run(test)
+
+
 def test_a_worker_does_not_replace_a_deployed_image_while_its_registry_is_away() -> None:
     async def test(swarm: Swarm) -> None:
         swarm.leader.is_registry_away = True

@@ -46,7 +46,7 @@ CASES = {
 @pytest.mark.parametrize(("before", "node", "change", "digest"), CASES.values(), ids=CASES)
 def test_what_a_tag_means(before: ImageTag, node: str, change: TagChange, digest: str) -> None:
     writes = tag_writes({NAME: before}, node_of(node), [change], NOW)
-    assert [write.object.digest for write in writes] == ([NEW] if digest == NEW else [])
+    assert (writes[0].object if writes else before).digest == digest
 
 
 def test_only_the_node_that_set_a_tag_releases_it() -> None:
