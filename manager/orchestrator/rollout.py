@@ -149,7 +149,8 @@ class _Rollout:
             and not _is_up(trial.newest, view)
             and not view.is_dirty(trial.newest)
         ]
-        if not any(map(is_running, view.tasks)) or not any(map(_is_unplaced, coming)):
+        is_serving = any(is_running(task) and is_wanted(task) for task in view.tasks)
+        if not is_serving or not any(map(_is_unplaced, coming)):
             return coming
         keeps_all = displaced(self._trials, view) == 0
         return [one for one in coming if not _is_unplaced(one) or (one.had_node and not keeps_all)]

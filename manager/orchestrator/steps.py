@@ -110,7 +110,7 @@ def stop_and_fill(  # noqa: PLR0913 - one of the two keywords
         task = _restart(slot, restarts, view, now, new_id)
     else:
         task = _new(slot, view, now, new_id)
-        if was_assigned(updates):
+        if was_assigned(updates) or updates.replacement is not None:  # the slot has had a node
             replacement = Replacement(task_id=updates.id, reason=UPDATE, started_at=now)
             task = replace(task, replacement=replacement)
     created = _created(task, slot, view, now)

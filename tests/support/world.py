@@ -14,8 +14,9 @@ from common.labels.values import parse_action
 from common.model.cluster import Cluster
 from common.model.container_spec import ContainerSpec
 from common.model.node import Availability, Node, NodeState
-from common.model.service import PinnedImage, Service, ServiceSpec
+from common.model.service import Outcome, PinnedImage, Replicated, Service, ServiceSpec
 from common.model.task import Task, TaskState, TaskStatus
+from common.revisions import current_revision, is_under_way, is_unfinished
 from manager.api.rollouts import acted, changes_of
 from manager.control.loop import run_loop
 from manager.control.registry import run_loops
@@ -184,7 +185,7 @@ async def world(
 
 
 async def watch_for_steps_back(store: Store) -> None:
-    """Fails as soon as a task goes back in state, or moves to another node."""
+    """Fails as soon as a task goes back in state, or moves to another node, or an update completes untested."""
     async with store.watch() as watch:
         async for committed in watch:
             for change in committed.changed:
@@ -193,8 +194,19 @@ async def watch_for_steps_back(store: Store) -> None:
                         assert new.status.state >= old.status.state
                         assert new.desired_state >= old.desired_state
                         assert old.node_id in ("", new.node_id)
+                    case Service() as before, Service() as service:
+                        _check_completion(store.state, before, service)
                     case _:
                         pass
+
+
+def _check_completion(state: State, old: Service, new: Service) -> None:
+    """Docker's clients take ``completed`` for success, so it needs a task that has run, or none that is to."""
+    is_news = is_under_way(old) and not is_unfinished(new) and new.update_status is not None
+    if is_news and isinstance(new.spec.mode, Replicated) and new.spec.mode.replicas:
+        tasks = state.tasks_of_service(new.id)
+        is_awaited = any(task.desired_state <= S.RUNNING for task in tasks)
+        assert current_revision(new).outcome is not Outcome.PENDING or not is_awaited, new.id
 
 
 Behaviour = Callable[[Task, float], tuple[TaskState | None, float | None]]
