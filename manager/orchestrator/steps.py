@@ -21,6 +21,7 @@ from manager.orchestrator.restart import start_at
 from manager.orchestrator.slots import (
     ServiceView,
     Slot,
+    ended_by_itself,
     has_ended,
     is_running,
     is_unschedulable,
@@ -144,7 +145,8 @@ def _unfinished(last: Task, view: ServiceView, now: float) -> Replacement | None
     """The replacement that the next task continues, so that the slot counts against the budget."""
     replacement = last.replacement
     if replacement is not None and replacement.reason is UPDATE:
-        if not has_image(last) and not view.is_dirty(last):
+        has_arrived = last.running_at or (has_image(last) and ended_by_itself(last))
+        if not has_arrived and not view.is_dirty(last):
             return replacement
     elif replacement is not None and not last.running_at:
         return replacement
