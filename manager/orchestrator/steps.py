@@ -86,8 +86,10 @@ def has_exclusive_data(task: Task, view: ServiceView) -> bool:
 
 
 def start_task(slot: Slot, view: ServiceView, now: float, new_id: NewId) -> Verdict:
-    """Creates the task of an empty slot."""
-    return _created(_restart(slot, slot.last_tried, view, now, new_id), slot, view, now)
+    """Creates the task of an empty slot. An outdated last task is no model for it: it may have stopped long ago."""
+    last = slot.last_tried
+    last = None if last is None or view.is_dirty(last) else last
+    return _created(_restart(slot, last, view, now, new_id), slot, view, now)
 
 
 def stop_and_fill(  # noqa: PLR0913 - one of the two keywords
