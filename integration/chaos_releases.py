@@ -214,7 +214,9 @@ def race(run: Run, pipeline: Pipeline) -> None:
             _assert_has_run(run, pipeline, release)
             winners.append(release.versions)
     assert winners or is_one_bad, "both deploys of good releases failed"
-    pipeline.settle_released(*(winners or [pipeline.good]))
+    # The good release may have succeeded before the bad one came, although its client saw only the rollback.
+    sound = [one.versions for one in releases if one.plan.fault is Fault.NONE]
+    pipeline.settle_released(*(winners or [pipeline.good, *sound]))
 
 
 def overtake(run: Run, client: Client) -> None:
