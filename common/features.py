@@ -12,10 +12,12 @@ VOLUMES: Final = "volumes"
 """Managers read volume copies and moves in the log; agents report, protect and transfer volumes."""
 ROLLOUTS: Final = "rollouts"
 """Managers keep revisions of services, releases of stacks and tags; agents run the digest of a task's revision."""
+JOBS: Final = "jobs"
+"""Managers run jobs, migrations, schedules and one-off commands; agents count the slots of a job from 0."""
 
-SUPPORTED: Final = (VOLUMES, ROLLOUTS)
+SUPPORTED: Final = (VOLUMES, ROLLOUTS, JOBS)
 """The features of this release."""
-_FEATURES_BY_VERSION: Final = {"0.2.0": (VOLUMES, ROLLOUTS)}
+_FEATURES_BY_VERSION: Final = {"0.2.0": (VOLUMES, ROLLOUTS, JOBS)}
 
 
 def reported_features(node: Node) -> tuple[str, ...]:

@@ -12,7 +12,7 @@ from typing import Final
 from common.errors import InvalidInputError
 from common.model.container_spec import ContainerSpec, Driver, Mount, VolumeOptions
 from common.model.node import NodeDescription
-from common.model.task import Task, task_name
+from common.model.task import Task, slot_name, task_name
 
 EXPANDED_CHARS_MAX: Final = 64 * 1024
 """Characters that one expanded value may have."""
@@ -49,7 +49,7 @@ def facts_of(task: Task, node_id: str, description: NodeDescription) -> Facts:
         platform_architecture=description.platform.architecture,
         task_id=task.id,
         task_name=task_name(task),
-        task_slot=str(task.slot or task.node_id),
+        task_slot=slot_name(task),
     )
 
 

@@ -185,6 +185,62 @@ DRAIN_DEADLINE: Final = Label(
     manual="nodes.md#drain-a-node",
 )
 
+# ---------------------------------------------------------------------------------------------- jobs
+
+JOB_TIMEOUT: Final = Label(
+    "swarmd.job.timeout",
+    _SERVICE,
+    values.duration_between(min_seconds=1, max_hours=8760),
+    "how long a run of a job or a migration may take before it is stopped and fails",
+    default="no limit",
+    flag="timeout",
+    manual="jobs.md#failures",
+)
+MIGRATION: Final = Label(
+    "swarmd.migration",
+    _SERVICE,
+    values.BOOLEAN,
+    "run to completion once per revision, and not again for a rollback",
+    default="false",
+    compose=("depends_on",),
+    manual="jobs.md#migrations",
+)
+SCHEDULE: Final = Label(
+    "swarmd.schedule",
+    _SERVICE,
+    structured("cron expression, such as `0 3 * * *` or `@daily`"),
+    "when a job runs; deploying it does not run it",
+    flag="schedule",
+    manual="jobs.md#schedules",
+)
+SCHEDULE_TIMEZONE: Final = Label(
+    "swarmd.schedule.timezone",
+    _SERVICE,
+    structured("time zone, such as `Europe/Berlin`"),
+    "the time zone of the schedule",
+    default="UTC",
+    flag="schedule-timezone",
+    manual="jobs.md#schedules",
+)
+SCHEDULE_OVERLAP: Final = Label(
+    "swarmd.schedule.overlap",
+    _SERVICE,
+    one_of("forbid", "replace"),
+    "if the previous run has not ended, whether the next one is skipped or replaces it",
+    default="forbid",
+    flag="schedule-overlap",
+    manual="jobs.md#schedules",
+)
+SCHEDULE_SUSPEND: Final = Label(
+    "swarmd.schedule.suspend",
+    _SERVICE,
+    values.BOOLEAN,
+    "start no scheduled runs; `service trigger` still works",
+    default="false",
+    flag="schedule-suspend",
+    manual="jobs.md#schedules",
+)
+
 # ------------------------------------------------------------------------------------------- volumes
 
 VOLUME_PIN: Final = Label(

@@ -80,14 +80,6 @@ class UpdateStatus:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class JobStatus:
-    """Which run of a job service this is."""
-
-    job_iteration: int = 0
-    last_execution: Timestamp = 0.0
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
 class PinnedImage:
     """What the tag of a revision's image was resolved to."""
 
@@ -150,6 +142,67 @@ class Rollout:
     """When all canaries had run for the monitor period."""
 
 
+class RunCause(StrEnum):
+    """What started a run of a job."""
+
+    DEPLOY = "deploy"
+    SCHEDULE = "schedule"
+    TRIGGER = "trigger"
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Run:
+    """One execution of a job: Docker's iteration."""
+
+    number: int
+    """0, 1, …; its tasks have it as ``Task.run``."""
+    revision: int
+    cause: RunCause = RunCause.DEPLOY
+    scheduled_at: Timestamp = 0.0
+    """The instant of the schedule that it is for."""
+    started_at: Timestamp = 0.0
+    ended_at: Timestamp = 0.0
+    outcome: Outcome = Outcome.PENDING
+    reason: str = ""
+    """Why it failed or was superseded."""
+    task_id: str = ""
+    """The task that decided its outcome."""
+    exit_code: int | None = None
+    """Of that task, if it has exited."""
+    since_version: int = 0
+    """If the service became a job when it already had tasks: older tasks than this are not part of the run."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class OneOff:
+    """Marks a job that ``service run`` has created; it is removed when its client is gone."""
+
+    service_id: str
+    """The service whose settings it has."""
+    is_attached: bool = False
+    """Until then its task is prepared, but does not start."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class JobStatus:
+    """The runs of a service that runs to completion: a job or a migration."""
+
+    job_iteration: int = 0
+    """The number of the latest run."""
+    last_execution: Timestamp = 0.0
+    runs: tuple[Run, ...] = ()
+    """The latest ones, oldest first. Only the last can be pending."""
+    completions: int = 0
+    """How many slots the current revision of a migration has completed; a rollback inherits them."""
+    next_run_at: Timestamp = 0.0
+    """The next instant of the schedule; 0.0 without one, and while it is suspended."""
+    scheduled_from: Timestamp = 0.0
+    """The time from which ``next_run_at`` was computed."""
+    skipped_runs: int = 0
+    """Instants since the start of the latest run at which it was still running."""
+    one_off: OneOff | None = None
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Service(Stored):
     """A stored service."""
@@ -166,6 +219,7 @@ class Service(Stored):
     update_status: UpdateStatus | None = None
     """As Docker shows it: None after a create, and after an update that replaces no tasks."""
     job_status: JobStatus | None = None
+    """Set for every service that runs to completion, also for a migration whose mode is not a job mode."""
     revisions: tuple[Revision, ...] = field(default=(), metadata=NOT_IN_JSON)
     """Oldest first. Empty if release 0.1.0 wrote the service: read them through ``common.revisions``."""
     rollout: Rollout = field(default_factory=Rollout, metadata=NOT_IN_JSON)

@@ -166,7 +166,7 @@ class Task(Stored):
     service_name: str = ""
     """Copied from the service when the task is created (SwarmKit's ServiceAnnotations)."""
     slot: int = 0
-    """1, 2, … for replicated services; 0 for global ones, whose slot is the node."""
+    """1, 2, … for replicated services and jobs (see ``slot_name``); 0 for global ones, whose slot is the node."""
     spec: TaskSpec = field(default_factory=TaskSpec)
     spec_version: int = 0
     """``Revision.version`` that this task was created from; ``Service.spec_version`` in release 0.1.0."""
@@ -180,6 +180,7 @@ class Task(Stored):
     generic_resources: tuple[GenericResource, ...] = ()
     """Assigned to it by the scheduler."""
     job_iteration: int | None = None
+    """Its run, if the service has one of Docker's job modes."""
     service_labels: Mapping[str, str] = field(default_factory=dict)
     """Copied from the service when the task is created, for ``{{.Service.Labels.…}}`` in its spec."""
     running_at: Timestamp = 0.0
@@ -205,6 +206,8 @@ class Task(Stored):
     """When it last reached a further state on its node, or its pull advanced. Written by the store."""
     move_to: str = field(default="", metadata=NOT_IN_JSON)
     """The node that a rebalance has chosen for its successor. The orchestrator clears it if the move fails."""
+    run: int = field(default=0, metadata=NOT_IN_JSON)
+    """``Run.number``, for a task of a job or a migration."""
 
     @property
     def places(self) -> tuple[NetworkAttachment, ...]:
@@ -237,6 +240,16 @@ def was_refused(task: Task) -> bool:
     return state is TaskState.REJECTED
 
 
+def shown_slot(task: Task) -> int:
+    """The slot number that users see: Docker counts those of a job from 0."""
+    return task.slot - 1 if task.slot and task.job_iteration is not None else task.slot
+
+
+def slot_name(task: Task) -> str:
+    """The slot in names and templates; a global service's slot is the node."""
+    return str(shown_slot(task)) if task.slot else task.node_id
+
+
 def task_name(task: Task) -> str:
     """``service.slot.id``, as its container, logs and lists name it; a global service's slot is the node."""
-    return f"{task.service_name}.{task.slot or task.node_id}.{task.id}"
+    return f"{task.service_name}.{slot_name(task)}.{task.id}"
