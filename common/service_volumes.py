@@ -7,8 +7,8 @@ from typing import Final
 
 from common.errors import InvalidInputError
 from common.model.container_spec import Driver, Mount, MountType, VolumeOptions
-from common.model.service import Service
-from common.model.task import Task, TaskSpec
+from common.model.service import ReplicatedJob, Service
+from common.model.task import Task, TaskSpec, slot_name
 from common.model.volume import options_digest
 from common.template import Facts, expand
 from common.volume_labels import is_pinned
@@ -49,7 +49,7 @@ def mounts_volumes(spec: TaskSpec) -> bool:
 
 def volumes_of_service(service: Service, slot: int) -> list[NamedVolume]:
     """The volumes of a slot by the present spec. Names that depend on the node or the task are left out."""
-    return _volumes(service.spec.task_template, _facts(service, str(slot)))
+    return _volumes(service.spec.task_template, _facts(service, str(slot - _offset(service))))
 
 
 def volumes_of_task(task: Task) -> list[NamedVolume]:
@@ -60,7 +60,7 @@ def volumes_of_task(task: Task) -> list[NamedVolume]:
         service_id=task.service_id,
         service_name=task.service_name,
         service_labels=task.service_labels,
-        task_slot=str(task.slot or task.node_id),
+        task_slot=slot_name(task),
     )
     return _volumes(task.spec, facts)
 
@@ -77,7 +77,7 @@ def volume_keys(service: Service) -> list[str]:
 
 def slot_keys(name: str) -> list[str]:
     """The ``volume_keys`` of services for which the name could be that of a slot."""
-    return [name[:start] + _ANY_SLOT for start, char in enumerate(name) if char in "123456789"]
+    return [name[:start] + _ANY_SLOT for start, char in enumerate(name) if char in "0123456789"]
 
 
 def slot_of_volume(service: Service, name: str) -> int | None:
@@ -85,10 +85,15 @@ def slot_of_volume(service: Service, name: str) -> int | None:
     for template in _any_slot_names(service):
         first, *rest = map(re.escape, template.split(_ANY_SLOT))
         if rest and (
-            found := re.fullmatch(first + "([1-9][0-9]{0,8})" + r"(?:\1)".join(rest), name)
+            found := re.fullmatch(first + "(0|[1-9][0-9]{0,8})" + r"(?:\1)".join(rest), name)
         ):
-            return int(found[1])
+            return int(found[1]) + _offset(service) or None
     return None
+
+
+def _offset(service: Service) -> int:
+    """Names count the slots of a job from 0."""
+    return int(isinstance(service.spec.mode, ReplicatedJob))
 
 
 def _any_slot_names(service: Service) -> list[str]:

@@ -201,6 +201,8 @@ class JobStatus:
     skipped_runs: int = 0
     """Instants since the start of the latest run at which it was still running."""
     one_off: OneOff | None = None
+    is_awaited: bool = False
+    """It has a job mode, and another service waits for its completion: that makes it a migration."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -80,10 +80,19 @@ def shows_task(filters: Filters, task: Task, is_up_to_date: Callable[[Task], boo
         and filters.accepts_labels(task.service_labels)
         and filters.accepts("service", lambda service_id: service_id == task.service_id)
         and filters.accepts("node", lambda node_id: node_id == task.node_id)
-        and filters.accepts("desired-state", lambda word: word == task.desired_state.name.lower())
+        and filters.accepts("desired-state", lambda word: word == desired_state_of(task))
         and _shows_containers(filters, task.spec.runtime or CONTAINER_RUNTIME)
         and filters.accepts("_up-to-date", lambda word: is_up_to_date(task) is (word == "true"))
     )
+
+
+def desired_state_of(task: Task) -> str:
+    """The desired state as Docker shows it: the task of a job is to complete, also once it has."""
+    desired = task.desired_state
+    has_completed = desired is TaskState.SHUTDOWN and task.status.state is TaskState.COMPLETE
+    if task.job_iteration is not None and (desired is TaskState.RUNNING or has_completed):
+        return "complete"
+    return desired.name.lower()
 
 
 def check_task_filters(filters: Filters) -> None:

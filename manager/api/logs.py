@@ -10,10 +10,13 @@ from aiohttp import web
 
 from common.aio.isolated_task import run_isolated
 from common.clock import Clock
+from common.engine_api.http import integer
 from common.engine_api.logs import LogOptions, LogResponse, log_options
 from common.engine_api.streaming import while_connected
 from common.engine_json import in_nanoseconds
-from common.errors import NoLeaderError, NotLeaderError, SwarmdError
+from common.errors import NoLeaderError, NotFoundError, NotLeaderError, SwarmdError
+from common.jobs import is_of_run
+from common.model.service import Run, Service
 from common.model.task import Task, TaskSpec
 from common.protocol.messages import LogLine
 from manager.api.interfaces import LogReader, LogSelection, RunningManager, SwarmNode
@@ -35,8 +38,9 @@ class Logs:
         """``GET /services/{id}/logs``: all tasks; with ``follow`` also future ones."""
         options, manager = log_options(request), _with_leader(self._node)
         service = manager.store.state.find_service(request.match_info["id"])
+        wanted = _Wanted(service_id=service.id, run=_run_of(request, service, manager.store.state))
         output = await _Output.begin(request, options, manager, service.spec.task_template)
-        return await self._answer(request, manager, output, _Wanted(service_id=service.id))
+        return await self._answer(request, manager, output, wanted)
 
     async def of_task(self, request: web.Request) -> web.StreamResponse:
         """``GET /tasks/{id}/logs``: of a task, or of all tasks of a slot (``web.1``)."""
@@ -46,7 +50,7 @@ class Logs:
         output = await _Output.begin(request, options, manager, task.spec)
         is_slot = task in state.tasks_of_slot(reference)
         whose = {"slot": reference} if is_slot else {"task_id": task.id}
-        wanted = _Wanted(service_id=task.service_id, **whose)
+        wanted = _Wanted(service_id=task.service_id, run=None, **whose)
         return await self._answer(request, manager, output, wanted)
 
     async def _answer(
@@ -59,6 +63,27 @@ class Logs:
             work = _until_leader_changes(output.copy(tasks, _selection(output.options)))
         await while_connected(request, work)
         return await output.end()
+
+
+def _run_of(request: web.Request, service: Service, state: State) -> Run | None:
+    """The run that ``?run=`` names.
+
+    Raises:
+        NotFoundError: it or its tasks are no longer stored.
+    """
+    if "run" not in request.query:
+        return None
+    number, name = integer(request, "run"), service.spec.name
+    runs = service.job_status.runs if service.job_status is not None else ()
+    run = next((one for one in runs if one.number == number), None)
+    if run is None:
+        raise NotFoundError(f"service {name} has no run {number}")
+    if run.task_id and run.task_id not in state.tasks:
+        raise NotFoundError(
+            f"the logs of run {number} of service {name} have been removed",
+            hint="`swarmctl swarm update --task-history-limit N` keeps those of N runs",
+        )
+    return run
 
 
 def _with_leader(node: SwarmNode) -> RunningManager:
@@ -159,6 +184,7 @@ class _Wanted:
     slot: str = ""
     """As in ``web.1``; of a global service ``web.NODE``."""
     task_id: str = ""
+    run: Run | None = None
 
     def tasks(self, state: State) -> list[str]:
         """The tasks with a node: the others have no logs."""
@@ -168,6 +194,8 @@ class _Wanted:
             found = state.tasks_of_slot(self.slot)
         else:
             found = list(state.tasks_of_service(self.service_id))
+        if self.run is not None:
+            found = [task for task in found if is_of_run(task, self.run)]
         return [task.id for task in found if task.node_id]
 
 

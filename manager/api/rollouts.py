@@ -11,6 +11,7 @@ from common.depends_on import known_dependencies
 from common.engine_api.http import flag, json_response
 from common.errors import ConflictError, InvalidInputError
 from common.features import ROLLOUTS, is_enabled
+from common.jobs import Kind, kind_of, pending_run
 from common.labels.table import UPDATE_ACTION
 from common.labels.values import Action, parse_action
 from common.model.node import node_name
@@ -156,10 +157,13 @@ def changes_of(state: State, before: Service, after: Service, now: float) -> lis
 
 
 def revision_field(state: State, service: Service) -> dict[str, int]:
-    """The revision for a response. Until the feature is enabled, an older leader may reset the numbers."""
+    """The revision and its run for a response. Until the feature is enabled, an older leader may reset the numbers."""
     if not is_enabled(state.cluster(), ROLLOUTS):
         return {}
-    return {"SwarmdRevision": current_revision(service).number}
+    fields = {"SwarmdRevision": current_revision(service).number}
+    if (run := pending_run(service)) and kind_of(service) is not Kind.SCHEDULED:
+        fields["SwarmdRun"] = run.number
+    return fields
 
 
 def check_rollout_labels(state: State, labels: Mapping[str, str]) -> None:
@@ -169,14 +173,14 @@ def check_rollout_labels(state: State, labels: Mapping[str, str]) -> None:
             require_feature(state, f"the label {name}")
 
 
-def require_feature(state: State, what: str) -> None:
-    """Refuses a request until every manager keeps revisions.
+def require_feature(state: State, what: str, feature: str = ROLLOUTS) -> None:
+    """Refuses a request until every manager supports a feature.
 
     Raises:
         ConflictError: one does not.
     """
-    if not is_enabled(state.cluster(), ROLLOUTS):
+    if not is_enabled(state.cluster(), feature):
         raise ConflictError(
-            f"{what} needs the feature {ROLLOUTS}, which this swarm has not enabled yet",
+            f"{what} needs the feature {feature}, which this swarm has not enabled yet",
             hint="upgrade swarmd on all managers; `swarmctl status` names them",
         )

@@ -11,6 +11,7 @@ from common.labels.values import ACTIONS
 from manager.api.events import Events
 from manager.api.images import Images
 from manager.api.interfaces import LocalEngine, SwarmNode
+from manager.api.jobs import Jobs
 from manager.api.logs import Logs
 from manager.api.manager_access import takes_stale
 from manager.api.network_verify import NetworkVerify
@@ -40,6 +41,7 @@ def routes(
     snapshots = Snapshots(node, clock)
     services = Services(node, engine, clock, rng)
     rollouts = Rollouts(node, clock)
+    jobs = Jobs(node, clock)
     stacks = Stacks(node, clock, rng)
     volumes = Volumes(node, clock, rng)
     networks = Networks(node, engine, clock, rng)
@@ -97,6 +99,10 @@ def routes(
                 web.get("/swarmd/services/{id}/revisions", rollouts.revisions),
                 web.post("/swarmd/services/{id}/rebalance", rollouts.rebalance),
                 web.post(f"/swarmd/services/{{id}}/{{action:{'|'.join(ACTIONS)}}}", rollouts.act),
+                # jobs
+                web.get("/swarmd/services/{id}/runs", jobs.runs),
+                web.post("/swarmd/services/{id}/trigger", jobs.trigger),
+                web.post("/swarmd/dependencies", jobs.dependencies),
                 # stacks
                 web.get("/swarmd/stacks/{name}", stacks.inspect),
                 web.delete("/swarmd/stacks/{name}", stacks.remove),

@@ -27,6 +27,7 @@ from common.errors import (
     SwarmdError,
 )
 from common.ids import id_source
+from common.jobs import is_of_run, last_run
 from common.labels.table import UPDATE_ACTION
 from common.labels.values import Action
 from common.model.node import NodeState
@@ -45,6 +46,7 @@ from common.wording import and_more
 from manager.allocator.service_networks import lacks_virtual_ips
 from manager.api.filters import SERVICE_FILTERS, shows_service
 from manager.api.interfaces import LocalEngine, RunningManager, SwarmNode
+from manager.api.jobs import check_job_feature
 from manager.api.manager_access import manager_of, state_of
 from manager.api.parse.references import with_network_ids
 from manager.api.parse.service_spec import parse_service_spec
@@ -183,6 +185,7 @@ class Services:
             raise _name_taken(spec.name)
         spec = self._with_network_ids(state, spec)
         check_rollout_labels(state, spec.labels)
+        check_job_feature(state, spec)
         check_service(state, spec)
         return transitions.created(self._new_id(), spec, self._clock.now(), image)
 
@@ -197,6 +200,7 @@ class Services:
             return await self._update(request, before, version, self._action(Action("rollback")))
         spec = parse_service_spec(body)
         check_rollout_labels(store.state, spec.labels)
+        check_job_feature(store.state, spec)
         spec, warnings = await with_registry_facts(spec, request, self._engine, before)
         spec = self._with_network_ids(
             store.state, replace(spec, name=spec.name or before.spec.name)
@@ -347,19 +351,24 @@ def service_status(state: State, service: Service) -> ServiceStatus:
     """The number of tasks as in ``docker service ls``."""
     running = desired = completed = 0
     is_down = _nodes_down(state)
+    run = last_run(service)
     for task in state.tasks_of_service(service.id):
-        observed, wanted = task.status.state, task.desired_state
+        if service.job_status is not None and not is_of_run(task, run):
+            continue
+        observed = task.status.state
         running += observed == TaskState.RUNNING and not is_down(task.node_id)
-        completed += observed == TaskState.COMPLETE
-        desired += wanted in (TaskState.RUNNING, TaskState.COMPLETE)
+        is_finished = observed == TaskState.COMPLETE and service.job_status is not None
+        completed += is_finished
+        desired += task.desired_state == TaskState.RUNNING and not is_finished
     match service.spec.mode:
         case Replicated(replicas=replicas):
-            return ServiceStatus(running=running, desired=replicas)
-        case Global():
-            return ServiceStatus(running=running, desired=desired)
+            inherited = min(service.job_status.completions, replicas) if service.job_status else 0
+            return ServiceStatus(
+                running=running, desired=replicas, completed=max(completed, inherited)
+            )
         case ReplicatedJob(max_concurrent=concurrent):
             return ServiceStatus(running=running, desired=concurrent, completed=completed)
-        case GlobalJob():
+        case Global() | GlobalJob():
             return ServiceStatus(running=running, desired=desired, completed=completed)
 
 

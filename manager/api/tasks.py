@@ -71,7 +71,7 @@ def _renderer(state: State) -> TaskRenderer:
         service = state.services.get(service_id)
         if service is None:
             return ""
-        return waits_for(service, state.service_named, state.tasks_of_service)
+        return waits_for(service, state)
 
     return TaskRenderer(state.networks, state.nodes, why)
 

@@ -14,13 +14,12 @@ from manager.control.loop import Loop, run_together
 from manager.orchestrator.loops import (
     AttachmentTaskLoop,
     ConstraintLoop,
-    GlobalLoop,
     LeaseLoop,
     RemovedServicesLoop,
-    ReplicatedLoop,
     TaskReaperLoop,
     VerificationLoop,
 )
+from manager.orchestrator.service_loop import ServiceLoop
 from manager.rebalance.loop import RebalanceLoop
 from manager.scheduler.loop import run_scheduler
 from manager.stacks.loop import ReleaseLoop
@@ -35,8 +34,7 @@ async def run_loops(store: Store, clock: Clock, rng: random.Random) -> Never:
         NetworkLoop(),
         NodeNumberLoop(),
         AllocatorLoop(),
-        ReplicatedLoop(),
-        GlobalLoop(),
+        ServiceLoop(),
         VerificationLoop(),
         RemovedServicesLoop(),
         ConstraintLoop(),

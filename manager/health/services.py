@@ -7,8 +7,9 @@ from functools import cache
 from typing import Final
 
 from common.model.node import Availability
-from common.model.service import Global, Replicated, Service, UpdateState
+from common.model.service import Replicated, Service, UpdateState
 from common.model.task import Task, TaskState
+from manager.health.jobs import job_problems
 from manager.health.problem import NAMED_MAX, ObjectType, Problem, hostname, listed
 from manager.health.slots import Finding, check_slot, is_down, is_serving
 from manager.orchestrator.dependencies import waits_for
@@ -41,9 +42,7 @@ class ServiceCheck:
 
     def __init__(self, service: Service, state: State, now: float) -> None:
         self._service, self._state, self._now = service, state, now
-        self._waits_for = cache(
-            lambda: waits_for(service, state.service_named, state.tasks_of_service)
-        )
+        self._waits_for = cache(lambda: waits_for(service, state))
         self._affected: dict[str, dict[str, _Affected]] = {}
         """By kind and reason."""
         self._slots = 0
@@ -64,6 +63,8 @@ class ServiceCheck:
                 others.setdefault(key, []).append(task)
             yield
         self._slots = len(serving)
+        if self._service.job_status is not None:
+            return
         while others:
             key, tasks = others.popitem()
             if key in serving:
@@ -76,10 +77,11 @@ class ServiceCheck:
     def problems(self) -> Iterator[Problem]:
         """The result, after all steps."""
         update, mode = self._service.update_status, self._service.spec.mode
+        if self._service.job_status is not None:
+            yield from job_problems(self._service, self._service.job_status, self._state)
+            return
         if update is not None and update.state in _PAUSED:
             yield self._problem(*_PAUSED[update.state], (update.message,))
-        if not isinstance(mode, Replicated | Global):
-            return
         desired = mode.replicas if isinstance(mode, Replicated) else self._slots
         state = f"{self.running}/{desired} running"
         for kind, reasons in sorted(self._affected.items()):

@@ -2,17 +2,17 @@
 
 from collections.abc import Iterable
 from dataclasses import replace
-from typing import Generic, TypeVar
 
 from manager.store.verdict import Verdict, soonest
 
-Key = TypeVar("Key", int, str)
+Key = int | str
+"""The number of a slot, or the node id for a global service."""
 
 CHANGED_SLOTS_MAX = 1000
 """The most changed slots tracked per service; with more the whole service is reconciled."""
 
 
-class ChangedSlots(Generic[Key]):
+class ChangedSlots:
     """Changed slots by service; without an entry the whole service is reconciled."""
 
     def __init__(self) -> None:

@@ -4,17 +4,22 @@ Tasks of a waiting service are created with the desired state READY: their nodes
 services that they depend on are started, healthy or completed. Tasks that run already are left alone.
 """
 
-from collections.abc import Callable, Collection, Iterable
+from collections.abc import Callable, Collection, Iterable, Mapping
+from typing import Protocol
 
-from common.depends_on import Condition, known_dependencies
-from common.model.service import Outcome, Replicated, Service
-from common.model.task import Task, TaskState
-from common.revisions import is_under_way, revisions_of
+from common.depends_on import Condition, Dependency, known_dependencies
+from common.jobs import Kind, is_of_run, kind_of, last_run, pending_run, slot_count
+from common.model.node import Node
+from common.model.service import Outcome, Service
+from common.model.task import Task, TaskState, was_refused
+from common.revisions import current_revision, is_paused, is_under_way
+from manager.orchestrator.runs import have_all_completed
+from manager.orchestrator.slots import ended_by_itself, is_running, is_wanted
 from manager.orchestrator.tasks import is_dirty
+from manager.orchestrator.trials import has_completed
 from manager.store.indexes import dependencies_of
 
 FindService = Callable[[str], Service | None]
-TasksOfService = Callable[[str], Collection[Task]]
 
 _NOT_YET = {
     Condition.STARTED: "waiting for service {} to start",
@@ -23,36 +28,66 @@ _NOT_YET = {
 }
 
 
-def waits_for(
-    service: Service, find: FindService, tasks_of: TasksOfService, *, is_restart: bool = False
-) -> str:
+class Swarm(Protocol):
+    """What dependencies are judged by: the store's state."""
+
+    @property
+    def nodes(self) -> Mapping[str, Node]:
+        """By id."""
+        ...
+
+    def service_named(self, name: str) -> Service | None:
+        """The service of that name."""
+        ...
+
+    def tasks_of_service(self, service_id: str) -> Collection[Task]:
+        """All of its tasks."""
+        ...
+
+
+def waits_for(service: Service, swarm: Swarm, *, is_restart: bool = False) -> str:
     """Why new tasks of the service do not start yet, as a sentence for users; "" if they may.
 
     A task of a revision that already serves ``is_restart``: it waits neither for the update of a dependency, nor for
-    another run of one that has completed before.
+    another run of a migration.
     """
-    for dependency in known_dependencies(service.spec.labels):
-        other = find(dependency.service)
-        if other is None:
-            if dependency.required:
-                return f"waiting for service {dependency.service}, which does not exist"
-        elif (
-            is_restart
-            and dependency.condition is Condition.COMPLETED
-            and _has_succeeded_before(other)
-        ):
+    return unmet(known_dependencies(service.spec.labels), swarm, is_restart=is_restart)
+
+
+def unmet(
+    found: Iterable[Dependency], swarm: Swarm, *, is_restart: bool = False, is_deploy: bool = False
+) -> str:
+    """The first of the dependencies that is not met, as a sentence; "" if all are.
+
+    Old tasks of a dependency count for a restart, and while its update is paused, except for a deploy of the stack.
+    """
+    for dependency in found:
+        name, condition = dependency.service, dependency.condition
+        if not dependency.required or (is_restart and condition is Condition.COMPLETED):
             continue
-        elif dependency.restart and is_under_way(other) and not is_restart:
-            return f"waiting for the update of service {dependency.service}"
-        elif not _is_met(dependency.condition, other, tasks_of(other.id)):
-            return _NOT_YET[dependency.condition].format(dependency.service)
+        other = swarm.service_named(name)
+        if other is None:
+            return f"waiting for service {name}, which does not exist"
+        if dependency.restart and is_under_way(other) and not is_restart:
+            return f"waiting for the update of service {name}"
+        takes_old = is_restart or (is_paused(other) and not is_deploy)
+        if not _is_met(condition, other, swarm, takes_old=takes_old):
+            run = last_run(other)
+            has_failed = run is not None and run.outcome is Outcome.FAILED
+            return _NOT_YET[condition].format(name) + (", which has failed" if has_failed else "")
     return ""
 
 
 def waits_for_update(service: Service, find: FindService) -> bool:
-    """Whether the service is restarted after the update of another one that is still under way."""
-    others = (find(one.service) for one in known_dependencies(service.spec.labels) if one.restart)
-    return any(other is not None and is_under_way(other) for other in others)
+    """Whether an update or a run of one of the service's dependencies is under way, which has its own limits."""
+    others = (find(one.service) for one in known_dependencies(service.spec.labels) if one.required)
+    return any(other and (is_under_way(other) or pending_run(other)) for other in others)
+
+
+def awaits_completion(service: Service, name: str) -> bool:
+    """Whether the service waits for the completion of the one with that name."""
+    found = known_dependencies(service.spec.labels)
+    return any(one.service == name and one.condition is Condition.COMPLETED for one in found)
 
 
 def circle(name: str, needed: Iterable[str], find: FindService) -> tuple[str, ...]:
@@ -70,35 +105,47 @@ def circle(name: str, needed: Iterable[str], find: FindService) -> tuple[str, ..
     return ()
 
 
-def _has_succeeded_before(service: Service) -> bool:
-    return any(one.outcome is Outcome.SUCCEEDED for one in revisions_of(service)[:-1])
+def _is_met(condition: Condition, service: Service, swarm: Swarm, *, takes_old: bool) -> bool:
+    if slot_count(service.spec.mode) == 0:
+        return True
+    tasks = swarm.tasks_of_service(service.id)
+    if service.job_status is not None and condition is not Condition.HEALTHY:
+        return _is_met_by_job(condition, service, tasks, takes_old=takes_old)
+    if condition is Condition.COMPLETED:
+        return have_all_completed(service, tasks)
+    own = (
+        task
+        for task in tasks
+        if takes_old or not is_dirty(task, service, swarm.nodes.get(task.node_id))
+    )
+    if condition is Condition.HEALTHY:  # a task with a healthcheck runs once that succeeds
+        return any(is_running(task) and is_wanted(task) for task in own)
+    is_over = not any(map(is_wanted, tasks))
+    return any(
+        _has_started(task)
+        and ((is_over or has_completed(task)) if ended_by_itself(task) else is_wanted(task))
+        for task in own
+    )
 
 
-def _is_met(condition: Condition, service: Service, tasks: Collection[Task]) -> bool:
-    match condition:
-        case Condition.STARTED:
-            return any(TaskState.STARTING <= state <= TaskState.RUNNING for state in _live(tasks))
-        case Condition.HEALTHY:  # a task with a healthcheck counts as running once that succeeds
-            return any(state == TaskState.RUNNING for state in _live(tasks))
-        case Condition.COMPLETED:
-            return _has_completed(service, tasks)
+def _is_met_by_job(
+    condition: Condition, service: Service, tasks: Iterable[Task], *, takes_old: bool
+) -> bool:
+    if kind_of(service) is Kind.SCHEDULED:
+        runs = service.job_status.runs if service.job_status is not None else ()
+        return condition is Condition.STARTED or any(r.outcome is Outcome.SUCCEEDED for r in runs)
+    if takes_old or current_revision(service).outcome is Outcome.SUCCEEDED:
+        return True
+    run = last_run(service)
+    return condition is Condition.STARTED and any(
+        is_of_run(task, run) and _has_started(task) for task in tasks
+    )
 
 
-def _live(tasks: Iterable[Task]) -> Iterable[TaskState]:
-    return (task.status.state for task in tasks if task.desired_state <= TaskState.RUNNING)
-
-
-def _has_completed(service: Service, tasks: Collection[Task]) -> bool:
-    """Whether each replica, or each node's task, has ended well with the current revision."""
-    present = [task for task in tasks if not is_dirty(task, service, None)]
-    done = {
-        (task.slot, task.node_id if not task.slot else "")
-        for task in present
-        if task.status.state == TaskState.COMPLETE
-    }
-    if isinstance(service.spec.mode, Replicated):
-        return len(done) >= service.spec.mode.replicas
-    return bool(done) and {(0, task.node_id) for task in present} <= done
+def _has_started(task: Task) -> bool:
+    state = task.status.state
+    is_exit = state is TaskState.FAILED and not was_refused(task)
+    return is_exit or TaskState.STARTING <= state <= TaskState.COMPLETE
 
 
 class WaitingServices:

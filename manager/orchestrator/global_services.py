@@ -59,14 +59,14 @@ def _slots(view: ServiceView, node_ids: Collection[str]) -> dict[str, Slot]:
         task = steady.get(node_id)
         if node_id in slots or node is None:
             continue
-        if task is None and _takes(node, view):
+        if task is None and takes_task(node, view):
             slots[node_id] = Slot(node_id=node_id)
         elif task is not None and (is_rolling or not satisfies_placement(view.service, node)):
             slots[node_id] = slot_with([task], node_id=node_id)
     return slots
 
 
-def _takes(node: Node, view: ServiceView) -> bool:
+def takes_task(node: Node, view: ServiceView) -> bool:
     """Whether the node may get a new task; a paused node only keeps its own."""
     return (
         node.spec.availability == Availability.ACTIVE
@@ -85,7 +85,7 @@ def _one_node(slot: Slot, view: ServiceView, now: float, new_id: NewId) -> Verdi
         return _NOTHING  # its tasks may still run, and none can be started
     if slot.wanted:
         return reconcile_slot(slot, view, now, new_id)
-    if is_settled(slot) or not _takes(node, view):
+    if is_settled(slot) or not takes_task(node, view):
         return _NOTHING
     return start_task(slot, view, now, new_id)
 
@@ -100,4 +100,4 @@ def _is_updatable(slot: Slot, view: ServiceView, version: int) -> bool:
     node = view.nodes.get(slot.node_id)
     if node is None or takes_no_tasks(node) or not satisfies_placement(view.service, node):
         return False
-    return _takes(node, view) or any(task.spec_version == version for task in slot.wanted)
+    return takes_task(node, view) or any(task.spec_version == version for task in slot.wanted)

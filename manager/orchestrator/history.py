@@ -24,6 +24,8 @@ def closed(service: Service, tasks: Collection[Task], now: float) -> Revision:
     revision = replace(current_revision(service), spec=service.spec)
     if revision.outcome is not Outcome.PENDING:
         return revision
+    if service.job_status is not None:
+        return replace(revision, outcome=Outcome.SUPERSEDED)
     own = [task for task in tasks if task.spec_version == revision.version]
     wanted = [task for task in tasks if is_wanted(task)]
     failure = max(filter(has_failed, own), key=age, default=None)

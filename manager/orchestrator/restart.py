@@ -40,9 +40,9 @@ def is_settled(slot: Slot) -> bool:
     return not slot.wanted and last is not None and not should_restart(last, slot)
 
 
-def should_restart(ended: Task, slot: Slot) -> bool:
-    """Whether the slot gets a new task after the end or loss of this one."""
-    policy = policy_of(ended)
+def should_restart(ended: Task, slot: Slot, policy: RestartPolicy | None = None) -> bool:
+    """Whether the slot gets a new task after the end or loss of this one; by default by the task's own policy."""
+    policy = policy or policy_of(ended)
     if policy.condition == RestartCondition.NONE:
         return False
     if policy.condition == RestartCondition.ON_FAILURE and ended.status.state == TaskState.COMPLETE:

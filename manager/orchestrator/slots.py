@@ -116,6 +116,11 @@ def was_assigned(task: Task) -> bool:
     return task.status.state >= TaskState.ASSIGNED
 
 
+def was_just_assigned(before: Task, task: Task) -> bool:
+    """Whether this change assigned the task: the scheduler may not have seen the latest state of the node."""
+    return before.status.state < TaskState.ASSIGNED == task.status.state
+
+
 def is_running(task: Task) -> bool:
     """Whether the task is running."""
     return task.status.state == TaskState.RUNNING

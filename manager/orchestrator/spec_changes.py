@@ -57,6 +57,12 @@ def difference(old: ServiceSpec, new: ServiceSpec) -> Difference:
     return Difference.SETTINGS if before == after else Difference.PLACEMENT
 
 
+def does_same_work(old: ServiceSpec, new: ServiceSpec) -> bool:
+    """Whether the tasks of two specs differ at most in where they run and how often they are tried."""
+    before, after = _comparable(old).task_template, _comparable(new).task_template
+    return replace(before, placement=after.placement, restart_policy=after.restart_policy) == after
+
+
 def changes_update_config(old: ServiceSpec, new: ServiceSpec) -> bool:
     """Whether the update or rollback config differs."""
     old, new = with_defaults(old), with_defaults(new)

@@ -13,6 +13,7 @@ from common.revisions import (
     is_paused,
     is_rollback,
     is_under_way,
+    revision_of_task,
     spec_of,
 )
 from common.volume_labels import keeps_anonymous_volumes
@@ -70,11 +71,18 @@ def clear_move(old: Task, successor: Task | None = None) -> tuple[Change, ...]:
 
 def may_run_at(task: Task, past: Iterable[Task], view: ServiceView, now: float) -> float:
     """When a task may run; a service that waits for others is reconciled again once they are ready."""
-    revision = current_revision(view.service)
-    is_restart = task.revision != revision.number or revision.outcome is Outcome.SUCCEEDED
-    if view.holds_restarts if is_restart else view.waits_for:
+    past = tuple(past)
+    if view.waits_for and (view.holds_restarts or not _has_served(task, past, view)):
         return NEVER
     return start_at(task, past, view.nodes, now)
+
+
+def _has_served(task: Task, past: Iterable[Task], view: ServiceView) -> bool:
+    """Whether the task's revision has run before. One that was superseded while it waited has not."""
+    revision = revision_of_task(view.service, task)
+    if revision is not None and (revision.outcome is Outcome.SUCCEEDED or revision.restores):
+        return True
+    return any(old.running_at and old.spec_version == task.spec_version for old in past)
 
 
 def has_exclusive_data(task: Task, view: ServiceView) -> bool:

@@ -1,12 +1,13 @@
 """Deletes old tasks beyond the history limit (SwarmKit's task reaper)."""
 
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass
 
 from common.model.node import Node
-from common.model.service import Service
+from common.model.service import Outcome, Service
 from common.model.task import Task, TaskState
 from common.revisions import current_revision, is_unfinished
+from manager.orchestrator.jobs import ATTEMPTS_MAX
 from manager.orchestrator.restart import last_refusals, policy_of
 from manager.orchestrator.slots import (
     Slot,
@@ -39,10 +40,32 @@ class HistoryView:
 def decide(view: HistoryView) -> Verdict:
     """Deletes removed tasks that have stopped, and the oldest of each slot beyond the limit."""
     gone = [task for task in view.tasks if _is_finished(task, view.nodes)]
-    if view.service is not None:
+    if view.service is not None and view.service.job_status is not None:
+        gone += _of_job(view, view.service)
+    elif view.service is not None:
         for slot in _slots_with_a_past(view.tasks):
             gone += _forgettable(slot, view.service, view.limit)
     return Verdict(changes=tuple(map(_delete, gone)))
+
+
+def _of_job(view: HistoryView, service: Service) -> Iterator[Task]:
+    """The limit counts runs, and within a run the attempts of a slot. The latest failed run keeps its logs."""
+    runs = service.job_status.runs if service.job_status is not None else ()
+    failed = [run for run in runs if run.outcome is Outcome.FAILED][-1:]
+    latest = runs if view.limit < 0 else runs[-max(view.limit, 1) :]
+    by_run: dict[int, list[Task]] = {run.number: [] for run in (*latest, *failed)}
+    for task in view.tasks:
+        if task.desired_state is TaskState.REMOVE:
+            continue
+        if task.run in by_run:
+            by_run[task.run].append(task)
+        elif not is_wanted(task) and (has_ended(task) or not was_assigned(task)):
+            yield task
+    for tasks in by_run.values():
+        for slot in _slots_with_a_past(tasks):
+            if len(slot.past) + len(slot.wanted) > 1:
+                limit = view.limit if view.limit < 0 else max(view.limit, ATTEMPTS_MAX)
+                yield from _forgettable(slot, service, limit)
 
 
 def decide_attachment(task: Task, nodes: Mapping[str, Node]) -> Verdict:

@@ -1,7 +1,7 @@
 """The transitions of a service: create, update (which includes scaling), roll back, pause, promote, fail, succeed.
 
 Each takes a service and returns the one to store. The API, the control loops and the simulation all call these; nothing
-else writes ``spec``, ``revisions`` or ``rollout``.
+else writes ``spec``, ``revisions`` or ``rollout``, except ``runs``, which records the outcomes of jobs.
 """
 
 from collections.abc import Collection
@@ -9,6 +9,7 @@ from dataclasses import replace
 from typing import Final
 
 from common.errors import ConflictError, InvalidInputError, NotImplementedHereError
+from common.jobs import is_labelled_migration
 from common.labels.table import UPDATE_MESSAGE
 from common.model.service import (
     Outcome,
@@ -34,6 +35,7 @@ from common.revisions import (
     spec_of,
 )
 from common.rollout_labels import canary_count, promote_after_seconds
+from manager.orchestrator import runs
 from manager.orchestrator.history import amended, closed, trimmed
 from manager.orchestrator.slots import has_failed, is_wanted
 from manager.orchestrator.spec_changes import (
@@ -59,7 +61,8 @@ def created(
     """A new service with its first revision."""
     message = spec.labels.get(UPDATE_MESSAGE.name, "created")[:MESSAGE_LENGTH_MAX]
     first = Revision(number=1, image=image, created_at=now, message=message)
-    return Service(id=service_id, spec=spec, revisions=(first,), rollout=Rollout(started_at=now))
+    service = Service(id=service_id, spec=spec, revisions=(first,), rollout=Rollout(started_at=now))
+    return runs.created(service, now)
 
 
 def resolves_image(service: Service, spec: ServiceSpec, *, redeploys: bool = False) -> bool:
@@ -94,6 +97,24 @@ def updated(
     if spec.name != service.spec.name:
         raise NotImplementedHereError("renaming services is not supported")
     spec = normalized(spec, service.spec)
+    if service.job_status is None and is_labelled_migration(spec):
+        service = runs.adopted(service, tasks, now)
+    after = _with_update(service, spec, tasks, now, image, redeploys=redeploys)
+    if after.job_status is None:
+        return after
+    retries = redeploys or difference(service.spec, spec) is Difference.NONE
+    return runs.deployed(service, after, now, retries=retries)
+
+
+def _with_update(
+    service: Service,
+    spec: ServiceSpec,
+    tasks: Tasks,
+    now: float,
+    image: PinnedImage | None,
+    *,
+    redeploys: bool,
+) -> Service:
     changes, current = difference(service.spec, spec), current_revision(service)
     if changes is Difference.TASKS:
         return _released(service, spec, tasks, now, image or _UNKNOWN)
@@ -141,7 +162,8 @@ def restarted_after(service: Service, tasks: Tasks, now: float, dependency: str)
         after = replace(after, rollout=Rollout(started_at=now))
     if is_paused(service):
         after = replace(after, update_status=service.update_status)
-    return _with_current(after, message=f"restart after {dependency}" if dependency else "restart")
+    after = _with_current(after, message=f"restart after {dependency}" if dependency else "restart")
+    return runs.deployed(service, after, now)
 
 
 def rolled_back(
@@ -163,9 +185,10 @@ def rolled_back(
             completed_at=now,
             message="rollback completed",
         )
-        return replace(after, update_status=status)
+        shown = status if service.job_status is None else None
+        return runs.rolled_back(service, replace(after, update_status=shown), now)
     target = _numbered(service, to) if to else _rollback_target(service)
-    return _restored(service, target, tasks, now, cause)
+    return runs.rolled_back(service, _restored(service, target, tasks, now, cause), now)
 
 
 def _undoes_settings(service: Service) -> bool:
@@ -407,6 +430,8 @@ def _is_another(image: PinnedImage, current: Revision, tasks: Tasks) -> bool:
 
 def _can_be_retried(service: Service, tasks: Tasks) -> bool:
     """Whether the rollout is paused or has failed, or the restart policy has given up a slot."""
+    if service.job_status is not None:
+        return False  # it gets a new run instead
     if is_paused(service) or current_revision(service).outcome is Outcome.FAILED:
         return True
     if is_under_way(service):

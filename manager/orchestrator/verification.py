@@ -15,8 +15,9 @@ _NOTHING = Verdict()
 
 
 def is_unverified(service: Service) -> bool:
-    """Whether the current revision has neither an outcome nor a rollout that will give it one."""
-    return current_revision(service).outcome is Outcome.PENDING and not is_unfinished(service)
+    """Whether the current revision has neither an outcome nor a rollout or a run that will give it one."""
+    is_pending = current_revision(service).outcome is Outcome.PENDING
+    return is_pending and service.job_status is None and not is_unfinished(service)
 
 
 def decide(view: ServiceView, now: float) -> Verdict:

@@ -1,4 +1,4 @@
-"""Builds the view of a service from the store, for the loops of replicated and global services."""
+"""Builds the view of a service from the store, for the service loop."""
 
 import re
 from functools import partial
@@ -31,7 +31,7 @@ class ServiceViews:
         """The view of a service with all of its tasks."""
         if self._leads_since is None:
             self._leads_since = now
-        why = partial(waits_for, service, state.service_named, state.tasks_of_service)
+        why = partial(waits_for, service, state)
         reason = why()
         self.waiting.note(service.id, dependencies_of(service) if reason else ())
         return ServiceView(

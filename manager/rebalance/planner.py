@@ -86,7 +86,7 @@ def plan(state: State, service: Service, avoided: Collection[str] = ()) -> Moves
 
 
 def _obstacle(state: State, service: Service, tasks: Collection[Task]) -> str:
-    if not isinstance(service.spec.mode, Replicated):
+    if not isinstance(service.spec.mode, Replicated) or service.job_status is not None:
         return "only replicated services are rebalanced"
     if _has_local_data(service):
         return "its tasks have volumes or bind mounts; `swarmctl volume move` moves a volume"

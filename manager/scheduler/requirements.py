@@ -7,7 +7,7 @@ from dataclasses import dataclass, field, replace
 from typing_extensions import override
 
 from common.constraints import Constraint, attribute, parse_constraints
-from common.features import VOLUMES
+from common.features import JOBS, VOLUMES
 from common.host_ports import ports_at_of
 from common.model.endpoint import PortConfig, Protocol, PublishMode
 from common.model.node import OVERLAYS, Node, Plugin
@@ -87,6 +87,9 @@ class Requirements:
 
     def of(self, task: Task) -> Requirement:
         """The requirements of a task."""
+        if task.job_iteration is not None and task.slot:  # older agents would count it from 1
+            plain = self.of(replace(task, job_iteration=None))
+            return replace(plain, site=replace(plain.site, features=(*plain.site.features, JOBS)))
         if task.service_labels and keeps_anonymous_volumes(task.service_labels):
             plain = self.of(replace(task, service_labels={}))
             return replace(plain, site=replace(plain.site, features=(VOLUMES,)))

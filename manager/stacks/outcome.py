@@ -1,19 +1,21 @@
 """Judges a pending release by the revisions and tasks of its services. Pure."""
 
+from collections import Counter
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Final
 
+from common.jobs import Kind, is_of_run, kind_of, last_run
 from common.model.node import Node, NodeState
 from common.model.policies import RestartCondition
 from common.model.service import Outcome, Replicated, Service
 from common.model.stack import Member, Release
-from common.model.task import Task, TaskState
+from common.model.task import Task, TaskState, was_refused
 from common.revisions import current_revision, is_paused, is_under_way, revision_numbered
 from common.rollout_labels import update_deadline_seconds
-from manager.orchestrator.dependencies import waits_for
-from manager.orchestrator.restart import is_passed_on, last_refusals
-from manager.orchestrator.slots import age, has_failed, is_running, is_wanted
+from manager.orchestrator.dependencies import waits_for, waits_for_update
+from manager.orchestrator.restart import is_passed_on, last_refusals, policy_of
+from manager.orchestrator.slots import age, has_ended, has_failed, is_running, is_wanted
 from manager.orchestrator.tasks import is_dirty, monitor_seconds, update_config
 from manager.store.indexes import dependencies_of
 from manager.store.state import State
@@ -68,9 +70,39 @@ def judge_member(state: State, release: Release, member: Member, now: float) -> 
         return Finding(
             Outcome.SUPERSEDED, f"updated to revision {current.number} by another client"
         )
-    if is_under_way(service) or is_paused(service):
-        return _PENDING  # the orchestrator applies the deadline
-    return _judge_tasks(state, release, member, service, now)
+    if service.job_status is not None:
+        return _judge_job(state, member, service, now)
+    is_rolling = is_under_way(service) or is_paused(
+        service
+    )  # the orchestrator applies the deadline
+    return _PENDING if is_rolling else _judge_tasks(state, release, member, service, now)
+
+
+def _judge_job(state: State, member: Member, service: Service, now: float) -> Finding:
+    """A run has its own limits, but a plain job may be retried or wait for a node forever."""
+    if current_revision(service).outcome is Outcome.SUCCEEDED:
+        return _SUCCEEDED
+    if kind_of(service) is not Kind.JOB:
+        return _PENDING
+    run = last_run(service)
+    tasks = [task for task in state.tasks_of_service(service.id) if is_of_run(task, run)]
+    waiting = sorted((task for task in tasks if is_wanted(task) and not has_ended(task)), key=age)
+    open_slots = {task.slot or task.node_id for task in waiting if not policy_of(task).max_attempts}
+    failures = sorted(filter(has_failed, tasks), key=age)
+    counts = Counter(task.slot or task.node_id for task in failures if not was_refused(task))
+    for task in reversed(failures):
+        key = task.slot or task.node_id
+        if key in open_slots and counts[key] >= FAILURES_MAX:
+            return Finding(Outcome.FAILED, f"{task.status.err} ({counts[key]} attempts)")
+    if any(task.status.state >= TaskState.STARTING for task in waiting):
+        return _PENDING
+    seconds = update_deadline_seconds(service.spec.labels)
+    moments = (task.progress_at for task in tasks if task.status.state is TaskState.COMPLETE)
+    deadline = max(member.submitted_at, *moments, 0.0) + seconds
+    if now < deadline or waits_for_update(service, state.service_named):
+        return replace(_PENDING, look_again_at=deadline if now < deadline else None)
+    why = waits_for(service, state) or _why_waiting([[task] for task in (*failures[-1:], *waiting)])
+    return Finding(Outcome.FAILED, f"no progress for {seconds:g} seconds: {why}")
 
 
 def _judge_tasks(
@@ -93,7 +125,7 @@ def _judge_tasks(
     deadline = max(member.submitted_at, progress) + seconds + _monitor(service)
     if now < deadline:
         return replace(worst, look_again_at=soonest(worst.look_again_at, deadline))
-    why = waits_for(service, state.service_named, state.tasks_of_service) or _why_waiting(slots)
+    why = waits_for(service, state) or _why_waiting(slots)
     return Finding(Outcome.FAILED, f"no progress for {seconds:g} seconds: {why}")
 
 
@@ -176,7 +208,7 @@ def _waits_for_member(state: State, release: Release, service: Service) -> bool:
     """Whether the service waits for another one of the release, which is judged by itself."""
     names = {one.name for one in release.members}
     found = (state.service_named(name) for name in dependencies_of(service) if name in names)
-    return any(found) and bool(waits_for(service, state.service_named, state.tasks_of_service))
+    return any(found) and bool(waits_for(service, state))
 
 
 def _why_waiting(slots: Sequence[Sequence[Task]]) -> str:

@@ -253,7 +253,8 @@ def _service_of(state: State, change: Change) -> Service:
 def _has_effect(state: State, change: Change) -> bool:
     if isinstance(change, Update) and isinstance(after := change.object, Service):
         before = state.services[after.id]
-        return before.spec != after.spec or current_revision(before) != current_revision(after)
+        is_same = (before.spec, before.job_status) == (after.spec, after.job_status)
+        return not is_same or current_revision(before) != current_revision(after)
     return True
 
 

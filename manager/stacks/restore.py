@@ -10,7 +10,7 @@ from common.model.service import Outcome, Service, ServiceSpec
 from common.model.stack import STACK_LABEL, Member, Release
 from common.model.task import with_registry_auth
 from common.revisions import current_revision, is_paused, revision_numbered, spec_of
-from manager.orchestrator import transitions
+from manager.orchestrator import runs, transitions
 from manager.orchestrator.spec_changes import Difference, auth_of, difference
 from manager.stacks.history import History, numbered, objects_of, saved_spec, services_of
 from manager.store.changes import Change, Create, Delete, Update
@@ -83,10 +83,10 @@ def _restore_some(
         spec, before = saved_spec(state, member), state.service_holding_name(member.name)
         assert spec is not None  # noqa: S101 - it has no obstacle
         if before and (type(before.spec.mode), before.spec.name) == (type(spec.mode), spec.name):
-            after = _restored(state, before, member, spec, now)
+            after = runs.restored(before, _restored(state, before, member, spec, now), now)
             changes.append(Update(object=after))
         else:
-            after = transitions.created(new_id(), spec, now, member.image)
+            after = runs.restored(None, transitions.created(new_id(), spec, now, member.image), now)
             changes += [Delete(table="service", id=before.id)] if before else []
             changes.append(Create(object=after))
         number = current_revision(after).number

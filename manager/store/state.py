@@ -15,7 +15,7 @@ from common.model.node import Node
 from common.model.secret import Secret
 from common.model.service import Service
 from common.model.stack import Release, Stack
-from common.model.task import Task, TaskState, task_name
+from common.model.task import Task, TaskState, slot_name, task_name
 from common.model.volume import VolumeCopy, VolumeMove
 from manager.store.changes import StoredObject
 from manager.store.indexes import (
@@ -267,7 +267,7 @@ class State:
         if service is None or not slot:
             return []
         of_service = self.tasks_of_service(service.id)
-        found = [task for task in of_service if slot == str(task.slot or task.node_id)]
+        found = [task for task in of_service if slot == slot_name(task)]
         if not found:
             found = [task for task in of_service if not task.slot and slot == self._hostname(task)]
         return sorted(found, key=_how_current)
@@ -432,5 +432,5 @@ def _words(item: Stored) -> str:
     if isinstance(item, Node):
         return f"{item.spec.name or item.description.hostname}, {item.status.state.value}"
     if isinstance(item, Task):
-        return f"{item.service_name}.{item.slot or item.node_id}, {item.status.state.name.lower()}"
+        return f"{item.service_name}.{slot_name(item)}, {item.status.state.name.lower()}"
     return item.spec.name if isinstance(item, Service | Secret | Config | Network) else ""

@@ -4,8 +4,9 @@ from collections.abc import Collection, Iterator
 from dataclasses import replace
 
 from common.host_ports import ports_at_of
+from common.jobs import slot_count
 from common.model.node import Node, NodeState
-from common.model.service import Replicated, Service
+from common.model.service import Service
 from common.model.task import TaskState
 from manager.scheduler.filters import all_filters
 from manager.scheduler.node_load import NodeLoad
@@ -77,8 +78,7 @@ def _with_tasks(group: VolumeGroup, staying: Collection[str]) -> Iterator[Servic
         (user.service.id, user.slot): user.service for user in group.users if not user.is_dormant
     }
     for service in active.values():
-        mode = service.spec.mode
-        count = left.get(service.id, mode.replicas if isinstance(mode, Replicated) else 0)
+        count = left.get(service.id, slot_count(service.spec.mode) or 0)
         left[service.id] = count - 1
         if count > 0 and service.spec.name not in staying:
             yield service

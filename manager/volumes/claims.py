@@ -6,8 +6,9 @@ from dataclasses import dataclass, replace
 from common.constraints import node_satisfies, parse_constraints, runs_on
 from common.disconnect import REPLACE_LABEL, STOP_AFTER_LABEL
 from common.features import VOLUMES, is_enabled
+from common.jobs import is_per_node, slot_count
 from common.model.node import Availability, Node, NodeState, node_name
-from common.model.service import Replicated, Service
+from common.model.service import Service
 from common.model.task import Task, TaskSpec, TaskState
 from common.model.volume import VolumeCopy, VolumeMove, VolumeUser
 from common.revisions import is_paused, last_good_revision, spec_of
@@ -43,13 +44,13 @@ def tracks_volumes(state: State) -> bool:
 
 def follows_volumes(service: Service) -> bool:
     """Whether the tasks of the service claim volumes."""
-    return isinstance(service.spec.mode, Replicated) and is_pinned(service.spec.labels)
+    return not is_per_node(service.spec.mode) and is_pinned(service.spec.labels)
 
 
 def is_single(service: Service, volume: NamedVolume) -> bool:
     """Whether the service wants one copy of the volume, and not one on each node of its replicas."""
-    mode = service.spec.mode
-    return isinstance(mode, Replicated) and (mode.replicas <= 1 or volume.is_per_slot)
+    count = slot_count(service.spec.mode)
+    return count is not None and (count <= 1 or volume.is_per_slot)
 
 
 def is_replaced_while_down(service: Service) -> bool:

@@ -26,6 +26,7 @@ from common.model.service import Global, GlobalJob, Mode, Replicated, Replicated
 from common.rollout_labels import canary_count
 from common.service_labels import client_address_of
 from manager.api.parse.annotations import check_name
+from manager.api.parse.jobs import check_job
 from manager.api.parse.raw import body_object, member, with_member
 from manager.api.parse.task_template import check_task_template
 
@@ -61,6 +62,10 @@ def _with_go_defaults(body: dict[str, Any]) -> dict[str, Any]:
     mode = member(body, "Mode")
     if isinstance(mode, dict) and all(value is None for value in mode.values()):
         body = with_member(body, "Mode", None)
+    job = member(mode, "ReplicatedJob")
+    if isinstance(job, dict) and member(job, "TotalCompletions") is None:
+        job = with_member(job, "TotalCompletions", member(job, "MaxConcurrent"))
+        body = with_member(body, "Mode", with_member(mode, "ReplicatedJob", job))
     for key in ("UpdateConfig", "RollbackConfig"):
         config = member(body, key)
         if isinstance(config, dict) and member(config, "Parallelism") is None:
@@ -102,6 +107,7 @@ def _check(spec: ServiceSpec) -> None:
         _check_canaries(spec.labels)
     check_task_template(spec.task_template)
     _check_mode(spec.mode)
+    check_job(spec)
     for config in (spec.update_config, spec.rollback_config):
         if config is not None:
             _check_update(config)
@@ -136,10 +142,13 @@ def _check_mode(mode: Mode) -> None:
                 raise InvalidInputError("Number of replicas must be non-negative")
             if replicas > REPLICAS_MAX:
                 raise InvalidInputError(f"Number of replicas must be {REPLICAS_MAX} or fewer")
-        case Global():
+        case ReplicatedJob(max_concurrent=concurrent, total_completions=total):
+            if not 0 <= total <= REPLICAS_MAX:
+                raise InvalidInputError(f"Total completions must be from 0 to {REPLICAS_MAX}")
+            if not min(total, 1) <= concurrent <= REPLICAS_MAX:
+                raise InvalidInputError(f"Maximum concurrent must be from 1 to {REPLICAS_MAX}")
+        case Global() | GlobalJob():
             pass
-        case ReplicatedJob() | GlobalJob():
-            raise NotImplementedHereError("services in job mode are not implemented")
 
 
 def _check_update(config: UpdateConfig) -> None:

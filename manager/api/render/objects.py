@@ -15,10 +15,12 @@ from common.model.network import IpamConfig, Network
 from common.model.node import ManagerStatus, Node, NodeState
 from common.model.secret import Secret
 from common.model.service import Service, ServiceSpec, UpdateStatus
-from common.model.task import NetworkAttachment, Task, TaskSpec, TaskState, task_name
+from common.model.task import NetworkAttachment, Task, TaskSpec, TaskState, shown_slot, task_name
 from common.revisions import awaits_promotion, current_revision
 from manager.allocator.service_networks import publishes_on_every_node
+from manager.api.filters import desired_state_of
 from manager.api.parse.service_spec import CONTAINER_RUNTIME
+from manager.api.render.jobs import render_job, update_status_of_job
 from manager.health.slots import why_unreachable
 from manager.orchestrator.node_loss import why_not_replaced
 from manager.store.state import State
@@ -209,13 +211,12 @@ def render_service(service: Service, status: ServiceStatus | None = None) -> Jso
     result["Endpoint"] = render(service.endpoint)
     if at_addresses := ports_at_of(service.spec.task_template):
         result["Endpoint"]["Ports"] = [*result["Endpoint"].get("Ports", []), *render(at_addresses)]
-    if service.update_status is not None:
-        result["UpdateStatus"] = _update_status(service.update_status)
+    update = service.update_status
     if service.job_status is not None:
-        result["JobStatus"] = {
-            "JobIteration": {"Index": service.job_status.job_iteration},
-            "LastExecution": rfc3339(service.job_status.last_execution),
-        }
+        update = update_status_of_job(service)
+        result.update(render_job(service, service.job_status))
+    if update is not None:
+        result["UpdateStatus"] = _update_status(update)
     result["SwarmdRollout"] = _rollout(service)
     if status is not None:
         result["ServiceStatus"] = {
@@ -272,15 +273,17 @@ class TaskRenderer:
             "Spec": self._spec(task.spec),
             "ServiceID": task.service_id,
         }
-        if task.slot:
-            result["Slot"] = task.slot
+        if slot := shown_slot(task):
+            result["Slot"] = slot
         if task.node_id:
             result["NodeID"] = task.node_id
         result["Status"] = self._status(task)
-        result["DesiredState"] = task.desired_state.name.lower()
+        result["DesiredState"] = desired_state_of(task)
         result["NetworksAttachments"] = [self._attachment(attachment) for attachment in task.places]
         if task.revision:
             result["SwarmdRevision"] = task.revision
+        if task.run:
+            result["SwarmdRun"] = task.run
         if task.move_to:
             result["SwarmdMoveTo"] = task.move_to
         if task.generic_resources:

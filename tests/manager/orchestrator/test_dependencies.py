@@ -1,5 +1,7 @@
 """What a service waits for, out of its label and the tasks of others."""
 
+from types import SimpleNamespace
+
 import pytest
 
 from common.depends_on import LABEL
@@ -26,6 +28,13 @@ CASES = {
     "nothing is asked for": ("", service("db"), [], ""),
     "it is not there": ("db", None, [], "waiting for service db, which does not exist"),
     "it is not there, and optional": ("db:optional", None, [], ""),
+    "it has no task, and is optional": ("db:healthy:optional", service("db"), [], ""),
+    "it has no replicas": ("db:healthy", service("db", replicas=0), [], ""),
+    "it has started and finished": ("db", service("db"), [task(TaskState.COMPLETE, desired=SHUTDOWN)], ""),
+    "it has crashed and is about to restart": (
+        "db", service("db"), [task(TaskState.FAILED, desired=SHUTDOWN), task(TaskState.PENDING, 2)],
+        "waiting for service db to start",
+    ),
     "no task yet": ("db", service("db"), [], "waiting for service db to start"),
     "it starts": ("db", service("db"), [task(TaskState.STARTING)], ""),
     "it is not healthy yet": (
@@ -55,7 +64,10 @@ CASES = {
 
 @pytest.mark.parametrize(("needs", "other", "tasks", "expected"), CASES.values(), ids=CASES)
 def test_waits_for(needs, other, tasks, expected):
-    assert waits_for(service("web", needs), lambda _: other, lambda _: tasks) == expected
+    swarm = SimpleNamespace(
+        nodes={}, service_named=lambda _: other, tasks_of_service=lambda _: tasks
+    )
+    assert waits_for(service("web", needs), swarm) == expected
 
 
 def test_a_circle_is_found_over_several_services():

@@ -1,0 +1,63 @@
+"""Cron schedules of jobs: reads their labels, and computes the next instant. Pure."""
+
+from collections.abc import Mapping
+from datetime import UTC, datetime, tzinfo
+from itertools import islice
+from typing import Final
+
+from common.labels.table import SCHEDULE, SCHEDULE_TIMEZONE
+
+EXPRESSION_LENGTH_MAX: Final = 1000
+_PAST_INSTANTS_MAX: Final = 3600
+"""In the hour that is repeated when clocks go back, the library may start with instants that have passed."""
+_FORMAT: Final = 'use MINUTE HOUR DAY MONTH WEEKDAY, such as "0 3 * * *", or a name such as @daily'
+_NICKNAMES: Final = {
+    "@hourly": "0 * * * *",
+    "@daily": "0 0 * * *",
+    "@midnight": "0 0 * * *",
+    "@weekly": "0 0 * * 0",
+    "@monthly": "0 0 1 * *",
+    "@yearly": "0 0 1 1 *",
+    "@annually": "0 0 1 1 *",
+}
+
+
+def next_instant(labels: Mapping[str, str], after: float) -> float:
+    """The first instant of the schedule that is later than ``after``.
+
+    Raises:
+        ValueError: the expression or the time zone is invalid, or the expression matches no date.
+    """
+    from cronsim import CronSim, CronSimError  # noqa: PLC0415 - only schedules need it
+
+    text = labels[SCHEDULE.name].strip()
+    invalid = f'{SCHEDULE.name}: invalid cron expression "{text[:100]}"'
+    if len(text) > EXPRESSION_LENGTH_MAX:
+        raise ValueError(f"{invalid}: longer than {EXPRESSION_LENGTH_MAX} characters")
+    if text.startswith(("TZ=", "CRON_TZ=")):
+        raise ValueError(f"{invalid}: set the time zone with {SCHEDULE_TIMEZONE.name}")
+    start = datetime.fromtimestamp(int(after), _zone(labels.get(SCHEDULE_TIMEZONE.name, "")))
+    try:
+        instants = CronSim(_NICKNAMES.get(text.lower(), text), start)
+        for instant in islice(instants, _PAST_INSTANTS_MAX):
+            if instant.timestamp() > after:
+                return instant.timestamp()
+    except CronSimError as error:
+        raise ValueError(f"{invalid}: {str(error).lower()}; {_FORMAT}") from None
+    raise ValueError(f"{invalid}: it matches no date")
+
+
+def _zone(name: str) -> tzinfo:
+    from zoneinfo import ZoneInfo, ZoneInfoNotFoundError  # noqa: PLC0415 - only schedules need it
+
+    if name in ("", "UTC"):
+        return UTC
+    unknown = ValueError(
+        f'{SCHEDULE_TIMEZONE.name}: unknown time zone "{name[:100]}"; use a name such as Europe/Berlin'
+    )
+    if name == "localtime":  # it could mean another zone on each manager
+        raise unknown
+    try:
+        return ZoneInfo(name)
+    except (ZoneInfoNotFoundError, ValueError, OSError):
+        raise unknown from None

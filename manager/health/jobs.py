@@ -1,0 +1,48 @@
+"""Problems of a job or a migration: its last run has failed, cannot start, or makes the schedule skip."""
+
+from collections.abc import Iterator
+
+from common.jobs import is_of_run, pending_run
+from common.model.service import JobStatus, Outcome, Service
+from common.revisions import current_revision
+from manager.health.problem import ObjectType, Problem
+from manager.orchestrator.slots import age, has_failed, is_running, is_unschedulable, is_wanted
+from manager.store.state import State
+
+
+def job_problems(service: Service, status: JobStatus, state: State) -> Iterator[Problem]:
+    """A failure remains a problem until a run succeeds, or a rollback has restored a good revision."""
+
+    def problem(kind: str, shown: str, reason: str) -> Problem:
+        return Problem(
+            type=ObjectType.SERVICE,
+            id=service.id,
+            name=service.spec.name,
+            kind=kind,
+            state=shown,
+            reasons=(reason,),
+        )
+
+    if status.one_off is not None:
+        return  # its client reports the result
+    revision = current_revision(service)
+    judged = (
+        run for run in status.runs[::-1] if run.outcome in (Outcome.FAILED, Outcome.SUCCEEDED)
+    )
+    last = next(judged, None)
+    is_undone = last is not None and bool(revision.restores) and last.revision < revision.number
+    if last is not None and last.outcome is Outcome.FAILED and not is_undone:
+        yield problem("run-failed", f"run {last.number} failed", last.reason)
+    run = pending_run(service)
+    if run is None:
+        return
+    if status.skipped_runs:
+        skipped = f"scheduled runs skipped because it has not ended: {status.skipped_runs}"
+        yield problem("runs-skipped", f"run {run.number} is late", skipped)
+    tasks = [task for task in state.tasks_of_service(service.id) if is_of_run(task, run)]
+    wanted = [task for task in tasks if is_wanted(task)]
+    slots = {task.slot or task.node_id for task in wanted}
+    failing = (task for task in tasks if has_failed(task) and (task.slot or task.node_id) in slots)
+    stuck = () if any(map(is_running, wanted)) else filter(is_unschedulable, wanted)
+    if task := max(failing, key=age, default=None) or next(iter(stuck), None):
+        yield problem("run-stalled", f"run {run.number} is stalled", task.status.err)

@@ -1,0 +1,341 @@
+"""Reconciles a job or a migration: one completed task for each slot of its latest run."""
+
+from collections.abc import Iterator
+from dataclasses import dataclass, replace
+from itertools import islice
+from typing import Final
+
+from common.disconnect import must_end_first
+from common.jobs import (
+    Kind,
+    is_job_mode,
+    is_of_run,
+    is_per_node,
+    kind_of,
+    last_run,
+    slot_count,
+    timeout_seconds,
+)
+from common.labels.table import UPDATE_DEADLINE
+from common.model.node import Node, NodeState, node_name
+from common.model.policies import RestartCondition, RestartPolicy
+from common.model.service import Outcome, ReplicatedJob, Run, Service
+from common.model.task import Task, TaskState, slot_name, was_refused
+from common.revisions import current_revision, revision_numbered, spec_of
+from common.rollout_labels import drain_deadline
+from manager.orchestrator import runs
+from manager.orchestrator.global_services import takes_task
+from manager.orchestrator.job_progress import JobProgress
+from manager.orchestrator.node_loss import is_lost, takes_no_tasks, will_report_stop
+from manager.orchestrator.replicated import CREATED_PER_LOOK_MAX
+from manager.orchestrator.restart import (
+    is_passed_on,
+    last_refusals,
+    policy_of,
+    should_restart,
+    start_at,
+)
+from manager.orchestrator.slots import (
+    ServiceView,
+    Slot,
+    age,
+    by_node,
+    by_number,
+    ended_by_itself,
+    has_ended,
+    is_wanted,
+    was_assigned,
+)
+from manager.orchestrator.steps import remove, stop
+from manager.orchestrator.tasks import has_image, new_task, satisfies_placement
+from manager.orchestrator.trials import deadline_after
+from manager.store.changes import Create, SetDesiredState, Update
+from manager.store.verdict import NEVER, NewId, Verdict, merged, soonest
+
+ATTEMPTS_MAX: Final = 3
+"""Of a migration or a scheduled run whose restart policy is ``on-failure`` without a limit."""
+
+
+@dataclass(frozen=True, slots=True)
+class _Failure:
+    reason: str
+    task: Task | None = None
+
+
+def decide(view: ServiceView, progress: JobProgress, now: float, new_id: NewId) -> Verdict:
+    """Decides about the job's schedule and its latest run. The view holds the open tasks of ``progress``."""
+    service, run = view.service, last_run(view.service)
+    is_active = run is not None and _is_active(service, run)
+    gone = [task for task in view.tasks if not task.slot and task.node_id not in view.nodes]
+    left = [task for task in view.tasks if not (is_active and is_of_run(task, run))]
+    verdict = Verdict(changes=(*stop(filter(is_wanted, left), view), *remove(gone)))
+    if run is not None and is_active:
+        verdict = merged([verdict, _Look(view, run, progress, now, new_id).decide(left)])
+    if any(isinstance(change, Update) for change in verdict.changes):
+        return verdict  # a run that has just ended does not make the schedule skip the next one
+    if (after := runs.fired(service, now)) is not service:
+        return Verdict(changes=(Update(object=after),))
+    instant = service.job_status.next_run_at if service.job_status is not None else 0.0
+    return replace(verdict, look_again_at=soonest(verdict.look_again_at, instant or None))
+
+
+def _is_active(service: Service, run: Run) -> bool:
+    """A global job that has succeeded still runs on nodes that join later, unless it has a schedule."""
+    if run.outcome is Outcome.SUCCEEDED:
+        return is_per_node(service.spec.mode) and kind_of(service) is not Kind.SCHEDULED
+    return run.outcome is Outcome.PENDING
+
+
+def restart_policy(task: Task, service: Service) -> RestartPolicy:
+    """The policy that applies. Only a plain job is retried without a limit: other runs must end."""
+    policy = policy_of(task)
+    if policy.max_attempts or kind_of(service) is Kind.JOB:
+        return policy
+    if policy.condition is RestartCondition.ON_FAILURE:
+        return replace(policy, max_attempts=ATTEMPTS_MAX - 1, window_seconds=None)
+    return replace(policy, condition=RestartCondition.NONE)
+
+
+class _Look:
+    """One look at the run."""
+
+    def __init__(
+        self, view: ServiceView, run: Run, progress: JobProgress, now: float, new_id: NewId
+    ) -> None:
+        self._view, self._run, self._progress = view, run, progress
+        self._now, self._new_id = now, new_id
+        self._service, self._kind = view.service, kind_of(view.service)
+        self._tasks = [task for task in view.tasks if is_of_run(task, run)]
+        self._total = slot_count(view.service.spec.mode)
+
+    def decide(self, earlier: list[Task]) -> Verdict:
+        """The next steps; ``earlier`` are tasks of other runs."""
+        slots: dict[int | str, Slot] = {}
+        slots.update(
+            (by_node(self._tasks) if self._total is None else by_number(self._tasks)).items()
+        )
+        verdicts, unfinished = [], 0
+        for key, slot in slots.items():
+            if not self._is_open(key, slot):
+                verdicts.append(Verdict(changes=stop(slot.wanted, self._view)))
+                continue
+            step = self._tend(slot)
+            if isinstance(step, _Failure):
+                return self._fail(step)
+            verdicts.append(step)
+            unfinished += 1
+        free = list(islice(self._free(slots), self._room(unfinished)))
+        is_pending = self._run.outcome is Outcome.PENDING
+        if is_pending and not unfinished and not free and self._has_enough():
+            after = runs.ended(self._service, self._now, self._progress.last_completed)
+            return merged([Verdict(changes=(Update(object=after),)), *verdicts])
+        due, failure = self._limit(earlier) if is_pending else (None, None)
+        if failure is not None:
+            return self._fail(failure)
+        if not any(map(self._is_in_the_way, earlier)):
+            verdicts += map(self._create, free)
+            due = self._now if len(free) == CREATED_PER_LOOK_MAX else due
+        return merged([*verdicts, Verdict(look_again_at=due)])
+
+    def _has_enough(self) -> bool:
+        if self._total is None:
+            return bool(self._progress.done)
+        return self._progress.first_open > self._total
+
+    def _fail(self, failure: _Failure) -> Verdict:
+        after = runs.ended(self._service, self._now, failure.task, failure.reason)
+        stopped = stop(filter(is_wanted, self._tasks), self._view)
+        return Verdict(changes=(Update(object=after), *stopped))
+
+    # -------------------------------------------------------------------------------------- slots
+
+    def _is_open(self, key: int | str, slot: Slot) -> bool:
+        """Whether the slot has yet to complete. A global job gives up a node that is drained or no longer suits it."""
+        if key in self._progress.done:
+            return False
+        if self._total is not None:
+            return slot.number <= self._total
+        node = self._view.nodes.get(slot.node_id)
+        if node is None or not satisfies_placement(self._service, node):
+            return False
+        return bool(slot.wanted) or takes_task(node, self._view)
+
+    def _room(self, unfinished: int) -> int:
+        mode = self._service.spec.mode
+        room = mode.max_concurrent - unfinished if isinstance(mode, ReplicatedJob) else None
+        return CREATED_PER_LOOK_MAX if room is None else min(max(room, 0), CREATED_PER_LOOK_MAX)
+
+    def _free(self, used: dict[int | str, Slot]) -> Iterator[Slot]:
+        """The slots without a task in this run, the lowest number first."""
+        done = self._progress.done
+        if self._total is None:
+            for key, node in self._view.nodes.items():
+                if key not in done and key not in used and takes_task(node, self._view):
+                    yield Slot(node_id=key)
+            return
+        for number in range(self._progress.first_open, self._total + 1):
+            if number not in done and number not in used:
+                yield Slot(number=number)
+
+    def _is_in_the_way(self, earlier: Task) -> bool:
+        """Docker starts a job's next iteration at once. Migrations and scheduled runs never overlap."""
+        must_end = self._kind is not Kind.JOB or must_end_first(earlier)
+        return must_end and will_report_stop(earlier, self._view.nodes)
+
+    def _tend(self, slot: Slot) -> Verdict | _Failure:
+        """Starts the slot's task when its time has come, and replaces one that has failed or is lost."""
+        view, now = self._view, self._now
+        if not slot.wanted:
+            last = slot.past[-1]
+            return Verdict() if will_report_stop(last, view.nodes) else self._retry(slot, last)
+        task, *doubles = slot.wanted
+        if doubles:
+            return Verdict(changes=stop(doubles, view))
+        if has_ended(task):
+            turn = start_at(task, slot.past, view.nodes, now) if _is_held(task) else now
+            return Verdict(look_again_at=turn) if turn > now else self._retry(slot, task)
+        is_started = was_assigned(task) and not _is_held(task)
+        return self._tend_started(slot, task) if is_started else self._tend_waiting(slot, task)
+
+    def _tend_waiting(self, slot: Slot, task: Task) -> Verdict:
+        if is_lost(task, self._view) or self._has_old_credentials(task):
+            return self._replace(slot, task)
+        if not _is_held(task):
+            return Verdict()
+        start = self._start_at(task, slot)
+        raised = SetDesiredState(task_id=task.id, state=TaskState.RUNNING)
+        return Verdict(look_again_at=start) if start > self._now else Verdict(changes=(raised,))
+
+    def _has_old_credentials(self, task: Task) -> bool:
+        is_current = task.revision == current_revision(self._service).number
+        return is_current and not has_image(task) and self._view.is_dirty(task)
+
+    def _tend_started(self, slot: Slot, task: Task) -> Verdict | _Failure:
+        """On a drained node the task may finish, until the drain's deadline or the move of its volume."""
+        view, node = self._view, self._view.node_of(task)
+        if node is None:
+            return self._retry(slot, task)
+        if node.status.state is NodeState.DOWN:
+            return self._tend_unreachable(slot, task, node)
+        is_drained = takes_no_tasks(node) and not view.holds(task)
+        if view.eviction(task) or (is_drained and drain_deadline(node) <= self._now):
+            return Verdict(changes=stop((task,), view))
+        return Verdict(look_again_at=drain_deadline(node) if is_drained else None)
+
+    def _tend_unreachable(self, slot: Slot, task: Task, node: Node) -> Verdict | _Failure:
+        """The task may still run. If it must not be repeated, its node is waited for until the deadline."""
+        view = self._view
+        may_run_twice = self._kind is not Kind.MIGRATION and bool(task.slot)
+        if may_run_twice and is_lost(task, view) and self._may_retry(slot, task):
+            return self._replace(slot, task)
+        if self._run.outcome is not Outcome.PENDING:
+            return Verdict()
+        if (due := deadline_after(node.updated_at, view)) > self._now:
+            return Verdict(look_again_at=due)
+        lost = f"task {self._name(task)} has an unknown result: node {node_name(node)} is down"
+        return _Failure(lost, task)
+
+    def _retry(self, slot: Slot, last: Task) -> Verdict | _Failure:
+        if self._may_retry(slot, last):
+            return self._replace(slot, last)
+        attempts = sum(map(ended_by_itself, slot.tasks))
+        if not ended_by_itself(last):
+            why = last.why_stopped or last.status.err or last.status.message or "its node is gone"
+            return _Failure(f"task {self._name(last)} was interrupted: {why}", last)
+        why = last.status.err or last.status.message or last.status.state.name.lower()
+        how_often = f" after {attempts} attempts" if attempts > 1 else ""
+        return _Failure(f"task {self._name(last)} failed{how_often}: {why}", last)
+
+    def _may_retry(self, slot: Slot, last: Task) -> bool:
+        """A task that never started has done nothing, so another node may try whatever the policy says."""
+        if not was_assigned(last):
+            return True
+        if was_refused(last) and is_passed_on(last_refusals(slot.tasks), self._view.nodes):
+            return True
+        if self._kind is Kind.MIGRATION and not ended_by_itself(last):
+            return False
+        return should_restart(last, slot, restart_policy(last, self._service))
+
+    def _replace(self, slot: Slot, last: Task) -> Verdict:
+        stopped = Verdict(changes=stop(slot.wanted, self._view))
+        node = self._view.nodes.get(slot.node_id)
+        if node is not None and not takes_task(node, self._view):
+            return stopped
+        past = {task.id: task for task in (*slot.past, last)}
+        return merged([stopped, self._create(replace(slot, wanted=(), past=tuple(past.values())))])
+
+    def _create(self, slot: Slot) -> Verdict:
+        """A scheduled run keeps its revision through updates, as long as that can run."""
+        service, run = self._service, self._run
+        revision = revision_numbered(service, run.revision)
+        if run.outcome is not Outcome.PENDING or not (
+            revision and self._view.can_run(spec_of(service, revision).task_template)
+        ):
+            revision = None
+        task = new_task(
+            service,
+            task_id=self._new_id(),
+            now=self._now,
+            slot=slot.number,
+            node_id=slot.node_id,
+            revision=revision,
+        )
+        iteration = run.number if is_job_mode(service.spec.mode) else None
+        task = replace(task, run=run.number, job_iteration=iteration, update_order=None)
+        if (start := self._start_at(task, slot)) > self._now:
+            task = replace(task, desired_state=TaskState.READY)
+            return Verdict(changes=(Create(object=task),), look_again_at=start)
+        return Verdict(changes=(Create(object=task),))
+
+    def _start_at(self, task: Task, slot: Slot) -> float:
+        """A revision that has run before waits for its dependencies like a restart."""
+        status, view = self._service.job_status, self._view
+        if status is not None and status.one_off is not None and not status.one_off.is_attached:
+            return NEVER
+        has_run = status is not None and any(
+            one.revision == task.revision and one.outcome is Outcome.SUCCEEDED
+            for one in status.runs
+        )
+        if view.holds_restarts if has_run else view.waits_for:
+            return NEVER
+        return start_at(task, slot.past, view.nodes, self._now)
+
+    def _name(self, task: Task) -> str:
+        node = self._view.node_of(task)
+        slot = slot_name(task) if task.slot or node is None else node_name(node)
+        return f"{task.service_name}.{slot}"
+
+    # ------------------------------------------------------------------------------------- limits
+
+    def _limit(self, earlier: list[Task]) -> tuple[float | None, _Failure | None]:
+        """When the run reaches its timeout or its progress deadline, and the failure if it has."""
+        view, now, labels = self._view, self._now, self._service.spec.labels
+        live = sorted((task for task in self._tasks if not has_ended(task)), key=age)
+        started = next((task for task in live if task.status.state >= TaskState.STARTING), None)
+        timeout = timeout_seconds(labels)
+        timeout_at = None if timeout is None else self._run.started_at + timeout
+        if timeout_at is not None and now >= timeout_at:
+            detail = "" if started else f": {self._why_waiting(live, earlier)}"
+            return None, _Failure(f"timed out after {timeout:g} seconds{detail}", started)
+        if started or (self._kind is Kind.JOB and UPDATE_DEADLINE.name not in labels):
+            return timeout_at, None
+        tasks = (*self._tasks, *filter(None, (self._progress.last_completed,)))
+        moments = (max(task.created_at, task.progress_at) for task in tasks)
+        progress = now if view.waits_for_update else max(moments, default=0.0)
+        if (due := deadline_after(max(progress, self._run.started_at), view)) > now:
+            return soonest(timeout_at, due), None
+        why = self._why_waiting(live, earlier)
+        return None, _Failure(f"no progress for {view.deadline_seconds:g} seconds: {why}")
+
+    def _why_waiting(self, live: list[Task], earlier: list[Task]) -> str:
+        if live:
+            status = live[0].status
+            return status.err or self._view.waits_for or f"a task is {status.state.name.lower()}"
+        if any(map(self._is_in_the_way, earlier)):
+            return "a task of the previous run has not stopped"
+        return "no node can run it"
+
+
+def _is_held(task: Task) -> bool:
+    """Whether the task has not been allowed to start yet."""
+    return task.desired_state < TaskState.RUNNING

@@ -1,0 +1,281 @@
+"""The controller of services of all modes: which slots a change touches, and which decision they get."""
+
+from collections.abc import Iterable
+from dataclasses import replace
+
+from common.disconnect import must_end_first
+from common.features import JOBS, is_enabled
+from common.jobs import is_job_mode, is_labelled_migration, is_per_node, last_run, pending_run
+from common.model.cluster import Cluster
+from common.model.node import Availability, Node, NodeState
+from common.model.policies import RestartCondition, UpdateOrder
+from common.model.service import Replicated, Service
+from common.model.task import Task, TaskState
+from common.model.volume import VolumeCopy, VolumeMove, VolumeUser
+from common.revisions import is_under_way
+from manager.orchestrator import global_services, jobs, replicated, runs
+from manager.orchestrator.changed_slots import ChangedSlots
+from manager.orchestrator.dependencies import awaits_completion
+from manager.orchestrator.job_progress import JobProgress
+from manager.orchestrator.node_loss import takes_no_tasks
+from manager.orchestrator.slots import has_ended, is_unschedulable, is_wanted, was_just_assigned
+from manager.orchestrator.tasks import update_order
+from manager.orchestrator.views import ServiceViews, needs_budget
+from manager.store.changes import Create, Update
+from manager.store.indexes import dependencies_of
+from manager.store.state import State
+from manager.store.verdict import NewId, Verdict
+from manager.store.watch import Changed
+from manager.volumes.placed_tasks import affected_users
+
+_EMPTY = Replicated(replicas=0)
+
+
+class ServiceLoop:
+    """Reconciles services; its key is a service id.
+
+    Only changed slots are reconciled while no update or other replacement is in progress, and of a job only the slots
+    that have not completed.
+    """
+
+    name = "service orchestrator"
+    kinds = (Cluster, Node, Service, Task, VolumeCopy, VolumeMove)
+    settle_seconds = 0.0
+
+    def __init__(self) -> None:
+        self._changed = ChangedSlots()
+        self._views = ServiceViews()
+        self._per_node: dict[str, None] = {}
+        """The services that every change of a node concerns."""
+        self._progress: dict[str, JobProgress] = {}
+
+    def keys(self, state: State) -> Iterable[str]:
+        """All services, each as a whole."""
+        self._changed.clear()
+        self._views.clear()
+        self._progress.clear()
+        services = state.services.values()
+        self._per_node = {one.id: None for one in services if is_per_node(one.spec.mode)}
+        return list(state.services)
+
+    def touched(self, state: State, changed: Changed) -> Iterable[str]:
+        """Those that a change concerns, and those that wait for the changed service."""
+        match changed.new or changed.old:
+            case Task() as task:
+                return self._and_waiting(self._note_task(state, task, changed), task.service_name)
+            case Service() as service:
+                concerned = self._note_service(state, service, changed)
+                return self._and_waiting(concerned, service.spec.name)
+            case Node(id=node_id):
+                return self._note_node(state, node_id, changed)
+            case Cluster() as cluster:
+                old = changed.old
+                is_news = isinstance(old, Cluster) and old.features != cluster.features
+                return self.keys(state) if is_news else ()
+            case _:
+                return self._note_users(state, affected_users(state, changed))
+
+    def reconcile(self, state: State, key: str, now: float, new_id: NewId) -> Verdict:
+        """Reconciles a service or some of its slots."""
+        service = state.services.get(key)
+        if service is None:
+            self._forget(key)
+            return Verdict()
+        slots = self._changed.take(key, now)
+        if slots is None and (after := _as_migration(state, service, now)) is not service:
+            return Verdict(changes=(Update(object=after),))
+        if service.job_status is not None:
+            return self._reconcile_job(state, service, now, new_id)
+        view = self._views.of(state, service, now)
+        is_global = is_per_node(service.spec.mode)
+        if slots is not None and not is_under_way(service):
+            node_ids = [slot for slot in slots if isinstance(slot, str)]
+            if is_global:
+                on_nodes = (task for node_id in node_ids for task in state.tasks_of_node(node_id))
+                some = replace(view, tasks=[task for task in on_nodes if task.service_id == key])
+            else:
+                some = replace(view, tasks=[task for task in view.tasks if task.slot in slots])
+            if not needs_budget(some):
+                verdict = (
+                    global_services.decide(some, now, new_id, node_ids)
+                    if is_global
+                    else replicated.decide_some(some, now, new_id)
+                )
+                return self._changed.merge_due(key, verdict)
+        decide = global_services.decide if is_global else replicated.decide
+        verdict = decide(view, now, new_id)
+        self._changed.set_due(key, verdict.look_again_at)
+        return verdict
+
+    def _reconcile_job(self, state: State, service: Service, now: float, new_id: NewId) -> Verdict:
+        run, progress = last_run(service), self._progress.get(service.id)
+        if progress is None or not progress.is_of(run):
+            progress = JobProgress(run, state.tasks_of_service(service.id))
+        view = replace(self._views.of(state, service, now), tasks=progress.open_tasks(state.tasks))
+        verdict = jobs.decide(view, progress, now, new_id)
+        # The next look may come before the watch has reported these tasks.
+        for change in verdict.changes:
+            if isinstance(change, Create):
+                progress.note(change.object.id)
+        if pending_run(service) or service.id in self._per_node:
+            self._progress[service.id] = progress
+        else:
+            self._progress.pop(service.id, None)
+        return verdict
+
+    # ------------------------------------------------------------------------------------ changes
+
+    def _forget(self, service_id: str) -> None:
+        self._changed.forget(service_id)
+        self._views.waiting.note(service_id)
+        self._per_node.pop(service_id, None)
+        self._progress.pop(service_id, None)
+
+    def _and_waiting(self, concerned: Iterable[str], name: str) -> Iterable[str]:
+        woken = self._views.waiting.on(name)
+        for service_id in woken:
+            self._changed.note_service(service_id)
+        return (*concerned, *woken) if woken else concerned
+
+    def _note_service(self, state: State, service: Service, changed: Changed) -> Iterable[str]:
+        """The service, and those that it depends on: they may have become migrations."""
+        old = changed.old
+        names = set(dependencies_of(service))
+        if isinstance(old, Service) and changed.new is not None:
+            is_same = old.spec.labels == service.spec.labels
+            names = set() if is_same else {*names, *dependencies_of(old)}
+        touched = [one.id for name in sorted(names) if (one := state.service_named(name))]
+        if changed.new is None:
+            self._forget(service.id)
+        elif old is not None or service.spec.mode != _EMPTY or service.job_status is not None:
+            touched.append(service.id)
+            self._progress.pop(service.id, None)
+            if is_per_node(service.spec.mode):
+                self._per_node[service.id] = None
+        for service_id in touched:
+            self._changed.note_service(service_id)
+        return touched
+
+    def _note_task(self, state: State, task: Task, changed: Changed) -> Iterable[str]:
+        """The service of a task that was created, started or ended."""
+        service = state.services.get(task.service_id)
+        if service is None:
+            return ()
+        if service.job_status is not None:
+            if (progress := self._progress.get(service.id)) is not None:
+                progress.note(task.id)
+            is_step = has_ended(task) or not is_wanted(task) or _affects_service(state, changed)
+            if not is_step or (changed.new is None and not is_wanted(task)):
+                return ()
+        elif not _affects_service(state, changed):
+            return ()
+        if changed.new is None and task.slot:
+            self._changed.note_service(service.id)
+        else:
+            self._changed.note(service.id, (task.slot or task.node_id,))
+        return (service.id,)
+
+    def _note_node(self, state: State, node_id: str, changed: Changed) -> Iterable[str]:
+        """All global services, and others with tasks on the node if these may have to move."""
+        touched = dict(self._per_node)
+        is_other = _availability_changed(changed)
+        for service_id in self._per_node:
+            self._changed.note(service_id, (node_id,))
+            if is_other:  # an update skipped it while it was paused or down
+                self._changed.note_service(service_id)
+            if changed.new is None:  # a job removes its completed task on that node
+                self._progress.pop(service_id, None)
+        for task in state.tasks_of_node(node_id) if is_other or _labels_changed(changed) else ():
+            if task.slot:
+                self._changed.note(task.service_id, (task.slot,))
+                touched[task.service_id] = None
+        return touched
+
+    def _note_users(self, state: State, users: Iterable[VolumeUser]) -> Iterable[str]:
+        touched: dict[str, None] = {}
+        for user in users:
+            if (service := state.service_named(user.service)) is not None:
+                self._changed.note(service.id, (user.slot,))
+                touched[service.id] = None
+        return touched
+
+
+def _as_migration(state: State, service: Service, now: float) -> Service:
+    """A service without the label is a migration while others wait for its completion.
+
+    One that always restarts is left alone: a wrong condition in another service must not stop a server.
+    """
+    spec, status = service.spec, service.job_status
+    others = state.services_depending_on(spec.name)
+    if not others and status is None:
+        return service
+    is_awaited = any(awaits_completion(one, spec.name) for one in others)
+    if status is not None and is_job_mode(spec.mode):
+        is_known = status.is_awaited == is_awaited
+        return service if is_known else runs.awaited(service, is_awaited=is_awaited)
+    policy = spec.task_template.restart_policy
+    is_awaited &= policy is not None and policy.condition is not RestartCondition.ANY
+    if status is not None:
+        stays = is_awaited or is_labelled_migration(spec) or pending_run(service) is None
+        return service if stays else replace(service, job_status=None)
+    if is_awaited and is_enabled(state.cluster(), JOBS):
+        return runs.adopted(service, state.tasks_of_service(service.id), now)
+    return service
+
+
+def _affects_service(state: State, changed: Changed) -> bool:
+    """Whether the change of a task can affect the decision about its service."""
+    match changed.old, changed.new:
+        case Task() as old, Task() as new:
+            service = state.services.get(new.service_id)
+            if service is None or (
+                new.desired_state == TaskState.REMOVE and not must_end_first(new)
+            ):
+                return False
+            waits_for_writer = new.waits_for_writers and bool(new.status.err)
+            if waits_for_writer or (
+                was_just_assigned(old, new) and takes_no_tasks(state.nodes.get(new.node_id))
+            ):
+                return True
+            return _is_step(old, new, service)
+        case Task() as gone, None:
+            return is_wanted(gone)
+        case _:
+            return True
+
+
+def _is_step(old: Task, new: Task, service: Service) -> bool:
+    """Whether the task has ended, or has reached something that a replacement waits for."""
+    is_replacing = new.replacement is not None or is_under_way(service)
+    if old.status.state == new.status.state:
+        is_other = old.desired_state != new.desired_state or _became_unschedulable(old, new)
+        return (is_other and is_replacing) or old.move_to != new.move_to
+    if new.status.state in (TaskState.READY, TaskState.RUNNING):
+        return is_replacing or update_order(service) is UpdateOrder.START_FIRST
+    return has_ended(new)
+
+
+def _became_unschedulable(old: Task, new: Task) -> bool:
+    """Whether the task was just found to be unschedulable, or to need the place of its predecessor."""
+    before, after = old.status, new.status
+    is_news = not before.err or after.needs_predecessor_stopped != before.needs_predecessor_stopped
+    return is_unschedulable(new) and is_news
+
+
+def _availability_changed(changed: Changed) -> bool:
+    """Whether the tasks of the node may have to move."""
+    match changed.old, changed.new:
+        case Node() as old, Node() as new:
+            return _availability(old) != _availability(new)
+        case _:
+            return changed.new is None
+
+
+def _availability(node: Node) -> tuple[NodeState, Availability]:
+    return node.status.state, node.spec.availability
+
+
+def _labels_changed(changed: Changed) -> bool:
+    """Labels configure a drain, and decide whether a task of an earlier revision suits the current placement."""
+    old, new = changed.old, changed.new
+    return isinstance(old, Node) and isinstance(new, Node) and old.spec.labels != new.spec.labels
