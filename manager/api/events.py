@@ -193,6 +193,8 @@ def _is_only_an_outcome(old: StoredObject, new: StoredObject) -> bool:
     """Whether a revision was judged without an update, which changes nothing that Docker's clients see."""
     if not (isinstance(old, Service) and isinstance(new, Service)):
         return False
+    if new.job_status is not None and new.job_status.one_off is not None:
+        return True  # its lease was renewed, or its run has ended
     before, after = current_revision(old), current_revision(new)
     is_same = (old.spec, old.update_status) == (new.spec, new.update_status)
     return is_same and before.version == after.version and before.outcome is not after.outcome

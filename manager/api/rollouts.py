@@ -142,6 +142,11 @@ def _rollback_warnings(before: Service, after: Service) -> Iterator[str]:
 
 def changes_of(state: State, before: Service, after: Service, now: float) -> list[Change]:
     """Stores a service, and restarts those that asked for it (``restart: true`` in compose files) on a new revision."""
+    if before.job_status is not None and before.job_status.one_off is not None:
+        raise ConflictError(
+            f"service {before.spec.name} is a one-off command and cannot be changed",
+            hint="`swarmctl service rm` stops it",
+        )
     changes: list[Change] = [Update(object=after)]
     if current_revision(before).number == current_revision(after).number:
         return changes

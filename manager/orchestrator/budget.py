@@ -362,7 +362,11 @@ def _is_failing(trial: Trial) -> bool:
 def _is_beyond_saving(trial: Trial, view: ServiceView) -> bool:
     """Whether the slot's task does not run, and is not on its way to run a revision that may be good."""
     old = trial.incumbent
-    if not trial.slot.wanted or has_ended(old) or is_unschedulable(old):
+    if not trial.slot.wanted or has_ended(old):
+        return True
+    if view.waits_for and not view.holds_restarts:
+        return False  # the current revision cannot start yet
+    if is_unschedulable(old):
         return True
     return not is_running(old) and is_of_failed_revision(old, view.service)
 

@@ -107,6 +107,8 @@ class _Look:
         self._service, self._kind = view.service, kind_of(view.service)
         self._tasks = [task for task in view.tasks if is_of_run(task, run)]
         self._total = slot_count(view.service.spec.mode)
+        status = view.service.job_status
+        self._one_off = None if status is None else status.one_off
 
     def decide(self, earlier: list[Task]) -> Verdict:
         """The next steps; ``earlier`` are tasks of other runs."""
@@ -197,7 +199,9 @@ class _Look:
         is_started = was_assigned(task) and not _is_held(task)
         return self._tend_started(slot, task) if is_started else self._tend_waiting(slot, task)
 
-    def _tend_waiting(self, slot: Slot, task: Task) -> Verdict:
+    def _tend_waiting(self, slot: Slot, task: Task) -> Verdict | _Failure:
+        if is_lost(task, self._view) and self._one_off is not None:
+            return _Failure(f"task {self._name(task)} did not start: its node is unavailable", task)
         if is_lost(task, self._view) or self._has_old_credentials(task):
             return self._replace(slot, task)
         if not _is_held(task):
@@ -248,6 +252,8 @@ class _Look:
 
     def _may_retry(self, slot: Slot, last: Task) -> bool:
         """A task that never started has done nothing, so another node may try whatever the policy says."""
+        if self._one_off is not None:
+            return False  # another task would run without its client
         if not was_assigned(last):
             return True
         if was_refused(last) and is_passed_on(last_refusals(slot.tasks), self._view.nodes):
@@ -290,7 +296,7 @@ class _Look:
     def _start_at(self, task: Task, slot: Slot) -> float:
         """A revision that has run before waits for its dependencies like a restart."""
         status, view = self._service.job_status, self._view
-        if status is not None and status.one_off is not None and not status.one_off.is_attached:
+        if self._one_off is not None and not self._one_off.is_attached:
             return NEVER
         has_run = status is not None and any(
             one.revision == task.revision and one.outcome is Outcome.SUCCEEDED

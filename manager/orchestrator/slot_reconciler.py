@@ -33,15 +33,18 @@ from manager.orchestrator.steps import (
     clear_move,
     create_successor,
     has_exclusive_data,
+    has_served,
     is_wanted_beside,
+    may_restart_on_own_revision,
     may_run_at,
     reason_beside,
     revision_for_new_replica,
+    stand_in,
     starts_first,
     stop,
     stop_and_fill,
 )
-from manager.orchestrator.tasks import has_image, is_dirty, is_of_failed_revision
+from manager.orchestrator.tasks import has_image, is_dirty
 from manager.orchestrator.trials import has_completed
 from manager.store.changes import SetDesiredState
 from manager.store.verdict import NewId, Verdict, merged
@@ -59,6 +62,8 @@ def reconcile_slot(slot: Slot, view: ServiceView, now: float, new_id: NewId) -> 
         return _NOTHING
     if _is_stranded(slot, view):
         return stop_and_fill(slot, slot.wanted, view, now, new_id)
+    if blocked := _blocked_by_dependency(slot, view):
+        return stop_and_fill(slot, (blocked,), view, now, new_id)
     gone = tuple(task for task in slot.wanted if _is_gone(task, slot, view, now))
     live = tuple(task for task in slot.wanted if task not in gone)
     if not live:
@@ -102,6 +107,15 @@ def _is_stranded(slot: Slot, view: ServiceView) -> bool:
     return not has_started and revision_for_new_replica(slot, view) is not None
 
 
+def _blocked_by_dependency(slot: Slot, view: ServiceView) -> Task | None:
+    """The slot's task, if it waits for a dependency while an earlier revision could serve meanwhile."""
+    if not view.waits_for or any(task.desired_state >= RUNNING for task in slot.wanted):
+        return None
+    task, _ = incumbent_and_successor(slot.wanted)
+    is_blocked = not has_served(task, slot.past, view) and stand_in(slot, task, view) is not None
+    return task if is_blocked else None
+
+
 def _keep(
     slot: Slot, live: tuple[Task, ...], gone: tuple[Task, ...], view: ServiceView, now: float
 ) -> Verdict:
@@ -143,7 +157,7 @@ def _must_bridge(slot: Slot, old: Task, successor: Task, view: ServiceView) -> b
     is_update = view.is_dirty(old) and not view.is_dirty(successor)
     if not is_update or current_revision(service).outcome is Outcome.SUCCEEDED:
         return False
-    if is_of_failed_revision(old, service) or not view.can_run(old.spec):
+    if not may_restart_on_own_revision(old, view):
         return False
     is_waiting = awaits_promotion(service) or bool(view.waits_for) or not has_image(successor)
     return is_waiting and should_restart(old, slot)

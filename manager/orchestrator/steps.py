@@ -18,7 +18,7 @@ from common.revisions import (
 )
 from common.volume_labels import keeps_anonymous_volumes
 from manager.orchestrator.node_loss import is_leaving, why_stopped
-from manager.orchestrator.restart import start_at
+from manager.orchestrator.restart import should_restart, start_at
 from manager.orchestrator.slots import (
     ServiceView,
     Slot,
@@ -72,12 +72,12 @@ def clear_move(old: Task, successor: Task | None = None) -> tuple[Change, ...]:
 def may_run_at(task: Task, past: Iterable[Task], view: ServiceView, now: float) -> float:
     """When a task may run; a service that waits for others is reconciled again once they are ready."""
     past = tuple(past)
-    if view.waits_for and (view.holds_restarts or not _has_served(task, past, view)):
+    if view.waits_for and (view.holds_restarts or not has_served(task, past, view)):
         return NEVER
     return start_at(task, past, view.nodes, now)
 
 
-def _has_served(task: Task, past: Iterable[Task], view: ServiceView) -> bool:
+def has_served(task: Task, past: Iterable[Task], view: ServiceView) -> bool:
     """Whether the task's revision has run before. One that was superseded while it waited has not."""
     revision = revision_of_task(view.service, task)
     if revision is not None and (revision.outcome is Outcome.SUCCEEDED or revision.restores):
@@ -139,9 +139,11 @@ def _restart(slot: Slot, last: Task | None, view: ServiceView, now: float, new_i
         task = replace(task, replacement=unfinished)
     if current_revision(service).outcome is Outcome.SUCCEEDED:
         return task
+    if (serving := stand_in(slot, task, view)) is not None:
+        return serving
     if last is not None and not view.is_dirty(last):
         return task
-    if last is not None and not is_of_failed_revision(last, service) and view.can_run(last.spec):
+    if last is not None and may_restart_on_own_revision(last, view):
         return with_revision_of(task, last, service)
     good = revision_for_new_replica(slot, view)
     if good is None:
@@ -149,6 +151,30 @@ def _restart(slot: Slot, last: Task | None, view: ServiceView, now: float, new_i
     return new_task(
         service, task_id=task.id, now=now, slot=slot.number, node_id=slot.node_id, revision=good
     )
+
+
+def stand_in(slot: Slot, task: Task, view: ServiceView) -> Task | None:
+    """The task on a revision that may start, if the service waits for a dependency: a failed migration takes none down.
+
+    That is the revision that last ran in the slot, or else the last good one.
+    """
+    if not view.waits_for or view.holds_restarts:
+        return None
+    ran = (old for old in slot.past if old.running_at and view.can_run(old.spec))
+    if (model := max(ran, key=lambda old: old.running_at, default=None)) is not None:
+        return with_revision_of(task, model, view.service) if should_restart(model, slot) else None
+    good, node = view.restorable_revision(), view.nodes.get(slot.node_id)
+    if good is None or good.outcome is not Outcome.SUCCEEDED:
+        return None
+    model = new_task(view.service, task_id=task.id, now=task.created_at, revision=good)
+    is_suited = node is None or suits(model.spec, node)
+    return with_revision_of(task, model, view.service) if is_suited else None
+
+
+def may_restart_on_own_revision(task: Task, view: ServiceView) -> bool:
+    """A failed revision is restarted only while the current one waits for a dependency: nothing else could run."""
+    has_failed = is_of_failed_revision(task, view.service)
+    return (not has_failed or bool(view.waits_for)) and view.can_run(task.spec)
 
 
 def _unfinished(last: Task, view: ServiceView, now: float) -> Replacement | None:

@@ -21,10 +21,12 @@ from common.model.policies import (
     UpdateConfig,
     UpdateOrder,
 )
-from common.model.service import Global, Replicated, ServiceSpec
+from common.model.service import Global, GlobalJob, Replicated, ReplicatedJob, ServiceSpec
 from common.model.task import Task, TaskState, with_registry_auth
 from common.revisions import revisions_of, spec_of
 from common.volume_labels import PIN
+from manager.health.jobs import job_problems
+from manager.orchestrator import runs
 from manager.orchestrator.spec_changes import image_of
 from manager.rebalance.planner import plan
 from manager.store.changes import Delete, Update
@@ -145,6 +147,28 @@ class Teller:
             for one in revisions_of(service)
         )
         return "\n".join(lines)
+
+    async def _trigger(self, name: str) -> str:
+        try:
+            after = runs.triggered(self._world.state.services[name], self._world.clock.now())
+        except SwarmdError as error:
+            return f"refused: {error}"
+        await self._world.store.propose([Update(object=after)])
+        return ""
+
+    async def _runs(self, name: str) -> str:
+        service, state = self._world.state.services[name], self._world.state
+        if service.job_status is None:
+            return "not a job"
+        lines = [
+            f"run {one.number} of revision {one.revision} by {one.cause}: {one.outcome} {one.reason}"
+            for one in service.job_status.runs
+        ]
+        lines += [
+            f"{problem.kind}: {problem.state}"
+            for problem in job_problems(service, service.job_status, state)
+        ]
+        return "\n".join(line.rstrip() for line in lines) or "no runs"
 
     async def _running(self, service: str) -> str:
         tasks = sorted(self._world.state.tasks_of_service(service), key=_order)
@@ -289,12 +313,26 @@ def _label(name: str) -> Callable[[ServiceSpec, str], ServiceSpec]:
     return lambda spec, value: replace(spec, labels={**spec.labels, name: value})
 
 
+def _with_job(spec: ServiceSpec, size: str) -> ServiceSpec:
+    if size == "global":
+        return replace(spec, mode=GlobalJob())
+    total, _, concurrent = size.partition("/")
+    mode = ReplicatedJob(total_completions=int(total), max_concurrent=int(concurrent or total))
+    return replace(spec, mode=mode)
+
+
 _OTHERS: dict[str, Callable[[ServiceSpec, str], ServiceSpec]] = {
     "label": _label("team"),
     "deadline": _label(table.UPDATE_DEADLINE.name),
     "canary": _label(table.CANARY.name),
     "promote-after": _label(table.PROMOTE_AFTER.name),
     "rebalance": _label(table.REBALANCE.name),
+    "job": _with_job,
+    "migration": _label(table.MIGRATION.name),
+    "timeout": _label(table.JOB_TIMEOUT.name),
+    "schedule": lambda spec, value: _label(table.SCHEDULE.name)(spec, value.replace("_", " ")),
+    "overlap": _label(table.SCHEDULE_OVERLAP.name),
+    "suspend": _label(table.SCHEDULE_SUSPEND.name),
     "host-port": _with_host_port,
     "after": _with_dependencies,
     "replicas": lambda spec, value: replace(spec, mode=Replicated(replicas=int(value))),
