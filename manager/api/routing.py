@@ -16,6 +16,7 @@ from manager.api.manager_access import takes_stale
 from manager.api.network_verify import NetworkVerify
 from manager.api.networks import Networks
 from manager.api.nodes import Nodes
+from manager.api.one_off import OneOffs
 from manager.api.problems import Problems
 from manager.api.rollouts import Rollouts
 from manager.api.secrets_and_configs import CONFIGS, SECRETS, SecretsAndConfigs
@@ -40,6 +41,7 @@ def routes(
     snapshots = Snapshots(node, clock)
     services = Services(node, engine, clock, rng)
     rollouts = Rollouts(node, clock)
+    one_offs = OneOffs(node, engine, clock, rng)
     stacks = Stacks(node, clock, rng)
     volumes = Volumes(node, clock, rng)
     networks = Networks(node, engine, clock, rng)
@@ -97,6 +99,9 @@ def routes(
                 web.get("/swarmd/services/{id}/revisions", rollouts.revisions),
                 web.post("/swarmd/services/{id}/rebalance", rollouts.rebalance),
                 web.post(f"/swarmd/services/{{id}}/{{action:{'|'.join(ACTIONS)}}}", rollouts.act),
+                # one-off commands
+                web.post("/swarmd/services/{id}/run", one_offs.create),
+                web.post("/swarmd/services/{id}/run/{action:start|renew}", one_offs.act),
                 # stacks
                 web.get("/swarmd/stacks/{name}", stacks.inspect),
                 web.delete("/swarmd/stacks/{name}", stacks.remove),

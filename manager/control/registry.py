@@ -11,6 +11,7 @@ from manager.allocator.loop import AllocatorLoop
 from manager.allocator.network_loop import NetworkLoop
 from manager.allocator.node_numbers import NodeNumberLoop
 from manager.control.loop import Loop, run_together
+from manager.one_off.loop import OneOffLoop
 from manager.orchestrator.loops import (
     AttachmentTaskLoop,
     ConstraintLoop,
@@ -50,6 +51,7 @@ async def run_loops(store: Store, clock: Clock, rng: random.Random) -> Never:
         MoveLoop(),
         ReleaseLoop(),
         RebalanceLoop(),
+        OneOffLoop(),
     )
     async with asyncio.TaskGroup() as group:
         group.create_task(run_together(loops, store, clock, id_source(rng)))

@@ -53,6 +53,10 @@ def container_of(
             f"a task of runtime {task.spec.runtime or 'container'!r} cannot run here"
         )
     spec = expand_spec(task.spec.container_spec, facts_of(task, node_id, description))
+    host = host_options(spec.labels, _device_requests(task.generic_resources))
+    if spec.open_stdin and task.job_iteration is not None:
+        # As with `docker run -i`: a command that reads its input to the end must be able to finish.
+        host = replace(host, stdin_once=True)
     return ContainerConfig(
         name=task_name(task),
         spec=replace(
@@ -71,7 +75,7 @@ def container_of(
             "com.docker.swarm.task.name": task_name(task),
         },
         log_driver=task.spec.log_driver,
-        host=host_options(spec.labels, _device_requests(task.generic_resources)),
+        host=host,
         task_id=task.id,
         network=_network(task, network_name),
         joins=joins_of(task, network_name),

@@ -1,12 +1,14 @@
 """swarmctl compose: the application of this folder, on this node."""
 
+import os
 import sys
 from collections.abc import Callable
-from typing import Any
+from typing import Any, TypeVar
 
 import click
 
 from cli.swarmctl.client import current_client
+from cli.swarmctl.commands import service_run
 from cli.swarmctl.commands.stack import services_of
 from cli.swarmctl.commands.stack_lists import in_one_stack
 from cli.swarmctl.compose.files import load_project, project_options, show_warnings
@@ -17,12 +19,16 @@ from cli.swarmctl.compose.run import Options, Planner, Waiting, deploy
 from cli.swarmctl.compose.screen import Screen
 from cli.swarmctl.compose.text import project_text
 from cli.swarmctl.compose.volumes import nodes_of_stack, remove_volumes
-from cli.swarmctl.flags.command_line import Group
+from cli.swarmctl.errors import CommandError
+from cli.swarmctl.flags.command_line import Group, without_effect
 from cli.swarmctl.flags.filters import task_options
 from cli.swarmctl.flags.flag_options import choice
 from cli.swarmctl.flags.moments import moment
 from cli.swarmctl.output.tasks import show_tasks
 from common.image_reference import parse_reference
+from common.stopwatch import Stopwatch
+
+_Function = TypeVar("_Function", bound=Callable[..., Any])
 
 
 @click.group(cls=Group)
@@ -46,15 +52,15 @@ def command(
 ) -> None:
     """Run the compose file of this folder, on this node."""
 
-    def project() -> Project:
-        return load_project(files, project_name, **options)
+    def project(**overrides: Any) -> Project:  # noqa: ANN401 - like the options
+        return load_project(files, project_name, **(options | overrides))
 
     context.meta[__name__] = project
 
 
-def _project() -> Project:
-    make: Callable[[], Project] = click.get_current_context().meta[__name__]
-    return make()
+def _project(**overrides: Any) -> Project:  # noqa: ANN401 - how files are read
+    make: Callable[..., Project] = click.get_current_context().meta[__name__]
+    return make(**overrides)
 
 
 @command.command()
@@ -112,6 +118,84 @@ def down(*, volumes: bool, remove_orphans: bool) -> None:
     if volumes:
         names = [one["name"] for one in project.volumes.values() if not one.get("external")]
         remove_volumes(client, project.name, names, task_nodes)
+
+
+def _terminal_options(function: _Function) -> _Function:
+    for option in (
+        click.option("-t", "--tty", is_flag=True, default=None, hidden=True),
+        click.option(
+            "-T",
+            "--no-tty",
+            "--no-TTY",
+            "no_tty",
+            is_flag=True,
+            help="allocate no pseudo-TTY; by default there is one if STDIN and STDOUT are terminals",
+        ),
+        click.option("-i", "--interactive", is_flag=True, default=True, help="attach STDIN (true)"),
+    ):
+        function = option(function)
+    return function
+
+
+def _with_tty(given: dict[str, Any]) -> dict[str, Any]:
+    wanted = os.isatty(0) and os.isatty(1) if given["tty"] is None else given["tty"]
+    return given | {"tty": wanted and not given["no_tty"]}
+
+
+@command.command(cls=service_run.RunCommand, context_settings=service_run.STOPS_AT_ARGUMENT)
+@click.argument("service")
+@click.argument("words", nargs=-1, metavar="[COMMAND] [ARG...]")
+@_terminal_options
+@service_run.process_options
+@service_run.entrypoint_option
+@click.option("--build", is_flag=True, help="build the image first, and use the file's settings")
+@click.option("--no-deps", is_flag=True, help="do not deploy the services that it depends on")
+def run(service: str, words: tuple[str, ...], **given: Any) -> None:  # noqa: ANN401 - the options above
+    """Run a one-off command with the settings of a service, and exit with its exit code."""
+    from cli.swarmctl.compose.one_off import prepare_run  # noqa: PLC0415 - needed only here
+    from cli.swarmctl.containers import one_off  # noqa: PLC0415 - needed only here
+
+    with one_off.exit_codes_of_run():
+        body = service_run.request_body(words, _with_tty(given))
+        client, project = current_client(), _project()
+        if service not in project.services:
+            project = _project(profiles=("*",))
+        if service not in project.services:
+            raise click.ClickException(f"no such service: {service}")
+        body["Spec"] = prepare_run(
+            client,
+            project,
+            service,
+            starts_dependencies=not given["no_deps"],
+            builds=given["build"],
+        )
+        code = one_off.run_one_off(client, f"{project.name}_{service}", body, Stopwatch())
+    raise CommandError(exit_code=code)
+
+
+run.params += [
+    without_effect("--rm", "the container is always removed"),
+    without_effect("--quiet-pull", "the progress of a pull is always brief"),
+]
+
+
+@command.command("exec", context_settings=service_run.STOPS_AT_ARGUMENT)
+@click.argument("service")
+@click.argument("words", nargs=-1, required=True, metavar="COMMAND [ARG...]")
+@_terminal_options
+@service_run.process_options
+@click.option("-d", "--detach", is_flag=True, help="run the command in the background")
+@click.option("--index", type=int, help="the slot of the replica (the first)")
+@click.option("--privileged", is_flag=True, help="give extended privileges to the command")
+def exec_(service: str, words: tuple[str, ...], index: int | None, **given: Any) -> None:  # noqa: ANN401
+    """Execute a command in a running container of a service, on any node."""
+    from cli.swarmctl.compose.one_off import running_task  # noqa: PLC0415 - needed only here
+    from cli.swarmctl.containers.exec import execute  # noqa: PLC0415 - needed only here
+
+    service_id = services_of(_project().name, (service,))[service]
+    task_id = running_task(current_client(), service_id, service, index)
+    options = _with_tty(given) | {"detach_keys": None, "env_file": ()}
+    execute(task_id, service_run.command_words(words), options)
 
 
 @command.command()

@@ -7,7 +7,7 @@ from typing import Any, NamedTuple
 import click
 
 from cli.swarmctl.client import Client, current_client
-from cli.swarmctl.commands import service_lists, service_rebalance, service_rollouts
+from cli.swarmctl.commands import service_lists, service_rebalance, service_rollouts, service_run
 from cli.swarmctl.flags import service_flags
 from cli.swarmctl.flags.command_line import Group, as_click, not_yet
 from cli.swarmctl.flags.flag_options import (
@@ -291,6 +291,7 @@ for found in (service_lists.ls, service_lists.ps, service_lists.logs):
     command.add_command(as_click(found))
 for other in (*service_rollouts.COMMANDS, service_rebalance.rebalance):
     command.add_command(other)
+command.add_command(service_run.run)
 
 
 @command.command()

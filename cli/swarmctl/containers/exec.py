@@ -9,6 +9,7 @@ from cli.swarmctl.container_lookup import on_container
 from cli.swarmctl.containers.foreground import (
     NOT_RUN,
     DetachedError,
+    WaitError,
     attach_options,
     checked_stream,
     console_size,
@@ -46,6 +47,15 @@ from cli.swarmctl.terminal.attach_loop import (
 @option("-w", "--workdir", default="", help="working directory inside the container")
 def exec_(name: str, command: tuple[str, ...], **given: Any) -> None:  # noqa: ANN401 - the options above
     """Execute a command in a running container of this node, or of a task on any node."""
+    execute(name, command, given)
+
+
+def execute(name: str, command: tuple[str, ...], given: dict[str, Any]) -> None:
+    """Runs the command with the options of ``exec``.
+
+    Raises:
+        CommandError: with its exit code, unless it is detached.
+    """
     detached = bool(given["detach"])
     how = attach_options(
         tty=bool(given["tty"]),
@@ -106,4 +116,7 @@ def _run(client: Client, made: str, how: AttachOptions) -> int:
             is End.DETACHED
         ):
             raise DetachedError
-    return int(client.get(f"/exec/{made}/json").get("ExitCode") or 0)
+    found = client.get(f"/exec/{made}/json")
+    if found.get("Running"):
+        raise WaitError("the connection was closed while the command was still running")
+    return int(found.get("ExitCode") or 0)

@@ -1,0 +1,90 @@
+"""``/swarmd/services/{id}/run``: creates the job of a one-off command, starts it, and renews its lease."""
+
+import random  # noqa: TID251 - only named as a type
+from dataclasses import replace
+from typing import Any
+
+from aiohttp import web
+
+from common.clock import Clock
+from common.codec import encode
+from common.engine_api.http import json_response, read_json
+from common.engine_json import parse
+from common.errors import ConflictError, InvalidInputError, TooLargeError
+from common.features import JOBS, is_enabled
+from common.ids import id_source
+from common.model.service import Service
+from manager.api.interfaces import LocalEngine, SwarmNode
+from manager.api.manager_access import manager_of
+from manager.api.parse.raw import body_object, member
+from manager.api.parse.references import with_network_ids
+from manager.api.parse.service_spec import SPEC_MAX_BYTES, parse_service_spec
+from manager.api.parse.task_template import check_task_template
+from manager.api.service_checks import check_service
+from manager.api.service_images import ImagePinning, with_registry_facts
+from manager.api.version_check import update_in_sequence
+from manager.one_off.job import Command, one_off_job
+from manager.orchestrator import transitions
+from manager.store.changes import Change, Create, Update
+
+
+class OneOffs:
+    """The handlers of one-off commands."""
+
+    def __init__(
+        self, node: SwarmNode, engine: LocalEngine, clock: Clock, rng: random.Random
+    ) -> None:
+        self._node, self._engine, self._clock = node, engine, clock
+        self._new_id = id_source(rng)
+        self._images = ImagePinning(engine, clock)
+
+    async def create(self, request: web.Request) -> web.Response:
+        """``POST /swarmd/services/{id}/run``. A repeated request creates another job, which never starts by itself."""
+        store = manager_of(self._node).store
+        if not is_enabled(store.state.cluster(), JOBS):
+            raise ConflictError(
+                f"a one-off command needs the feature {JOBS}, which this swarm has not enabled yet",
+                hint="upgrade swarmd on all managers; `swarmctl status` names them",
+            )
+        body = body_object(await read_json(request))
+        command = parse(Command, body, "Command")
+        warnings: list[str] = []
+        if (raw_spec := member(body, "Spec")) is None:
+            service = store.state.find_service(request.match_info["id"])
+        else:
+            service, warnings = await self._undeployed(request, raw_spec)
+        job = one_off_job(store.state, service, command, self._new_id(), self._clock.now())
+        check_task_template(job.spec.task_template)
+        if len(encode(job.spec)) > SPEC_MAX_BYTES:
+            raise TooLargeError(f"command too large: its job has over {SPEC_MAX_BYTES} bytes")
+        check_service(store.state, job.spec)
+        await store.propose([Create(object=job)])
+        answer = {"ID": job.id, "Name": job.spec.name, "Warnings": warnings}
+        return json_response(answer, status=201)
+
+    async def _undeployed(self, request: web.Request, raw: Any) -> tuple[Service, list[str]]:  # noqa: ANN401 - JSON
+        """The service that a create with this spec would store, without an id; and the warnings about its image."""
+        manager, own = manager_of(self._node), self._engine.own_networks
+        spec = parse_service_spec(raw)
+        if spec.name != request.match_info["id"]:
+            raise InvalidInputError("the name in Spec must be the one in the path")
+        spec, warnings = await with_registry_facts(spec, request, self._engine)
+        image, about_image = await self._images.for_create(spec, manager)
+        spec = with_network_ids(manager.store.state, spec, lambda name: own.find(name) is not None)
+        return transitions.created("", spec, self._clock.now(), image), [*warnings, *about_image]
+
+    async def act(self, request: web.Request) -> web.Response:
+        """``POST /swarmd/services/{id}/run/{start,renew}``, with the id of the job. Both can be repeated."""
+        store = manager_of(self._node).store
+
+        def decide() -> list[Change]:
+            job = store.state.find_service(request.match_info["id"])
+            status = job.job_status
+            if status is None or status.one_off is None:
+                raise InvalidInputError(f"service {job.spec.name} is not a one-off command")
+            if request.match_info["action"] == "start":
+                status = replace(status, one_off=replace(status.one_off, is_attached=True))
+            return [Update(object=replace(job, job_status=status))]
+
+        await update_in_sequence(store, decide)
+        return web.Response(status=204)

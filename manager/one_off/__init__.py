@@ -1,0 +1,1 @@
+"""One-off commands: temporary jobs with the settings of a service."""
