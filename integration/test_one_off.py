@@ -75,7 +75,8 @@ def abandoned(cluster: Cluster) -> set[str]:
     """The job of a killed client. Its lease expires while the other tests run."""
     with lingering(cluster) as client:
         client.kill()
-    assert len(found := jobs(cluster)) == 1
+    found = jobs(cluster)
+    assert len(found) == 1
     return found
 
 

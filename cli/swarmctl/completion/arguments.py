@@ -36,7 +36,7 @@ _NAMING: Final[Mapping[str, Mapping[str, str]]] = {
         "": "create ls prune verify",
     },
     "service": {
-        "service": "diff history logs pause promote restart resume rollback update",
+        "service": "diff history logs pause promote restart resume rollback run update",
         "service*": "inspect ps rebalance rm",
         "service=*": "scale",
         "swarm-image": "create",
@@ -47,7 +47,7 @@ _NAMING: Final[Mapping[str, Mapping[str, str]]] = {
         "stack*": "rm",
         "": "config ls",
     },
-    "compose": {"": "build config down logs ps pull up"},
+    "compose": {"": "build config down exec logs ps pull run up"},
     "node": {"node": "update", "node*": "demote drain inspect promote ps rm", "": "ls"},
     "secret": {"secret*": "inspect rm", "": "create ls"},
     "config": {"config*": "inspect rm", "": "create ls"},

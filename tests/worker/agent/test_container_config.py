@@ -133,3 +133,10 @@ REFUSED = {
 def test_what_cannot_be_is_refused(message: str) -> None:
     with pytest.raises(InvalidInputError, match=message):
         container_of(REFUSED[message], "n1", HOST)
+
+
+@pytest.mark.parametrize(("iteration", "expected"), [(None, False), (0, True)])
+def test_the_input_of_a_job_ends_with_its_client(iteration: int | None, *, expected: bool) -> None:
+    spec = TaskSpec(container_spec=ContainerSpec(image="hello:1", open_stdin=True))
+    task = replace(TASK, spec=spec, job_iteration=iteration)
+    assert container_of(task, "n1", HOST).host.stdin_once is expected

@@ -1,0 +1,129 @@
+"""service run and compose exec on an API with chosen answers: what is sent, and how they end."""
+
+import socket
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from tests.cli.swarmctl.conftest import Run
+from tests.support.unix_api import Answer, UnixApi
+
+pytestmark = pytest.mark.usefixtures("virtual_time")
+CREATE, START = "POST /swarmd/services/web/run", "POST /swarmd/services/job/run/start"
+
+
+def tasks(state: str, desired: str = "complete", node: str = "w1", **status: str) -> list[Any]:
+    found = {"State": state, "ContainerStatus": {"ContainerID": "c1"}, **status}
+    return [{"ID": "t1", "NodeID": node, "DesiredState": desired, "Status": found}]
+
+
+def hello(connection: socket.socket) -> None:
+    connection.sendall(b"\1\0\0\0\0\0\0\5hello")
+
+
+READY, RUNNING = tasks("ready", "ready"), tasks("running")
+
+
+@pytest.fixture
+def api(api: UnixApi) -> UnixApi:
+    api.answer(CREATE, {"ID": "job", "Name": "web-run-1"})
+    api.answer(START, None)
+    api.answer("DELETE /services/job", None)
+    api.answer("GET /tasks", [], READY, RUNNING, tasks("complete"))
+    api.answer("POST /containers/c1/attach", Answer(talk=hello))
+    api.answer("POST /containers/c1/wait", {"StatusCode": 0})
+    return api
+
+
+def test_it_attaches_on_the_node_before_the_start(api: UnixApi, run: Run) -> None:
+    flags = ("-e", "A=b", "--entrypoint", "sh -c", "--slot", "2")
+    assert run("service", "run", *flags, "web", "--", "ls", "-t", "--") == (0, "hello", "")
+    assert api.sent(CREATE).json == {
+        "Args": ["ls", "-t", "--"],
+        "Entrypoint": ["sh", "-c"],
+        "Env": ["A=b"],
+        "User": "",
+        "Dir": "",
+        "Tty": False,
+        "OpenStdin": False,
+        "Slot": 2,
+    }
+    writes = [one.path.rpartition("/")[2] for one in api.requests if one.method != "GET"]
+    assert writes == ["run", "attach", "wait", "start", "job"]
+    assert api.sent("POST /containers/c1/attach").headers["X-Swarmd-Node"] == "w1"
+
+
+NOT_FOUND = "starting container failed: executable file not found"
+FAILURES: dict[str, tuple[list[Any], int]] = {
+    "start: No such image": ([tasks("rejected", Err="No such image")], 125),
+    "in 10 seconds: no suitable node": ([tasks("pending", node="", Err="no suitable node")], 125),
+    "start: its task was stopped": ([tasks("assigned", "shutdown")], 125),
+    NOT_FOUND: ([READY, tasks("failed", Err=NOT_FOUND)], 127),
+    "finish: its task was stopped": ([READY, RUNNING, tasks("shutdown", "shutdown")], 125),
+    "web-run-1 was removed": ([READY, RUNNING, Answer(status=404, body={"message": "no"})], 125),
+}
+
+
+@pytest.mark.parametrize("message", FAILURES)
+def test_a_failure_is_explained_and_the_job_removed(api: UnixApi, run: Run, message: str) -> None:
+    answers, expected = FAILURES[message]
+    api.answer("GET /tasks", *answers)
+    code, _, err = run("service", "run", "web")
+    assert code == expected
+    assert message in err
+    assert api.requests[-1].method == "DELETE"
+
+
+def test_it_reports_once_what_it_waits_for(api: UnixApi, run: Run) -> None:
+    pulling = tasks("preparing", "ready", Message="pulling 10%")
+    api.answer("GET /tasks", *[pulling] * 40, READY, tasks("complete"))
+    expected = "Waiting for web-run-1 to start: pulling 10%\n"
+    assert run("service", "run", "web") == (0, "hello", expected)
+
+
+def test_an_unknown_exit_code_is_no_success(api: UnixApi, run: Run) -> None:
+    api.answer("POST /containers/c1/wait", None)
+    assert run("service", "run", "web")[0] == 125
+
+
+def test_an_older_manager_is_named(api: UnixApi, run: Run) -> None:
+    api.answer(CREATE, Answer(status=404, body={"message": "page not found"}))
+    code, _, err = run("service", "run", "web")
+    assert code == 125
+    assert "upgrade all managers" in err
+
+
+def test_an_older_node_would_never_close_the_input(api: UnixApi, run: Run) -> None:
+    api.answer("GET /containers/c1/json", {"Config": {"StdinOnce": False}})
+    code, _, err = run("service", "run", "-i", "web")
+    assert code == 125
+    assert "node w1 runs an older release" in err
+
+
+@pytest.mark.parametrize("flags", [("--entrypoint", "'"), ("-e", "=a"), ("--slot", "x")])
+def test_wrong_usage_creates_nothing(api: UnixApi, run: Run, flags: tuple[str, ...]) -> None:
+    assert run("service", "run", *flags, "web")[0] == 125
+    assert not api.requests
+
+
+@pytest.fixture
+def compose(api: UnixApi, tmp_path: Path) -> tuple[str, ...]:
+    (tmp_path / "compose.yaml").write_text("name: shop\nservices: {web: {image: web}}")
+    api.answer("GET /services", [{"ID": "s1", "Spec": {"Name": "shop_web"}}])
+    return "compose", "-f", str(tmp_path / "compose.yaml")
+
+
+def test_compose_run_needs_a_service_of_the_file(run: Run, compose: tuple[str, ...]) -> None:
+    assert run(*compose, "run", "db") == (125, "", "Error: no such service: db\n")
+
+
+def test_compose_exec_chooses_the_replica(api: UnixApi, run: Run, compose: tuple[str, ...]) -> None:
+    api.answer("GET /tasks", [RUNNING[0] | {"ID": f"t{slot}", "Slot": slot} for slot in (2, 1)])
+    api.answer("POST /containers/t2/exec", {"Id": "e"})
+    api.answer("POST /exec/e/start", Answer(talk=hello))
+    api.answer("GET /exec/e/json", {"ExitCode": 3}, {"Running": True})
+    words = (*compose, "exec", "-T", "--interactive=false", "--index")
+    assert run(*words, "2", "web", "ls") == (3, "hello", "")
+    assert run(*words, "2", "web", "ls")[0] == 125
+    assert 'service "web" is not running container #3' in run(*words, "3", "web", "ls")[2]
