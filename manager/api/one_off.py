@@ -10,8 +10,8 @@ from common.clock import Clock
 from common.codec import encode
 from common.engine_api.http import json_response, read_json
 from common.engine_json import parse
-from common.errors import ConflictError, InvalidInputError, TooLargeError
-from common.features import JOBS, is_enabled
+from common.errors import InvalidInputError, TooLargeError
+from common.features import JOBS
 from common.ids import id_source
 from common.model.service import Service
 from manager.api.interfaces import LocalEngine, SwarmNode
@@ -20,6 +20,7 @@ from manager.api.parse.raw import body_object, member
 from manager.api.parse.references import with_network_ids
 from manager.api.parse.service_spec import SPEC_MAX_BYTES, parse_service_spec
 from manager.api.parse.task_template import check_task_template
+from manager.api.rollouts import require_feature
 from manager.api.service_checks import check_service
 from manager.api.service_images import ImagePinning, with_registry_facts
 from manager.api.version_check import update_in_sequence
@@ -41,11 +42,7 @@ class OneOffs:
     async def create(self, request: web.Request) -> web.Response:
         """``POST /swarmd/services/{id}/run``. A repeated request creates another job, which never starts by itself."""
         store = manager_of(self._node).store
-        if not is_enabled(store.state.cluster(), JOBS):
-            raise ConflictError(
-                f"a one-off command needs the feature {JOBS}, which this swarm has not enabled yet",
-                hint="upgrade swarmd on all managers; `swarmctl status` names them",
-            )
+        require_feature(store.state, "a one-off command", JOBS)
         body = body_object(await read_json(request))
         command = parse(Command, body, "Command")
         warnings: list[str] = []

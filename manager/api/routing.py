@@ -11,6 +11,7 @@ from common.labels.values import ACTIONS
 from manager.api.events import Events
 from manager.api.images import Images
 from manager.api.interfaces import LocalEngine, SwarmNode
+from manager.api.jobs import Jobs
 from manager.api.logs import Logs
 from manager.api.manager_access import takes_stale
 from manager.api.network_verify import NetworkVerify
@@ -42,6 +43,7 @@ def routes(
     services = Services(node, engine, clock, rng)
     rollouts = Rollouts(node, clock)
     one_offs = OneOffs(node, engine, clock, rng)
+    jobs = Jobs(node, clock)
     stacks = Stacks(node, clock, rng)
     volumes = Volumes(node, clock, rng)
     networks = Networks(node, engine, clock, rng)
@@ -102,6 +104,10 @@ def routes(
                 # one-off commands
                 web.post("/swarmd/services/{id}/run", one_offs.create),
                 web.post("/swarmd/services/{id}/run/{action:start|renew}", one_offs.act),
+                # jobs
+                web.get("/swarmd/services/{id}/runs", jobs.runs),
+                web.post("/swarmd/services/{id}/trigger", jobs.trigger),
+                web.post("/swarmd/dependencies", jobs.dependencies),
                 # stacks
                 web.get("/swarmd/stacks/{name}", stacks.inspect),
                 web.delete("/swarmd/stacks/{name}", stacks.remove),

@@ -15,13 +15,12 @@ from manager.one_off.loop import OneOffLoop
 from manager.orchestrator.loops import (
     AttachmentTaskLoop,
     ConstraintLoop,
-    GlobalLoop,
     LeaseLoop,
     RemovedServicesLoop,
-    ReplicatedLoop,
     TaskReaperLoop,
     VerificationLoop,
 )
+from manager.orchestrator.service_loop import ServiceLoop
 from manager.rebalance.loop import RebalanceLoop
 from manager.scheduler.loop import run_scheduler
 from manager.stacks.loop import ReleaseLoop
@@ -36,8 +35,7 @@ async def run_loops(store: Store, clock: Clock, rng: random.Random) -> Never:
         NetworkLoop(),
         NodeNumberLoop(),
         AllocatorLoop(),
-        ReplicatedLoop(),
-        GlobalLoop(),
+        ServiceLoop(),
         VerificationLoop(),
         RemovedServicesLoop(),
         ConstraintLoop(),
