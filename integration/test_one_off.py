@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from integration.cluster import Cluster, lab
-from integration.host import wait_for, wait_until_gone
+from integration.host import wait_until_gone
 from integration.typist import AWAIT_SIZE, Typist
 
 PROJECT = """
@@ -106,7 +106,7 @@ def test_it_gets_the_settings_and_the_volume_of_the_service(
     )
     assert done.stderr.splitlines()[-1] == "12"
     assert jobs(cluster) <= abandoned
-    (copy,) = cluster["m1"].api("GET", "/swarmd/volumes")
+    (copy,) = cluster["m1"].api("GET", "/swarmd/volumes")["Volumes"]
     assert (copy["Name"], copy["Services"]) == ("web-1", ["web"])
 
 
@@ -133,12 +133,8 @@ def test_a_terminal_has_the_size_of_the_window(cluster: Cluster) -> None:
 
 def test_a_signal_reaches_the_command(cluster: Cluster) -> None:
     with lingering(cluster) as client:
-
-        def exit_code() -> int | None:
-            client.send_signal(signal.SIGUSR1)
-            return client.poll()
-
-        assert wait_for("the command to exit", exit_code) == 9
+        client.send_signal(signal.SIGUSR1)
+        assert client.wait(timeout=60) == 9
 
 
 def test_a_stopped_command_has_not_succeeded(cluster: Cluster, abandoned: set[str]) -> None:

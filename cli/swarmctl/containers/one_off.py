@@ -116,6 +116,7 @@ class _Job:
     ) -> None:
         self._client, self._failover, self._stopwatch = client, failover, stopwatch
         self._id, self._name = created["ID"], created["Name"]
+        self._task_id = ""
 
     @contextmanager
     def leased(self) -> Iterator[None]:
@@ -197,7 +198,13 @@ class _Job:
             if error.status == HTTPStatus.NOT_FOUND:
                 raise _error(f"the command did not {goal}: {self._name} was removed") from None
             raise
-        return tasks[0] if tasks else {"DesiredState": "ready", "Status": {"State": "new"}}
+        task = next((one for one in tasks if self._task_id in ("", one["ID"])), None)
+        if task is None and self._task_id:
+            raise _error(f"the command did not {goal}: its task was removed")
+        if task is None:
+            return {"DesiredState": "ready", "Status": {"State": "new"}}
+        self._task_id = task["ID"]
+        return task
 
 
 def _has_started(status: Json) -> bool:

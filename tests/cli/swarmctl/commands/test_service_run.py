@@ -61,6 +61,7 @@ FAILURES: dict[str, tuple[list[Any], int]] = {
     "start: its task was stopped": ([tasks("assigned", "shutdown")], 125),
     NOT_FOUND: ([READY, tasks("failed", Err=NOT_FOUND)], 127),
     "finish: its task was stopped": ([READY, RUNNING, tasks("shutdown", "shutdown")], 125),
+    "its task was removed": ([READY, RUNNING, [tasks("complete")[0] | {"ID": "t2"}]], 125),
     "web-run-1 was removed": ([READY, RUNNING, Answer(status=404, body={"message": "no"})], 125),
 }
 
