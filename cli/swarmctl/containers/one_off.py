@@ -1,5 +1,6 @@
 """Runs a one-off command of a service: creates its job, attaches to the container on its node, and removes the job."""
 
+import math
 import signal
 import threading
 from collections.abc import Callable, Iterator, Mapping
@@ -14,6 +15,7 @@ from cli.swarmctl.client import ApiError, CannotConnectError, Client, is_unknown
 from cli.swarmctl.containers.foreground import (
     NOT_RUN,
     DetachedError,
+    WaitError,
     attach_and_wait,
     attach_options,
     attach_query,
@@ -116,7 +118,7 @@ class _Job:
     ) -> None:
         self._client, self._failover, self._stopwatch = client, failover, stopwatch
         self._id, self._name = created["ID"], created["Name"]
-        self._task_id = ""
+        self._task_id, self._has_started = "", False
 
     @contextmanager
     def leased(self) -> Iterator[None]:
@@ -156,18 +158,37 @@ class _Job:
                 "command's input: upgrade it, or use --interactive=false"
             )
         streams = attach_query(stdin=has_stdin, stdout=True, stderr=True, keys=None)
-        code = attach_and_wait(
-            node, container, how, streams, condition="next-exit", begin=self._start
-        )
+        try:
+            code = attach_and_wait(
+                node, container, how, streams, condition="next-exit", begin=self._start
+            )
+        except (WaitError, CannotConnectError, click.ClickException) as error:
+            if how.tty or not self._has_started:
+                raise
+            raise self._finish_unattached(str(error).removeprefix("Error: ")) from None
         if code == 0:  # a command that is stopped early may exit with 0, too
             self._until("finish", lambda status: status["State"] == "complete")
         return code
 
     def _start(self) -> None:
         self._failover.call(lambda: self._client.post(f"/swarmd/services/{self._id}/run/start"))
-        self._until("start", _has_started)
+        self._until("start", lambda status: status["State"] == "running" or _has_exited(status))
+        self._has_started = True
 
-    def _until(self, goal: str, is_reached: Callable[[Json], bool]) -> Json:
+    def _finish_unattached(self, cause: str) -> CommandError:
+        """The connection breaks with every change of leader, which is no reason to kill a migration halfway."""
+        echo(f"WARNING: the connection to the command was lost: {cause}", err=True)
+        status = self._until("finish", _has_exited, stalled_seconds=math.inf)["Status"]
+        code = status["ContainerStatus"].get("ExitCode", 0)
+        message = f"the command exited with {code}, but its input and output may be incomplete"
+        return _error(message, code or NOT_RUN)
+
+    def _until(
+        self,
+        goal: str,
+        is_reached: Callable[[Json], bool],
+        stalled_seconds: float = STALLED_SECONDS,
+    ) -> Json:
         """The task, once its status satisfies ``is_reached``; reports what it waits for."""
         pause, shown, seen = POLL_SECONDS_MIN, "", ""
         began = changed = self._stopwatch.read()
@@ -182,7 +203,7 @@ class _Job:
             if status["State"] in _ENDED or task["DesiredState"] in ("shutdown", "remove"):
                 raise _failure(goal, status)
             is_unplaced = not task.get("NodeID") and now - began >= UNPLACED_SECONDS
-            if is_unplaced or now - changed >= STALLED_SECONDS:
+            if is_unplaced or now - changed >= stalled_seconds:
                 raise _error(f"the command did not {goal} in {now - began:.0f} seconds: {reason}")
             if now - began >= QUIET_SECONDS and reason != shown:
                 shown = reason
@@ -207,8 +228,8 @@ class _Job:
         return task
 
 
-def _has_started(status: Json) -> bool:
-    return status["State"] in ("running", "complete") or status.get("Err", "").startswith(_EXITED)
+def _has_exited(status: Json) -> bool:
+    return status["State"] == "complete" or str(status.get("Err")).startswith(_EXITED)
 
 
 def _failure(goal: str, status: Json) -> CommandError:

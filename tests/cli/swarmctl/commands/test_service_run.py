@@ -83,9 +83,14 @@ def test_it_reports_once_what_it_waits_for(api: UnixApi, run: Run) -> None:
     assert run("service", "run", "web") == (0, "hello", expected)
 
 
-def test_an_unknown_exit_code_is_no_success(api: UnixApi, run: Run) -> None:
+def test_after_a_lost_connection_the_command_finishes_but_is_no_success(
+    api: UnixApi, run: Run
+) -> None:
     api.answer("POST /containers/c1/wait", None)
-    assert run("service", "run", "web")[0] == 125
+    api.answer("GET /tasks", READY, *[RUNNING] * 10, tasks("complete"))
+    code, _, err = run("service", "run", "web")
+    assert code == 125
+    assert err.endswith("exited with 0, but its input and output may be incomplete\n")
 
 
 def test_an_older_manager_is_named(api: UnixApi, run: Run) -> None:
