@@ -45,7 +45,6 @@ REFUSED = {
     "a service that is not there": (["service", "update", "--image", "x", "nothing"], 1, "service nothing not found"),
     "a second swarm": (["swarm", "init"], 1, "already part of a swarm"),
     "leaving as the last manager": (["swarm", "leave"], 1, "last manager"),
-    "a job": (["service", "create", "-d", "--mode", "replicated-job", "hello:1"], 1, "job"),
     "an image that is not there": (["image", "rm", "nothing:1"], 1, "No such image"),
     "an unknown filter": (["service", "ls", "--filter", "colour=red"], 1, "invalid filter"),
 }  # fmt: skip

@@ -15,6 +15,7 @@ from cli.swarmctl.client import (
 )
 from cli.swarmctl.failover import FAILOVER_SECONDS, RETRY_SECONDS, UNAVAILABLE, Failover
 from cli.swarmctl.flags.flag_tables import Spec
+from cli.swarmctl.output.job_text import job_kind, last_run
 from cli.swarmctl.volume_copies import NOT_FOUND
 from common.stopwatch import Stopwatch
 
@@ -35,6 +36,8 @@ class Written(NamedTuple):
     """It has created a revision, or retries a failed one with other update settings."""
     is_skipped: bool = False
     """Nothing had to be written."""
+    run: int | None = None
+    """The run of a job or a migration that the write has started or joined."""
 
 
 class Waiting(NamedTuple):
@@ -54,15 +57,22 @@ class Waiting(NamedTuple):
         ends_at_canaries: bool = False,
         is_rollback: bool = False,
     ) -> None:
-        """Waits until what was written has converged, unless detached; see ``Submission`` for the options."""
+        """Waits until what was written has converged or its run has ended, unless detached; see ``Submission``."""
         if self.detach:
+            return
+        client = current_client().with_timeout(FAILOVER_SECONDS)
+        if written.run is not None:
+            from cli.swarmctl.output.job_progress import RunGoal, wait_for_run  # noqa: PLC0415 - only for jobs
+
+            goal = RunGoal(written.service_id, name, written.run, self.seconds)
+            wait_for_run(client, goal, quiet=self.quiet)
             return
         from cli.swarmctl.output.progress import Submission, wait_for_convergence  # noqa: PLC0415 - not needed when detached
 
         # A manager without revisions resumes a paused update after any write.
         any_revision = any_revision and (written.revision > 0 or written.is_skipped)
         wait_for_convergence(
-            current_client().with_timeout(FAILOVER_SECONDS),
+            client,
             written.service_id,
             name=name,
             quiet=self.quiet,
@@ -83,10 +93,10 @@ def create_service(client: Client, spec: Spec) -> Written:
             raise _unknown_outcome(error, "swarmctl service ls") from None
         found = _created_anyway(spec, error)
         if found is not None:
-            return Written(found["ID"], _revision(found))
+            return Written(found["ID"], _revision(found), run=_deployed_run({}, found))
         answer = client.post("/services/create", spec)
     show_warnings_once(answer)
-    return Written(answer["ID"], answer.get("SwarmdRevision", 0))
+    return Written(answer["ID"], answer.get("SwarmdRevision", 0), run=answer.get("SwarmdRun"))
 
 
 def update_service(
@@ -99,6 +109,7 @@ def update_service(
     """Sends the spec that ``prepare`` derives from the present one, by the client that it returns.
 
     ``skips_unchanged`` writes nothing if that is the present spec, which would otherwise be deployed again.
+    A job without a schedule is always written: as in Docker, each update runs it.
     """
     sent: Spec = {}
     is_retry = False
@@ -109,7 +120,7 @@ def update_service(
         is_retry = (service.get("SwarmdRollout") or {}).get("Outcome") == "failed" and any(
             sent.get(key) != service["Spec"].get(key) for key in ("UpdateConfig", "RollbackConfig")
         )
-        if skips_unchanged and sent == service["Spec"]:
+        if skips_unchanged and sent == service["Spec"] and job_kind(service) != "job":
             return None
         return post_update(client, service, sent, parameters)
 
@@ -160,10 +171,13 @@ def write(
                 raise
         after = _read_again(before["ID"], interruption, check)
         steps = _revision(after) - _revision(before)
-        if steps or after["Spec"] != before["Spec"]:
+        # The same spec runs a job again without a new revision; repeating the request would run it twice.
+        runs = _run_number(after) - _run_number(before) if _is_deployed(after) else 0
+        if steps or runs or after["Spec"] != before["Spec"]:
             if interruption is not None:
-                if steps <= 1 and is_committed(before, after):
-                    return Written(after["ID"], _revision(after), starts_rollout=steps > 0)
+                if max(steps, runs) <= 1 and is_committed(before, after):
+                    run = _deployed_run(before, after)
+                    return Written(after["ID"], _revision(after), starts_rollout=steps > 0, run=run)
                 raise _unknown_outcome(interruption, check)
             if not repeats_on_change:
                 break
@@ -198,7 +212,7 @@ def restored_revision(service: Json) -> int:
 
 
 def require_route(error: ApiError, command: str) -> None:
-    """Explains the 404 of a manager that lacks a route of rollouts; does nothing for other errors."""
+    """Explains the 404 of a manager that lacks a route of rollouts or jobs; does nothing for other errors."""
     if is_unknown_route(error):
         raise click.ClickException(
             f"`swarmctl service {command}` is not supported by this manager, which runs an older release of "
@@ -220,11 +234,31 @@ def _written(before: Json, answer: Json | None) -> Written:
         return Written(before["ID"], _revision(before), is_skipped=True)
     show_warnings_once(answer)
     revision = answer.get("SwarmdRevision", 0)
-    return Written(before["ID"], revision, starts_rollout=revision > _revision(before))
+    return Written(
+        before["ID"],
+        revision,
+        starts_rollout=revision > _revision(before),
+        run=answer.get("SwarmdRun"),
+    )
 
 
 def _revision(service: Json) -> int:
     return int((service.get("SwarmdRollout") or {}).get("Revision", 0))
+
+
+def _run_number(service: Json) -> int:
+    return int(last_run(service).get("Run", -1))
+
+
+def _is_deployed(service: Json) -> bool:
+    """Whether a create or an update has started the latest run, and not the schedule or a trigger."""
+    return last_run(service).get("Cause") == "deploy"
+
+
+def _deployed_run(before: Json, after: Json) -> int | None:
+    """The run of a committed write whose response was lost. It may have ended since."""
+    is_own = _run_number(after) > _run_number(before) or last_run(after).get("Outcome") == "pending"
+    return _run_number(after) if is_own and _is_deployed(after) else None
 
 
 def _is_interruption(error: ApiError | CannotConnectError) -> bool:

@@ -7,7 +7,7 @@ from typing import Any, NamedTuple
 import click
 
 from cli.swarmctl.client import Client, current_client
-from cli.swarmctl.commands import service_lists, service_rebalance, service_rollouts
+from cli.swarmctl.commands import service_jobs, service_lists, service_rebalance, service_rollouts
 from cli.swarmctl.flags import service_flags
 from cli.swarmctl.flags.command_line import Group, as_click, not_yet
 from cli.swarmctl.flags.flag_options import (
@@ -140,8 +140,12 @@ def _with_registry(spec: Spec, asked: _RegistryFlags) -> tuple[Client, RegistryE
 @click.argument("args", nargs=-1, metavar="[COMMAND] [ARG...]", type=click.UNPROCESSED)
 @click.option("--name", help="the service's name")
 @click.option("--mode", type=choice("replicated", "global", "replicated-job", "global-job"))
-@click.option("--replicas", type=Number(0), help="number of tasks (1)")
-@click.option("--max-concurrent", type=Number(0), help="jobs: tasks at a time")
+@click.option(
+    "--replicas", type=Number(0), help="number of tasks; of a job, how many must complete (1)"
+)
+@click.option(
+    "--max-concurrent", type=Number(0), help="how many tasks of a job run at a time (--replicas)"
+)
 @click.option("--env-file", multiple=True, help="a file of NAME=value lines")
 @wait_options
 def create(
@@ -174,7 +178,10 @@ def create(
 @click.argument("service")
 @click.option("--image", help="the image of its tasks")
 @click.option("--args", help="the arguments of its command")
-@click.option("--replicas", type=Number(0), help="number of tasks")
+@click.option(
+    "--replicas", type=Number(0), help="number of tasks; of a job, how many must complete"
+)
+@click.option("--max-concurrent", type=Number(0), help="how many tasks of a job run at a time")
 @click.option(
     "--force", is_flag=True, default=None, help="force update even if no changes require it"
 )
@@ -267,7 +274,7 @@ def _scale(name: str, replicas: int) -> Written:
             mode = service_flags.with_replicas(present, replicas)
         except ValueError:
             raise click.ClickException(
-                f"{name}: scale can only be used with replicated mode"
+                f"{name}: scale can only be used with replicated or replicated-job mode"
             ) from None
         return current_client(), {**present, "Mode": mode}
 
@@ -289,7 +296,7 @@ def _scaling(text: str) -> tuple[str, int]:
 
 for found in (service_lists.ls, service_lists.ps, service_lists.logs):
     command.add_command(as_click(found))
-for other in (*service_rollouts.COMMANDS, service_rebalance.rebalance):
+for other in (*service_rollouts.COMMANDS, *service_jobs.COMMANDS, service_rebalance.rebalance):
     command.add_command(other)
 
 

@@ -3,13 +3,15 @@
 from typing import Any
 
 from cli.swarmctl.client import ApiError, current_client
-from cli.swarmctl.errors import failure
+from cli.swarmctl.errors import failure, wrong_usage
 from cli.swarmctl.flags.declared_command import argument, command, option, options
 from cli.swarmctl.flags.list_flags import FILTER, FORMAT, QUIET, TASKS, query
 from cli.swarmctl.flags.log_flags import LOGS, log_query
 from cli.swarmctl.output import formatting
+from cli.swarmctl.output.job_text import completions, job_kind, last_run, list_note
 from cli.swarmctl.output.table import each, exit_on_failure, show_list
 from cli.swarmctl.output.tasks import show_tasks
+from common.stopwatch import now
 
 SERVICE_COLUMNS = {
     "ID": "ID",
@@ -47,7 +49,7 @@ _HALFWAY = {
 def _update_note(service: dict[str, Any]) -> str:
     """How many tasks run as specified, where an update is halfway."""
     state = _HALFWAY.get((service.get("UpdateStatus") or {}).get("State", ""))
-    if state is None:
+    if state is None or job_kind(service):
         return ""
     if state == "updating" and (service.get("SwarmdRollout") or {}).get("CanariesReady"):
         state = "awaiting promotion"
@@ -64,6 +66,8 @@ def service_row(service: dict[str, Any]) -> dict[str, str]:
     most = spec["TaskTemplate"].get("Placement", {}).get("MaxReplicas", 0)
     replicas = f"{status.get('RunningTasks', 0)}/{status.get('DesiredTasks', 0)}"
     replicas = f"{replicas} (max {most} per node)" if most else replicas
+    if mode in ("ReplicatedJob", "GlobalJob"):
+        replicas += " ({}/{} completed)".format(*completions(service))
     return {
         "ID": formatting.short(service["ID"]),
         "Name": spec.get("Name", ""),
@@ -71,7 +75,7 @@ def service_row(service: dict[str, Any]) -> dict[str, str]:
             mode, mode.lower()
         ),
         "Replicas": replicas,
-        "_Replicas": replicas,
+        "_Replicas": replicas + list_note(service, now()),
         "Image": formatting.image(spec["TaskTemplate"].get("ContainerSpec", {}).get("Image", "")),
         "Ports": formatting.ports(service.get("Endpoint", {}).get("Ports") or []),
     }
@@ -101,6 +105,7 @@ def ps(
 @option("--no-trunc", is_flag=True, help="do not truncate output")
 @option("--no-resolve", is_flag=True, help="do not map IDs to Names in output")
 @option("--details", is_flag=True, help="show extra details provided to logs")
+@option("--run", metavar="N|last", help='only this run of a job or a migration; see "service runs"')
 def logs(name: str, **given: Any) -> None:  # noqa: ANN401 - the options above
     """Fetch the logs of a service, of one slot with its former tasks (web.1), or of one task."""
     from cli.swarmctl.output.log_output import NamedLines, NameStyle, write_log  # noqa: PLC0415 - slow to load
@@ -114,11 +119,24 @@ def logs(name: str, **given: Any) -> None:  # noqa: ANN401 - the options above
         {key: given[key] for key in ("tail", "since", "until", "follow", "timestamps")}
         | {"details": not is_plain}
     )
+    if given["run"] is not None:
+        asked["run"] = _run_number(given["run"], name, found)
     replicas = found["Spec"].get("Mode", {}).get("Replicated", {}).get("Replicas", 1)
     flags = ("timestamps", "details", "no_resolve", "no_task_ids", "no_trunc")
     style = NameStyle(**{key: given[key] for key in flags}, slot_width=len(str(replicas)))
     line = None if is_plain else NamedLines(current_client(), style).line
     write_log(current_client().stream(f"/{kind}/{reference}/logs", **asked), tty=tty, line=line)
+
+
+def _run_number(text: str, name: str, service: dict[str, Any]) -> str:
+    """The value of ``--run``. It is checked here, because a manager without jobs would ignore it."""
+    if text != "last" and not (text.isascii() and text.isdecimal()):
+        raise wrong_usage(f"invalid run {text!r}: use a number or 'last'", "--run")
+    if not job_kind(service):
+        raise failure(f"--run can only be used with a job or a migration, and {name} is neither")
+    if not last_run(service):
+        raise failure(f"{name} has not run yet")
+    return str(last_run(service)["Run"]) if text == "last" else text
 
 
 def _log_source(name: str) -> tuple[str, dict[str, Any]]:

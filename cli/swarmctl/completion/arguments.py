@@ -36,7 +36,7 @@ _NAMING: Final[Mapping[str, Mapping[str, str]]] = {
         "": "create ls prune verify",
     },
     "service": {
-        "service": "diff history logs pause promote restart resume rollback update",
+        "service": "diff history logs pause promote restart resume rollback runs trigger update",
         "service*": "inspect ps rebalance rm",
         "service=*": "scale",
         "swarm-image": "create",

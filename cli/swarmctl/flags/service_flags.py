@@ -11,7 +11,7 @@ from typing import Any, Final
 from cli.swarmctl.flags import arguments, container_arguments, mounts, ports
 from cli.swarmctl.flags.csv_fields import join_fields, split_fields
 from cli.swarmctl.flags.flag_tables import Collection, Setting, Spec, add, apply_settings, remove
-from common.labels.table import LABELS, Label
+from common.labels.table import LABELS, SCHEDULE, SCHEDULE_SUSPEND, Label
 from common.labels.values import INTEGER
 
 _FIELDS: Final = {"Aliases", "DriverOpts"}
@@ -26,6 +26,9 @@ _RESERVATIONS = (*_TASK, "Resources", "Reservations")
 _RESTART = (*_TASK, "RestartPolicy")
 _PLACEMENT = (*_TASK, "Placement")
 _HEALTH = (*_CONTAINER, "Healthcheck")
+_ROLLOUT_SECTIONS: Final = ("UpdateConfig", "RollbackConfig")
+_ONLY_REPLICATED: Final = "replicas can only be used with replicated or replicated-job mode"
+_ONLY_REPLICATED_JOBS: Final = "max-concurrent can only be used with replicated-job mode"
 
 
 def network(text: str) -> dict[str, Any]:
@@ -106,6 +109,7 @@ def _label_setting(label: Label) -> Setting:
         flag=label.flag,
         path=("Labels", label.name),
         read=read,
+        is_switch=label is SCHEDULE_SUSPEND,
         choices=label.type.choices,
         help=f"{label.description} ({label.default})" if label.default else label.description,
     )
@@ -422,9 +426,9 @@ APPENDED: tuple[Collection, ...] = (
 )
 """Named the same at creation and in updates."""
 
-_SERVICE_SECTIONS: Final = ("Labels", "UpdateConfig", "RollbackConfig")
+_SERVICE_SECTIONS: Final = ("Labels", *_ROLLOUT_SECTIONS)
 SERVICE_ONLY: Final = frozenset(
-    {"replicas", "label-add", "label-rm"}
+    {"replicas", "max-concurrent", "label-add", "label-rm"}
     | {setting.flag for setting in SETTINGS if setting.path[0] in _SERVICE_SECTIONS}
 )
 """The flags of an update that leave the spec of the tasks as it is."""
@@ -459,6 +463,10 @@ def updated(spec: Spec, given: Mapping[str, Any]) -> Spec:
         spec["TaskTemplate"]["ForceUpdate"] = spec["TaskTemplate"].get("ForceUpdate", 0) + 1
     if "replicas" in given:
         spec["Mode"] = with_replicas(spec, given["replicas"])
+    if "max-concurrent" in given:
+        if "ReplicatedJob" not in spec.get("Mode", {}):
+            raise ValueError(_ONLY_REPLICATED_JOBS)
+        spec["Mode"]["ReplicatedJob"]["MaxConcurrent"] = given["max-concurrent"]
     _apply_settings(spec, given)
     for collection in COLLECTIONS:
         remove(spec, collection, given.get(f"{collection.flag}-rm", ()))
@@ -469,40 +477,42 @@ def updated(spec: Spec, given: Mapping[str, Any]) -> Spec:
 
 
 def with_replicas(spec: Spec, replicas: int) -> dict[str, Any]:
-    """The service's mode with another number of replicas.
+    """The service's mode with another number of replicas; for a job, that is the number of completions.
 
     Raises:
-        ValueError: the service is not replicated.
+        ValueError: the service is global.
     """
-    if "Replicated" not in spec.get("Mode", {}):
-        raise ValueError("replicas can only be used with replicated mode")
+    mode = spec.get("Mode", {})
+    if "ReplicatedJob" in mode:
+        return {"ReplicatedJob": {**mode["ReplicatedJob"], "TotalCompletions": replicas}}
+    if "Replicated" not in mode:
+        raise ValueError(_ONLY_REPLICATED)
     return {"Replicated": {"Replicas": replicas}}
 
 
 def _mode(given: Mapping[str, Any]) -> dict[str, Any]:
-    mode = given.get("mode", "replicated")
+    mode = given.get("mode", "replicated-job" if SCHEDULE.flag in given else "replicated")
     if "max-concurrent" in given and mode != "replicated-job":
-        raise ValueError("max-concurrent can only be used with replicated-job mode")
+        raise ValueError(_ONLY_REPLICATED_JOBS)
     if mode == "replicated":
         return {"Replicated": {"Replicas": given.get("replicas", 1)}}
-    if "replicas" in given and mode == "global":
-        raise ValueError("replicas can only be used with replicated or replicated-job mode")
-    if mode == "global":
-        return {"Global": {}}
     if mode == "replicated-job":
-        total = given.get("replicas", 1)
-        return {
-            "ReplicatedJob": {
-                "MaxConcurrent": given.get("max-concurrent", total),
-                "TotalCompletions": total,
-            }
-        }
-    return {"GlobalJob": {}}
+        total = given.get("replicas", given.get("max-concurrent", 1))
+        concurrent = given.get("max-concurrent", total)
+        return {"ReplicatedJob": {"MaxConcurrent": concurrent, "TotalCompletions": total}}
+    if "replicas" in given:
+        raise ValueError(_ONLY_REPLICATED)
+    return {"Global": {}} if mode == "global" else {"GlobalJob": {}}
 
 
 def _apply_settings(spec: Spec, given: Mapping[str, Any]) -> None:
     apply_settings(spec, SETTINGS, given)
-    for section in ("UpdateConfig", "RollbackConfig"):
+    if SCHEDULE_SUSPEND.flag in given:  # a switch sets a boolean, but labels are strings
+        spec["Labels"][SCHEDULE_SUSPEND.name] = str(given[SCHEDULE_SUSPEND.flag]).lower()
+    is_job = not spec.get("Mode", {}).keys().isdisjoint(("ReplicatedJob", "GlobalJob"))
+    if is_job and any(one.flag in given and one.path[0] in _ROLLOUT_SECTIONS for one in SETTINGS):
+        raise ValueError("update and rollback configuration is not supported for jobs")
+    for section in _ROLLOUT_SECTIONS:
         if section in spec:  # as docker: what is left unsaid would be 0, all at once
             spec[section].setdefault("Parallelism", 1)
     if given.get("no-healthcheck") and any(name.startswith("health-") for name in given):

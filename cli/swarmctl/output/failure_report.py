@@ -1,7 +1,7 @@
-"""Explains why a revision did not converge: the reason from the history, and the last log lines of its tasks."""
+"""Explains why a revision or a job's run failed: the reason from the history, and the last log lines of its tasks."""
 
-from collections.abc import Sequence
-from typing import Final
+from collections.abc import Mapping, Sequence
+from typing import Any, Final
 
 from cli.swarmctl.client import ApiError, CannotConnectError, Client
 from cli.swarmctl.flags.list_flags import query
@@ -38,12 +38,19 @@ def last_log_lines(client: Client, service_id: str, revision: int = 0) -> list[s
     """
     client = client.with_timeout(REQUEST_SECONDS)
     wanted = {"service": [service_id]} | ({} if revision else {"_up-to-date": ["true"]})
-    try:
-        tasks = client.get("/tasks", **query((), **wanted))
-    except (ApiError, CannotConnectError):
-        return []
-    logs = (_log_of(client, task) for task in _suspects(tasks, revision)[:LOG_TASKS_MAX])
-    return next(filter(None, logs), [])
+    tasks = _listed(client, wanted)
+    own = [task for task in tasks if revision in (0, task.get("SwarmdRevision"))]
+    return _first_log(client, [task for task in own if not runs(task)])
+
+
+def run_log_lines(client: Client, service: Mapping[str, Any], run: int, task_id: str) -> list[str]:
+    """The end of the log of the task that decided a run; without one, of the run's task that failed or started last."""
+    client = client.with_timeout(REQUEST_SECONDS)
+    if task_id:
+        return _log_of(client, {"ID": task_id, "Spec": service["Spec"]["TaskTemplate"]})
+    tasks = _listed(client, {"service": [service["ID"]]})
+    own = [task for task in tasks if task.get("SwarmdRun", 0) == run]
+    return _first_log(client, [task for task in own if task["Status"]["State"] != "complete"])
 
 
 def with_log(reason: str, lines: Sequence[str]) -> str:
@@ -51,16 +58,21 @@ def with_log(reason: str, lines: Sequence[str]) -> str:
     return "\n".join([reason, *(f"  | {line}" for line in lines)])
 
 
-def _suspects(tasks: Sequence[Task], revision: int) -> list[Task]:
-    """The tasks of the revision that had a container and do not run: failed ones first, then the newest."""
-    own = [
-        task
-        for task in tasks
-        if revision in (0, task.get("SwarmdRevision"))
-        and (task["Status"].get("ContainerStatus") or {}).get("ContainerID")
-        and not runs(task)
+def _listed(client: Client, wanted: Mapping[str, list[str]]) -> list[Task]:
+    try:
+        tasks: list[Task] = client.get("/tasks", **query((), **wanted))
+    except (ApiError, CannotConnectError):
+        return []
+    return tasks
+
+
+def _first_log(client: Client, tasks: Sequence[Task]) -> list[str]:
+    """Tries the tasks that had a container: failed ones first, then the newest."""
+    started = [
+        one for one in tasks if (one["Status"].get("ContainerStatus") or {}).get("ContainerID")
     ]
-    return sorted(own, key=lambda task: (has_failed(task), task["CreatedAt"]), reverse=True)
+    started.sort(key=lambda task: (has_failed(task), task["CreatedAt"]), reverse=True)
+    return next(filter(None, (_log_of(client, task) for task in started[:LOG_TASKS_MAX])), [])
 
 
 def _log_of(client: Client, task: Task) -> list[str]:

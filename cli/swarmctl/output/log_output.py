@@ -53,7 +53,10 @@ class NamedLines:
     """Replaces the details of a log line by the name of its task."""
 
     def __init__(self, client: Client, style: NameStyle) -> None:
+        from cli.swarmctl.output.tasks import SlotNames  # noqa: PLC0415 - not needed for containers
+
         self._client, self._style = client, style
+        self._slots = SlotNames(client)
         self._known: dict[str, str] = {}
 
     def line(self, data: bytes) -> bytes:
@@ -74,7 +77,7 @@ class NamedLines:
     def _name(self, task_id: str, details: Mapping[str, str]) -> Iterator[str]:
         service, node, slot = details.get(_SERVICE, ""), details.get(_NODE, ""), ""
         try:
-            slot = str(self._client.get(f"/tasks/{task_id}").get("Slot") or node)
+            slot = self._slots.of(self._client.get(f"/tasks/{task_id}")) or node
             if not self._style.no_resolve:
                 service = self._client.get(f"/services/{service}")["Spec"]["Name"]
                 node = self._client.get(f"/nodes/{node}")["Description"]["Hostname"]

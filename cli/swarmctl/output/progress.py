@@ -3,7 +3,7 @@
 import shutil
 import sys
 from collections.abc import Callable, Sequence
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, TypeVar
 
 import click
 
@@ -24,11 +24,12 @@ from cli.swarmctl.output.convergence import (
     without_past_update,
 )
 from cli.swarmctl.output.failure_report import failure_reason, last_log_lines, with_log
+from cli.swarmctl.output.job_text import job_kind, last_run, next_run, run_failure
 from cli.swarmctl.output.live import LiveLines
 from cli.swarmctl.output.progress_deadline import ProgressDeadline
 from cli.swarmctl.volume_copies import NOT_FOUND
 from common.labels.table import PROMOTE_AFTER
-from common.stopwatch import Stopwatch
+from common.stopwatch import Stopwatch, now
 
 POLL_SECONDS = 0.1
 VERIFY_SECONDS = 5.0
@@ -42,6 +43,7 @@ RECONNECT_SECONDS = 15.0
 BAR_WIDTH, BAR_WIDTH_MIN = 40, 8
 MAX_LINES = 20
 """Beyond so many tasks only the overall line and the errors are shown."""
+_Outcome = TypeVar("_Outcome")
 
 
 class Submission(NamedTuple):
@@ -81,23 +83,12 @@ def wait_for_convergence(  # noqa: PLR0913 - options with defaults
         CannotConnectError: swarmd is away for longer than a restart takes.
         KeyboardInterrupt: the user does not want to wait any longer, and has been told that the operation goes on.
     """
-    screen = None if quiet else _Screen()
+    screen = None if quiet else Screen()
     goal = _Goal(
         service_id, name or service_id, submission, rollback_asked, is_changed, timeout_seconds
     )
-    wait = _Wait(client, goal, screen, stopwatch or Stopwatch())
-    try:
-        result = wait.follow()
-    except KeyboardInterrupt:
-        _close(screen)
-        _say_that_it_goes_on(name or service_id)
-        raise
-    except CannotConnectError:
-        _close(screen)
-        _say_that_it_goes_on(name or service_id)
-        raise
-    finally:
-        _close(screen)
+    stopwatch = stopwatch or Stopwatch()
+    result = poll_service(_Wait(client, goal, screen, stopwatch).step, goal.name, screen, stopwatch)
     if result.warning:
         click.echo(f"WARNING: {result.warning}", err=True)
     if result.next_step:
@@ -106,16 +97,42 @@ def wait_for_convergence(  # noqa: PLR0913 - options with defaults
         click.echo(f"verify: Service {name or service_id} converged")
 
 
-def _close(screen: "_Screen | None") -> None:
-    if screen is not None:
-        screen.close()
+def poll_service(
+    step: Callable[[], _Outcome | None], name: str, screen: "Screen | None", stopwatch: Stopwatch
+) -> _Outcome:
+    """Repeats ``step`` until it has a result, across leader elections and restarts of swarmd; closes the screen."""
+    try:
+        try:
+            return _poll(step, name, stopwatch)
+        finally:
+            if screen is not None:
+                screen.close()
+    except (KeyboardInterrupt, CannotConnectError):
+        click.echo(
+            f"Operation continuing in background.\nUse `swarmctl service ps {name}` to check progress.",
+            err=True,
+        )
+        raise
 
 
-def _say_that_it_goes_on(name: str) -> None:
-    click.echo(
-        f"Operation continuing in background.\nUse `swarmctl service ps {name}` to check progress.",
-        err=True,
-    )
+def _poll(step: Callable[[], _Outcome | None], name: str, stopwatch: Stopwatch) -> _Outcome:
+    last_answer = stopwatch.read()
+    while True:
+        try:
+            result = step()
+        except CannotConnectError:
+            if stopwatch.read() - last_answer > RECONNECT_SECONDS:
+                raise
+        except ApiError as error:
+            if error.status == NOT_FOUND:
+                raise click.ClickException(f"service {name} was removed") from None
+            if error.status != UNAVAILABLE or stopwatch.read() - last_answer > FAILOVER_SECONDS:
+                raise
+        else:
+            if result is not None:
+                return result
+            last_answer = stopwatch.read()
+        stopwatch.sleep(POLL_SECONDS)
 
 
 def able_nodes(client: Client) -> set[str]:
@@ -199,13 +216,13 @@ class _Wait:
     """Looks again and again until there is a verdict."""
 
     def __init__(
-        self, client: Client, goal: _Goal, screen: "_Screen | None", stopwatch: Stopwatch
+        self, client: Client, goal: _Goal, screen: "Screen | None", stopwatch: Stopwatch
     ) -> None:
         self._client, self._id, self._screen = client, goal.service_id, screen
         self._stopwatch, self._goal, self._submission = stopwatch, goal, goal.submission
         self._patience = Patience(stopwatch, lambda: able_nodes(client))
         self._deadline = ProgressDeadline(client, stopwatch)
-        self._started = self._last_answer = stopwatch.read()
+        self._started = stopwatch.read()
         self._earlier_failures: set[str] | None = None
         self._written = ""
         """The manager's time of the service's last change, at the first look."""
@@ -213,37 +230,17 @@ class _Wait:
         self._service: dict[str, Any] = {}
         self._tasks: list[Task] = []
 
-    def follow(self) -> _Result:
-        """Returns when it has converged; raises when it will not."""
-        while True:
-            try:
-                result = self._step()
-            except (ApiError, CannotConnectError) as error:
-                self._tolerate(error)
-            else:
-                if result is not None:
-                    return result
-                self._last_answer = self._stopwatch.read()
-            self._stopwatch.sleep(POLL_SECONDS)
-
-    def _tolerate(self, error: ApiError | CannotConnectError) -> None:
-        """Raises the error, unless swarmd restarts or the swarm elects a leader."""
-        seconds = self._stopwatch.read() - self._last_answer
-        if not isinstance(error, ApiError):
-            if seconds > RECONNECT_SECONDS:
-                raise error
-        elif error.status == NOT_FOUND:
-            raise click.ClickException(f"service {self._goal.name} was removed") from None
-        elif error.status != UNAVAILABLE or seconds > FAILOVER_SECONDS:
-            raise error
-
-    def _step(self) -> _Result | None:
+    def step(self) -> _Result | None:
         """One look at the service; None if the wait continues."""
+        self._service = self._client.get(f"/services/{self._id}")
+        if job_kind(self._service):
+            return _without_run(self._service, self._goal.name)
         look = self._look()
         verify_seconds = VERIFY_SECONDS if self._goal.is_changed else 0.0
         outcome = self._patience.outcome(look, verify_seconds)
         if self._screen is not None:
-            self._screen.show(look, verify_seconds - self._patience.lasts)
+            picture = _picture(look, verify_seconds - self._patience.lasts)
+            self._screen.show(picture, _overall(look), look.troubles)
         is_replaced = look.replaced_by or look.rolling_back
         if self._submission.replicas not in (None, look.wanted) and not is_replaced:
             raise click.ClickException(
@@ -259,8 +256,7 @@ class _Wait:
         return None
 
     def _look(self) -> Look:
-        service = self._service = self._client.get(f"/services/{self._id}")
-        submission = self._submission
+        service, submission = self._service, self._submission
         tasks = self._without_earlier_failures(self._listed(**{"_up-to-date": ["true"]}))
         is_updating = (service.get("UpdateStatus") or {}).get("State") == "updating"
         outdated: list[Task] = []
@@ -371,7 +367,16 @@ class _Wait:
         )
 
 
-class _Screen:
+def _without_run(service: dict[str, Any], name: str) -> _Result:
+    """The result for a job or a migration if the command has started no run, so that there is nothing to wait for."""
+    run = last_run(service)
+    warning = run_failure(name, run) if run.get("Outcome") == "failed" else ""
+    if job_kind(service) == "scheduled":
+        return _Result(warning, f"Next run: {next_run(service, now())}")
+    return _Result(warning, f"No new run of {name} was started.")
+
+
+class Screen:
     """On a terminal the lines are redrawn (rich); elsewhere each change is a new line."""
 
     def __init__(self) -> None:
@@ -379,6 +384,11 @@ class _Screen:
         self._last = ""
         self._drawn: list[str] = []
         self._live = LiveLines() if sys.stdout.isatty() else None
+
+    @property
+    def is_live(self) -> bool:
+        """Whether it redraws a terminal."""
+        return self._live is not None
 
     def close(self) -> None:
         """Leaves the last picture standing."""
@@ -393,22 +403,19 @@ class _Screen:
         else:
             self._live.say(text)
 
-    def show(self, look: Look, left: float) -> None:
-        """Shows one look; ``left`` is how long the tasks are still watched when all run."""
+    def show(self, picture: list[str], overall: str, troubles: Sequence[str] = ()) -> None:
+        """Draws the picture on a terminal; elsewhere prints the overall line and the troubles, if they are new."""
         if self._live is None:
-            self._print(look)
-            return
-        lines = _picture(look, left)
-        if lines != self._drawn:
-            self._drawn = lines
-            self._live.draw(lines)
+            self._print(overall, troubles)
+        elif picture != self._drawn:
+            self._drawn = picture
+            self._live.draw(picture)
 
-    def _print(self, look: Look) -> None:
-        overall = _overall(look)
+    def _print(self, overall: str, troubles: Sequence[str]) -> None:
         if overall != self._last:
             self._last = overall
             click.echo(overall)
-        for line in look.troubles:
+        for line in troubles:
             if line not in self._shown and len(self._shown) < MAX_LINES:
                 self._shown.add(line)
                 click.echo(line)

@@ -4,6 +4,8 @@ from collections.abc import Iterator, Mapping
 from typing import Any
 
 from cli.swarmctl.output.formatting import ago, go_duration
+from cli.swarmctl.output.job_text import duration, job_kind, last_run, next_run
+from common.labels.table import JOB_TIMEOUT, SCHEDULE, SCHEDULE_OVERLAP, SCHEDULE_TIMEZONE
 
 _NANO = 1e9
 
@@ -16,15 +18,14 @@ def pretty_service(service: dict[str, Any], now: float, networks: Mapping[str, s
 def _lines(service: dict[str, Any], now: float, networks: Mapping[str, str]) -> Iterator[str]:
     spec = service["Spec"]
     container = spec["TaskTemplate"].get("ContainerSpec", {})
-    mode, settings = next(iter(spec["Mode"].items()))
     yield f"\nID:\t\t{service['ID']}"
     yield f"Name:\t\t{spec.get('Name', '')}"
     yield from _pairs("Labels:", spec.get("Labels"))
-    yield f"Service Mode:\t{mode}"
-    if mode == "Replicated":
-        yield f" Replicas:\t{settings.get('Replicas', 1)}"
+    yield from _mode(spec["Mode"])
+    yield from _job(service, now)
     yield from _revision(service.get("SwarmdRollout") or {})
-    yield from _update_status(service.get("UpdateStatus") or {}, now)
+    if not job_kind(service):  # a job has one only for the docker CLI
+        yield from _update_status(service.get("UpdateStatus") or {}, now)
     yield from _placement(spec["TaskTemplate"].get("Placement") or {})
     yield from _rollout("UpdateConfig:", spec.get("UpdateConfig"))
     yield from _rollout("RollbackConfig:", spec.get("RollbackConfig"))
@@ -61,6 +62,38 @@ def _pairs(title: str, items: dict[str, str] | None) -> Iterator[str]:
     if items:
         yield title
         yield from (f" {key}={value}" for key, value in sorted(items.items()))
+
+
+def _mode(modes: dict[str, Any]) -> Iterator[str]:
+    mode, settings = next(iter(modes.items()))
+    yield f"Service Mode:\t{mode.replace('Job', ' Job')}"
+    if mode == "Replicated":
+        yield f" Replicas:\t{settings.get('Replicas', 1)}"
+    elif mode == "ReplicatedJob":
+        yield f" Completions:\t{settings['TotalCompletions']}"
+        yield f" Max Concurrent: {settings['MaxConcurrent']}"
+
+
+def _job(service: dict[str, Any], now: float) -> Iterator[str]:
+    kind, labels = job_kind(service), service["Spec"].get("Labels") or {}
+    if kind == "migration":
+        yield " Migration:\truns once per revision"
+    if kind and JOB_TIMEOUT.name in labels:
+        yield f" Timeout:\t{labels[JOB_TIMEOUT.name]}"
+    if kind == "scheduled":
+        yield f"Schedule:\t{labels[SCHEDULE.name]}"
+        for title, label in (("Time zone", SCHEDULE_TIMEZONE), ("Overlap", SCHEDULE_OVERLAP)):
+            yield f" {title}:\t{labels.get(label.name, label.default)}"
+        yield f" Next run:\t{next_run(service, now)}"
+        if skipped := service["SwarmdJob"].get("SkippedRuns"):
+            yield f" Skipped runs:\t{skipped}"
+    if run := last_run(service):
+        yield f"Last run:\t{run['Run']} ({run['Cause']})"
+        yield f" Started:\t{ago(run['StartedAt'], now)}"
+        yield f" Duration:\t{duration(run, now)}"
+        for key, title in (("Outcome", "Outcome"), ("ExitCode", "Exit code"), ("Reason", "Reason")):
+            if run.get(key) not in (None, ""):
+                yield f" {title}:\t{run[key]}"
 
 
 def _revision(rollout: dict[str, Any]) -> Iterator[str]:

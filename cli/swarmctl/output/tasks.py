@@ -3,7 +3,7 @@
 from collections.abc import Mapping
 from typing import Any
 
-from cli.swarmctl.client import ApiError, current_client
+from cli.swarmctl.client import ApiError, Client, current_client
 from cli.swarmctl.output import formatting
 from cli.swarmctl.output.formatting import seconds_of
 from cli.swarmctl.output.table import show_list
@@ -58,7 +58,10 @@ def show_tasks(
 
 
 def _currency(task: Mapping[str, Any]) -> tuple[bool, str]:
-    is_running = task["Status"]["State"] == task["DesiredState"] == "running"
+    is_running = task["Status"]["State"] == "running" and task["DesiredState"] in (
+        "running",
+        "complete",
+    )
     return is_running, str(task["CreatedAt"])
 
 
@@ -83,17 +86,36 @@ def _row(task: dict[str, Any], names: "TaskNames", *, whole: bool) -> dict[str, 
     }
 
 
+class SlotNames:
+    """The slots of tasks as container names have them. The API omits slot 0 of a replicated job."""
+
+    def __init__(self, client: Client) -> None:
+        self._client = client
+        self._is_replicated_job: dict[str, bool] = {}
+
+    def of(self, task: Mapping[str, Any]) -> str:
+        """The slot's number, or the node's id for a task of a global service."""
+        if task.get("Slot") or "JobIteration" not in task:
+            return str(task.get("Slot") or task.get("NodeID", ""))
+        service_id = task["ServiceID"]
+        if service_id not in self._is_replicated_job:
+            mode = _found(self._client, f"/services/{service_id}").get("Spec", {}).get("Mode", {})
+            self._is_replicated_job[service_id] = "ReplicatedJob" in mode
+        return "0" if self._is_replicated_job[service_id] else str(task.get("NodeID", ""))
+
+
 class TaskNames:
     """Names of services and nodes by their ids; the id where there is none any more."""
 
     def __init__(self, *, resolve: bool) -> None:
         self._resolve = resolve
         self._known: dict[str, str] = {}
+        self._slots = SlotNames(current_client())
 
     def task(self, task: Mapping[str, Any]) -> str:
         """``web.1``, or ``web.NODEID`` for a task of a global service."""
         service = self._look_up(f"/services/{task['ServiceID']}", ("Spec", "Name"))
-        return f"{service}.{task.get('Slot') or task.get('NodeID', '')}"
+        return f"{service}.{self._slots.of(task)}"
 
     def node(self, node_id: str) -> str:
         """The host name."""
@@ -108,9 +130,14 @@ class TaskNames:
 
 
 def _name(path: str, fields: tuple[str, str]) -> str:
+    return str(_found(current_client(), path).get(fields[0], {}).get(fields[1], ""))
+
+
+def _found(client: Client, path: str) -> dict[str, Any]:
+    """The object; empty if it was removed."""
     try:
-        return str(current_client().get(path)[fields[0]].get(fields[1], ""))
+        return dict(client.get(path))
     except ApiError as error:
         if error.status != _NOT_FOUND:
             raise
-        return ""
+        return {}

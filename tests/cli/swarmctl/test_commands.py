@@ -271,7 +271,10 @@ def test_service_scale_does_what_it_can(api: UnixApi, run: Run) -> None:
 def test_a_global_service_is_not_scaled(api: UnixApi, run: Run) -> None:
     api.answer("GET /services/web", SERVICE | {"Spec": SERVICE["Spec"] | {"Mode": {"Global": {}}}})
     code, _, err = run("service", "scale", "web=5")
-    assert (code, err) == (1, "Error: web: scale can only be used with replicated mode\n")
+    assert (code, err) == (
+        1,
+        "Error: web: scale can only be used with replicated or replicated-job mode\n",
+    )
 
 
 def test_service_ls(api: UnixApi, run: Run) -> None:

@@ -41,7 +41,7 @@ COMMANDS = {
     },
     "service ls": {
         *LISTS, "cli.swarmctl.commands", "cli.swarmctl.commands.service_lists", "cli.swarmctl.flags.log_flags",
-        "cli.swarmctl.output.tasks", "common.stopwatch",
+        "cli.swarmctl.output.job_text", "cli.swarmctl.output.tasks", "common.stopwatch",
     },
     "node ls": {
         *LISTS, "cli.swarmctl.commands", "cli.swarmctl.commands.node_lists", "cli.swarmctl.output.tasks",
