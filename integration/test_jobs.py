@@ -70,6 +70,15 @@ def test_swarmctl_fails_with_the_reason_and_the_log(swarm: Host) -> None:
     assert len(swarm.tasks("bad")) == 2
 
 
+def test_a_running_task_is_found_by_its_slot(swarm: Host) -> None:
+    swarm.ctl(*JOB, "-d", "--name", "long", "--stop-grace-period", "10ms", "hello:1", "sleep", "60")
+    wait_for(
+        "its task to run",
+        lambda: [one for one in swarm.tasks("long") if one["Status"]["State"] == "running"],
+    )
+    assert swarm.ctl("exec", "long.0", "echo", "inside").stdout == "inside\n"
+
+
 def test_a_global_job(swarm: Host) -> None:
     done = swarm.ctl(*CREATE, "--mode", "global-job", "--name", "each", "hello:1", "true")
     assert done.stdout.endswith("job progress: 1 out of 1 complete\njob complete\n")
@@ -102,7 +111,11 @@ def test_docker_cli_runs_a_job_and_runs_it_again(swarm: Host) -> None:
     ("flags", "script", "reason"),
     [
         (TWO_ATTEMPTS, "exit 3", "non-zero exit (3)"),
-        (("--label", "swarmd.job.timeout=1s", "--stop-grace-period", "10ms"), "sleep 60", "1s"),
+        (
+            ("--label", "swarmd.job.timeout=1s", "--stop-grace-period", "10ms"),
+            "sleep 60",
+            "timed out",
+        ),
     ],
     ids=["attempts", "timeout"],
 )
@@ -128,6 +141,8 @@ def test_docker_py(swarm: Host) -> None:
         (listed,) = client.services.list(status=True)
         assert listed.attrs["ServiceStatus"]["CompletedTasks"] == 2
         assert "JobIteration" in listed.attrs["JobStatus"]
+        listed.force_update()
+        wait_for("a second run", lambda: runs(swarm, "sdk") == [("deploy", "succeeded")] * 2)
 
 
 def test_a_schedule_runs_until_it_is_suspended(swarm: Host) -> None:

@@ -55,8 +55,16 @@ def _by_slot(client: Client, name: str) -> Mapping[str, Any] | None:
     slot, _, task_id = rest.partition(".")
     if task_id:
         return _by_id(client, task_id)
-    wanted = {"service": [service], "desired-state": ["running"]}
+    wanted = {"service": [service], "desired-state": ["running", "complete"]}
     tasks = client.get("/tasks", **query((), **wanted))
-    return next(
-        (task for task in tasks if slot in (str(task.get("Slot")), task.get("NodeID"))), None
-    )
+    own = [
+        task
+        for task in tasks
+        if slot in (str(task.get("Slot", _first_slot(task))), task.get("NodeID"))
+    ]
+    return max(own, key=lambda task: task.get("SwarmdRun", 0), default=None)
+
+
+def _first_slot(task: Mapping[str, Any]) -> str:
+    """The API omits slot 0 of a job."""
+    return "0" if "JobIteration" in task else str(task.get("NodeID"))

@@ -170,7 +170,8 @@ def create(
     warn_if_unpinned(unpinned, spec, written.revision)
     click.echo(written.service_id)
     replicas = given.get("replicas") if "Replicated" in spec["Mode"] else None
-    Waiting(detach, quiet, wait_seconds).wait(written, written.service_id, replicas=replicas)
+    shown = name if name and written.run is not None else written.service_id
+    Waiting(detach, quiet, wait_seconds).wait(written, shown, replicas=replicas)
 
 
 @_with_flags(creating=False)

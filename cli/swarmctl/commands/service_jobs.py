@@ -62,10 +62,6 @@ def runs(service: str, format_: str | None, *, quiet: bool, no_trunc: bool) -> N
     except ApiError as error:
         require_route(error, "runs")
         raise
-    if not job_kind(found):
-        raise click.ClickException(
-            f"service {service} is not a job or a migration; see `swarmctl service history {service}`"
-        )
     rows = [_run_row(run, whole=no_trunc) for run in listed]
     show_list(rows, RUN_COLUMNS, format_=format_, quiet=quiet, key="Run", whole=no_trunc)
     if job_kind(found) == "scheduled" and format_ in (None, "table") and not quiet:

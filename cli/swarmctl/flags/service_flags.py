@@ -498,7 +498,7 @@ def _mode(given: Mapping[str, Any]) -> dict[str, Any]:
         return {"Replicated": {"Replicas": given.get("replicas", 1)}}
     if mode == "replicated-job":
         total = given.get("replicas", given.get("max-concurrent", 1))
-        concurrent = given.get("max-concurrent", total)
+        concurrent = given.get("max-concurrent", max(total, 1))
         return {"ReplicatedJob": {"MaxConcurrent": concurrent, "TotalCompletions": total}}
     if "replicas" in given:
         raise ValueError(_ONLY_REPLICATED)

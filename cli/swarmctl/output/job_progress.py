@@ -128,7 +128,8 @@ class _RunWait:
         self._next_listing = self._stopwatch.read() + pause
         tasks = [task for task in listed if task.get("SwarmdRun", 0) == self._goal.number]
         tasks.sort(key=lambda task: str(task["CreatedAt"]))
-        for trouble in filter(None, map(_trouble, tasks)):
+        troubles = map(_trouble, tasks) if tasks else [_why_no_task(service)]
+        for trouble in filter(None, troubles):
             self._last_trouble = trouble
             if trouble not in self._reported and len(self._reported) < MAX_LINES:
                 self._reported.add(trouble)
@@ -175,6 +176,13 @@ def _trouble(task: Task) -> str:
         why = status.get("Err") or status.get("Message", "")
         return f"task {formatting.short(task['ID'])} {status['State']}: {why}"
     return f"{status['State']}: {status['Err']}" if status.get("Err") else ""
+
+
+def _why_no_task(service: Json) -> str:
+    """Tasks of a global mode are created only for eligible nodes, so no pending task has the reason."""
+    is_global = not service["Spec"]["Mode"].keys().isdisjoint(("Global", "GlobalJob"))
+    no_node = "waiting for a ready, active node that satisfies the constraints" if is_global else ""
+    return str((service.get("SwarmdRollout") or {}).get("WaitsFor") or no_node)
 
 
 def _milestone(task: Task) -> str:

@@ -27,8 +27,9 @@ def _lines(service: dict[str, Any], now: float, networks: Mapping[str, str]) -> 
     if not job_kind(service):  # a job has one only for the docker CLI
         yield from _update_status(service.get("UpdateStatus") or {}, now)
     yield from _placement(spec["TaskTemplate"].get("Placement") or {})
-    yield from _rollout("UpdateConfig:", spec.get("UpdateConfig"))
-    yield from _rollout("RollbackConfig:", spec.get("RollbackConfig"))
+    if not job_kind(service):
+        yield from _rollout("UpdateConfig:", spec.get("UpdateConfig"))
+        yield from _rollout("RollbackConfig:", spec.get("RollbackConfig"))
     yield "ContainerSpec:"
     yield f" Image:\t\t{container.get('Image', '')}"
     for key, name in (

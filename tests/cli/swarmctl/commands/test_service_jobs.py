@@ -114,6 +114,7 @@ def replicated_job(concurrent: int, total: int) -> Json:
         ("--mode replicated-job --replicas 5", replicated_job(5, 5)),
         ("--mode replicated-job --max-concurrent 3", replicated_job(3, 3)),
         ("--mode replicated-job --replicas 5 --max-concurrent 2", replicated_job(2, 5)),
+        ("--mode replicated-job --replicas 0", replicated_job(1, 0)),
         ("--schedule @daily", replicated_job(1, 1)),
         ("--schedule @daily --mode global-job", {"GlobalJob": {}}),
     ],
@@ -165,7 +166,7 @@ def test_create_waits_for_its_run_across_a_leader_change(api: UnixApi, run: Run)
 
 def test_a_failed_run_shows_its_reason_and_log(api: UnixApi, run: Run) -> None:
     api.answer(POLL, [job(FAILED)])
-    message = "Error: run 0 of s1 failed: task: non-zero exit (3)\n  | boom\n"
+    message = "Error: run 0 of work failed: task: non-zero exit (3)\n  | boom\n"
     assert run(*NEW_JOB, "-q", "app:1") == (1, "s1\n", message)
 
 
@@ -173,7 +174,7 @@ def test_a_run_that_timed_out_shows_the_log_of_an_unfinished_task(api: UnixApi, 
     api.answer(POLL, [job(a_run(0, "failed", Reason="timed out"))])
     others = task("t1", "complete"), task("t2", "failed", SwarmdRun=1)
     api.answer("GET /tasks", [task("t0", "running"), *others])
-    assert run(*NEW_JOB, "-q", "app:1")[2] == "Error: run 0 of s1 failed: timed out\n  | boom\n"
+    assert run(*NEW_JOB, "-q", "app:1")[2] == "Error: run 0 of work failed: timed out\n  | boom\n"
     assert count(api, "GET /tasks/t1/logs") + count(api, "GET /tasks/t2/logs") == 0
 
 
@@ -231,7 +232,7 @@ def test_endless_retries_are_shown_and_end_at_the_deadline(
         "  | boom",
         (
             "Error: no progress for 10s (--update-deadline): task t0 failed: exit 3; "
-            "run 0 of s1 continues in the background"
+            "run 0 of work continues in the background"
         ),
         "  | boom",
     ]
@@ -243,6 +244,14 @@ def test_a_task_without_a_node_ends_at_the_deadline(api: UnixApi, run: Run) -> N
     code, _, err = run(*NEW_JOB, "-q", "app:1")
     assert code == 1
     assert err.startswith("pending: no suitable node\nError: no progress for 10s")
+
+
+def test_a_global_job_without_an_eligible_node_says_so(api: UnixApi, run: Run) -> None:
+    waiting = job(a_run(0), update_deadline="5s")
+    waiting["Spec"]["Mode"] = {"GlobalJob": {}}
+    api.answer(POLL, [waiting])
+    code, _, err = run(*NEW, "-q", "--mode", "global-job", "app:1")
+    assert (code, err.startswith("waiting for a ready, active node")) == (1, True)
 
 
 @pytest.mark.parametrize(("state", "labels"), [("running", {}), ("pending", {"job_timeout": "1h"})])
@@ -275,7 +284,7 @@ def test_an_interrupted_create_waits_for_the_first_run(api: UnixApi, run: Run) -
     api.answer(BY_NAME, job(FAILED))
     api.answer(POLL, [job(FAILED)])
     code, _, err = run(*NEW_JOB, "-q", "--replicas", "4", "--max-concurrent", "2", "app:1")
-    assert (code, "run 0 of s1 failed" in err, count(api, CREATE)) == (1, True, 1)
+    assert (code, "run 0 of work failed" in err, count(api, CREATE)) == (1, True, 1)
 
 
 def test_a_new_schedule_prints_its_next_run(api: UnixApi, run: Run) -> None:
