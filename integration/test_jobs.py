@@ -71,7 +71,8 @@ def test_swarmctl_fails_with_the_reason_and_the_log(swarm: Host) -> None:
 
 
 def test_a_running_task_is_found_by_its_slot(swarm: Host) -> None:
-    swarm.ctl(*JOB, "-d", "--name", "long", "--stop-grace-period", "10ms", "hello:1", "sleep", "60")
+    flags = ("--name", "long", "--no-healthcheck", "--stop-grace-period", "10ms")
+    swarm.ctl(*JOB, "-d", *flags, "hello:1", "sleep", "60")
     wait_for(
         "its task to run",
         lambda: [one for one in swarm.tasks("long") if one["Status"]["State"] == "running"],

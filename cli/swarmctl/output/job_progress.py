@@ -144,7 +144,8 @@ class _RunWait:
         """A task may run for any time. Waiting for a node and an endless crash loop are limited."""
         if JOB_TIMEOUT.name in (service["Spec"].get("Labels") or {}):
             return
-        is_running = any(task["Status"]["State"] == "running" for task in tasks)
+        # A task is "starting" until its healthcheck passes, which that of a job's image may never do.
+        is_running = any(task["Status"]["State"] in ("starting", "running") for task in tasks)
         if is_running and not is_looping:
             self._deadline.reset()
         expired = self._deadline.expired(service, tasks, frozenset(map(_milestone, tasks)))

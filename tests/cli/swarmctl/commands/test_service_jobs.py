@@ -254,7 +254,9 @@ def test_a_global_job_without_an_eligible_node_says_so(api: UnixApi, run: Run) -
     assert (code, err.startswith("waiting for a ready, active node")) == (1, True)
 
 
-@pytest.mark.parametrize(("state", "labels"), [("running", {}), ("pending", {"job_timeout": "1h"})])
+@pytest.mark.parametrize(
+    ("state", "labels"), [("running", {}), ("starting", {}), ("pending", {"job_timeout": "1h"})]
+)
 def test_only_wait_timeout_limits_a_running_task_or_a_job_with_a_timeout(
     api: UnixApi, run: Run, state: str, labels: Json
 ) -> None:
