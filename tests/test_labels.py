@@ -171,7 +171,9 @@ def test_each_flag_of_the_table_exists_with_its_choices(words):
     group = GROUPS[noun]
     command = group.get_command(click.Context(group), verb)
     (option,) = [param for param in command.params if flag in param.opts]
-    assert set(getattr(option.type, "choices", ())) == set(FLAGS[words].type.choices)
+    is_switch = getattr(option, "is_flag", False)
+    choices = ("true", "false") if is_switch else getattr(option.type, "choices", ())
+    assert set(choices) == set(FLAGS[words].type.choices)
 
 
 def test_service_flags_set_exactly_the_labels_of_the_table():
