@@ -15,7 +15,6 @@ from common.model.service import (
     ReplicatedJob,
     Run,
     Service,
-    ServiceSpec,
 )
 from common.model.task import Task
 
@@ -60,9 +59,9 @@ def slot_count(mode: Mode) -> int | None:
     return mode.total_completions if isinstance(mode, ReplicatedJob) else None
 
 
-def is_labelled_migration(spec: ServiceSpec) -> bool:
-    """Whether the spec says that it is a migration."""
-    return _is_true(spec.labels, table.MIGRATION)
+def is_labelled_migration(labels: Mapping[str, str]) -> bool:
+    """Whether the labels of a service say that it is a migration."""
+    return _is_true(labels, table.MIGRATION)
 
 
 def kind_of(service: Service) -> Kind:
@@ -71,7 +70,7 @@ def kind_of(service: Service) -> Kind:
     if table.SCHEDULE.name in spec.labels:
         return Kind.SCHEDULED
     is_awaited = status is not None and status.is_awaited
-    is_migration = is_awaited or not is_job_mode(spec.mode) or is_labelled_migration(spec)
+    is_migration = is_awaited or not is_job_mode(spec.mode) or is_labelled_migration(spec.labels)
     return Kind.MIGRATION if is_migration else Kind.JOB
 
 

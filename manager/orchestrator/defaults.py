@@ -2,6 +2,7 @@
 
 from dataclasses import replace
 
+from common.jobs import is_job_mode
 from common.model.container_spec import ContainerSpec, DnsConfig
 from common.model.placement import Placement
 from common.model.policies import RestartPolicy, UpdateConfig
@@ -15,7 +16,9 @@ UPDATE_MONITOR_SECONDS = 5.0
 
 
 def with_defaults(spec: ServiceSpec) -> ServiceSpec:
-    """The spec with all defaults filled in."""
+    """The spec with all defaults filled in. A job has no update settings: sending them back would be refused."""
+    if is_job_mode(spec.mode):
+        return replace(spec, task_template=task_template_with_defaults(spec.task_template))
     return replace(
         spec,
         task_template=task_template_with_defaults(spec.task_template),

@@ -16,7 +16,7 @@ from common.jobs import (
     slot_count,
     timeout_seconds,
 )
-from common.labels.table import UPDATE_DEADLINE
+from common.labels.table import JOB_TIMEOUT, UPDATE_DEADLINE
 from common.model.node import Node, NodeState, node_name
 from common.model.policies import RestartCondition, RestartPolicy
 from common.model.service import Outcome, ReplicatedJob, Run, Service
@@ -164,8 +164,10 @@ class _Look:
 
     def _room(self, unfinished: int) -> int:
         mode = self._service.spec.mode
-        room = mode.max_concurrent - unfinished if isinstance(mode, ReplicatedJob) else None
-        return CREATED_PER_LOOK_MAX if room is None else min(max(room, 0), CREATED_PER_LOOK_MAX)
+        if not isinstance(mode, ReplicatedJob):
+            return CREATED_PER_LOOK_MAX
+        limit = mode.max_concurrent or 1  # it is 0 after the docker CLI's --replicas 0
+        return min(max(limit - unfinished, 0), CREATED_PER_LOOK_MAX)
 
     def _free(self, used: dict[int | str, Slot]) -> Iterator[Slot]:
         """The slots without a task in this run, the lowest number first."""
@@ -322,7 +324,7 @@ class _Look:
         timeout_at = None if timeout is None else self._run.started_at + timeout
         if timeout_at is not None and now >= timeout_at:
             detail = "" if started else f": {self._why_waiting(live, earlier)}"
-            return None, _Failure(f"timed out after {timeout:g} seconds{detail}", started)
+            return None, _Failure(f"timed out after {labels[JOB_TIMEOUT.name]}{detail}", started)
         if started or (self._kind is Kind.JOB and UPDATE_DEADLINE.name not in labels):
             return timeout_at, None
         tasks = (*self._tasks, *filter(None, (self._progress.last_completed,)))

@@ -37,7 +37,7 @@ _NO_STATUS: Final = JobStatus()
 
 def created(service: Service, now: float) -> Service:
     """A new service with its first run or its schedule, if it is a job or a migration."""
-    if not is_job_mode(service.spec.mode) and not is_labelled_migration(service.spec):
+    if not is_job_mode(service.spec.mode) and not is_labelled_migration(service.spec.labels):
         return service
     service = replace(service, job_status=_NO_STATUS)
     if kind_of(service) is Kind.SCHEDULED:

@@ -216,7 +216,7 @@ def _as_migration(state: State, service: Service, now: float) -> Service:
     policy = spec.task_template.restart_policy
     is_awaited &= policy is not None and policy.condition is not RestartCondition.ANY
     if status is not None:
-        stays = is_awaited or is_labelled_migration(spec) or pending_run(service) is None
+        stays = is_awaited or is_labelled_migration(spec.labels) or pending_run(service) is None
         return service if stays else replace(service, job_status=None)
     if is_awaited and is_enabled(state.cluster(), JOBS):
         return runs.adopted(service, state.tasks_of_service(service.id), now)

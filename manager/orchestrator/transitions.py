@@ -97,7 +97,7 @@ def updated(
     if spec.name != service.spec.name:
         raise NotImplementedHereError("renaming services is not supported")
     spec = normalized(spec, service.spec)
-    if service.job_status is None and is_labelled_migration(spec):
+    if service.job_status is None and is_labelled_migration(spec.labels):
         service = runs.adopted(service, tasks, now)
     after = _with_update(service, spec, tasks, now, image, redeploys=redeploys)
     if after.job_status is None:

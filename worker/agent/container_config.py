@@ -6,6 +6,8 @@ from posixpath import normpath
 
 from common.errors import InvalidInputError
 from common.generic_resources import is_device_kind
+from common.jobs import is_labelled_migration
+from common.model.container_spec import HealthConfig
 from common.model.endpoint import PortConfig, PublishMode
 from common.model.network import NODE_NETWORKS
 from common.model.node import NodeDescription
@@ -30,6 +32,7 @@ SERVICE_ID_LABEL = "com.docker.swarm.service.id"
 _SERVICE_NAME_LABEL = "com.docker.swarm.service.name"
 _STACK_LABEL = "com.docker.stack.namespace"
 _BRIDGE = "bridge"
+_NO_HEALTHCHECK = HealthConfig(test=("NONE",))
 
 
 def no_name(_: str) -> str:
@@ -57,6 +60,8 @@ def container_of(
     if spec.open_stdin and task.job_iteration is not None:
         # As with `docker run -i`: a command that reads its input to the end must be able to finish.
         host = replace(host, stdin_once=True)
+    if is_labelled_migration(task.service_labels) and spec.healthcheck is None:
+        spec = replace(spec, healthcheck=_NO_HEALTHCHECK)  # that of the image tests a server
     return ContainerConfig(
         name=task_name(task),
         spec=replace(

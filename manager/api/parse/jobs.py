@@ -25,7 +25,7 @@ def check_job(spec: ServiceSpec) -> None:
         return
     if is_job and canary_count(labels):
         raise InvalidInputError(f"{CANARY.name} does not apply to jobs")
-    if JOB_TIMEOUT.name in labels and not is_job and not is_labelled_migration(spec):
+    if JOB_TIMEOUT.name in labels and not is_job and not is_labelled_migration(spec.labels):
         raise InvalidInputError(
             f"{JOB_TIMEOUT.name} applies only to jobs and migrations", hint=_USE_JOB_MODE
         )
@@ -38,7 +38,7 @@ def check_job(spec: ServiceSpec) -> None:
 def _check_schedule(spec: ServiceSpec) -> None:
     if not is_job_mode(spec.mode):
         raise InvalidInputError(f"{SCHEDULE.name} applies only to jobs", hint=_USE_JOB_MODE)
-    if is_labelled_migration(spec):
+    if is_labelled_migration(spec.labels):
         raise InvalidInputError(
             f"{SCHEDULE.name} and {MIGRATION.name} exclude each other",
             hint="other services cannot wait for the completion of a scheduled job",

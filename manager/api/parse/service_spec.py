@@ -145,8 +145,8 @@ def _check_mode(mode: Mode) -> None:
         case ReplicatedJob(max_concurrent=concurrent, total_completions=total):
             if not 0 <= total <= REPLICAS_MAX:
                 raise InvalidInputError(f"Total completions must be from 0 to {REPLICAS_MAX}")
-            if not min(total, 1) <= concurrent <= REPLICAS_MAX:
-                raise InvalidInputError(f"Maximum concurrent must be from 1 to {REPLICAS_MAX}")
+            if not 0 <= concurrent <= REPLICAS_MAX:
+                raise InvalidInputError(f"Maximum concurrent must be from 0 to {REPLICAS_MAX}")
         case Global() | GlobalJob():
             pass
 
