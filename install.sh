@@ -136,6 +136,7 @@ warn_of_lost_features() {
         case $feature in
             volumes) lost="volumes cannot be moved to or from this node, and volume prune no longer protects those of services" ;;
             rollouts) lost="tasks on this node may run an older image that has the same tag" ;;
+            jobs) lost="this node gets no tasks of replicated jobs or one-off commands" ;;
             *) lost="tasks that need it no longer run on this node" ;;
         esac
         say "warning: $1 lacks the feature $feature: $lost"

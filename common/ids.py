@@ -16,10 +16,10 @@ def id_source(rng: random.Random) -> IdSource:
 
     def new_id() -> str:
         number, digits = rng.getrandbits(_BITS), []
-        for _ in range(ID_LENGTH):
-            number, digit = divmod(number, 36)
-            digits.append(_ALPHABET[digit])
-        return "".join(reversed(digits))
+        for _ in range((ID_LENGTH + 1) // 2):
+            number, pair = divmod(number, 36 * 36)
+            digits.append(_ALPHABET[pair // 36] + _ALPHABET[pair % 36])
+        return "".join(reversed(digits))[-ID_LENGTH:]
 
     return new_id
 

@@ -88,8 +88,12 @@ def submit(target, labels):
         "Labels": placed.get(Target.CONTAINER),
         "Mounts": [{"Type": "volume", "Source": "data", "Target": "/d", "VolumeOptions": options}],
     }
+    is_scheduled = any(name.startswith(f"{table.SCHEDULE.name}.") for name in labels)
+    if is_scheduled:
+        placed[target] = {table.SCHEDULE.name: "@daily", **labels}
     return parse_service_spec(
         {
+            "Mode": {"GlobalJob": {}} if is_scheduled else None,
             "Labels": placed.get(Target.SERVICE),
             "TaskTemplate": {"ContainerSpec": container},
             "EndpointSpec": {"Ports": [{"TargetPort": 80}]},

@@ -152,7 +152,7 @@ def changes_of(state: State, before: Service, after: Service, now: float) -> lis
         return changes
     name = after.spec.name
     for service in state.services_depending_on(name):
-        if any(
+        if service.job_status is None and any(
             one.restart and one.service == name for one in known_dependencies(service.spec.labels)
         ):
             tasks = state.tasks_of_service(service.id)

@@ -159,8 +159,8 @@ class _Runner(Generic[Key]):
         """Marks the keys that a change touches, committed at ``index``."""
         if index <= self._seen:
             return
-        self._queue.mark(self._loop.touched(self._store.state, changed))
-        if self._queue.has_dirty:
+        if keys := self._loop.touched(self._store.state, changed):
+            self._queue.mark(keys)
             self._wakeup.set()
 
     async def work(self) -> Never:

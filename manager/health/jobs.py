@@ -2,10 +2,11 @@
 
 from collections.abc import Iterator
 
-from common.jobs import is_of_run, pending_run
+from common.jobs import is_of_run, is_per_node, last_run, pending_run
 from common.model.service import JobStatus, Outcome, Service
+from common.model.task import Task
 from common.revisions import current_revision
-from manager.health.problem import ObjectType, Problem
+from manager.health.problem import ObjectType, Problem, hostname
 from manager.orchestrator.slots import age, has_failed, is_running, is_unschedulable, is_wanted
 from manager.store.state import State
 
@@ -35,6 +36,8 @@ def job_problems(service: Service, status: JobStatus, state: State) -> Iterator[
         yield problem("run-failed", f"run {last.number} failed", last.reason)
     run = pending_run(service)
     if run is None:
+        if task := _failed_on_later_node(service, state):
+            yield problem("run-failed", f"failed on node {_host(task, state)}", task.status.err)
         return
     if status.skipped_runs:
         skipped = f"scheduled runs skipped because it has not ended: {status.skipped_runs}"
@@ -46,3 +49,18 @@ def job_problems(service: Service, status: JobStatus, state: State) -> Iterator[
     stuck = () if any(map(is_running, wanted)) else filter(is_unschedulable, wanted)
     if task := max(failing, key=age, default=None) or next(iter(stuck), None):
         yield problem("run-stalled", f"run {run.number} is stalled", task.status.err)
+
+
+def _failed_on_later_node(service: Service, state: State) -> Task | None:
+    """The last task of a node that joined after a global job had succeeded, if it has failed."""
+    run = last_run(service)
+    if run is None or run.outcome is not Outcome.SUCCEEDED or not is_per_node(service.spec.mode):
+        return None
+    tasks = sorted(state.tasks_of_service(service.id), key=age)
+    last = {task.node_id: task for task in tasks if is_of_run(task, run)}
+    return next(filter(has_failed, last.values()), None)
+
+
+def _host(task: Task, state: State) -> str:
+    node = state.nodes.get(task.node_id)
+    return task.node_id if node is None else hostname(node)

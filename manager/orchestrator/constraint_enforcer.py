@@ -60,6 +60,8 @@ def _complies(task: Task, service: Service, view: NodeView) -> bool:
     """Until the current revision has succeeded, a task of an earlier one answers to its own constraints."""
     if satisfies_placement(service, view.node) or view.holds(service, task):
         return True
+    if service.job_status is not None and task.desired_state < TaskState.RUNNING:
+        return True  # the job replaces it, knowing that it never started
     revision = current_revision(service)
     is_unproven = revision.outcome is not Outcome.SUCCEEDED
     return is_unproven and task.spec_version != revision.version and suits(task.spec, view.node)

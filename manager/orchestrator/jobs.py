@@ -43,6 +43,7 @@ from manager.orchestrator.slots import (
     by_number,
     ended_by_itself,
     has_ended,
+    has_failed,
     is_wanted,
     was_assigned,
 )
@@ -51,6 +52,7 @@ from manager.orchestrator.tasks import has_image, new_task, satisfies_placement
 from manager.orchestrator.trials import deadline_after
 from manager.store.changes import Create, SetDesiredState, Update
 from manager.store.verdict import NEVER, NewId, Verdict, merged, soonest
+from manager.volumes.claims import suits
 
 ATTEMPTS_MAX: Final = 3
 """Of a migration or a scheduled run whose restart policy is ``on-failure`` without a limit."""
@@ -89,8 +91,10 @@ def _is_active(service: Service, run: Run) -> bool:
 def restart_policy(task: Task, service: Service) -> RestartPolicy:
     """The policy that applies. Only a plain job is retried without a limit: other runs must end."""
     policy = policy_of(task)
-    if policy.max_attempts or kind_of(service) is Kind.JOB:
+    if kind_of(service) is Kind.JOB:
         return policy
+    if policy.max_attempts:
+        return replace(policy, window_seconds=None)
     if policy.condition is RestartCondition.ON_FAILURE:
         return replace(policy, max_attempts=ATTEMPTS_MAX - 1, window_seconds=None)
     return replace(policy, condition=RestartCondition.NONE)
@@ -117,19 +121,20 @@ class _Look:
             (by_node(self._tasks) if self._total is None else by_number(self._tasks)).items()
         )
         verdicts, unfinished = [], 0
-        for key, slot in slots.items():
-            if not self._is_open(key, slot):
-                verdicts.append(Verdict(changes=stop(slot.wanted, self._view)))
-                continue
-            step = self._tend(slot)
-            if isinstance(step, _Failure):
-                return self._fail(step)
-            verdicts.append(step)
-            unfinished += 1
-        free = list(islice(self._free(slots), self._room(unfinished)))
         is_pending = self._run.outcome is Outcome.PENDING
+        for key, slot in slots.items():
+            is_open = self._is_open(key, slot)
+            step = self._tend(slot) if is_open else self._close(key, slot)
+            if isinstance(step, _Failure):
+                if is_pending:
+                    return self._fail(step)
+                step = Verdict(changes=stop(slot.wanted, self._view))  # on a node that joined later
+            verdicts.append(step)
+            unfinished += is_open
+        free = list(islice(self._free(slots), self._room(unfinished)))
         if is_pending and not unfinished and not free and self._has_enough():
-            after = runs.ended(self._service, self._now, self._progress.last_completed)
+            last = self._progress.last_completed
+            after = runs.ended(self._service, self._now, last, has_tasks=bool(self._tasks))
             return merged([Verdict(changes=(Update(object=after),)), *verdicts])
         due, failure = self._limit(earlier) if is_pending else (None, None)
         if failure is not None:
@@ -161,6 +166,14 @@ class _Look:
         if node is None or not satisfies_placement(self._service, node):
             return False
         return bool(slot.wanted) or takes_task(node, self._view)
+
+    def _close(self, key: int | str, slot: Slot) -> Verdict | _Failure:
+        """A node that drops out of a global job after its task has started leaves the work undone."""
+        if not slot.number and key not in self._progress.done:
+            tried = [task for task in slot.tasks if task.running_at or has_failed(task)]
+            if tried:
+                return self._failure(slot, tried[-1])
+        return Verdict(changes=stop(slot.wanted, self._view))
 
     def _room(self, unfinished: int) -> int:
         mode = self._service.spec.mode
@@ -202,9 +215,12 @@ class _Look:
         return self._tend_started(slot, task) if is_started else self._tend_waiting(slot, task)
 
     def _tend_waiting(self, slot: Slot, task: Task) -> Verdict | _Failure:
-        if is_lost(task, self._view) and self._one_off is not None:
+        node = self._view.node_of(task)
+        is_suited = node is None or suits(task.spec, node) or self._view.holds(task)
+        is_misplaced = is_lost(task, self._view) or not is_suited
+        if is_misplaced and self._one_off is not None:
             return _Failure(f"task {self._name(task)} did not start: its node is unavailable", task)
-        if is_lost(task, self._view) or self._has_old_credentials(task):
+        if (is_misplaced and task.slot) or is_lost(task, self._view) or self._is_outdated(task):
             return self._replace(slot, task)
         if not _is_held(task):
             return Verdict()
@@ -212,18 +228,22 @@ class _Look:
         raised = SetDesiredState(task_id=task.id, state=TaskState.RUNNING)
         return Verdict(look_again_at=start) if start > self._now else Verdict(changes=(raised,))
 
-    def _has_old_credentials(self, task: Task) -> bool:
-        is_current = task.revision == current_revision(self._service).number
-        return is_current and not has_image(task) and self._view.is_dirty(task)
+    def _is_outdated(self, task: Task) -> bool:
+        """Whether the run has got another placement, restart policy or credentials since the task was created."""
+        if self._run.revision != current_revision(self._service).number:
+            return False
+        is_earlier = task.revision not in (0, self._run.revision)
+        return is_earlier or (not has_image(task) and self._view.is_dirty(task))
 
     def _tend_started(self, slot: Slot, task: Task) -> Verdict | _Failure:
-        """On a drained node the task may finish, until the drain's deadline or the move of its volume."""
+        """On a drained node the task may finish until the drain's deadline; its volumes move afterwards."""
         view, node = self._view, self._view.node_of(task)
         if node is None:
             return self._retry(slot, task)
         if node.status.state is NodeState.DOWN:
             return self._tend_unreachable(slot, task, node)
-        is_drained = takes_no_tasks(node) and not view.holds(task)
+        is_late = view.holds(task) and task.created_at >= drain_deadline(node)  # they cannot move
+        is_drained = takes_no_tasks(node) and not is_late
         if view.eviction(task) or (is_drained and drain_deadline(node) <= self._now):
             return Verdict(changes=stop((task,), view))
         return Verdict(look_again_at=drain_deadline(node) if is_drained else None)
@@ -242,11 +262,15 @@ class _Look:
         return _Failure(lost, task)
 
     def _retry(self, slot: Slot, last: Task) -> Verdict | _Failure:
-        if self._may_retry(slot, last):
-            return self._replace(slot, last)
+        return (
+            self._replace(slot, last) if self._may_retry(slot, last) else self._failure(slot, last)
+        )
+
+    def _failure(self, slot: Slot, last: Task) -> _Failure:
         attempts = sum(map(ended_by_itself, slot.tasks))
         if not ended_by_itself(last):
-            why = last.why_stopped or last.status.err or last.status.message or "its node is gone"
+            said = last.status.err or last.status.message if has_ended(last) else ""
+            why = last.why_stopped or said or "its node can no longer run it"
             return _Failure(f"task {self._name(last)} was interrupted: {why}", last)
         why = last.status.err or last.status.message or last.status.state.name.lower()
         how_often = f" after {attempts} attempts" if attempts > 1 else ""
@@ -300,6 +324,8 @@ class _Look:
         status, view = self._service.job_status, self._view
         if self._one_off is not None and not self._one_off.is_attached:
             return NEVER
+        if view.moved_at(self._now) == self._now:
+            return NEVER  # a task that starts now would cancel the move of its volume
         has_run = status is not None and any(
             one.revision == task.revision and one.outcome is Outcome.SUCCEEDED
             for one in status.runs
@@ -329,7 +355,7 @@ class _Look:
             return timeout_at, None
         tasks = (*self._tasks, *filter(None, (self._progress.last_completed,)))
         moments = (max(task.created_at, task.progress_at) for task in tasks)
-        progress = now if view.waits_for_update else max(moments, default=0.0)
+        progress = now if view.waits_for_update else max(view.moved_at(now), *moments, 0.0)
         if (due := deadline_after(max(progress, self._run.started_at), view)) > now:
             return soonest(timeout_at, due), None
         why = self._why_waiting(live, earlier)

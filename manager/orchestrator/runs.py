@@ -61,6 +61,8 @@ def deployed(before: Service, after: Service, now: float, *, retries: bool = Fal
         is_done = _status(after).completions >= _completions(after)
         is_kept = is_done and (is_same or new.number == old.number)
         return _without_run(after) if is_kept else _begun(after, now)
+    if is_same and not was_scheduled and pending_run(after) is not None:
+        return _with_last_run(after, revision=new.number)
     is_retry = retries and old.outcome is Outcome.FAILED
     return _begun(after, now) if was_scheduled or is_retry or new.number != old.number else after
 
@@ -72,8 +74,9 @@ def rolled_back(before: Service, after: Service, now: float) -> Service:
     if after.job_status is None or kind_of(after) is not Kind.MIGRATION or not is_new:
         return deployed(before, after, now)
     target = revision_numbered(after, number)
+    outcome = Outcome.SUCCEEDED if target is None else target.outcome
     was_tried = any(run.revision == number for run in _status(after).runs)
-    if target is not None and target.outcome is not Outcome.SUCCEEDED and was_tried:
+    if outcome is Outcome.FAILED or (outcome is not Outcome.SUCCEEDED and was_tried):
         return _begun(_rescheduled(before, after, now), now)
     return restored(before, after, now)
 
@@ -126,7 +129,9 @@ def fired(service: Service, now: float) -> Service:
     return _begun(after, now, RunCause.SCHEDULE, scheduled_at=status.next_run_at)
 
 
-def ended(service: Service, now: float, task: Task | None, failure: str = "") -> Service:
+def ended(
+    service: Service, now: float, task: Task | None, failure: str = "", *, has_tasks: bool = False
+) -> Service:
     """Records the outcome of the latest run, which ``task`` has decided. It has succeeded without a ``failure``."""
     outcome = Outcome.FAILED if failure else Outcome.SUCCEEDED
     failure = failure[:REASON_LENGTH_MAX]
@@ -140,6 +145,8 @@ def ended(service: Service, now: float, task: Task | None, failure: str = "") ->
         task_id=task.id if task is not None else "",
         exit_code=None if container is None else container.exit_code,
     )
+    if not failure and slot_count(service.spec.mode) == 0 and has_tasks:
+        after = _superseded(service, now, "scaled to 0")
     if kind_of(service) is Kind.SCHEDULED:  # its revision was deployed, whatever its runs do
         return after
     after = _with_status(after, completions=0 if failure else _completions(service))

@@ -6,10 +6,11 @@ from dataclasses import replace
 from common.disconnect import must_end_first
 from common.features import JOBS, is_enabled
 from common.jobs import is_job_mode, is_labelled_migration, is_per_node, last_run, pending_run
+from common.labels.table import DEPENDS_ON
 from common.model.cluster import Cluster
 from common.model.node import Availability, Node, NodeState
 from common.model.policies import RestartCondition, UpdateOrder
-from common.model.service import Replicated, Service
+from common.model.service import Replicated, RunCause, Service
 from common.model.task import Task, TaskState
 from common.model.volume import VolumeCopy, VolumeMove, VolumeUser
 from common.revisions import is_under_way
@@ -139,12 +140,12 @@ class ServiceLoop:
 
     def _note_service(self, state: State, service: Service, changed: Changed) -> Iterable[str]:
         """The service, and those that it depends on: they may have become migrations."""
-        old = changed.old
-        names = set(dependencies_of(service))
-        if isinstance(old, Service) and changed.new is not None:
-            is_same = old.spec.labels == service.spec.labels
-            names = set() if is_same else {*names, *dependencies_of(old)}
-        touched = [one.id for name in sorted(names) if (one := state.service_named(name))]
+        old, touched = changed.old, []
+        before = old.spec.labels.get(DEPENDS_ON.name) if isinstance(old, Service) else None
+        if before != (service.spec.labels.get(DEPENDS_ON.name) if changed.new else None):
+            both = (one for one in (old, service) if isinstance(one, Service))
+            names = (name for one in both for name in dependencies_of(one))
+            touched = [one.id for name in names if (one := state.service_named(name))]
         if changed.new is None:
             self._forget(service.id)
         elif old is not None or service.spec.mode != _EMPTY or service.job_status is not None:
@@ -214,9 +215,12 @@ def _as_migration(state: State, service: Service, now: float) -> Service:
         is_known = status.is_awaited == is_awaited
         return service if is_known else runs.awaited(service, is_awaited=is_awaited)
     policy = spec.task_template.restart_policy
-    is_awaited &= policy is not None and policy.condition is not RestartCondition.ANY
+    may_end = policy is not None and policy.condition is not RestartCondition.ANY
+    is_awaited &= may_end
     if status is not None:
-        stays = is_awaited or is_labelled_migration(spec.labels) or pending_run(service) is None
+        run = pending_run(service)
+        is_at_rest = may_end and (run is None or run.cause is RunCause.TRIGGER)
+        stays = is_awaited or is_at_rest or is_labelled_migration(spec.labels)
         return service if stays else replace(service, job_status=None)
     if is_awaited and is_enabled(state.cluster(), JOBS):
         return runs.adopted(service, state.tasks_of_service(service.id), now)

@@ -5,7 +5,7 @@ Each change sees the effects of the changes before it in the entry.
 """
 
 from collections.abc import Callable, Iterable, Mapping
-from typing import Any, Generic, TypeVar
+from typing import Any, Final, Generic, TypeVar
 
 from common.errors import ConflictError, InvalidInputError, NotFoundError, StaleVersionError
 from common.model.cluster import Cluster
@@ -76,32 +76,61 @@ class _Table(Generic[S]):
         return self.stored.get(object_id)
 
 
+_TABLE_NAMES: Final[Mapping[type, str]] = {
+    Task: "tasks",
+    Node: "nodes",
+    Service: "services",
+    Cluster: "clusters",
+    Secret: "secrets",
+    Config: "configs",
+    Network: "networks",
+    VolumeCopy: "copies",
+    VolumeMove: "moves",
+    Stack: "stacks",
+    Release: "releases",
+    ImageTag: "image_tags",
+}
+"""The attributes of ``State``, in the order in which an entry reports its changes."""
+
+
+class _Tables(dict[type, _Table[Any]]):
+    """The tables that an entry has used: most use only one."""
+
+    __slots__ = ("_state",)
+
+    def __init__(self, state: State) -> None:
+        self._state = state
+
+    def __missing__(self, kind: type) -> _Table[Any]:
+        table = self[kind] = _Table(getattr(self._state, _TABLE_NAMES[kind]))
+        return table
+
+
 class _Draft:
     """The state with the changes of the present entry on top."""
 
     def __init__(self, state: State, at: float, index: int) -> None:
         self.state, self.at, self.index = state, at, index
-        self.tasks = _Table(state.tasks)
-        self.nodes = _Table(state.nodes)
-        self.services = _Table(state.services)
-        self.copies = _Table(state.copies)
-        self.moves = _Table(state.moves)
-        self._tables: dict[type, _Table[Any]] = {
-            Task: self.tasks,
-            Node: self.nodes,
-            Service: self.services,
-            Cluster: _Table(state.clusters),
-            Secret: _Table(state.secrets),
-            Config: _Table(state.configs),
-            Network: _Table(state.networks),
-            VolumeCopy: self.copies,
-            VolumeMove: self.moves,
-            Stack: _Table(state.stacks),
-            Release: _Table(state.releases),
-            ImageTag: _Table(state.image_tags),
-        }
+        self._tables = _Tables(state)
+        self.tasks: _Table[Task] = self._tables[Task]
         self._names: dict[tuple[type, str], str | None] = {}
         self._statuses: dict[tuple[TaskState, str], TaskStatus] = {}
+
+    @property
+    def nodes(self) -> _Table[Node]:
+        return self._tables[Node]
+
+    @property
+    def services(self) -> _Table[Service]:
+        return self._tables[Service]
+
+    @property
+    def copies(self) -> _Table[VolumeCopy]:
+        return self._tables[VolumeCopy]
+
+    @property
+    def moves(self) -> _Table[VolumeMove]:
+        return self._tables[VolumeMove]
 
     def get(self, kind: type[StoredObject], object_id: str) -> StoredObject | None:
         found: StoredObject | None = self._tables[kind].get(object_id)
@@ -159,7 +188,7 @@ class _Draft:
 
     def changed(self) -> tuple[Changed, ...]:
         found = []
-        for table in self._tables.values():
+        for table in [self._tables[kind] for kind in _TABLE_NAMES if kind in self._tables]:
             old_of = table.stored.get
             for object_id, new in table.written.items():
                 old = old_of(object_id)

@@ -37,14 +37,11 @@ class Store:
         epoch: int = 0,
     ) -> None:
         self._replica, self._log, self._clock, self._rng = replica, log, clock, rng
+        self.state: State = replica.state
+        """The present state; read it without awaiting in between."""
         self._epoch = epoch
         self._session = rng.randbytes(_SESSION_BYTES)
         self._requests = 0
-
-    @property
-    def state(self) -> State:
-        """The present state; read it without awaiting in between."""
-        return self._replica.state
 
     def watch(self, *kinds: type[StoredObject]) -> Watch:
         """Watches commits from the moment when the context is entered: those that change such objects, or all."""

@@ -21,7 +21,7 @@ class EvacuationLoop:
     """Moves volumes away from drained and unsuitable nodes; its key is a node id."""
 
     name = "volume evacuation"
-    kinds = (Node, Service, VolumeCopy)
+    kinds = (Node, Service, Task, VolumeCopy)
     settle_seconds = 0.0
 
     def keys(self, state: State) -> Iterable[str]:
@@ -35,6 +35,11 @@ class EvacuationLoop:
                 return (node_id,) if state.volumes.on_node(node_id) else ()
             case VolumeCopy() as copy:
                 return (copy.node_id,) if copy.users or copy.blocked else ()
+            case Task(node_id=node_id, status=status) as task:  # a job may have been in the way
+                has_ended = status.state > TaskState.RUNNING and mounts_volumes(task.spec)
+                service = state.services.get(task.service_id) if has_ended else None
+                is_job = has_ended and (service is None or service.job_status is not None)
+                return (node_id,) if is_job and state.volumes.on_node(node_id) else ()
             case _:
                 return sorted({copy.node_id for copy in copies_of_changed_service(state, changed)})
 

@@ -64,13 +64,15 @@ def _arrives(move: VolumeMove, group: VolumeGroup, target: Node) -> bool:
 
 
 def _other_user(state: State, group: VolumeGroup, node: Node) -> str:
-    """A task that uses one of the volumes, and neither follows it nor leaves the node by itself."""
+    """A job that must finish first, or a task that neither follows the volume nor leaves the node by itself."""
     is_drained = node.spec.availability is Availability.DRAIN
     for task in tasks_mounting(state, node.id, group.names):
         service = state.services.get(task.service_id)
         if service is None or not may_run(task) or task.desired_state > TaskState.RUNNING:
             continue
-        if is_drained and service.job_status is None:  # the task of a job may finish first
+        if service.job_status is not None and task.desired_state is TaskState.RUNNING:
+            return f"job {service.spec.name} is using it"
+        if is_drained:
             continue
         if not any(volume.name in group.names for volume in pinned_volumes(service, task)):
             return f"service {service.spec.name} uses it too, and does not follow its volumes"

@@ -83,6 +83,7 @@ def without_kept_back(value: Any) -> Any:
                 replacement=None,
                 progress_at=0.0,
                 move_to="",
+                run=0,
                 status=status,
                 spec=spec,
                 waits_for_writers=False,

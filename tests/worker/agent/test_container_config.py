@@ -3,7 +3,7 @@ from dataclasses import replace
 import pytest
 
 from common.errors import InvalidInputError
-from common.model.container_spec import ContainerSpec, Driver
+from common.model.container_spec import ContainerSpec, Driver, HealthConfig
 from common.model.node import NodeDescription
 from common.model.resources import (
     DiscreteResource,
@@ -140,3 +140,11 @@ def test_the_input_of_a_job_ends_with_its_client(iteration: int | None, *, expec
     spec = TaskSpec(container_spec=ContainerSpec(image="hello:1", open_stdin=True))
     task = replace(TASK, spec=spec, job_iteration=iteration)
     assert container_of(task, "n1", HOST).host.stdin_once is expected
+
+
+def test_a_migration_ignores_only_the_healthcheck_of_its_image() -> None:
+    task = replace(TASK, service_labels={"swarmd.migration": "true"})
+    assert container_of(task, "n1", HOST).spec.healthcheck == HealthConfig(test=("NONE",))
+    own = ContainerSpec(image="hello:1", healthcheck=HealthConfig(test=("CMD", "true")))
+    task = replace(task, spec=TaskSpec(container_spec=own))
+    assert container_of(task, "n1", HOST).spec.healthcheck == own.healthcheck

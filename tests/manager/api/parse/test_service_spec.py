@@ -284,7 +284,6 @@ def test_takes_what_is_valid(given: Json) -> None:
 ABSENT = {
     "a plugin": (body(template={"PluginSpec": {}}), "RuntimeSpec: unimplemented runtime in service spec"),
     "another runtime": (body(template={"Runtime": "plugin"}), "RuntimeSpec: unimplemented runtime"),
-    "a job": (body(Mode={"ReplicatedJob": {}}), "services in job mode are not implemented"),
     "a named pipe": (mount(Type="npipe"), "mounts of type npipe are not implemented"),
     "SELinux": (
         body({"Privileges": {"SELinuxContext": {"Type": "spc_t"}}}),
