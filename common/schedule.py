@@ -2,6 +2,7 @@
 
 from collections.abc import Mapping
 from datetime import UTC, datetime, tzinfo
+from functools import lru_cache
 from itertools import islice
 from typing import Final
 
@@ -47,17 +48,18 @@ def next_instant(labels: Mapping[str, str], after: float) -> float:
     raise ValueError(f"{invalid}: it matches no date")
 
 
+@lru_cache(maxsize=64)
 def _zone(name: str) -> tzinfo:
-    from zoneinfo import ZoneInfo, ZoneInfoNotFoundError  # noqa: PLC0415 - only schedules need it
-
+    """From the package ``tzdata`` and not from the host, so that all managers know the same zones and rules."""
     if name in ("", "UTC"):
         return UTC
-    unknown = ValueError(
-        f'{SCHEDULE_TIMEZONE.name}: unknown time zone "{name[:100]}"; use a name such as Europe/Berlin'
-    )
-    if name == "localtime":  # it could mean another zone on each manager
-        raise unknown
-    try:
-        return ZoneInfo(name)
-    except (ZoneInfoNotFoundError, ValueError, OSError):
-        raise unknown from None
+    from importlib.resources import files  # noqa: PLC0415 - only schedules need it
+    from zoneinfo import ZoneInfo  # noqa: PLC0415
+
+    package = files("tzdata")
+    if name not in package.joinpath("zones").read_text().split():
+        raise ValueError(
+            f'{SCHEDULE_TIMEZONE.name}: unknown time zone "{name[:100]}"; use a name such as Europe/Berlin'
+        )
+    with package.joinpath(f"zoneinfo/{name}").open("rb") as file:
+        return ZoneInfo.from_file(file, name)

@@ -3,7 +3,7 @@
 from collections.abc import Iterator
 
 from common.jobs import is_of_run, is_per_node, last_run, pending_run
-from common.model.service import JobStatus, Outcome, Service
+from common.model.service import JobStatus, Outcome, RunCause, Service
 from common.model.task import Task
 from common.revisions import current_revision
 from manager.health.problem import ObjectType, Problem, hostname
@@ -42,6 +42,10 @@ def job_problems(service: Service, status: JobStatus, state: State) -> Iterator[
     if status.skipped_runs:
         skipped = f"scheduled runs skipped because it has not ended: {status.skipped_runs}"
         yield problem("runs-skipped", f"run {run.number} is late", skipped)
+    before = status.runs[-2] if len(status.runs) > 1 else None
+    if before and before.outcome is Outcome.SUPERSEDED and run.cause is RunCause.SCHEDULE:
+        reason = "it had not ended at the next time of the schedule"
+        yield problem("run-replaced", f"run {before.number} was replaced", reason)
     tasks = [task for task in state.tasks_of_service(service.id) if is_of_run(task, run)]
     wanted = [task for task in tasks if is_wanted(task)]
     slots = {task.slot or task.node_id for task in wanted}

@@ -51,7 +51,18 @@ def waits_for(service: Service, swarm: Swarm, *, is_restart: bool = False) -> st
     A task of a revision that already serves ``is_restart``: it waits neither for the update of a dependency, nor for
     another run of a migration.
     """
-    return unmet(known_dependencies(service.spec.labels), swarm, is_restart=is_restart)
+    found = known_dependencies(service.spec.labels)
+    if found and service.job_status is not None and kind_of(service) is Kind.SCHEDULED:
+        found = tuple(one for one in found if not _is_later_migration(one, service, swarm))
+    return unmet(found, swarm, is_restart=is_restart)
+
+
+def _is_later_migration(dependency: Dependency, job: Service, swarm: Swarm) -> bool:
+    """A scheduled job belongs to the release that is serving, although it may not have run yet."""
+    other = swarm.service_named(dependency.service)
+    if other is None or dependency.condition is not Condition.COMPLETED:
+        return False
+    return current_revision(other).created_at > current_revision(job).created_at
 
 
 def unmet(
@@ -87,7 +98,10 @@ def waits_for_update(service: Service, find: FindService) -> bool:
 def awaits_completion(service: Service, name: str) -> bool:
     """Whether the service waits for the completion of the one with that name."""
     found = known_dependencies(service.spec.labels)
-    return any(one.service == name and one.condition is Condition.COMPLETED for one in found)
+    return any(
+        one.service == name and one.condition is Condition.COMPLETED and one.required
+        for one in found
+    )
 
 
 def circle(name: str, needed: Iterable[str], find: FindService) -> tuple[str, ...]:

@@ -142,7 +142,8 @@ class _Look:
         if not any(map(self._is_in_the_way, earlier)):
             verdicts += map(self._create, free)
             due = self._now if len(free) == CREATED_PER_LOOK_MAX else due
-        return merged([*verdicts, Verdict(look_again_at=due)])
+        waits = (at for at in map(self._given_up_at, earlier) if at > self._now)
+        return merged([*verdicts, Verdict(look_again_at=soonest(due, *waits))])
 
     def _has_enough(self) -> bool:
         if self._total is None:
@@ -197,7 +198,18 @@ class _Look:
     def _is_in_the_way(self, earlier: Task) -> bool:
         """Docker starts a job's next iteration at once. Migrations and scheduled runs never overlap."""
         must_end = self._kind is not Kind.JOB or must_end_first(earlier)
-        return must_end and will_report_stop(earlier, self._view.nodes)
+        if must_end and will_report_stop(earlier, self._view.nodes):
+            return True
+        return self._given_up_at(earlier) > self._now
+
+    def _given_up_at(self, earlier: Task) -> float:
+        """Until when a migration that may still run on a node that is down holds up the next one."""
+        node = self._view.node_of(earlier)
+        may_run = TaskState.STARTING <= earlier.status.state <= TaskState.RUNNING
+        if self._kind is not Kind.MIGRATION or not may_run or node is None:
+            return 0.0
+        is_down = node.status.state is NodeState.DOWN
+        return node.updated_at + self._view.deadline_seconds if is_down else 0.0
 
     def _tend(self, slot: Slot) -> Verdict | _Failure:
         """Starts the slot's task when its time has come, and replaces one that has failed or is lost."""
@@ -282,7 +294,12 @@ class _Look:
             return False  # another task would run without its client
         if not was_assigned(last):
             return True
-        if was_refused(last) and is_passed_on(last_refusals(slot.tasks), self._view.nodes):
+        may_have_run = self._kind is Kind.MIGRATION and last.status.state is TaskState.FAILED
+        if (
+            was_refused(last)
+            and not may_have_run
+            and is_passed_on(last_refusals(slot.tasks), self._view.nodes)
+        ):
             return True
         if self._kind is Kind.MIGRATION and not ended_by_itself(last):
             return False

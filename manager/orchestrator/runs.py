@@ -25,7 +25,7 @@ from common.model.task import Task, TaskState
 from common.revisions import current_revision, revision_numbered, revisions_of
 from common.schedule import next_instant
 from manager.orchestrator.history import REASON_LENGTH_MAX
-from manager.orchestrator.slots import age
+from manager.orchestrator.slots import age, has_failed, is_running
 from manager.orchestrator.spec_changes import does_same_work
 from manager.orchestrator.tasks import is_dirty
 
@@ -69,6 +69,8 @@ def deployed(before: Service, after: Service, now: float, *, retries: bool = Fal
 
 def rolled_back(before: Service, after: Service, now: float) -> Service:
     """A job after ``service rollback``. A migration runs only if the revision is known not to have completed."""
+    if _was_server(after):
+        return replace(after, job_status=None)
     number = current_revision(after).restores
     is_new = current_revision(after).number != current_revision(before).number
     if after.job_status is None or kind_of(after) is not Kind.MIGRATION or not is_new:
@@ -83,15 +85,18 @@ def rolled_back(before: Service, after: Service, now: float) -> Service:
 
 def restored(before: Service | None, after: Service, now: float) -> Service:
     """A job that has returned to an earlier spec, without running it."""
-    if after.job_status is None:
-        return after
+    if after.job_status is None or _was_server(after):
+        return replace(after, job_status=None)
     after = replace(
         after, job_status=_NO_STATUS if before is None else before.job_status or after.job_status
     )
     after = _rescheduled(before, after, now)
     if kind_of(after) is Kind.SCHEDULED:
         return _without_run(after)
-    if before is not None and current_revision(before).number == current_revision(after).number:
+    is_same = (
+        before is not None and current_revision(before).number == current_revision(after).number
+    )
+    if before is not None and is_same and kind_of(after) is Kind.MIGRATION:
         return _with_outcome(after, current_revision(before).outcome)
     after = _without_run(_superseded(after, now, "cancelled by a rollback"))
     return _with_status(after, completions=_completions(after))
@@ -178,6 +183,14 @@ def awaited(service: Service, *, is_awaited: bool) -> Service:
     return _with_status(service, is_awaited=is_awaited)
 
 
+def runs_to_completion(service: Service, tasks: Collection[Task]) -> bool:
+    """Whether its tasks show that the service is no server: one has completed, or it has only ever failed."""
+    if any(task.status.state is TaskState.COMPLETE for task in tasks):
+        return True
+    has_served = any(one.outcome is Outcome.SUCCEEDED for one in revisions_of(service))
+    return not has_served and any(map(has_failed, tasks)) and not any(map(is_running, tasks))
+
+
 def have_all_completed(service: Service, tasks: Collection[Task]) -> bool:
     """Whether each replica, or each node's task, has exited with code 0 on the current revision."""
     present = [task for task in tasks if _is_current(task, service)]
@@ -189,6 +202,15 @@ def have_all_completed(service: Service, tasks: Collection[Task]) -> bool:
 
 
 # ------------------------------------------------------------------------------------------- steps
+
+
+def _was_server(service: Service) -> bool:
+    """Whether a rollback has returned to a time before the service became a migration, when it did not complete."""
+    spec, known = service.spec, _status(service).runs
+    if is_job_mode(spec.mode) or is_labelled_migration(spec.labels) or not known:
+        return False
+    own = [run for run in known if run.revision == current_revision(service).restores]
+    return not any(run.outcome is Outcome.SUCCEEDED for run in own or known[:1])
 
 
 def _is_current(task: Task, service: Service) -> bool:
@@ -246,7 +268,10 @@ def _scheduled(service: Service, now: float) -> Service:
         return service
     known = _status(service).scheduled_from
     start = now if known > now + CLOCK_CORRECTION_SECONDS else max(now, known)
-    instant = next_instant(service.spec.labels, start)
+    try:
+        instant = next_instant(service.spec.labels, start)
+    except ValueError as error:
+        raise InvalidInputError(str(error)) from None
     return _with_status(service, next_run_at=instant, scheduled_from=start)
 
 

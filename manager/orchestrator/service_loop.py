@@ -10,10 +10,10 @@ from common.labels.table import DEPENDS_ON
 from common.model.cluster import Cluster
 from common.model.node import Availability, Node, NodeState
 from common.model.policies import RestartCondition, UpdateOrder
-from common.model.service import Replicated, RunCause, Service
+from common.model.service import Outcome, Replicated, RunCause, Service
 from common.model.task import Task, TaskState
 from common.model.volume import VolumeCopy, VolumeMove, VolumeUser
-from common.revisions import is_under_way
+from common.revisions import current_revision, is_under_way
 from manager.orchestrator import global_services, jobs, replicated, runs
 from manager.orchestrator.changed_slots import ChangedSlots
 from manager.orchestrator.dependencies import awaits_completion
@@ -83,7 +83,7 @@ class ServiceLoop:
             self._forget(key)
             return Verdict()
         slots = self._changed.take(key, now)
-        if slots is None and (after := _as_migration(state, service, now)) is not service:
+        if (after := _as_migration(state, service, now)) is not service:
             return Verdict(changes=(Update(object=after),))
         if service.job_status is not None:
             return self._reconcile_job(state, service, now, new_id)
@@ -204,7 +204,7 @@ class ServiceLoop:
 def _as_migration(state: State, service: Service, now: float) -> Service:
     """A service without the label is a migration while others wait for its completion.
 
-    One that always restarts is left alone: a wrong condition in another service must not stop a server.
+    Not if it always restarts or has never ended: a wrong condition in another service must not stop a server.
     """
     spec, status = service.spec, service.job_status
     others = state.services_depending_on(spec.name)
@@ -218,12 +218,13 @@ def _as_migration(state: State, service: Service, now: float) -> Service:
     may_end = policy is not None and policy.condition is not RestartCondition.ANY
     is_awaited &= may_end
     if status is not None:
-        run = pending_run(service)
-        is_at_rest = may_end and (run is None or run.cause is RunCause.TRIGGER)
+        run, is_done = pending_run(service), current_revision(service).outcome is Outcome.SUCCEEDED
+        is_at_rest = may_end and (is_done or (run is not None and run.cause is RunCause.TRIGGER))
         stays = is_awaited or is_at_rest or is_labelled_migration(spec.labels)
         return service if stays else replace(service, job_status=None)
-    if is_awaited and is_enabled(state.cluster(), JOBS):
-        return runs.adopted(service, state.tasks_of_service(service.id), now)
+    tasks = state.tasks_of_service(service.id)
+    if is_awaited and is_enabled(state.cluster(), JOBS) and runs.runs_to_completion(service, tasks):
+        return runs.adopted(service, tasks, now)
     return service
 
 

@@ -115,3 +115,12 @@ def test_an_invalid_expression_is_refused_with_the_cause(expression, cause):
 def test_an_unknown_time_zone_is_refused(zone):
     with pytest.raises(ValueError, match=r"unknown time zone .*such as Europe/Berlin$"):
         next_instant(labels("@daily", zone), 0.0)
+
+
+@pytest.mark.parametrize(
+    "zone", ["__init__/x", "posix/Europe/Berlin", "right/UTC", "../etc/passwd"]
+)
+def test_only_zones_that_every_manager_has_are_accepted(zone):
+    labels = {"swarmd.schedule": "@daily", "swarmd.schedule.timezone": zone}
+    with pytest.raises(ValueError, match="unknown time zone"):
+        next_instant(labels, 0.0)

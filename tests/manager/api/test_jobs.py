@@ -370,3 +370,16 @@ async def test_an_atomic_release_undoes_a_failed_migration_without_running_the_p
     assert await runs(swarm, "shop_migrate") == [(0, "succeeded"), (1, "failed")]
     query = {"app": "shop_migrate:completed"}
     assert await swarm.call("POST", "/swarmd/dependencies", json=query) == (200, {"app": ""})
+
+
+async def test_an_atomic_rollback_cancels_the_failing_run_of_an_unchanged_job(swarm):
+    body = service_body("shop_job", Mode=JOB)
+    await deploy(swarm, body)
+    await finish(swarm, "shop_job")
+    await deploy(swarm, body, "&atomic=1")
+    for _ in range(4):
+        await finish(swarm, "shop_job", 2)
+        await swarm.clock.advance(5)
+    releases = (await swarm.get("/swarmd/stacks/shop"))["Releases"]
+    assert [one["Outcome"] for one in releases] == ["succeeded", "failed", "succeeded"]
+    assert await runs(swarm, "shop_job") == [(0, "succeeded"), (1, "superseded")]
