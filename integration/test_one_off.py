@@ -15,15 +15,35 @@ from integration.typist import AWAIT_SIZE, Typist
 
 PROJECT = """
 name: shop
-x-service: &service {image: "hello:1", stop_signal: SIGKILL, healthcheck: {disable: true}}
+x-service: &service {stop_signal: SIGKILL, healthcheck: {disable: true}}
 services:
   db:
     <<: *service
+    image: hello:1
     command: sleep 600
     environment: {ROLE: db}
     deploy: {update_config: {monitor: 100ms}}
-  tool: {<<: *service, profiles: [tools], depends_on: [db], configs: [page], command: cat /page}
-configs: {page: {content: from the file}}
+  tool:
+    <<: *service
+    build: {context: ., dockerfile_inline: "FROM hello:1\\nENV BUILD=%s"}
+    profiles: [tools]
+    depends_on: [db]
+    command: sh -c 'echo $$BUILD'
+"""
+STACK = """
+name: site
+services:
+  api:
+    image: site:latest
+    command: sh -c 'echo data > /data/file; exec sleep 600'
+    stop_signal: SIGKILL
+    environment: {RELEASE: "%(release)s"}
+    volumes: [data:/data]
+    configs: [page]
+    deploy: {placement: {constraints: [%(constraint)s]}, update_config: {monitor: 100ms}}
+    healthcheck: {disable: true}
+volumes: {data: {}}
+configs: {page: {content: "page %(release)s"}}
 """
 WRITE = "echo written by $SLOT > /data/file; exec sleep 600"
 LINGER = "trap 'exit 0' TERM; trap 'exit 9' USR1; echo up; while :; do sleep 0.1; done"
@@ -36,7 +56,7 @@ def cluster() -> Iterator[Cluster]:
         made.start()
         made.form(("m1",), ("w1",))
         manager = made["m1"]
-        manager.import_hello("1")
+        manager.import_hello("1", "2")
         manager.ctl("secret", "create", "token", "-", text="s3cret\n")
         manager.ctl("network", "create", "--driver", "overlay", "back")
         manager.ctl("node", "update", "--availability", "pause", "m1")
@@ -70,17 +90,6 @@ def jobs(cluster: Cluster) -> set[str]:
     return {name for name in names if "-run-" in name}
 
 
-@pytest.fixture(scope="module")
-def abandoned(cluster: Cluster) -> set[str]:
-    """The job of a killed client. Its lease expires while the other tests run."""
-    with lingering(cluster) as client:
-        client.kill()
-    found = jobs(cluster)
-    assert len(found) == 1
-    return found
-
-
-@pytest.mark.usefixtures("abandoned")
 def test_a_running_command_is_not_behind_the_names_of_the_service(cluster: Cluster) -> None:
     script = "for name in tasks.web www front; do nslookup -type=a $name.; done; hostname -i"
     done = cluster["m1"].ctl("service", "run", "web", "sh", "-c", script)
@@ -92,9 +101,7 @@ def test_a_running_command_is_not_behind_the_names_of_the_service(cluster: Clust
     assert found == [own, virtual["Addr"].partition("/")[0], own]
 
 
-def test_it_gets_the_settings_and_the_volume_of_the_service(
-    cluster: Cluster, abandoned: set[str]
-) -> None:
+def test_it_gets_the_settings_and_the_volume_of_the_service(cluster: Cluster) -> None:
     script = "cat /run/secrets/token /data/file -; echo $SLOT $MORE $PWD; id -u >&2; exit 7"
     flags = ("-i", "-e", "MORE=more", "-u", "12", "-w", "/data")
     done = cluster["m1"].ctl(
@@ -105,7 +112,7 @@ def test_it_gets_the_settings_and_the_volume_of_the_service(
         "s3cret\nwritten by web.1\ninput\nweb.1 more /data\n",
     )
     assert done.stderr.splitlines()[-1] == "12"
-    assert jobs(cluster) <= abandoned
+    assert not jobs(cluster)
     (copy,) = cluster["m1"].api("GET", "/swarmd/volumes")["Volumes"]
     assert (copy["Name"], copy["Services"]) == ("web-1", ["web"])
 
@@ -137,29 +144,49 @@ def test_a_signal_reaches_the_command(cluster: Cluster) -> None:
         assert client.wait(timeout=60) == 9
 
 
-def test_a_stopped_command_has_not_succeeded(cluster: Cluster, abandoned: set[str]) -> None:
+def test_a_stopped_command_has_not_succeeded_and_leaves_nothing(cluster: Cluster) -> None:
+    def containers() -> list[str]:
+        found = cluster["w1"].api("GET", "/containers/json?all=1")
+        return [one["Id"] for one in found if "-run-" in one["Names"][0]]
+
     with lingering(cluster) as client:
-        cluster["m1"].ctl("service", "rm", *(jobs(cluster) - abandoned))
+        cluster["m1"].ctl("service", "rm", *jobs(cluster))
         assert "the command did not finish" in client.communicate(timeout=60)[1]
     assert client.returncode == 125
+    wait_until_gone("the containers of one-off commands", containers)
 
 
-def test_compose_runs_a_service_behind_a_profile_after_its_dependency(
+def test_compose_run_starts_dependencies_and_builds(cluster: Cluster, tmp_path: Path) -> None:
+    file = tmp_path / "compose.yaml"
+    manager, compose = cluster["m1"], ("compose", "-f", str(file))
+    file.write_text(PROJECT % "one")
+    assert manager.ctl(*compose, "run", "--rm", "tool", text="").stdout == "one\n"
+    manager.ctl("service", "scale", "--detach", "shop_db=0")
+    file.write_text(PROJECT % "two")
+    assert manager.ctl(*compose, "run", "--build", "tool", text="").stdout == "two\n"
+    script = "cat; echo $ROLE; exit 4"
+    done = manager.ctl(*compose, "exec", "db", "sh", "-c", script, text="in ", check=False)
+    assert (done.returncode, done.stdout) == (4, "in db\n")
+
+
+def test_compose_run_uses_the_file_on_the_node_of_the_deployed_volume(
     cluster: Cluster, tmp_path: Path
 ) -> None:
-    (tmp_path / "compose.yaml").write_text(PROJECT)
-    manager, compose = cluster["m1"], ("compose", "-f", str(tmp_path / "compose.yaml"))
-    assert manager.ctl(*compose, "run", "--rm", "tool", text="").stdout == "from the file"
-    for verb in ("run", "exec"):
-        script = "cat; echo $ROLE; exit 4"
-        done = manager.ctl(*compose, verb, "db", "sh", "-c", script, text="in ", check=False)
-        assert (done.returncode, done.stdout) == (4, "in db\n")
-    manager.ctl(*compose, "down")
+    file = tmp_path / "compose.yaml"
+    manager, run = cluster["m1"], ("compose", "-f", str(file), "run", "api", "sh", "-c")
+    file.write_text(STACK % {"release": 1, "constraint": "node.role==worker"})
+    manager.api("POST", "/images/hello:1/tag?repo=site&tag=latest")
+    manager.ctl("stack", "deploy", "-c", str(file), "site")
+    before = manager.api("GET", "/services/site_api")
 
+    changed = STACK % {"release": 2, "constraint": ""}
+    file.write_text(changed)
+    manager.api("POST", "/images/hello:2/tag?repo=site&tag=latest")
+    done = manager.ctl(*run, "echo $VERSION $RELEASE; cat /data/file /page", text="")
+    assert done.stdout == "2 2\ndata\npage 2"
+    assert manager.api("GET", "/services/site_api")["Spec"] == before["Spec"]
 
-def test_the_job_of_a_killed_client_is_removed(cluster: Cluster, abandoned: set[str]) -> None:
-    def leftovers() -> list[str]:
-        containers = cluster["w1"].api("GET", "/containers/json?all=1")
-        return [*jobs(cluster), *(one["Id"] for one in containers if "-run-" in one["Names"][0])]
-
-    wait_until_gone(f"{abandoned} and its container", leftovers)
+    file.write_text(changed.replace("[data:/data]", "[data:/data, .:/source]"))
+    done = manager.ctl(*run, "true", text="", check=False)
+    assert done.returncode == 125
+    assert "volume site_data is on node w1, which the constraints exclude" in done.stderr

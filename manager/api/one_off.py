@@ -49,7 +49,7 @@ class OneOffs:
         if (raw_spec := member(body, "Spec")) is None:
             service = store.state.find_service(request.match_info["id"])
         else:
-            service, warnings = await self._undeployed(request, raw_spec)
+            service, warnings = await self._from_spec(request, raw_spec)
         job = one_off_job(store.state, service, command, self._new_id(), self._clock.now())
         check_task_template(job.spec.task_template)
         if len(encode(job.spec)) > SPEC_MAX_BYTES:
@@ -59,16 +59,25 @@ class OneOffs:
         answer = {"ID": job.id, "Name": job.spec.name, "Warnings": warnings}
         return json_response(answer, status=201)
 
-    async def _undeployed(self, request: web.Request, raw: Any) -> tuple[Service, list[str]]:  # noqa: ANN401 - JSON
-        """The service that a create with this spec would store, without an id; and the warnings about its image."""
+    async def _from_spec(self, request: web.Request, raw: Any) -> tuple[Service, list[str]]:  # noqa: ANN401 - JSON
+        """The service that a deploy of this spec would store, and the warnings about its image.
+
+        It has the id, and so the slots, of the deployed service of that name, and keeps its registry credentials.
+        """
         manager, own = manager_of(self._node), self._engine.own_networks
         spec = parse_service_spec(raw)
         if spec.name != request.match_info["id"]:
             raise InvalidInputError("the name in Spec must be the one in the path")
-        spec, warnings = await with_registry_facts(spec, request, self._engine)
-        image, about_image = await self._images.for_create(spec, manager)
+        deployed = manager.store.state.service_named(spec.name)
+        spec, warnings = await with_registry_facts(spec, request, self._engine, deployed)
+        if deployed is None:
+            image, about_image = await self._images.for_create(spec, manager)
+        else:
+            image, about_image = await self._images.for_update(spec, manager.store.state, deployed)
         spec = with_network_ids(manager.store.state, spec, lambda name: own.find(name) is not None)
-        return transitions.created("", spec, self._clock.now(), image), [*warnings, *about_image]
+        service_id = "" if deployed is None else deployed.id
+        service = transitions.created(service_id, spec, self._clock.now(), image)
+        return service, [*warnings, *about_image]
 
     async def act(self, request: web.Request) -> web.Response:
         """``POST /swarmd/services/{id}/run/{start,renew}``, with the id of the job. Both can be repeated."""

@@ -24,7 +24,13 @@ from common.model.service import (
 )
 from common.model.stack import STACK_LABEL
 from common.model.task import NetworkAttachmentConfig, Task, TaskState, shown_slot
-from common.revisions import current_revision, last_good_revision, spec_of
+from common.revisions import (
+    awaits_promotion,
+    current_revision,
+    last_good_revision,
+    revision_of_task,
+    spec_of,
+)
 from common.template import Facts, expand_spec
 from manager.one_off.loop import is_one_off
 from manager.one_off.placement import node_with_volumes
@@ -72,7 +78,7 @@ def one_off_job(
     """
     if is_one_off(service):
         raise InvalidInputError(f"service {service.spec.name} is a one-off command itself")
-    revision = serving_revision(service)
+    revision = serving_revision(state, service)
     source = replace(service, spec=spec_of(service, revision))
     model = _model_task(state, source, command.slot)
     template = source.spec.task_template
@@ -100,12 +106,27 @@ def one_off_job(
     return replace(job, job_status=replace(job.job_status or JobStatus(), one_off=one_off))
 
 
-def serving_revision(service: Service) -> Revision:
-    """The current revision; the last good one if the current one has failed."""
+def serving_revision(state: State, service: Service) -> Revision:
+    """The current revision if it has succeeded or serves; else the last good one."""
     current = current_revision(service)
-    return (
-        (last_good_revision(service) or current) if current.outcome is Outcome.FAILED else current
-    )
+    if current.outcome is Outcome.SUCCEEDED or _serves(state, service, current):
+        return current
+    return last_good_revision(service) or current
+
+
+def _serves(state: State, service: Service, current: Revision) -> bool:
+    """Whether a running task has the revision; all of them, if it has failed. Canaries do not count."""
+    has_failed = current.outcome is Outcome.FAILED
+    if service.job_status is not None or service.spec.mode == Replicated(replicas=0):
+        return not has_failed  # no running task will ever release it
+    are_current = [
+        revision_of_task(service, task) == current
+        for task in state.tasks_of_service(service.id)
+        if task.status.state is TaskState.RUNNING
+    ]
+    if awaits_promotion(service) or not any(are_current):
+        return False
+    return all(are_current) or not has_failed
 
 
 def _model_task(state: State, service: Service, slot: int | None) -> Task:

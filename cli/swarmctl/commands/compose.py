@@ -148,10 +148,10 @@ def _with_tty(given: dict[str, Any]) -> dict[str, Any]:
 @_terminal_options
 @service_run.process_options
 @service_run.entrypoint_option
-@click.option("--build", is_flag=True, help="build the image first, and use the file's settings")
-@click.option("--no-deps", is_flag=True, help="do not deploy the services that it depends on")
+@click.option("--build", is_flag=True, help="build the image first")
+@click.option("--no-deps", is_flag=True, help="do not start the services that it depends on")
 def run(service: str, words: tuple[str, ...], **given: Any) -> None:  # noqa: ANN401 - the options above
-    """Run a one-off command with the settings of a service, and exit with its exit code."""
+    """Run a one-off command with a service's settings in the file, and exit with its exit code."""
     from cli.swarmctl.compose.one_off import prepare_run  # noqa: PLC0415 - needed only here
     from cli.swarmctl.containers import one_off  # noqa: PLC0415 - needed only here
 

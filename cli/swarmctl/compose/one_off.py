@@ -2,7 +2,7 @@
 
 import copy
 import sys
-from collections.abc import Mapping
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from collections.abc import Set as AbstractSet
 from contextlib import redirect_stdout
 from dataclasses import replace
@@ -11,23 +11,26 @@ import click
 from typing_extensions import override
 
 from cli.swarmctl.client import Client
+from cli.swarmctl.compose.build import image_of
 from cli.swarmctl.compose.cluster import in_stack
 from cli.swarmctl.compose.plan import Action, Plan
 from cli.swarmctl.compose.project import Project
 from cli.swarmctl.compose.run import Options, Planner, Waiting, deploy
+from cli.swarmctl.compose.shared_volumes import constraints
 from cli.swarmctl.compose.stack import Json, Stack
 from cli.swarmctl.flags.list_flags import query
 from cli.swarmctl.flags.service_files import with_ids
+from common.service_labels import PULL
 
 
 class _Prerequisites(Planner):
-    """Plans only the services that are missing, and networks, secrets and configs. It updates and removes nothing."""
+    """Plans the services to start, and new networks, secrets and configs. Other services stay as they are."""
 
     def __init__(
-        self, client: Client, project: Project, options: Options, missing: AbstractSet[str]
+        self, client: Client, project: Project, options: Options, to_start: AbstractSet[str]
     ) -> None:
         super().__init__(client, project, options)
-        self._missing = {f"{project.name}_{name}" for name in missing}
+        self._to_start = {f"{project.name}_{name}" for name in to_start}
         self.specs: Mapping[str, Json] = {}
         """Of all services, by the latest plan."""
 
@@ -37,8 +40,8 @@ class _Prerequisites(Planner):
         self.specs = found.specs
         steps = tuple(
             step
-            for step in found.of(Action.CREATE, Action.REPLACE)
-            if step.noun != "service" or step.name in self._missing
+            for step in found.of(Action.CREATE, Action.REPLACE, Action.UPDATE)
+            if step.noun != "service" or step.name in self._to_start
         )
         specs = {step.name: found.specs[step.name] for step in steps if step.noun == "service"}
         dependencies = {
@@ -51,40 +54,86 @@ class _Prerequisites(Planner):
 
 def prepare_run(
     client: Client, project: Project, name: str, *, starts_dependencies: bool, builds: bool
-) -> Json | None:
-    """Creates what a one-off command of the service lacks; returns its spec, or None to use the deployed one.
+) -> Json:
+    """Creates what a one-off command of the service lacks, and returns the service's spec as the file has it now.
 
     Raises:
         click.ClickException: a dependency failed.
     """
-    services = client.get("/services", **in_stack(project.name))
-    deployed = {one["Spec"]["Name"].removeprefix(f"{project.name}_") for one in services}
-    needed = _with_dependencies(project, name) if starts_dependencies else {name}
-    missing, uses_file = needed - deployed - {name}, builds or name not in deployed
-    if not missing and not uses_file:
-        return None
-    part = replace(project, services={key: project.services[key] for key in sorted(needed)})
-    options = Options(resolve="never", all_here=True, builds="always" if builds else "missing")
+    services = client.get("/services", status="true", **in_stack(project.name))
+    started = {
+        one["Spec"]["Name"].removeprefix(f"{project.name}_")
+        for one in services
+        if not _is_stopped(one)
+    }
+    needed = _closure(project, {name}, _dependencies) if starts_dependencies else {name}
+    to_start = needed - started - {name}
+    options = Options(
+        resolve="never",
+        all_here=_is_local(client, [one["Spec"] for one in services]),
+        builds="always" if builds else "missing",
+    )
     with redirect_stdout(sys.stderr):  # stdout belongs to the command
-        planner = _Prerequisites(client, part, options, missing)
-        if missing:
+        planner = _Prerequisites(client, _part(project, to_start | {name}), options, to_start)
+        if to_start and planner.plan()[1].specs:
             deploy(client, planner, Waiting())
         else:
             for step in planner.checked_plan()[1].steps:
                 planner.cluster.apply(step)
-    if not uses_file:
-        return None
     return with_ids(
         copy.deepcopy(planner.specs[f"{project.name}_{name}"]),
         lambda nouns, names: client.get(f"/{nouns}", **query((), names=names)),
     )
 
 
-def _with_dependencies(project: Project, name: str) -> set[str]:
-    found, queue = {name}, [name]
+def _is_stopped(service: Json) -> bool:
+    """Whether it is to have no tasks, as after Ctrl-C in ``compose up``."""
+    mode = service["Spec"]["Mode"]
+    if "Replicated" in mode:
+        return not mode["Replicated"].get("Replicas")
+    return "Global" in mode and not service["ServiceStatus"]["DesiredTasks"]
+
+
+def _is_local(client: Client, deployed: Sequence[Json]) -> bool:
+    """Whether the project is not deployed, or ``compose up`` has deployed it on this node.
+
+    Otherwise its volumes may be on other nodes, and its tags are resolved for the whole swarm.
+    """
+    if not deployed:
+        return True
+    here = f"node.id=={client.get('/info')['Swarm']['NodeID']}"
+    is_pinned = all(here in constraints(spec) for spec in deployed)
+    return is_pinned and any(PULL in spec["Labels"] for spec in deployed)
+
+
+def _part(project: Project, used: AbstractSet[str]) -> Project:
+    """The used services, and those that they refer to. Nothing is built or created for the latter."""
+    built, services = _closure(project, used, _build_contexts), {}
+    for name in sorted(_closure(project, built, _dependencies)):
+        service = services[name] = dict(project.services[name])
+        if name not in used:
+            service |= {"secrets": [], "configs": []}
+        if name not in built:
+            service["image"] = image_of(project, name)
+            service.pop("build", None)
+    return replace(project, services=services)
+
+
+def _dependencies(service: Json) -> Iterable[str]:
+    return tuple(service.get("depends_on", ()))
+
+
+def _build_contexts(service: Json) -> Iterable[str]:
+    contexts = service.get("build", {}).get("additional_contexts", {}).values()
+    return [one.removeprefix("service:") for one in contexts if one.startswith("service:")]
+
+
+def _closure(
+    project: Project, names: AbstractSet[str], refers_to: Callable[[Json], Iterable[str]]
+) -> set[str]:
+    found, queue = set(names), list(names)
     while queue:
-        others = project.services[queue.pop()].get("depends_on", {}).keys()
-        new = (others & project.services.keys()) - found
+        new = (set(refers_to(project.services[queue.pop()])) & project.services.keys()) - found
         found |= new
         queue += new
     return found

@@ -10,8 +10,17 @@ from common.model.container_spec import ContainerSpec, Driver, HealthConfig
 from common.model.endpoint import EndpointMode, EndpointSpec, PortConfig
 from common.model.node import Availability, NodeState
 from common.model.policies import RestartCondition
-from common.model.service import OneOff, Outcome, PinnedImage, Revision, Service
-from common.model.task import NetworkAttachmentConfig, TaskSpec
+from common.model.service import (
+    JobStatus,
+    OneOff,
+    Outcome,
+    PinnedImage,
+    Revision,
+    Rollout,
+    Service,
+    UpdateStatus,
+)
+from common.model.task import NetworkAttachmentConfig, TaskSpec, TaskState
 from common.model.volume import VolumeUser
 from manager.api.parse.annotations import check_name
 from manager.one_off.job import Command, one_off_job
@@ -82,21 +91,38 @@ def test_a_long_name_is_shortened_to_a_valid_one() -> None:
     assert name == "a" * 51 + "-run-456789"
 
 
-@pytest.mark.parametrize(
-    ("outcome", "expected"),
-    [(Outcome.PENDING, ("web:2", "sha256:2", "")), (Outcome.FAILED, ("web:1", "sha256:1", "key"))],
-)
-def test_it_has_the_image_of_the_serving_revision(
-    outcome: Outcome, expected: tuple[str, str, str]
-) -> None:
+OLD, NEW = ("web:1", "sha256:1", "key"), ("web:2", "sha256:2", "")
+CANARY = {"rollout": Rollout(canaries=1), "update_status": UpdateStatus()}
+PROMOTED = CANARY | {"rollout": Rollout(canaries=1, promoted_at=NOW)}
+SERVING: dict[str, tuple[Outcome, list[int], dict[str, Any], tuple[str, str, str]]] = {
+    "it waits for a migration": (Outcome.PENDING, [1, 1], {}, OLD),
+    "it awaits promotion": (Outcome.PENDING, [1, 1, 2], CANARY, OLD),
+    "it is promoted": (Outcome.PENDING, [1, 1, 2], PROMOTED, NEW),
+    "it is being rolled out": (Outcome.PENDING, [1, 2], {}, NEW),
+    "it has succeeded": (Outcome.SUCCEEDED, [], {}, NEW),
+    "it has failed": (Outcome.FAILED, [], {}, OLD),
+    "it has failed halfway": (Outcome.FAILED, [1, 2], {}, OLD),
+    "it has failed, but only it runs": (Outcome.FAILED, [2], {}, NEW),
+    "it has no replicas": (Outcome.PENDING, [], {"replicas": 0}, NEW),
+    "it is a job": (Outcome.PENDING, [], {"job_status": JobStatus()}, NEW),
+}
+"""The outcome of revision 2, the revisions of the running tasks, fields of the service, and the expected image."""
+
+
+@pytest.mark.parametrize("case", SERVING)
+def test_it_has_the_image_of_the_serving_revision(case: str) -> None:
+    outcome, serving, fields, expected = SERVING[case]
     good = Revision(
         number=1,
+        version=1,
         spec=running(registry_auth="key").spec,
         image=PinnedImage(digest="sha256:1"),
         outcome=Outcome.SUCCEEDED,
     )
-    current = Revision(number=2, image=PinnedImage(digest="sha256:2"), outcome=outcome)
-    job = job_of(service(image="web:2", revisions=(good, current)))
+    current = Revision(number=2, version=2, image=PinnedImage(digest="sha256:2"), outcome=outcome)
+    tasks = [replace(task(slot), spec_version=one) for slot, one in enumerate(serving, 1)]
+    starting = replace(task(9, TaskState.STARTING), spec_version=2)
+    job = job_of(service(image="web:2", revisions=(good, current), **fields), starting, *tasks)
     container = container_of(job)
     assert (container.image, job.revisions[0].image.digest, container.registry_auth) == expected
 
