@@ -28,7 +28,10 @@ services:
     build: {context: ., dockerfile_inline: "FROM hello:1\\nENV BUILD=%s"}
     profiles: [tools]
     depends_on: [db]
-    command: sh -c 'echo $$BUILD'
+    secrets: [key]
+    volumes: [.:/source]
+    command: sh -c 'echo $$BUILD; cat /run/secrets/key /source/key'
+secrets: {key: {file: key}}
 """
 STACK = """
 name: site
@@ -159,11 +162,17 @@ def test_a_stopped_command_has_not_succeeded_and_leaves_nothing(cluster: Cluster
 def test_compose_run_starts_dependencies_and_builds(cluster: Cluster, tmp_path: Path) -> None:
     file = tmp_path / "compose.yaml"
     manager, compose = cluster["m1"], ("compose", "-f", str(file))
-    file.write_text(PROJECT % "one")
-    assert manager.ctl(*compose, "run", "--rm", "tool", text="").stdout == "one\n"
+
+    def run_tool(version: str, flag: str) -> str:
+        file.write_text(PROJECT % version)
+        (tmp_path / "key").write_text(version)
+        return manager.ctl(*compose, "run", flag, "tool", text="").stdout
+
+    assert run_tool("1", "--rm") == "1\n11"
     manager.ctl("service", "scale", "--detach", "shop_db=0")
-    file.write_text(PROJECT % "two")
-    assert manager.ctl(*compose, "run", "--build", "tool", text="").stdout == "two\n"
+    assert run_tool("2", "--no-deps") == "1\n22"
+    assert manager.api("GET", "/services/shop_db")["Spec"]["Mode"]["Replicated"]["Replicas"] == 0
+    assert run_tool("3", "--build") == "3\n33"
     script = "cat; echo $ROLE; exit 4"
     done = manager.ctl(*compose, "exec", "db", "sh", "-c", script, text="in ", check=False)
     assert (done.returncode, done.stdout) == (4, "in db\n")

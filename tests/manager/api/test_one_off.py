@@ -1,5 +1,7 @@
 """One-off commands through the API: create, start, renew, and what is refused."""
 
+import asyncio
+import random
 from dataclasses import replace
 from typing import Any
 
@@ -7,6 +9,9 @@ import pytest
 
 from common.features import SUPPORTED
 from common.model.service import OneOff
+from manager.control.registry import run_loops
+from manager.one_off.loop import LEASE_SECONDS
+from manager.orchestrator.spec_changes import auth_of, image_of
 from manager.store.changes import Update
 from tests.support.api_swarm import ApiSwarm, service_body
 
@@ -52,6 +57,30 @@ async def test_a_spec_stands_for_a_service_that_is_not_deployed(swarm: ApiSwarm)
     assert status == 201
     assert created["Name"].startswith("tool-run-")
     assert swarm.store.state.service_named("tool") is None
+
+
+async def test_a_spec_replaces_the_deployed_one_but_keeps_its_credentials(swarm: ApiSwarm) -> None:
+    auth = "eyJ1c2VybmFtZSI6ICJ1IiwgInBhc3N3b3JkIjogInAifQ=="
+    path = f"/services/web/update?version={swarm.service().version}"
+    await swarm.call("POST", path, json=service_body(), headers={"X-Registry-Auth": auth})
+    deployed = swarm.service()
+    _, created = await swarm.call("POST", RUN, json={"Spec": service_body(image="hello:2")})
+    job = swarm.service(created["ID"])
+    assert (image_of(job.spec), auth_of(job.spec)) == ("hello:2", auth)
+    assert job.job_status is not None
+    assert job.job_status.one_off == OneOff(service_id=deployed.id)
+    assert swarm.service() == deployed
+
+
+async def test_the_leader_removes_the_job_of_a_silent_client(swarm: ApiSwarm) -> None:
+    _, created = await swarm.call("POST", RUN, json={})
+    async with asyncio.TaskGroup() as group:
+        loops = group.create_task(run_loops(swarm.store, swarm.clock, random.Random(1)))
+        await swarm.clock.advance(LEASE_SECONDS - 1)
+        assert created["ID"] in swarm.store.state.services
+        await swarm.clock.advance(2)
+        assert created["ID"] not in swarm.store.state.services
+        loops.cancel()
 
 
 @pytest.mark.parametrize(
