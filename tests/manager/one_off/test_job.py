@@ -92,7 +92,7 @@ def test_a_long_name_is_shortened_to_a_valid_one() -> None:
 
 
 OLD, NEW = ("web:1", "sha256:1", "key"), ("web:2", "sha256:2", "")
-CANARY = {"rollout": Rollout(canaries=1), "update_status": UpdateStatus()}
+CANARY: dict[str, Any] = {"rollout": Rollout(canaries=1), "update_status": UpdateStatus()}
 PROMOTED = CANARY | {"rollout": Rollout(canaries=1, promoted_at=NOW)}
 SERVING: dict[str, tuple[Outcome, list[int], dict[str, Any], tuple[str, str, str]]] = {
     "it waits for a migration": (Outcome.PENDING, [1, 1], {}, OLD),
@@ -127,7 +127,7 @@ def test_it_has_the_image_of_the_serving_revision(case: str) -> None:
     assert (container.image, job.revisions[0].image.digest, container.registry_auth) == expected
 
 
-COMMANDS = {
+COMMANDS: dict[str, tuple[dict[str, Any], object]] = {
     "the service's own": ({}, (("init",), ("serve",))),
     "other arguments": ({"args": ("sh",)}, (("init",), ("sh",))),
     "another entrypoint": ({"entrypoint": ("sh",)}, (("sh",), ())),
