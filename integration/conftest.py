@@ -17,7 +17,7 @@ __all__ = ["make_root", "make_runtime", "make_world"]
 
 _numbers = itertools.count(1)
 LONGEST = (
-    "test_stateful", "test_releases", "test_volume_upgrade",
+    "test_stateful", "test_migrations", "test_releases", "test_volume_upgrade",
     "test_daemon", "test_updates_under_load", "test_managers", "test_leaving_hosts", "test_bench",
     "test_services", "test_runtime", "test_mesh", "test_swarmctl", "test_stack_application", "test_one_writer",
     "test_real_software", "test_published_ports", "test_former_release", "test_autolock", "test_install",

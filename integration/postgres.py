@@ -105,7 +105,7 @@ class Client:
 
     def _write(self, stop: threading.Event) -> None:
         while not stop.wait(INSERT_PAUSE_SECONDS):
-            with contextlib.suppress(*UNAVAILABLE), self._connect() as connection:
+            with contextlib.suppress(*UNAVAILABLE), self.connect() as connection:
                 connection.run("create table if not exists inserts (id integer primary key)")
                 while not stop.wait(INSERT_PAUSE_SECONDS):
                     row = next(self._ids)
@@ -120,7 +120,7 @@ class Client:
         """
         expected = set(self.acknowledged)
         try:
-            with self._connect() as connection:
+            with self.connect() as connection:
                 [[node, revision, started_at, has_table]] = connection.run(
                     "select current_setting('app.node'), current_setting('app.revision'),"
                     " pg_postmaster_start_time()::text, to_regclass('inserts') is not null"
@@ -137,7 +137,8 @@ class Client:
         return Server(node=node, revision=int(revision), started_at=started_at)
 
     @contextlib.contextmanager
-    def _connect(self) -> Iterator[Connection]:
+    def connect(self) -> Iterator[Connection]:
+        """A connection through the next host."""
         host = next(self._hosts)
         with in_namespace(Path("/run/netns", host.client), socket.AF_INET) as stream:
             stream.settimeout(CONNECT_SECONDS_MAX)

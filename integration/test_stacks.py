@@ -340,6 +340,69 @@ def test_compose_keeps_anonymous_volumes_until_down(host: Host, shop: Path) -> N
     assert host.ctl("volume", "ls", "-q").stdout == ""
 
 
+JOBS = """
+x-job: &job {image: "hello:1", pull_policy: never, healthcheck: {disable: true}, volumes: ["./files:/files"]}
+services:
+  batch:
+    <<: *job
+    restart: "no"
+    command: [sh, -c, "echo x >>/files/batch; echo code ${CODE}; exit ${CODE}"]
+    deploy: {mode: replicated-job, replicas: 2}
+  everywhere: {<<: *job, command: "true", deploy: {mode: global-job}}
+  nightly: {<<: *job, command: touch /files/nightly, deploy: {labels: {swarmd.schedule: "0 3 29 2 *"}}}
+"""
+
+
+def test_a_deploy_runs_jobs_but_not_scheduled_ones_and_a_rollback_runs_none(
+    host: Host, shop: Path
+) -> None:
+    (shop / "compose.yaml").write_text(JOBS)
+    said = stack(host, shop, "deploy", CODE="0")
+    assert "shop_batch: 2 of 2 tasks completed" in said
+    assert "shop_nightly: scheduled, next run at " in said
+    assert "0/2 (2/2 completed)" in host.ctl("stack", "services", "shop").stdout
+    assert stack(host, shop, "plan", "--exit-code", CODE="0").splitlines() == [
+        "Nothing changes.",
+        "Service shop_batch runs again.",
+        "Service shop_everywhere runs again.",
+    ]
+    assert "Running service shop_batch again" in stack(host, shop, "deploy", CODE="0")
+    assert (shop / "files/batch").read_text() == "x\n" * 4
+    said = stack(host, shop, "deploy", check=False, CODE="3")
+    assert ("Error: service shop_batch: " in said, "  | code 3" in said) == (True, True)
+    runs = host.engine.get("/swarmd/services/shop_batch/runs")
+    host.ctl("stack", "rollback", "shop")
+    assert host.engine.get("/swarmd/services/shop_batch/runs") == runs
+    assert not (shop / "files/nightly").exists()
+
+
+UNRESTARTED = """
+name: shop
+x-service: &service {image: "hello:1", pull_policy: never, deploy: {update_config: {monitor: 100ms}}}
+services:
+  seed: {<<: *service, command: echo seeded, healthcheck: {disable: true}}
+  web: {<<: *service, profiles: [web]}
+"""
+
+
+def test_compose_up_ends_with_its_services_and_starts_stopped_ones_again(
+    host: Host, shop: Path
+) -> None:
+    (shop / "compose.yaml").write_text(UNRESTARTED)
+    file = ("compose", "-f", str(shop / "compose.yaml"))
+    assert host.ctl(*file, "up").stdout.count("| seeded") == 1
+    up = (*file, "--profile", "web", "up", "-d")
+    host.ctl(*up)
+    for command in ("stop", "kill"):
+        (task,) = host.running("shop_web")
+        host.ctl(command, task["Status"]["ContainerStatus"]["ContainerID"])
+        wait_for("the task to end", lambda: not host.running("shop_web"))
+        assert "Restarting service shop_web" in host.ctl(*up).stdout
+    (task,) = host.running("shop_web")
+    host.ctl(*up)
+    assert [one["ID"] for one in host.running("shop_web")] == [task["ID"]]
+
+
 def test_managers_hold_tasks_back_that_no_client_waits_for(host: Host) -> None:
     create = ("service", "create", "--detach", "--no-resolve-image")
     host.ctl(*create, "--name", "late", "--label", "swarmd.depends-on=first:healthy", "hello:1")

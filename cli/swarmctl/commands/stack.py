@@ -209,6 +209,7 @@ def logs(  # noqa: PLR0913 - docker's flags
     """Show what the services of a stack wrote."""
     asked = Asked(
         follow=follow,
+        ends_at_exit=False,
         tail=tail,
         since=moment(since) if since else "",
         timestamps=timestamps,

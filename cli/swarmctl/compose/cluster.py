@@ -18,6 +18,7 @@ from cli.swarmctl.failover import UNAVAILABLE
 from cli.swarmctl.flags.filters import query
 from cli.swarmctl.flags.service_files import with_ids
 from cli.swarmctl.service_images import RegistryError, RegistryFacts, registry_facts
+from common.depends_on import Dependency, label_value
 from common.errors import NotFoundError
 from common.image_reference import parse_reference
 from common.service_labels import PULL, PullPolicy
@@ -42,6 +43,8 @@ class Applied(NamedTuple):
     warnings: Sequence[str] = ()
     revision: int = 0
     """Of a service; 0 if the manager keeps none."""
+    run: int | None = None
+    """The pending run of a job or a migration that the deploy waits for."""
 
 
 class Cluster:
@@ -251,7 +254,8 @@ class Cluster:
                 found = next((one for one in own if one["Spec"]["Name"] == step.name), None)
                 if found is None:
                     raise
-                step = service_step(step.spec, found, self._networks)
+                again = service_step(step.spec, found, self._networks)
+                step = replace(again, force_update=step.force_update)
         return self._apply_service(step)
 
     def apply_constraints(self, step: Step) -> Step:
@@ -272,6 +276,21 @@ class Cluster:
                 return []
             return [f"cannot check the volumes of service {service}: {error}"]
 
+    def unmet(self, dependencies: Iterable[Dependency]) -> set[Dependency] | None:
+        """Those that the managers do not consider met; None from a manager of release 0.1.0, which cannot say."""
+        # The managers themselves hold back an update that follows another one (``restart``).
+        asked = {one: label_value([replace(one, restart=False)]) for one in dependencies}
+        if not asked:
+            return set()
+        try:
+            body = {value: value for value in asked.values()}
+            reasons = self._client.post("/swarmd/dependencies", body)
+        except ApiError as error:
+            if error.status == HTTPStatus.NOT_FOUND:
+                return None
+            raise
+        return {one for one, value in asked.items() if reasons[value]}
+
     def _apply_service(self, step: Step) -> Applied:
         spec = step.found.get("Spec", {})  # in another order, its lists would be a new revision
         if step.action is not Action.KEEP:
@@ -281,7 +300,7 @@ class Cluster:
             answer = client.post("/services/create", spec)
         else:
             before = step.found["Spec"].get("TaskTemplate", {}).get("ForceUpdate", 0)
-            spec["TaskTemplate"]["ForceUpdate"] = before
+            spec["TaskTemplate"]["ForceUpdate"] = max(before, step.force_update)
             asked = {"version": str(step.found["Version"]["Index"])}
             asked |= {} if self._sends_credentials else {"registryAuthFrom": "spec"}
             asked |= {"redeploy": "1"} if self._is_in_release else {}
@@ -292,7 +311,7 @@ class Cluster:
                 None, (self._without_repetition(step, one) for one in answer.get("Warnings") or ())
             )
         ]
-        return Applied(warnings, answer.get("SwarmdRevision", 0))
+        return Applied(warnings, answer.get("SwarmdRevision", 0), answer.get("SwarmdRun"))
 
     def _without_repetition(self, step: Step, warning: str) -> str:
         """A manager's warning without its first line, if the client's own lookup has printed that."""

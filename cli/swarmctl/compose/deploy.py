@@ -9,19 +9,19 @@ import click
 
 from cli.swarmctl.client import ApiError, Client
 from cli.swarmctl.compose import shared_volumes
-from cli.swarmctl.compose.cluster import Cluster
-from cli.swarmctl.compose.plan import Action, Plan, Step, id_of
+from cli.swarmctl.compose.cluster import Applied, Cluster
+from cli.swarmctl.compose.plan import Action, Plan, Step, id_of, job_kind, last_run
 from cli.swarmctl.compose.release import Release, stack_record
 from cli.swarmctl.compose.screen import Screen
 from cli.swarmctl.compose.stack import Stack
 from cli.swarmctl.compose.watch import Seen, log_of, look_at, revisions_of
 from cli.swarmctl.failover import Failover
-from cli.swarmctl.output.convergence import Verdict
+from cli.swarmctl.output.convergence import Verdict, runs
 from cli.swarmctl.output.failure_report import failure_reason
 from cli.swarmctl.output.progress import POLL_SECONDS, VERIFY_SECONDS, Patience, able_nodes
 from cli.swarmctl.volume_copies import volume_copies
-from common.depends_on import Dependency
-from common.labels.table import PROMOTE_AFTER
+from common.depends_on import Condition, Dependency
+from common.labels.table import MIGRATION, PROMOTE_AFTER
 from common.stopwatch import Stopwatch
 
 Result = TypeVar("Result")
@@ -50,6 +50,8 @@ class _Progress:
     """Services whose new constraints are not sent yet, with those that share their volumes and must move with them."""
     patience: Mapping[str, Patience]
     begun: float
+    waits: bool
+    """False: it ends when all services are submitted, and only migrations hold them back."""
     ended: dict[str, str] = field(default_factory=dict)
     """The services that are no longer waited for, and why."""
     unplaced: dict[str, float] = field(default_factory=dict)
@@ -83,6 +85,8 @@ class Deployment:
     def run(self, *, waits: bool) -> None:
         """Does all steps; ``waits`` says whether to return only when the services have converged.
 
+        Migrations are awaited in any case, because their dependents are submitted only after them.
+
         Raises:
             click.ClickException: a service failed; the message says which and why. Exit code 1.
         """
@@ -95,14 +99,21 @@ class Deployment:
         steps = {step.name: step for step in (*services, *(self.plan.kept if self.release else ()))}
         steps = shared_volumes.most_constrained_first(steps, self.plan.specs)
         moving = shared_volumes.moving_together(steps, self.plan.specs)
-        if waits:
-            self._follow(steps, moving)
+        if waits or any(
+            MIGRATION.name in self.plan.specs[one]["Labels"] for one in self._awaited()
+        ):
+            self._follow(steps, moving, waits=waits)
         else:
             for name in in_order(self.stack.dependencies, list(steps)):
                 self._apply_service(steps[name], moving)
             self._submit()
             self._warn_about_unchanged(steps)
         self._remove_unused(waits=waits)
+
+    def _awaited(self) -> set[str]:
+        """The services whose completion others need."""
+        needed = (one for name in self.plan.specs for one in self._required(name))
+        return {one.service for one in needed if one.condition is Condition.COMPLETED}
 
     def _retried(self, request: Callable[[], Result]) -> Result:
         return Failover(self.stopwatch, has_reached_manager=True).call(request)
@@ -112,7 +123,8 @@ class Deployment:
             self.screen.say(f"{_VERBS[step.action]} {step.noun} {step.name}")
         applied = self._explained(step, partial(self.cluster.apply, step))
         if step.action is Action.KEEP:
-            if not (text := _effect_on_unchanged(step, applied.revision)):
+            effect = _effect_on_unchanged_job if job_kind(step.found) else _effect_on_unchanged
+            if not (text := effect(step, applied)):
                 return applied.warnings
             self.screen.say(text)
         if step.noun == "service" and step.action is not Action.REMOVE:
@@ -166,7 +178,9 @@ class Deployment:
 
     # ------------------------------------------------------------------------------------- waiting
 
-    def _follow(self, steps: Mapping[str, Step], moving: dict[str, list[str]]) -> None:
+    def _follow(
+        self, steps: Mapping[str, Step], moving: dict[str, list[str]], *, waits: bool
+    ) -> None:
         """Applies the steps of services as their dependencies allow, until all services have converged."""
         nodes = partial(self._retried, partial(able_nodes, self.client))
         progress = _Progress(
@@ -174,6 +188,7 @@ class Deployment:
             moving=moving,
             patience={name: Patience(self.stopwatch, nodes) for name in self.plan.specs},
             begun=self.stopwatch.read(),
+            waits=waits,
         )
         while True:
             left = len(progress.todo)
@@ -196,10 +211,10 @@ class Deployment:
         seen = {name: one for name, one in found.items() if name in self.plan.specs}
         for name in sorted(self.plan.specs.keys() - progress.todo.keys() - progress.failed.keys()):
             self._judge(name, seen.get(name), progress)
-        waiting = {name: self._waits_for(name, seen, progress) for name in progress.todo}
+        waiting = self._waiting(seen, progress)
         if not self._has_ended(progress):
             ready = [name for name in waiting if not waiting[name]]
-            for name in self._apply_ready(ready, progress):
+            for name in self._apply_ready(in_order(self.stack.dependencies, ready), progress):
                 del waiting[name]
                 seen.pop(name, None)  # as it was before
             if not progress.todo:
@@ -217,7 +232,8 @@ class Deployment:
             verify = VERIFY_SECONDS if name in self.changed else 0.0
             outcome = progress.patience[name].outcome(seen.look, verify)
             if outcome is Verdict.CONVERGED:
-                progress.ended[name] = _CONVERGED
+                if name not in self._awaited() or not any(map(runs, seen.tasks)):
+                    progress.ended[name] = _CONVERGED
             elif reason := self._why_failed(name, seen, outcome, progress):
                 progress.fail(name, reason, log_of(self.client, seen.service["ID"], 0))
 
@@ -320,7 +336,7 @@ class Deployment:
 
     def _is_over(self, progress: _Progress) -> bool:
         """Whether all services have converged or failed, except those that wait for one that failed."""
-        if self._has_ended(progress):
+        if self._has_ended(progress) or not (progress.waits or progress.todo):
             return True
         unfinished = self.plan.specs.keys() - progress.ended.keys()
         if not all(self._is_blocked(name, progress) for name in unfinished):
@@ -328,16 +344,27 @@ class Deployment:
         is_pending = self.release is not None and self.release.state["Outcome"] == "pending"
         return not is_pending or bool(set(progress.ended.values()) - {_CONVERGED})
 
-    def _waits_for(self, name: str, seen: Mapping[str, Seen], progress: _Progress) -> list[str]:
-        """The services that must be there first, and are not."""
-        return [
-            one.service
-            for one in self.stack.dependencies.get(name, ())
-            if one.service in progress.todo
-            or one.service in progress.failed
-            or one.service not in seen
-            or not seen[one.service].satisfies(one.condition)
+    def _required(self, name: str) -> list[Dependency]:
+        return [one for one in self.stack.dependencies.get(name, ()) if one.required]
+
+    def _waiting(self, seen: Mapping[str, Seen], progress: _Progress) -> dict[str, list[str]]:
+        """For each service that has not been submitted, the services that it still waits for."""
+        needed = {name: self._required(name) for name in progress.todo}
+        in_place = {name for name, one in seen.items() if not one.look.replaced_by}
+        in_place -= progress.todo.keys() | progress.failed.keys()
+        asked = [
+            one
+            for found in needed.values()
+            for one in found
+            if one.service in in_place and (progress.waits or one.condition is Condition.COMPLETED)
         ]
+        unmet = self._retried(partial(self.cluster.unmet, asked))
+        if unmet is None:
+            unmet = {one for one in asked if progress.ended.get(one.service) != _CONVERGED}
+        return {
+            name: [one.service for one in found if one.service not in in_place or one in unmet]
+            for name, found in needed.items()
+        }
 
     def _is_blocked(self, name: str, progress: _Progress) -> bool:
         """Whether a service waits for one that has failed, or restarts after one that awaits promotion."""
@@ -349,7 +376,7 @@ class Deployment:
                 and progress.ended.get(one.service) == _CANARIES
             )
             or self._is_blocked(one.service, progress)
-            for one in self.stack.dependencies.get(name, ())
+            for one in self._required(name)
         )
 
     def _failure(self, progress: _Progress) -> list[str]:
@@ -365,11 +392,22 @@ class Deployment:
         ]
 
 
-def _effect_on_unchanged(step: Step, revision: int) -> str:
+def _effect_on_unchanged_job(step: Step, applied: Applied) -> str:
+    """What the manager does with a job or a migration that is sent again as it is; "" if nothing."""
+    if applied.revision != step.found["SwarmdRollout"]["Revision"]:
+        return f"Updating service {step.name}"
+    if applied.run is None:
+        return ""
+    if applied.run == last_run(step.found).get("Run"):
+        return f"Service {step.name} is still running"
+    return f"Running service {step.name} again"
+
+
+def _effect_on_unchanged(step: Step, applied: Applied) -> str:
     """What the manager does with a service that is sent again as it is, as a line for the user; "" if nothing."""
     rollout, update = step.found.get("SwarmdRollout") or {}, step.found.get("UpdateStatus") or {}
-    if revision != rollout.get("Revision"):
-        return f"Updating service {step.name}"
+    if applied.revision != rollout.get("Revision"):
+        return f"{'Restarting' if step.force_update else 'Updating'} service {step.name}"
     if update.get("State", "").endswith("paused"):
         return f"Resuming the update of service {step.name}"
     if rollout["Outcome"] == "failed":

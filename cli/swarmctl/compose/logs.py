@@ -3,19 +3,26 @@
 import queue
 import threading
 from collections.abc import Iterator, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Final
 
 import click
 
 from cli.swarmctl.client import ApiError, CannotConnectError, Client, LostConnectionError
+from cli.swarmctl.compose.watch import have_exited
+from cli.swarmctl.failover import Failover
 from cli.swarmctl.output.log_stream import StreamError, frames, split_details
+from common.stopwatch import Stopwatch
 
 LINES_MAX: Final = 4096
 """That wait to be shown, of all services."""
 WAIT_SECONDS: Final = 0.2
+WAITS_PER_CHECK: Final = 5
+"""How many waits without a line pass between two checks of whether the services have exited."""
 _TASK: Final = "com.docker.swarm.task.id"
 _END: Final = ""
+_Line = tuple[bytes, str, bytes]
+"""When, of which task, and the text."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -23,6 +30,8 @@ class Asked:
     """What is to be shown."""
 
     follow: bool = False
+    ends_at_exit: bool = True
+    """Following ends when all services have exited, as with ``docker compose``."""
     tail: str = "all"
     since: str = ""
     timestamps: bool = False
@@ -38,12 +47,13 @@ def show_logs(client: Client, services: Mapping[str, str], asked: Asked) -> None
         asked: Which lines, and how.
     """
     width = max(map(len, services), default=0) + len(".99")
-    if not asked.follow:
-        lines = [one for name, id_ in services.items() for one in _lines(client, name, id_, asked)]
-        for stamp, source, text in sorted(lines, key=lambda line: line[0]):
-            click.echo(_shown(stamp, source, text, asked, width))
-        return
-    waiting: queue.Queue[tuple[bytes, str, bytes]] = queue.Queue(LINES_MAX)
+    for stamp, source, text in (_followed if asked.follow else _written)(client, services, asked):
+        click.echo(_shown(stamp, source, text, asked, width))
+
+
+def _followed(client: Client, services: Mapping[str, str], asked: Asked) -> Iterator[_Line]:
+    """The lines of all services as they are written."""
+    waiting: queue.Queue[_Line] = queue.Queue(LINES_MAX)
 
     def read(name: str, service_id: str) -> None:
         for line in _lines(client, name, service_id, asked):
@@ -52,16 +62,56 @@ def show_logs(client: Client, services: Mapping[str, str], asked: Asked) -> None
 
     for name, service_id in services.items():
         threading.Thread(target=read, args=(name, service_id), daemon=True).start()
-    left = len(services)
+    left, position, idle = len(services), _Position(), 0
     while left:
         try:  # with a limit, so that Ctrl-C is seen
-            stamp, source, text = waiting.get(timeout=WAIT_SECONDS)
+            line = waiting.get(timeout=WAIT_SECONDS)
         except queue.Empty:
+            idle += 1
+            if asked.ends_at_exit and idle % WAITS_PER_CHECK == 1 and _are_over(client, services):
+                break
             continue
-        if source == _END:
+        if line[1] == _END:
             left -= 1
         else:
-            click.echo(_shown(stamp, source, text, asked, width))
+            position.advance(line)
+            yield line
+    if left:  # a followed log has no end, so its last lines may still be under way
+        yield from filter(position.is_new, _written(client, services, asked))
+
+
+class _Position:
+    """How far the log of each task has been shown: the last timestamp, and the number of lines that have it."""
+
+    def __init__(self) -> None:
+        self._last: dict[str, tuple[bytes, int]] = {}
+
+    def advance(self, line: _Line) -> None:
+        stamp, source, _ = line
+        last, count = self._last.get(source, (b"", 0))
+        if stamp >= last:
+            self._last[source] = (stamp, count + 1 if stamp == last else 1)
+
+    def is_new(self, line: _Line) -> bool:
+        """For the lines of a second reading, in their order."""
+        stamp, source, _ = line
+        last, count = self._last.get(source, (b"", 0))
+        if stamp == last:
+            self._last[source] = (last, count - 1)
+            return count <= 0
+        return stamp > last
+
+
+def _are_over(client: Client, services: Mapping[str, str]) -> bool:
+    failover = Failover(Stopwatch(), has_reached_manager=True)
+    return failover.call(lambda: have_exited(client, services.values()))
+
+
+def _written(client: Client, services: Mapping[str, str], asked: Asked) -> list[_Line]:
+    """The lines that the services have written so far, oldest first."""
+    asked = replace(asked, follow=False)
+    lines = [one for name, id_ in services.items() for one in _lines(client, name, id_, asked)]
+    return sorted(lines, key=lambda line: line[0])
 
 
 def _shown(stamp: bytes, source: str, text: bytes, asked: Asked, width: int) -> bytes:
@@ -69,10 +119,8 @@ def _shown(stamp: bytes, source: str, text: bytes, asked: Asked, width: int) -> 
     return before + (stamp + b" " if asked.timestamps else b"") + text.rstrip(b"\n")
 
 
-def _lines(
-    client: Client, name: str, service_id: str, asked: Asked
-) -> Iterator[tuple[bytes, str, bytes]]:
-    """The lines of one service: when, of which task, and the text."""
+def _lines(client: Client, name: str, service_id: str, asked: Asked) -> Iterator[_Line]:
+    """The lines of one service."""
     query = {"stdout": "1", "stderr": "1", "timestamps": "1", "details": "1", "tail": asked.tail}
     query |= {"since": asked.since} if asked.since else {}
     query |= {"follow": "1"} if asked.follow else {}

@@ -47,6 +47,8 @@ class Step:
     found: Json = field(default_factory=dict, repr=False)
     """What the cluster has."""
     differences: tuple[Difference, ...] = ()
+    force_update: int = 0
+    """The ``ForceUpdate`` that starts a stopped service again; 0: it stays as it is."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -62,6 +64,8 @@ class Present:
     """The ids of the networks, secrets and configs of the last good release."""
     kept_for_rollback: frozenset[str] = frozenset()
     """Those of the good release before it."""
+    stopped: frozenset[str] = frozenset()
+    """The services to start again, because a replica has exited and is not restarted."""
 
     def of(self, noun: str) -> Mapping[str, Json]:
         """Those of one noun."""
@@ -83,6 +87,15 @@ class Plan:
     def of(self, *actions: Action, noun: str = "") -> list[Step]:
         """The steps with these actions."""
         return [step for step in self.steps if step.action in actions and noun in ("", step.noun)]
+
+    def reruns(self) -> list[str]:
+        """The unchanged services that a deploy runs: jobs without a schedule, and migrations that have failed."""
+        return [
+            step.name
+            for step in self.kept
+            if (kind := job_kind(step.found)) == "job"
+            or (kind == "migration" and step.found["SwarmdRollout"]["Outcome"] == "failed")
+        ]
 
 
 HasContent = Callable[[str, Json, Payload], bool]
@@ -118,6 +131,7 @@ def plan(stack: Stack, present: Present, has_content: HasContent, *, prunes: boo
     services = [
         service_step(spec, present.services.get(name), networks) for name, spec in specs.items()
     ]
+    services = [_restarted(step) if step.name in present.stopped else step for step in services]
     kept = tuple(step for step in services if step.action is Action.KEEP)
     steps += [step for step in services if step.action is not Action.KEEP]
     updated = {step.name for step in steps if step.action is Action.UPDATE}
@@ -206,6 +220,21 @@ def service_step(spec: Json, found: Json | None, networks: Mapping[str, str]) ->
     changed = tuple(differences(old, new))
     action = Action.UPDATE if changed else Action.KEEP
     return replace(step, action=action, found=found, differences=changed)
+
+
+def _restarted(step: Step) -> Step:
+    before = step.found.get("Spec", {}).get("TaskTemplate", {}).get("ForceUpdate", 0)
+    return replace(step, force_update=before + 1)
+
+
+def job_kind(service: Json) -> str:
+    """Whether the managers run a service as a "job", "scheduled" or a "migration"; "" for all others."""
+    return str((service.get("SwarmdJob") or {}).get("Kind", ""))
+
+
+def last_run(service: Json) -> Json:
+    """The latest run of a job or a migration; empty if there is none."""
+    return dict((service.get("SwarmdJob") or {}).get("LastRun") or {})
 
 
 def comparable(spec: Json, networks: Mapping[str, str]) -> Json:

@@ -11,6 +11,7 @@ from cli.swarmctl.compose.document import Way
 from cli.swarmctl.compose.env_file import read_env_file
 from cli.swarmctl.compose.faults import Fault, Findings, Place, key_text, nearest
 from cli.swarmctl.compose.kinds import Json
+from common.labels.table import SCHEDULE
 
 DEFAULT: Final = "default"
 _NAMED: Final = ("networks", "volumes", "secrets", "configs")
@@ -50,11 +51,32 @@ class Project:
         """Where a key stands, or what holds it."""
         return _place(self.places, way)
 
+    def is_awaited(self, name: str) -> bool:
+        """Whether another service waits for this one to complete, which makes it a migration."""
+        entries = (other.get("depends_on", {}).get(name, {}) for other in self.services.values())
+        return any(one.get("condition") == "service_completed_successfully" for one in entries)
+
     def as_json(self) -> dict[str, Json]:
         """As ``docker compose config --format json`` prints it."""
         sections = {key: getattr(self, key) for key in ("services", *_NAMED)}
         found = {key: dict(section) for key, section in sections.items() if section}
         return {"name": self.name, **found, **self.extensions}
+
+
+def is_scheduled(service: Mapping[str, Any]) -> bool:
+    """Whether a service has a schedule."""
+    return SCHEDULE.name in service.get("deploy", {}).get("labels", {})
+
+
+def mode_of(service: Mapping[str, Any]) -> str:
+    """A service's ``deploy.mode``; with a schedule the default is a replicated job."""
+    default = "replicated-job" if is_scheduled(service) else "replicated"
+    return str(service.get("deploy", {}).get("mode", default))
+
+
+def is_job(service: Mapping[str, Any]) -> bool:
+    """Whether a service has one of Docker's job modes."""
+    return mode_of(service).endswith("-job")
 
 
 def _place(places: Mapping[Way, Place], way: Way) -> Place:

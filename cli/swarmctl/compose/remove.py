@@ -9,6 +9,7 @@ import click
 from cli.swarmctl.client import ApiError, Client
 from cli.swarmctl.compose.cluster import in_stack
 from cli.swarmctl.compose.labels import SERVICE_NAME
+from cli.swarmctl.compose.plan import job_kind
 from cli.swarmctl.compose.screen import Screen
 from cli.swarmctl.compose.shared_volumes import constraints
 from cli.swarmctl.compose.stack import Json
@@ -69,12 +70,12 @@ def stop_stack(client: Client, name: str, screen: Screen) -> None:
     """Stops the containers of a stack on this node without losing data.
 
     Anonymous volumes belong to a service's id, so a service that has one stays, without tasks and published ports.
-    A stack without such a service is removed.
+    A stack without such a service is removed. So are jobs and migrations, which an update would not stop.
     """
     volumes = client.get("/volumes", **in_stack(name))["Volumes"] or ()
     owners = {(volume["Labels"] or {}).get(SERVICE_NAME) for volume in volumes}
     services = client.get("/services", **in_stack(name))
-    kept = [one for one in services if _name(one) in owners]
+    kept = [one for one in services if _name(one) in owners and not job_kind(one)]
     if not kept:
         remove_stack(client, name, screen, waits=True)
         return

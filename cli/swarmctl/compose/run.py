@@ -15,15 +15,15 @@ from cli.swarmctl.compose.release import Release, stack_record, unsupported
 from cli.swarmctl.compose.screen import Screen
 from cli.swarmctl.compose.service_spec import BUILT_IMAGE, Placed
 from cli.swarmctl.compose.stack import Json, Stack, stack_of
-from cli.swarmctl.compose.watch import follow_rollback
+from cli.swarmctl.compose.watch import follow_rollback, stopped_services
 from cli.swarmctl.failover import Failover
 from common.errors import SwarmdError
 from common.stopwatch import Stopwatch
 
 LOCAL_HOSTS: Final = "unix://"
 """Only behind a socket of this machine has swarmd the files that are here."""
-_VOLUMES_FEATURE: Final = "volumes"
-"""``common.features.VOLUMES``; that module is slow to load."""
+_VOLUMES_FEATURE, _JOBS_FEATURE = "volumes", "jobs"
+"""As in ``common.features``; that module is slow to load."""
 _ELSEWHERE: Final = "these folders must be on every node, for swarmd is on another machine: {}"
 
 _INTERRUPTED: Final = """
@@ -90,14 +90,17 @@ class Planner:
         if any("build" in service for service in project.services.values()):
             project, built = self._build(project)
         is_here = options.all_here or bool(project.local_paths)
-        swarm = client.get("/info")["Swarm"] if is_here else {}
-        # Until the feature is enabled, the swarm may have a manager that refuses the label.
+        has_migrations = any(map(project.is_awaited, project.services))
+        info = self.failover.call(lambda: client.get("/info")) if is_here or has_migrations else {}
+        swarm = info.get("Swarm", {})
+        # Until a feature is enabled, the swarm may have a manager that refuses its labels.
         features = (swarm.get("Cluster") or {}).get("SwarmdFeatures") or ()
         placed = Placed(
-            node_id=swarm.get("NodeID", ""),
+            node_id=swarm.get("NodeID", "") if is_here else "",
             everything=options.all_here,
             built=built,
             keeps_anonymous_volumes=options.all_here and _VOLUMES_FEATURE in features,
+            has_jobs=_JOBS_FEATURE in features,
         )
         return stack_of(project, placed)
 
@@ -135,6 +138,8 @@ class Planner:
         if record := stack_record(self._client, stack.name, self.failover):
             in_use, earlier = frozenset(record["InUse"]), frozenset(record["KeptForRollback"])
             present = replace(present, in_use=in_use, kept_for_rollback=earlier)
+        if options.all_here:
+            present = replace(present, stopped=stopped_services(self._client, stack.name))
         specs = dict(stack.services)
         for name, image_id in self._built.items():
             specs[name] = _with_build(specs[name], image_id, present.services.get(name))

@@ -6,6 +6,7 @@ from typing import Final
 
 import click
 
+from cli.swarmctl.compose.jobs import JobLook
 from cli.swarmctl.output.convergence import Look
 from cli.swarmctl.output.live import LiveLines
 
@@ -99,6 +100,8 @@ def _picture(lines: Mapping[str, str], looks: Mapping[str, Look]) -> list[str]:
 
 
 def _line(look: Look, ended: str) -> str:
+    if isinstance(look, JobLook):
+        return look.summary + (", failed" if ended == "failed" else "")
     doing = "rolling back, " if look.rolling_back else ""
     return f"{doing}{look.running} of {look.wanted} tasks" + (f", {ended}" if ended else "")
 

@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from cli.swarmctl.compose.mounts import mounts_of, volumes_of
-from cli.swarmctl.compose.project import Project
+from cli.swarmctl.compose.project import Project, is_job, mode_of
 from cli.swarmctl.flags import arguments
 from common.file_targets import SECRETS_DIRECTORY
 from common.host_ports import EVERYWHERE4, EVERYWHERE6, port_text
@@ -37,6 +37,8 @@ class Placed:
     """Services whose images are built there, with the images' ids. Other nodes get them from there."""
     keeps_anonymous_volumes: bool = False
     """Anonymous volumes outlive their tasks, as with ``docker compose``."""
+    has_jobs: bool = False
+    """The swarm has the feature ``jobs``: its managers run migrations, and accept exit code 0 as success."""
 
 
 def service_spec(project: Project, name: str, own: Mapping[str, str], placed: Placed) -> Json:
@@ -61,7 +63,7 @@ def service_spec(project: Project, name: str, own: Mapping[str, str], placed: Pl
         "Placement": _placement(project, service, deploy, placed),
         "Networks": _networks(project, name),
     }
-    if policy := _restart_policy(project, name):
+    if policy := _restart_policy(project, name, placed):
         task["RestartPolicy"] = policy
     if "logging" in service:
         logging = service["logging"]
@@ -82,8 +84,10 @@ def service_spec(project: Project, name: str, own: Mapping[str, str], placed: Pl
         spec["Labels"].setdefault(PULL, pull)
     if placed.keeps_anonymous_volumes:
         spec["Labels"].setdefault(table.VOLUME_KEEP_ANONYMOUS.name, "true")
+    if placed.has_jobs and project.is_awaited(name):
+        spec["Labels"].setdefault(table.MIGRATION.name, "true")
     for key, name_ in (("update_config", "UpdateConfig"), ("rollback_config", "RollbackConfig")):
-        if key in deploy:
+        if key in deploy and not is_job(service):
             spec[name_] = _rollout(deploy[key])
     return spec
 
@@ -98,7 +102,7 @@ _PULLS: Final = {"always": "always", "never": "never", "missing": "missing", "da
 
 def _mode(service: Mapping[str, Any], deploy: Mapping[str, Any]) -> Json:
     replicas = deploy.get("replicas", service.get("scale", 1))
-    match deploy.get("mode", "replicated"):
+    match mode_of(service):
         case "global":
             return {"Global": {}}
         case "global-job":
@@ -124,8 +128,8 @@ def _durations(given: Mapping[str, Any], names: Mapping[str, str]) -> Json:
     return {name: nanoseconds(given[key]) for key, name in names.items() if key in given}
 
 
-def _restart_policy(project: Project, name: str) -> Json:
-    """What ``deploy`` says, else what ``restart`` means; a service that others wait for the end of runs once."""
+def _restart_policy(project: Project, name: str, placed: Placed) -> Json:
+    """What ``deploy`` says, else what ``restart`` means. Migrations and ``compose up`` default to no restart."""
     service = project.services[name]
     given = service.get("deploy", {}).get("restart_policy")
     if given is not None:
@@ -133,11 +137,9 @@ def _restart_policy(project: Project, name: str) -> Json:
         policy = {title: given[key] for key, title in names.items() if key in given}
         return policy | _durations(given, {"delay": "Delay", "window": "Window"})
     word, _, attempts = str(service.get("restart", "")).partition(":")
-    is_awaited = any(
-        other.get("depends_on", {}).get(name, {}).get("condition")
-        == "service_completed_successfully"
-        for other in project.services.values()
-    )
+    is_awaited = project.is_awaited(name)
+    if not word and placed.has_jobs and (is_awaited or placed.everything):
+        word = "no"
     match word:
         case "" | "always" | "unless-stopped" if is_awaited:
             return {"Condition": "on-failure"}

@@ -5,7 +5,7 @@ from typing import Any, Final, NamedTuple
 
 from cli.swarmctl.compose.document import Way
 from cli.swarmctl.compose.mounts import OF_CONTAINER, volumes_of
-from cli.swarmctl.compose.project import Project
+from cli.swarmctl.compose.project import Project, is_job, is_scheduled
 
 
 class Refusal(NamedTuple):
@@ -66,6 +66,19 @@ def unsupported(project: Project) -> Iterator[tuple[Way, str, str, bool]]:
             elif key in WARNED:
                 yield way, f"has no effect: {WARNED[key]}", "", False
         yield from _unsupported_values(project, name, service)
+        yield from _unsupported_for_jobs(project, name, service)
+
+
+def _unsupported_for_jobs(
+    project: Project, name: str, service: Mapping[str, Any]
+) -> Iterator[tuple[Way, str, str, bool]]:
+    way: Way = ("services", name, "deploy")
+    for key in ("update_config", "rollback_config"):
+        if is_job(service) and key in service["deploy"]:
+            yield (*way, key), "has no effect: jobs have no rolling updates", "", False
+    if is_scheduled(service) and project.is_awaited(name):
+        reason = "a deploy does not run a scheduled job, so no service can wait for its completion"
+        yield (*way, "labels"), reason, "remove the schedule or the depends_on", True
 
 
 def _unsupported_values(

@@ -44,14 +44,15 @@ def _escaped(value: Any) -> Any:  # noqa: ANN401 - JSON
 def plan_text(plan: Plan) -> str:
     """A line for each step, with one for each field that changes; then how many there are."""
     lines = [line for step in plan.steps for line in _step_lines(step)]
+    reruns = [f"Service {name} runs again." for name in plan.reruns()]
     if not lines:
-        return "Nothing changes."
+        return "\n".join(["Nothing changes.", *reruns])
     counts = {action: len(plan.of(action)) for action in Action}
     changed = counts[Action.UPDATE] + counts[Action.REPLACE]
     total = (
         f"{counts[Action.CREATE]} to create, {changed} to change, {counts[Action.REMOVE]} to remove"
     )
-    return "\n".join([*lines, "", f"{total}."])
+    return "\n".join([*lines, "", f"{total}.", *reruns])
 
 
 def _step_lines(step: Step) -> Iterator[str]:

@@ -1,12 +1,14 @@
 """Reads the services of a stack with their tasks, and follows a rollback of the stack."""
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
 
 from cli.swarmctl.client import Client
 from cli.swarmctl.compose.cluster import in_stack
+from cli.swarmctl.compose.jobs import judge_job, tasks_of_deploy
 from cli.swarmctl.compose.labels import NAMESPACE
+from cli.swarmctl.compose.plan import job_kind, last_run
 from cli.swarmctl.compose.release import Release
 from cli.swarmctl.compose.screen import Screen
 from cli.swarmctl.compose.stack import Json
@@ -17,17 +19,16 @@ from cli.swarmctl.output.convergence import (
     Task,
     has_failed,
     judge,
-    runs,
     superseded_failures,
     without_past_update,
 )
 from cli.swarmctl.output.failure_report import last_log_lines
 from cli.swarmctl.output.formatting import seconds_of
 from cli.swarmctl.output.progress import POLL_SECONDS
-from common.depends_on import Condition
 from common.stopwatch import Stopwatch
 
 _UNPLACED = ("new", "pending")
+_WANTED = ("ready", "running")
 
 
 @dataclass(frozen=True, slots=True)
@@ -37,16 +38,6 @@ class Seen:
     service: Json
     look: Look
     tasks: Sequence[Task]
-
-    def satisfies(self, condition: Condition) -> bool:
-        """Whether a service that depends on it may start. A task with a healthcheck runs once it is healthy."""
-        if self.look.replaced_by:
-            return False
-        if condition is Condition.COMPLETED:
-            is_there = any(task["Status"]["State"] == "complete" for task in self.tasks)
-        else:
-            is_there = any(map(runs, self.tasks))
-        return is_there or self.look.wanted == 0
 
     def is_paused_by_user(self) -> bool:
         """Whether its rollout is paused although it has not failed."""
@@ -88,6 +79,10 @@ def look_at(
     seen = {}
     for service in services:
         name, own = service["Spec"]["Name"], tasks.get(service["ID"], [])
+        if job_kind(service):
+            own = tasks_of_deploy(service, own)
+            seen[name] = Seen(service, judge_job(service, own, submitted.get(name, 0)), own)
+            continue
         own = _without_earlier_failures(own, since) if since else own
         covered = len({task["NodeID"] for task in own if task.get("NodeID") in nodes}) or len(nodes)
         look = judge(
@@ -100,6 +95,42 @@ def look_at(
         )
         seen[name] = Seen(service, look, own)
     return seen
+
+
+def stopped_services(client: Client, stack: str) -> frozenset[str]:
+    """The services of a stack, other than jobs, that have a replica which has exited and is not restarted."""
+    return frozenset(
+        name
+        for name, one in look_at(client, stack, {}).items()
+        if not job_kind(one.service)
+        and one.tasks
+        and sum(map(_is_alive, one.tasks)) < one.look.wanted
+    )
+
+
+def have_exited(client: Client, service_ids: Collection[str]) -> bool:
+    """Whether none of these services has a task that runs, or will get one without another deploy."""
+    services = client.get("/services", **query((), id=list(service_ids)))
+    if any(map(_expects_tasks, services)):
+        return False
+    tasks = client.get("/tasks", **query((), service=[one["ID"] for one in services]))
+    return not services or not any(
+        task["DesiredState"] in _WANTED or task["Status"]["State"] == "running" for task in tasks
+    )
+
+
+def _expects_tasks(service: Json) -> bool:
+    if job_kind(service):
+        return job_kind(service) == "scheduled" or last_run(service).get("Outcome") == "pending"
+    policy = service["Spec"]["TaskTemplate"].get("RestartPolicy") or {}
+    replicas = service["Spec"]["Mode"].get("Replicated", {}).get("Replicas", 1)
+    is_updating = (service.get("UpdateStatus") or {}).get("State") == "updating"
+    return bool(replicas) and (is_updating or policy.get("Condition", "any") == "any")
+
+
+def _is_alive(task: Task) -> bool:
+    has_ended = has_failed(task) or task["Status"]["State"] in ("complete", "shutdown")
+    return task["DesiredState"] in _WANTED and not has_ended
 
 
 def _without_earlier_failures(tasks: list[Task], since: str) -> list[Task]:

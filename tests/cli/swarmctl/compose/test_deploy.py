@@ -40,6 +40,7 @@ class FakeCluster(Client):
         super().__init__("unix:///nowhere", {})
         self.created: list[str] = []
         self.errors: dict[str, str] = {}
+        self.migration_looks = 0
         self._specs: dict[str, Any] = {}
         self._ages: dict[str, int] = {}
         self._takes, self._fails, self._homeless = takes, fails, homeless
@@ -49,6 +50,9 @@ class FakeCluster(Client):
             self.created.append(step.name.removeprefix("shop_"))
             self._specs[step.name], self._ages[step.name] = step.spec, 0
         return Applied()
+
+    def unmet(self, _dependencies: object) -> None:
+        """As a manager of release 0.1.0."""
 
     @override
     def get(self, path: str, /, **query: str) -> Any:
@@ -63,7 +67,7 @@ class FakeCluster(Client):
 
     def _tasks(self, name: str) -> list[dict[str, Any]]:
         state = "running" if self._ages[name] > self._takes else "starting"
-        if name.endswith("migrate") and state == "running":
+        if name.endswith("migrate") and self._ages[name] > self._takes + self.migration_looks:
             state = "complete"
         if name == f"shop_{self._fails}":
             state = "failed"
@@ -110,6 +114,14 @@ def test_each_service_comes_after_those_that_it_depends_on(folder: Folder) -> No
     fake = FakeCluster()
     deployment(folder, fake).run(waits=True)
     assert fake.created == ["db", "migrate", "api", "web"]
+
+
+def test_an_old_manager_gets_no_dependent_while_a_long_migration_runs(folder: Folder) -> None:
+    fake = FakeCluster()
+    fake.migration_looks = 10**6
+    with pytest.raises(click.ClickException, match="shop_migrate: not converged after 60 seconds"):
+        deployment(folder, fake, 60).run(waits=True)
+    assert fake.created == ["db", "migrate"]
 
 
 def test_a_service_on_a_node_that_is_down_fails_and_holds_back_its_dependents(

@@ -1,0 +1,190 @@
+"""Jobs, migrations and services without a restart policy in stacks, against an API with chosen answers."""
+
+import json
+import threading
+
+import pytest
+
+from cli.swarmctl.client import Client
+from cli.swarmctl.compose.faults import FaultyFileError
+from cli.swarmctl.compose.logs import Asked, show_logs
+from cli.swarmctl.compose.remove import stop_stack
+from cli.swarmctl.compose.run import Options, Planner
+from cli.swarmctl.compose.screen import Screen
+from cli.swarmctl.compose.service_spec import Placed
+from cli.swarmctl.compose.stack import stack_of
+from cli.swarmctl.compose.watch import have_exited
+from tests.cli.swarmctl.compose.test_release import READ, STARTED, release
+from tests.cli.swarmctl.compose.test_stack import spec_of
+from tests.support.unix_api import Answer
+
+AWAITED = "  api: {image: a, depends_on: {web: {condition: service_completed_successfully}}}\n"
+SCHEDULE = "labels: {swarmd.schedule: '@daily'}"
+STACK, COMPOSE = Placed(has_jobs=True), Placed(has_jobs=True, everything=True)
+POLICIES = {
+    "a migration": ("", AWAITED, STACK, "none", "true"),
+    "a migration with a policy": ("restart: on-failure", AWAITED, STACK, "on-failure", "true"),
+    "a migration without the feature": ("", AWAITED, Placed(), "on-failure", None),
+    "stack deploy": ("", "", STACK, None, None),
+    "compose up": ("", "", COMPOSE, "none", None),
+    "compose up with restart": ("restart: always", "", COMPOSE, "any", None),
+    "compose up with a policy": ("deploy: {restart_policy: {delay: 1s}}", "", COMPOSE, None, None),
+    "compose up without the feature": ("", "", Placed(everything=True), None, None),
+}
+
+
+@pytest.mark.parametrize("case", POLICIES)
+def test_restart_condition_and_migration_label(folder, case):
+    lines, more, placed, *expected = POLICIES[case]
+    spec = spec_of(folder, lines, more, placed)
+    condition = spec["TaskTemplate"].get("RestartPolicy", {}).get("Condition")
+    assert [condition, spec["Labels"].get("swarmd.migration")] == expected
+
+
+def test_a_schedule_makes_a_job_whose_update_config_is_dropped_with_a_warning(folder):
+    text = f"services: {{web: {{image: a, deploy: {{{SCHEDULE}, update_config: {{delay: 1s}}}}}}}}"
+    stack = stack_of(folder.load(text), STACK)
+    spec = stack.services["shop_web"]
+    assert spec["Mode"] == {"ReplicatedJob": {"MaxConcurrent": 1, "TotalCompletions": 1}}
+    assert "UpdateConfig" not in spec
+    assert "jobs have no rolling updates" in str(stack.warnings[0])
+
+
+def test_waiting_for_the_completion_of_a_scheduled_job_is_refused(folder):
+    with pytest.raises(FaultyFileError, match="a deploy does not run a scheduled job"):
+        spec_of(folder, f"deploy: {{{SCHEDULE}}}", AWAITED)
+
+
+# ------------------------------------------------------------------------------------------ deploying
+
+NEEDS = "shop_migrate:completed"
+
+
+def service(name, kind="", outcome="succeeded", condition="none"):
+    task = {"ContainerSpec": {"Image": "a"}, "RestartPolicy": {"Condition": condition}}
+    spec = {"Name": name, "Mode": {"Replicated": {"Replicas": 1}}, "TaskTemplate": task}
+    job = {"SwarmdJob": {"Kind": kind, "LastRun": {"Run": 0, "Outcome": outcome}}} if kind else {}
+    rollout = {"Revision": 1, "Outcome": outcome, "Reason": "exit code 3" * (outcome == "failed")}
+    return {"ID": name, "Version": {"Index": 1}, "Spec": spec, "SwarmdRollout": rollout, **job}
+
+
+def task_of(name, state, desired="shutdown"):
+    status = {"State": state, "ContainerStatus": {"ContainerID": "c"}}
+    return {
+        "ID": "t1", "ServiceID": name, "Slot": 1, "CreatedAt": "2026-01-02T00:00:00Z", "SwarmdRevision": 1,
+        "DesiredState": desired, "Status": status,
+    }  # fmt: skip
+
+
+def frame(text):
+    return b"\x01\0\0\0" + len(text).to_bytes(4, "big") + text
+
+
+@pytest.fixture
+def client(api):
+    for path in ("services", "networks", "secrets", "configs", "tasks"):
+        api.answer(f"GET /{path}", [])
+    api.answer("GET /info", {"Swarm": {"NodeID": "m1", "Cluster": {"SwarmdFeatures": ["jobs"]}}})
+    return Client(api.host, {})
+
+
+@pytest.fixture
+def deploy(api, client, run, tmp_path):
+    """Deploys a migration that ends as given, and a dependent; returns the result and the created services."""
+
+    def deploy(outcome, *flags, required=True):
+        needs = {"migrate": {"condition": "service_completed_successfully", "required": required}}
+        common = {"image": "a", "network_mode": "host"}
+        services = {"api": {**common, "depends_on": needs}, "migrate": common}
+        (tmp_path / "c.yaml").write_text(json.dumps({"services": services}))
+        member = {"Name": "shop_migrate", "ID": "shop_migrate", "Revision": 1, "Outcome": outcome}
+        state = release(Submitted=False, Services=[member])
+        api.answer("GET /swarmd/stacks/shop", {"Releases": [], "InUse": [], "KeptForRollback": []})
+        api.answer("POST /swarmd/stacks/shop/deploy", STARTED)
+        api.answer(READ, STARTED, state)
+        api.answer("POST /swarmd/releases/r1/submit", release())
+        api.answer("POST /swarmd/releases/r1/fail", release("failed", reason="exit code 3"))
+        api.answer("POST /services/create", {"SwarmdRevision": 1})
+        api.answer("GET /services", [], [], [], [service("shop_migrate", "migration", outcome)])
+        api.answer("GET /tasks", [task_of("shop_migrate", "failed")] * (outcome == "failed"))
+        api.answer("GET /tasks/t1/logs", frame(b"no such table\n"))
+        file = str(tmp_path / "c.yaml")
+        result = run("stack", "deploy", "--resolve-image", "never", "-c", file, *flags, "shop")
+        created = [one.json["Name"] for one in api.requests if one.path == "/services/create"]
+        return result, created
+
+    return deploy
+
+
+@pytest.mark.parametrize("flags", [(), ("--detach",)])
+def test_a_failed_migration_fails_the_deploy_with_its_log(api, deploy, flags):
+    api.answer("POST /swarmd/dependencies", {NEEDS: "waiting"})
+    (code, _, err), created = deploy("failed", *flags)
+    assert (code, created) == (1, ["shop_migrate"])
+    assert err.splitlines() == [
+        "Error: service shop_migrate: exit code 3",
+        "  | no such table",
+        "service shop_api: not deployed, because another service failed",
+    ]
+
+
+def test_the_manager_decides_when_a_dependent_is_submitted(api, deploy):
+    api.answer("POST /swarmd/dependencies", {NEEDS: "waiting"}, {NEEDS: ""})
+    (code, out, _), created = deploy("succeeded", "--detach")
+    assert (code, created) == (0, ["shop_migrate", "shop_api"])
+    assert "shop_migrate: 1 of 1 tasks completed" in out
+    assert [one.json for one in api.requests if "dependencies" in one.path] == [{NEEDS: NEEDS}] * 2
+
+
+def test_an_optional_dependency_that_fails_holds_nothing_back(deploy):
+    (code, _, err), created = deploy("failed", "--wait-timeout", "300ms", required=False)
+    assert (code, created, "not deployed" in err) == (1, ["shop_migrate", "shop_api"], False)
+
+
+# ----------------------------------------------------------------------------------------- compose up
+
+STATES = {
+    "crashed": ("", [("failed", "shutdown")], 1, True),
+    "stopped": ("", [("complete", "shutdown")], 1, True),
+    "running": ("", [("failed", "shutdown"), ("running", "running")], 0, False),
+    "about to restart": ("", [("failed", "shutdown"), ("ready", "ready")], 0, False),
+    "a completed migration": ("migration", [("complete", "shutdown")], 0, True),
+    "a scheduled job": ("scheduled", [], 0, False),
+}
+
+
+@pytest.mark.parametrize("case", STATES)
+def test_compose_up_restarts_what_has_exited_and_ends_when_all_have(api, client, folder, case):
+    kind, states, force_update, has_exited = STATES[case]
+    api.answer("GET /services", [service("shop_web", kind)])
+    api.answer("GET /tasks", [task_of("shop_web", *state) for state in states])
+    project = folder.load("services: {web: {image: a, network_mode: host}}")
+    _, plan = Planner(client, project, Options(resolve="never", all_here=True)).plan()
+    assert [step.force_update for step in plan.steps] == [force_update]
+    assert have_exited(client, ["shop_web"]) == has_exited
+
+
+def test_following_ends_with_the_lines_that_the_stream_has_not_delivered(api, client, capsys):
+    lines = [frame(b"2026-01-01T00:00:0%dZ a=b %d\n" % (n // 2, n)) for n in range(4)]
+    has_ended = threading.Event()
+
+    def stalled():
+        yield lines[0]
+        has_ended.wait(10)
+
+    api.answer("GET /services/s/logs", Answer(chunks=stalled()), b"".join(lines))
+    api.answer("GET /services", [service("s", "job", "pending")], [service("s", "job")])
+    show_logs(client, {"seed": "s"}, Asked(follow=True, prefix=False))
+    has_ended.set()
+    assert capsys.readouterr().out.split() == ["0", "1", "2", "3"]
+
+
+def test_ctrl_c_removes_a_job_although_it_has_an_anonymous_volume(api, client):
+    volumes = [{"Labels": {"com.docker.swarm.service.name": name}} for name in ("db", "job")]
+    api.answer("GET /volumes", {"Volumes": volumes})
+    api.answer("GET /services", [service("db"), service("job", "scheduled")])
+    api.answer("POST /services/db/update", {})
+    api.answer("DELETE /services/job", {})
+    stop_stack(client, "shop", Screen())
+    writes = [f"{one.method} {one.path}" for one in api.requests if one.method != "GET"]
+    assert writes == ["POST /services/db/update", "DELETE /services/job"]
