@@ -393,9 +393,13 @@ def test_compose_up_ends_with_its_services_and_starts_stopped_ones_again(
     assert host.ctl(*file, "up").stdout.count("| seeded") == 1
     up = (*file, "--profile", "web", "up", "-d")
     host.ctl(*up)
-    for command in ("stop", "kill"):
+    for fault in ("stop", "kill", "reboot"):
         (task,) = host.running("shop_web")
-        host.ctl(command, task["Status"]["ContainerStatus"]["ContainerID"])
+        if fault == "reboot":
+            host.power_cut()
+            host.start()
+        else:
+            host.ctl(fault, task["Status"]["ContainerStatus"]["ContainerID"])
         wait_for("the task to end", lambda: not host.running("shop_web"))
         assert "Restarting service shop_web" in host.ctl(*up).stdout
     (task,) = host.running("shop_web")

@@ -17,6 +17,7 @@ from cli.swarmctl.compose.stack import IMAGE_LABEL, NAMESPACE_LABEL, Json, Paylo
 from cli.swarmctl.failover import UNAVAILABLE
 from cli.swarmctl.flags.filters import query
 from cli.swarmctl.flags.service_files import with_ids
+from cli.swarmctl.output.job_text import last_run
 from cli.swarmctl.service_images import RegistryError, RegistryFacts, registry_facts
 from common.depends_on import Dependency, label_value
 from common.errors import NotFoundError
@@ -223,7 +224,7 @@ class Cluster:
         """Does one step of a plan. It can be repeated after a lost response."""
         may_be_done = (step.noun, step.name) in self._in_doubt
         try:
-            return self._apply(step, retries=may_be_done or self._is_in_release)
+            return self._apply(step, may_be_done=may_be_done)
         except (ApiError, CannotConnectError) as error:
             if not isinstance(error, ApiError) or error.status == UNAVAILABLE:
                 self._in_doubt.add((step.noun, step.name))
@@ -236,14 +237,14 @@ class Cluster:
                 return Applied()
             raise
 
-    def _apply(self, step: Step, *, retries: bool) -> Applied:
+    def _apply(self, step: Step, *, may_be_done: bool) -> Applied:
         if step.action is Action.REMOVE:
             self._writer.delete(f"/{step.noun}s/{id_of(step.found)}")
             return Applied()
         if step.noun != "service":
             self._writer.post(f"/{step.noun}s/create", step.spec)
             return Applied()
-        for _ in range(WRITE_ATTEMPTS_MAX - 1 if retries else 0):
+        for _ in range(WRITE_ATTEMPTS_MAX - 1 if may_be_done or self._is_in_release else 0):
             try:
                 return self._apply_service(step)
             except ApiError as error:
@@ -255,6 +256,8 @@ class Cluster:
                 if found is None:
                     raise
                 again = service_step(step.spec, found, self._networks)
+                if may_be_done and again.action is Action.KEEP and _has_new_run(step.found, found):
+                    return Applied((), found["SwarmdRollout"]["Revision"], last_run(found)["Run"])
                 step = replace(again, force_update=step.force_update)
         return self._apply_service(step)
 
@@ -321,6 +324,12 @@ class Cluster:
     def _named(self, nouns: str, names: Sequence[str]) -> list[dict[str, Any]]:
         found: list[dict[str, Any]] = self._client.get(f"/{nouns}", **query((), names=names))
         return found
+
+
+def _has_new_run(before: Json, after: Json) -> bool:
+    """Whether a deploy has started a run, so that sending the job again would run it twice."""
+    run = last_run(after)
+    return run.get("Cause") == "deploy" and run["Run"] != last_run(before).get("Run")
 
 
 def _image_of(spec: Json) -> str:

@@ -10,7 +10,7 @@ import click
 from cli.swarmctl.client import ApiError, Client
 from cli.swarmctl.compose import shared_volumes
 from cli.swarmctl.compose.cluster import Applied, Cluster
-from cli.swarmctl.compose.plan import Action, Plan, Step, id_of, job_kind, last_run
+from cli.swarmctl.compose.plan import Action, Plan, Step, id_of
 from cli.swarmctl.compose.release import Release, stack_record
 from cli.swarmctl.compose.screen import Screen
 from cli.swarmctl.compose.stack import Stack
@@ -18,6 +18,7 @@ from cli.swarmctl.compose.watch import Seen, log_of, look_at, revisions_of
 from cli.swarmctl.failover import Failover
 from cli.swarmctl.output.convergence import Verdict, runs
 from cli.swarmctl.output.failure_report import failure_reason
+from cli.swarmctl.output.job_text import job_kind, last_run
 from cli.swarmctl.output.progress import POLL_SECONDS, VERIFY_SECONDS, Patience, able_nodes
 from cli.swarmctl.volume_copies import volume_copies
 from common.depends_on import Condition, Dependency
@@ -262,7 +263,7 @@ class Deployment:
             ):
                 progress.ended[name] = _CANARIES
         if reason and member:
-            progress.fail(name, reason, log_of(self.client, member["ID"], member["Revision"]))
+            progress.fail(name, reason, log_of(self.client, member["ID"], member["Revision"], seen))
 
     def _why_failed(self, name: str, seen: Seen, outcome: Verdict, progress: _Progress) -> str:
         if outcome is Verdict.FAILED:
@@ -322,7 +323,8 @@ class Deployment:
                 why = f"waits for {', '.join(waiting[name])}"
             elif name in seen:
                 why = seen[name].look.why_waiting()
-                log = log_of(self.client, seen[name].service["ID"], self.changed.get(name, 0))
+                revision = self.changed.get(name, 0)
+                log = log_of(self.client, seen[name].service["ID"], revision, seen[name])
             progress.fail(name, f"not converged after {self.wait_seconds:g} seconds: {why}", log)
 
     def _has_ended(self, progress: _Progress) -> bool:

@@ -4,9 +4,9 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Final
 
-from cli.swarmctl.compose.plan import job_kind, last_run
 from cli.swarmctl.compose.stack import Json
 from cli.swarmctl.output.convergence import Look, Task, Verdict
+from cli.swarmctl.output.job_text import job_kind, last_run
 
 _VERDICTS: Final = {"succeeded": Verdict.CONVERGED, "failed": Verdict.FAILED}
 

@@ -12,6 +12,7 @@ from cli.swarmctl.client import ApiError, CannotConnectError, Client, LostConnec
 from cli.swarmctl.compose.watch import have_exited
 from cli.swarmctl.failover import Failover
 from cli.swarmctl.output.log_stream import StreamError, frames, split_details
+from cli.swarmctl.output.tasks import SlotNames
 from common.stopwatch import Stopwatch
 
 LINES_MAX: Final = 4096
@@ -138,7 +139,8 @@ def _lines(client: Client, name: str, service_id: str, asked: Asked) -> Iterator
 
 def _slot(client: Client, task: str) -> str:
     try:
-        slot = client.get(f"/tasks/{task}").get("Slot")
+        found = client.get(f"/tasks/{task}")
+        slot = SlotNames(client).of(found)
     except ApiError:
         return ""  # gone meanwhile
-    return f".{slot}" if slot else ""
+    return "" if slot == found.get("NodeID", "") else f".{slot}"

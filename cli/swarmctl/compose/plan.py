@@ -7,6 +7,7 @@ from typing import Any, Final
 
 from cli.swarmctl.compose.faults import Fault, Place
 from cli.swarmctl.compose.stack import NAMESPACE_LABEL, Json, Payload, Stack
+from cli.swarmctl.output.job_text import job_kind
 from common.engine_json import parse, render
 from common.model.service import ServiceSpec
 
@@ -225,16 +226,6 @@ def service_step(spec: Json, found: Json | None, networks: Mapping[str, str]) ->
 def _restarted(step: Step) -> Step:
     before = step.found.get("Spec", {}).get("TaskTemplate", {}).get("ForceUpdate", 0)
     return replace(step, force_update=before + 1)
-
-
-def job_kind(service: Json) -> str:
-    """Whether the managers run a service as a "job", "scheduled" or a "migration"; "" for all others."""
-    return str((service.get("SwarmdJob") or {}).get("Kind", ""))
-
-
-def last_run(service: Json) -> Json:
-    """The latest run of a job or a migration; empty if there is none."""
-    return dict((service.get("SwarmdJob") or {}).get("LastRun") or {})
 
 
 def comparable(spec: Json, networks: Mapping[str, str]) -> Json:

@@ -9,10 +9,10 @@ import click
 from cli.swarmctl.client import ApiError, Client
 from cli.swarmctl.compose.cluster import in_stack
 from cli.swarmctl.compose.labels import SERVICE_NAME
-from cli.swarmctl.compose.plan import job_kind
 from cli.swarmctl.compose.screen import Screen
 from cli.swarmctl.compose.shared_volumes import constraints
 from cli.swarmctl.compose.stack import Json
+from cli.swarmctl.output.job_text import job_kind
 from cli.swarmctl.output.progress import POLL_SECONDS
 from common.stopwatch import Stopwatch
 

@@ -8,7 +8,6 @@ from cli.swarmctl.client import Client
 from cli.swarmctl.compose.cluster import in_stack
 from cli.swarmctl.compose.jobs import judge_job, tasks_of_deploy
 from cli.swarmctl.compose.labels import NAMESPACE
-from cli.swarmctl.compose.plan import job_kind, last_run
 from cli.swarmctl.compose.release import Release
 from cli.swarmctl.compose.screen import Screen
 from cli.swarmctl.compose.stack import Json
@@ -22,8 +21,9 @@ from cli.swarmctl.output.convergence import (
     superseded_failures,
     without_past_update,
 )
-from cli.swarmctl.output.failure_report import last_log_lines
+from cli.swarmctl.output.failure_report import last_log_lines, run_log_lines
 from cli.swarmctl.output.formatting import seconds_of
+from cli.swarmctl.output.job_text import job_kind, last_run
 from cli.swarmctl.output.progress import POLL_SECONDS
 from common.stopwatch import Stopwatch
 
@@ -147,9 +147,13 @@ def revisions_of(release: Release) -> dict[str, int]:
     return {one["Name"]: one["Revision"] for one in release.state["Services"]}
 
 
-def log_of(client: Client, service_id: str, revision: int) -> list[str]:
-    """The last log lines of a revision that has failed, indented for a message."""
-    return [f"  | {line}" for line in last_log_lines(client, service_id, revision)]
+def log_of(client: Client, service_id: str, revision: int, seen: Seen | None = None) -> list[str]:
+    """The last log lines of a revision that has failed, or of its latest run, indented for a message."""
+    if seen is not None and (run := last_run(seen.service)).get("Revision") == revision:
+        lines = run_log_lines(client, seen.service, run["Run"], run.get("TaskID", ""))
+    else:
+        lines = last_log_lines(client, service_id, revision)
+    return [f"  | {line}" for line in lines]
 
 
 def follow_rollback(

@@ -5,16 +5,18 @@ import threading
 
 import pytest
 
-from cli.swarmctl.client import Client
+from cli.swarmctl.client import ApiError, Client
+from cli.swarmctl.compose.cluster import Applied, Cluster
 from cli.swarmctl.compose.faults import FaultyFileError
 from cli.swarmctl.compose.logs import Asked, show_logs
+from cli.swarmctl.compose.plan import service_step
 from cli.swarmctl.compose.remove import stop_stack
 from cli.swarmctl.compose.run import Options, Planner
 from cli.swarmctl.compose.screen import Screen
 from cli.swarmctl.compose.service_spec import Placed
 from cli.swarmctl.compose.stack import stack_of
 from cli.swarmctl.compose.watch import have_exited
-from tests.cli.swarmctl.compose.test_release import READ, STARTED, release
+from tests.cli.swarmctl.compose.test_release import READ, STARTED, error, release
 from tests.cli.swarmctl.compose.test_stack import spec_of
 from tests.support.unix_api import Answer
 
@@ -63,7 +65,8 @@ NEEDS = "shop_migrate:completed"
 def service(name, kind="", outcome="succeeded", condition="none"):
     task = {"ContainerSpec": {"Image": "a"}, "RestartPolicy": {"Condition": condition}}
     spec = {"Name": name, "Mode": {"Replicated": {"Replicas": 1}}, "TaskTemplate": task}
-    job = {"SwarmdJob": {"Kind": kind, "LastRun": {"Run": 0, "Outcome": outcome}}} if kind else {}
+    run = {"Run": 0, "Revision": 1, "Cause": "deploy", "Outcome": outcome, "TaskID": "t1"}
+    job = {"SwarmdJob": {"Kind": kind, "LastRun": run}} if kind else {}
     rollout = {"Revision": 1, "Outcome": outcome, "Reason": "exit code 3" * (outcome == "failed")}
     return {"ID": name, "Version": {"Index": 1}, "Spec": spec, "SwarmdRollout": rollout, **job}
 
@@ -139,6 +142,19 @@ def test_the_manager_decides_when_a_dependent_is_submitted(api, deploy):
 def test_an_optional_dependency_that_fails_holds_nothing_back(deploy):
     (code, _, err), created = deploy("failed", "--wait-timeout", "300ms", required=False)
     assert (code, created, "not deployed" in err) == (1, ["shop_migrate", "shop_api"], False)
+
+
+def test_a_job_is_not_run_twice_after_a_lost_response(api, client, folder):
+    text = "services: {web: {image: a, network_mode: host, deploy: {mode: replicated-job}}}"
+    step = service_step(stack_of(folder.load(text), STACK).services["shop_web"], None, {})
+    created = service("shop_web", "job", "pending") | {"Spec": step.spec}
+    api.answer("GET /services", [created])
+    api.answer("POST /services/create", error(503, "no leader"), error(409, "already exists"))
+    cluster = Cluster(client)
+    with pytest.raises(ApiError):
+        cluster.apply(step)
+    assert cluster.apply(step) == Applied((), revision=1, run=0)
+    assert {one.path for one in api.requests if one.method == "POST"} == {"/services/create"}
 
 
 # ----------------------------------------------------------------------------------------- compose up
