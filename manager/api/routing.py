@@ -17,6 +17,7 @@ from manager.api.manager_access import takes_stale
 from manager.api.network_verify import NetworkVerify
 from manager.api.networks import Networks
 from manager.api.nodes import Nodes
+from manager.api.one_off import OneOffs
 from manager.api.problems import Problems
 from manager.api.rollouts import Rollouts
 from manager.api.secrets_and_configs import CONFIGS, SECRETS, SecretsAndConfigs
@@ -41,6 +42,7 @@ def routes(
     snapshots = Snapshots(node, clock)
     services = Services(node, engine, clock, rng)
     rollouts = Rollouts(node, clock)
+    one_offs = OneOffs(node, engine, clock, rng)
     jobs = Jobs(node, clock)
     stacks = Stacks(node, clock, rng)
     volumes = Volumes(node, clock, rng)
@@ -99,6 +101,9 @@ def routes(
                 web.get("/swarmd/services/{id}/revisions", rollouts.revisions),
                 web.post("/swarmd/services/{id}/rebalance", rollouts.rebalance),
                 web.post(f"/swarmd/services/{{id}}/{{action:{'|'.join(ACTIONS)}}}", rollouts.act),
+                # one-off commands
+                web.post("/swarmd/services/{id}/run", one_offs.create),
+                web.post("/swarmd/services/{id}/run/{action:start|renew}", one_offs.act),
                 # jobs
                 web.get("/swarmd/services/{id}/runs", jobs.runs),
                 web.post("/swarmd/services/{id}/trigger", jobs.trigger),
