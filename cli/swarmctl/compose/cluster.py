@@ -17,7 +17,9 @@ from cli.swarmctl.compose.stack import IMAGE_LABEL, NAMESPACE_LABEL, Json, Paylo
 from cli.swarmctl.failover import UNAVAILABLE
 from cli.swarmctl.flags.filters import query
 from cli.swarmctl.flags.service_files import with_ids
+from cli.swarmctl.output.job_text import last_run
 from cli.swarmctl.service_images import RegistryError, RegistryFacts, registry_facts
+from common.depends_on import Dependency, label_value
 from common.errors import NotFoundError
 from common.image_reference import parse_reference
 from common.service_labels import PULL, PullPolicy
@@ -42,6 +44,8 @@ class Applied(NamedTuple):
     warnings: Sequence[str] = ()
     revision: int = 0
     """Of a service; 0 if the manager keeps none."""
+    run: int | None = None
+    """The pending run of a job or a migration that the deploy waits for."""
 
 
 class Cluster:
@@ -220,7 +224,7 @@ class Cluster:
         """Does one step of a plan. It can be repeated after a lost response."""
         may_be_done = (step.noun, step.name) in self._in_doubt
         try:
-            return self._apply(step, retries=may_be_done or self._is_in_release)
+            return self._apply(step, may_be_done=may_be_done)
         except (ApiError, CannotConnectError) as error:
             if not isinstance(error, ApiError) or error.status == UNAVAILABLE:
                 self._in_doubt.add((step.noun, step.name))
@@ -233,14 +237,14 @@ class Cluster:
                 return Applied()
             raise
 
-    def _apply(self, step: Step, *, retries: bool) -> Applied:
+    def _apply(self, step: Step, *, may_be_done: bool) -> Applied:
         if step.action is Action.REMOVE:
             self._writer.delete(f"/{step.noun}s/{id_of(step.found)}")
             return Applied()
         if step.noun != "service":
             self._writer.post(f"/{step.noun}s/create", step.spec)
             return Applied()
-        for _ in range(WRITE_ATTEMPTS_MAX - 1 if retries else 0):
+        for _ in range(WRITE_ATTEMPTS_MAX - 1 if may_be_done or self._is_in_release else 0):
             try:
                 return self._apply_service(step)
             except ApiError as error:
@@ -251,7 +255,10 @@ class Cluster:
                 found = next((one for one in own if one["Spec"]["Name"] == step.name), None)
                 if found is None:
                     raise
-                step = service_step(step.spec, found, self._networks)
+                again = service_step(step.spec, found, self._networks)
+                if may_be_done and again.action is Action.KEEP and _has_new_run(step.found, found):
+                    return Applied((), found["SwarmdRollout"]["Revision"], last_run(found)["Run"])
+                step = replace(again, force_update=step.force_update)
         return self._apply_service(step)
 
     def apply_constraints(self, step: Step) -> Step:
@@ -272,6 +279,21 @@ class Cluster:
                 return []
             return [f"cannot check the volumes of service {service}: {error}"]
 
+    def unmet(self, dependencies: Iterable[Dependency]) -> set[Dependency] | None:
+        """Those that the managers do not consider met; None from a manager of release 0.1.0, which cannot say."""
+        # The managers themselves hold back an update that follows another one (``restart``).
+        asked = {one: label_value([replace(one, restart=False)]) for one in dependencies}
+        if not asked:
+            return set()
+        try:
+            body = {value: value for value in asked.values()}
+            reasons = self._client.post("/swarmd/dependencies", body)
+        except ApiError as error:
+            if error.status == HTTPStatus.NOT_FOUND:
+                return None
+            raise
+        return {one for one, value in asked.items() if reasons[value]}
+
     def _apply_service(self, step: Step) -> Applied:
         spec = step.found.get("Spec", {})  # in another order, its lists would be a new revision
         if step.action is not Action.KEEP:
@@ -281,7 +303,7 @@ class Cluster:
             answer = client.post("/services/create", spec)
         else:
             before = step.found["Spec"].get("TaskTemplate", {}).get("ForceUpdate", 0)
-            spec["TaskTemplate"]["ForceUpdate"] = before
+            spec["TaskTemplate"]["ForceUpdate"] = max(before, step.force_update)
             asked = {"version": str(step.found["Version"]["Index"])}
             asked |= {} if self._sends_credentials else {"registryAuthFrom": "spec"}
             asked |= {"redeploy": "1"} if self._is_in_release else {}
@@ -292,7 +314,7 @@ class Cluster:
                 None, (self._without_repetition(step, one) for one in answer.get("Warnings") or ())
             )
         ]
-        return Applied(warnings, answer.get("SwarmdRevision", 0))
+        return Applied(warnings, answer.get("SwarmdRevision", 0), answer.get("SwarmdRun"))
 
     def _without_repetition(self, step: Step, warning: str) -> str:
         """A manager's warning without its first line, if the client's own lookup has printed that."""
@@ -302,6 +324,12 @@ class Cluster:
     def _named(self, nouns: str, names: Sequence[str]) -> list[dict[str, Any]]:
         found: list[dict[str, Any]] = self._client.get(f"/{nouns}", **query((), names=names))
         return found
+
+
+def _has_new_run(before: Json, after: Json) -> bool:
+    """Whether a deploy has started a run, so that sending the job again would run it twice."""
+    run = last_run(after)
+    return run.get("Cause") == "deploy" and run["Run"] != last_run(before).get("Run")
 
 
 def _image_of(spec: Json) -> str:
