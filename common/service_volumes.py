@@ -15,7 +15,7 @@ from common.volume_labels import is_pinned
 
 _ANY_SLOT: Final = "#"
 """Stands for the slot in the name of a volume; no real name contains it."""
-_PER_NODE_OR_TASK: Final = re.compile(r"\{\{\s*\.(Node\.|Task\.(ID|Name))")
+_PER_NODE_OR_TASK: Final = re.compile(r"\{\{-?\s*\.(Node\.|Task\.(ID|Name))")
 _NAME: Final = re.compile(r"[a-zA-Z0-9][a-zA-Z0-9_.-]{1,254}")
 _NO_OPTIONS: Final = VolumeOptions()
 _LOCAL: Final = Driver()

@@ -16,6 +16,7 @@ from integration.host import Host, wait_for
 
 SECRET, ROTATED = "tr0ub4dor-" * 9, "c0rrect-h0rse-" * 9
 CONFIG = "name={{.Service.Name}} slot={{.Task.Slot}}\n"
+DSN = '{{env "ROLE"}}:{{secret "token" -}}\n @db {{config "/etc/app/conf.ini"}}'
 
 
 @pytest.fixture(scope="module")
@@ -23,6 +24,7 @@ def host() -> Iterator[Host]:
     made = make_swarm()
     made.ctl("secret", "create", "key", "-", text=SECRET)
     made.ctl("config", "create", "--template-driver", "golang", "conf", "-", text=CONFIG)
+    made.ctl("config", "create", "--template-driver", "golang", "dsn", "-", text=DSN)
     yield made
     made.remove()
 
@@ -62,6 +64,7 @@ def test_containers_get_their_files_and_nobody_else_sees_them(host: Host) -> Non
     create(
         host, "web", "--secret", "source=key,target=token,uid=123,gid=456,mode=0400",
         "--secret", "key", "--config", "source=conf,target=/etc/app/conf.ini", "--read-only",
+        "--config", "source=dsn,target=/etc/app/dsn", "--env", "ROLE=app{{.Task.Slot}}",
     )  # fmt: skip
     (task,) = host.running("web")
     token, plain = inner(task, "/run/secrets/token"), inner(task, "/run/secrets/key")
@@ -70,15 +73,18 @@ def test_containers_get_their_files_and_nobody_else_sees_them(host: Host) -> Non
     assert (found.st_uid, found.st_gid, stat.S_IMODE(found.st_mode)) == (123, 456, 0o400)
     assert stat.S_IMODE(plain.stat().st_mode) == 0o444
     assert inner(task, "/etc/app/conf.ini").read_text() == "name=web slot=1\n"
+    assert inner(task, "/etc/app/dsn").read_text() == f"app1:{SECRET}@db {CONFIG}"
     pid = task["Status"]["ContainerStatus"]["PID"]
-    for line in Path(f"/proc/{pid}/mountinfo").read_text().splitlines():
-        if "/run/secrets/" in line:
-            assert {"ro", "nosuid", "nodev", "noexec"} <= set(line.split()[5].split(","))
-            assert " - tmpfs " in line
+    mounts = Path(f"/proc/{pid}/mountinfo").read_text().splitlines()
+    for path in ("/run/secrets/token", "/run/secrets/key", "/etc/app/dsn"):
+        (line,) = (line for line in mounts if line.split()[4] == path)
+        assert {"ro", "nosuid", "nodev", "noexec"} <= set(line.split()[5].split(","))
+        assert " - tmpfs " in line
     with pytest.raises(OSError, match="Read-only"):
         plain.write_text("x")
     inspected = host.ctl("secret", "inspect", "key").stdout + host.ctl("secret", "ls").stdout
     inspected += host.ctl("service", "inspect", "web").stdout
+    inspected += host.ctl("config", "inspect", "--pretty", "dsn").stdout
     inspected += str(host.api("GET", "/containers/json?all=1"))
     assert SECRET not in inspected
     assert places_with(host, SECRET[:20]) == []
@@ -106,7 +112,7 @@ def test_a_rotation_replaces_one_secret_by_another(host: Host) -> None:
     host.ctl("secret", "create", "key2", "-", text=ROTATED)
     host.ctl(
         "service", "update", "--detach", "--secret-rm", "key",
-        "--secret-add", "source=key2,target=key", "web",
+        "--secret-add", "source=key2,target=key", "--config-rm", "dsn", "web",
     )  # fmt: skip
     wait_for(
         "the new task",
@@ -169,5 +175,5 @@ def test_the_last_service_takes_them_along(host: Host) -> None:
     host.ctl("service", "rm", "web")
     wait_for("its containers to go", lambda: not host.api("GET", "/containers/json?all=1"))
     host.ctl("secret", "rm", "key", "key2")
-    host.ctl("config", "rm", "conf")
+    host.ctl("config", "rm", "conf", "dsn")
     assert host.ctl("secret", "ls", "-q").stdout == host.ctl("config", "ls", "-q").stdout == ""

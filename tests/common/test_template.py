@@ -1,3 +1,4 @@
+import time
 from dataclasses import replace
 
 import pytest
@@ -6,7 +7,14 @@ from hypothesis import strategies as st
 
 from common.errors import InvalidInputError
 from common.model.container_spec import ContainerSpec, Driver, Mount, VolumeOptions
-from common.template import EXPANDED_CHARS_MAX, Facts, expand, expand_spec
+from common.template import (
+    EXPANDED_CHARS_MAX,
+    PLACEHOLDERS_MAX,
+    Facts,
+    check_file,
+    expand,
+    expand_spec,
+)
 
 FACTS = Facts(
     service_id="s1",
@@ -33,6 +41,14 @@ CASES = {
     '{{index .Service.Labels "com.example/tier"}}': "dotted",
     "{not} a {placeholder}": "{not} a {placeholder}",
     "a}}b": "a}}b",
+    "{{index  .Service.Labels `tier`}}": "front",
+    "a \n\t{{- .Task.Slot -}} \r\n b": "a1b",
+    "a {{-\n.Task.Slot}} b {{.Task.Slot\n-}} c": "a1 b 1c",
+    '{{" a " -}} {{- " b "}}': " a  b ",
+    "a\u00a0{{- .Task.Slot}}": "a\u00a01",
+    'a {{/* }} " */}} b {{- /* c\nd */ -}} e': "a  be",
+    '{{"{{"}} .Name {{`}}`}}': "{{ .Name }}",
+    r'{{"a\"\\\n -}}"}}': 'a"\\\n -}}',
 }
 
 
@@ -52,6 +68,14 @@ def test_what_docker_expands(text: str) -> None:
         "{{}}",
         "{{env `HOME`}}",
         "{{.Node.Hostname | printf}}",
+        "{{if .Task.Slot}}",
+        "{{$name := .Task.Slot}}",
+        "{{-.Task.Slot}}",
+        "{{.Task.Slot-}}",
+        '{{"a}}',
+        '{{secret "key"}}',
+        "{{/* a}}",
+        "{{index .Service.Labels .Task.Slot}}",
     ],
 )
 def test_anything_else_is_an_error_that_names_it(text: str) -> None:
@@ -64,6 +88,21 @@ def test_what_comes_of_it_is_bounded() -> None:
     long = replace(FACTS, service_labels={"x": "x" * 1000})
     with pytest.raises(InvalidInputError, match="more than"):
         expand("{{.Service.Labels.x}}" * (EXPANDED_CHARS_MAX // 1000 + 1), long)
+
+
+def test_the_number_of_placeholders_is_bounded() -> None:
+    assert expand('{{""}}' * PLACEHOLDERS_MAX, FACTS) == ""
+    with pytest.raises(InvalidInputError, match="more than 10000 placeholders"):
+        expand('{{""}}' * (PLACEHOLDERS_MAX + 1), FACTS)
+
+
+@pytest.mark.parametrize("unit", [b"{{", b" ", b'"', b'"\\', b"`", b"/*", b"/**/", b" -", b"a "])
+@pytest.mark.parametrize("end", [b"", b"x}}"])
+def test_a_large_malformed_template_is_refused_quickly(unit: bytes, end: bytes) -> None:
+    started = time.process_time()
+    with pytest.raises(InvalidInputError):
+        check_file(b"{{" + unit * (1_000_000 // len(unit)) + end, is_secret=False)
+    assert time.process_time() - started < 1
 
 
 def test_a_value_is_not_expanded_again() -> None:

@@ -1,7 +1,11 @@
-"""Pure: the files of a task's container, made from the secrets and configs that a manager sent."""
+"""Pure: the files of a task's container, made from the secrets and configs that a manager sent.
 
-from collections.abc import Iterator, Mapping
+Every file goes to the container's tmpfs and nowhere else, so a config that includes a secret needs no special handling.
+"""
+
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
+from typing import Literal, NamedTuple
 
 from common.errors import InvalidInputError
 from common.file_targets import FileTargetError, target_path
@@ -13,14 +17,22 @@ from common.model.container_spec import (
     SecretReference,
 )
 from common.model.secret import Secret
-from common.template import Facts, expand
+from common.template import Facts, Functions, as_text, expand, expand_file
 from worker.containers.record import ContainerFile
 
 PERMISSIONS = 0o777
 """Only these bits of a mode count: no setuid or setgid files."""
-TEMPLATE_CHARS_MAX = 2 * 1024 * 1024
-"""Characters that the data of a template may expand to."""
-Payload = Secret | Config
+EXPANDED_BYTES_MAX = 5 * 1024 * 1024
+"""Bytes of all files of one container after templates are expanded: the most that the runtime accepts."""
+
+
+class _Source(NamedTuple):
+    """A secret or config of one container."""
+
+    kind: Literal["secret", "config"]
+    name: str
+    target: FileTarget
+    payload: Secret | Config
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -45,16 +57,27 @@ class SecretsAndConfigs:
         missing = list(self._missing(spec))
         if missing:
             raise InvalidInputError(f"{missing[0]} not found")
-        return (
-            *(
-                _file("secret", item.secret_name, item.file, self.secrets[item.secret_id], facts)
-                for item in spec.secrets
-            ),
-            *(
-                _file("config", item.config_name, item.file, self.configs[item.config_id], facts)
-                for item in spec.configs
-            ),
-        )
+        sources = list(self._sources(spec))
+        has_templates = any(source.payload.spec.templating for source in sources)
+        functions = _functions(spec, sources, facts) if has_templates else {}
+        files, bytes_left = [], EXPANDED_BYTES_MAX
+        for source in sources:
+            try:
+                data = _data(source, facts, functions, bytes_left)
+                files.append(_file(source.kind, source.target, data))
+            except InvalidInputError as error:
+                message = f"{source.kind} {source.name}: {error.message}"
+                raise InvalidInputError(message, hint=error.hint) from None
+            bytes_left -= len(data)
+        return tuple(files)
+
+    def _sources(self, spec: ContainerSpec) -> Iterator[_Source]:
+        for secret in spec.secrets:
+            target = secret.file or FileTarget(name=secret.secret_name)
+            yield _Source("secret", secret.secret_name, target, self.secrets[secret.secret_id])
+        for config in spec.configs:
+            target = config.file or FileTarget(name=config.config_name)
+            yield _Source("config", config.config_name, target, self.configs[config.config_id])
 
     def _missing(self, spec: ContainerSpec) -> Iterator[str]:
         references: list[SecretReference | ConfigReference] = [*spec.secrets, *spec.configs]
@@ -68,40 +91,57 @@ class SecretsAndConfigs:
                         yield f"config {name}"
 
 
-def _file(
-    kind: str, name: str, target: FileTarget | None, payload: Payload, facts: Facts
-) -> ContainerFile:
-    wanted = target or FileTarget(name=name)
+def _file(kind: str, target: FileTarget, data: bytes) -> ContainerFile:
     try:
-        path = target_path(kind, wanted.name)
-        uid, gid = int(wanted.uid or "0"), int(wanted.gid or "0")
+        path = target_path(kind, target.name)
+        uid, gid = int(target.uid or "0"), int(target.gid or "0")
     except (FileTargetError, ValueError) as error:
-        raise InvalidInputError(f"{kind} {name}: {error}") from None
-    return ContainerFile(
-        path=path,
-        data=_content(kind, name, payload, facts),
-        uid=uid,
-        gid=gid,
-        mode=wanted.mode & PERMISSIONS,
-    )
+        raise InvalidInputError(str(error)) from None
+    return ContainerFile(path=path, data=data, uid=uid, gid=gid, mode=target.mode & PERMISSIONS)
 
 
-def _content(kind: str, name: str, payload: Payload, facts: Facts) -> bytes:
-    """The data with its template placeholders expanded. Error messages never contain the data of a secret."""
-    if payload.spec.templating is None:
-        return payload.spec.data
-    if payload.spec.templating.name != "golang":
-        driver = payload.spec.templating.name
-        raise InvalidInputError(f"{kind} {name}: unknown template driver {driver}")
+def _functions(spec: ContainerSpec, sources: Sequence[_Source], facts: Facts) -> Functions:
+    """SwarmKit's template functions. They see only this container's variables, secrets and configs."""
+    env: dict[str, str] = {}
+    for name, equals, value in (entry.partition("=") for entry in spec.env):
+        if equals:
+            env.setdefault(name, expand(value, facts))
+    stored = {
+        (source.kind, _path(source.kind, source.target.name)): source.payload.spec.data
+        for source in sources
+    }
+
+    def read(kind: Literal["secret", "config"], target: str) -> str | None:
+        path = _path(kind, target)
+        return as_text(stored[kind, path]) if path and (kind, path) in stored else None
+
+    return {
+        "env": lambda name: env.get(name, ""),
+        "secret": lambda target: read("secret", target),
+        "config": lambda target: read("config", target),
+    }
+
+
+def _path(kind: str, target: str) -> str | None:
+    """Targets are compared as paths, since clients send ``key`` or ``/run/secrets/key`` for the same file."""
     try:
-        text = payload.spec.data.decode()
-    except UnicodeDecodeError:
-        raise InvalidInputError(f"{kind} {name}: a template must be UTF-8 text") from None
-    try:
-        return expand(text, facts, chars_max=TEMPLATE_CHARS_MAX).encode()
-    except InvalidInputError as error:
-        if kind == "secret":  # its text may stand in the message
+        return target_path(kind, target)
+    except FileTargetError:
+        return None
+
+
+def _data(source: _Source, facts: Facts, functions: Functions, bytes_max: int) -> bytes:
+    """The data, expanded if it is a template. Error messages never contain the data of a secret."""
+    spec = source.payload.spec
+    if spec.templating is None:
+        return spec.data
+    if spec.templating.name != "golang":
+        raise InvalidInputError(f"unknown template driver {spec.templating.name}")
+    data = bytearray()
+    for part in expand_file(spec.data, facts, functions, is_secret=source.kind == "secret"):
+        data += part
+        if len(data) > bytes_max:
             raise InvalidInputError(
-                f"secret {name}: invalid template, or its result is too large"
-            ) from None
-        raise InvalidInputError(f"{kind} {name}: {error}") from None
+                f"the container's secrets and configs expand to more than {EXPANDED_BYTES_MAX} bytes"
+            )
+    return bytes(data)

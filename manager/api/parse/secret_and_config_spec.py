@@ -6,8 +6,8 @@ from typing import Any
 from common.engine_json import parse
 from common.errors import InvalidInputError, NotImplementedHereError
 from common.model.config import ConfigSpec
-from common.model.container_spec import Driver
 from common.model.secret import SecretSpec
+from common.template import check_file
 from manager.api.parse.annotations import check_labels
 from manager.api.parse.raw import body_object
 
@@ -49,7 +49,7 @@ def check_secret(spec: SecretSpec) -> None:
     if spec.driver is not None:
         raise NotImplementedHereError(f"secret driver {spec.driver.name}: not implemented")
     _check_data("secret", spec.data, SECRET_MAX_BYTES)
-    _check_templating(spec.templating)
+    _check_template(spec)
 
 
 def check_config(spec: ConfigSpec) -> None:
@@ -60,7 +60,7 @@ def check_config(spec: ConfigSpec) -> None:
     """
     _check_annotations(spec)
     _check_data("config", spec.data, CONFIG_MAX_BYTES)
-    _check_templating(spec.templating)
+    _check_template(spec)
 
 
 def _check_annotations(spec: SecretSpec | ConfigSpec) -> None:
@@ -79,7 +79,12 @@ def _check_data(noun: str, data: bytes, limit: int) -> None:
         raise InvalidInputError(f"{noun} data must be larger than 0 and less than {limit} bytes")
 
 
-def _check_templating(driver: Driver | None) -> None:
-    if driver is not None and driver.name not in TEMPLATE_DRIVERS:
+def _check_template(spec: SecretSpec | ConfigSpec) -> None:
+    """Refuses a template that no task could expand: its data cannot be changed later."""
+    driver = spec.templating
+    if driver is None:
+        return
+    if driver.name not in TEMPLATE_DRIVERS:
         known = ", ".join(sorted(TEMPLATE_DRIVERS))
         raise InvalidInputError(f"unknown template driver: {driver.name}", hint=f"known: {known}")
+    check_file(spec.data, is_secret=isinstance(spec, SecretSpec))

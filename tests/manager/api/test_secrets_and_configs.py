@@ -107,6 +107,11 @@ REFUSED: dict[str, tuple[dict[str, Any], int, str]] = {
         400,
         "unknown template driver: jinja (known: golang)",
     ),
+    "a template that no task could expand": (
+        body(data=b'{{secret "a"}}\n{{if .Task.Slot}}', Templating={"Name": "golang"}),
+        400,
+        "template line 2: unsupported placeholder",
+    ),
     "a label of ours that there is not": (
         body(Labels={"swarmd.x": ""}),
         400,
@@ -308,3 +313,12 @@ async def _update(swarm: ApiSwarm, spec: Any, **query: str) -> tuple[int, Any]:
     return await swarm.call(
         "POST", "/services/web/update", params={"version": version, **query}, json=spec
     )
+
+
+@pytest.mark.parametrize(("noun", "is_quoted"), [("secret", False), ("config", True)])
+async def test_only_the_invalid_template_of_a_config_is_quoted(
+    swarm: ApiSwarm, noun: str, is_quoted: bool
+) -> None:
+    status, answer = await send(swarm, noun, body(data=b"{{hush}}", Templating={"Name": "golang"}))
+    assert (status, "hush" in answer) == (400, is_quoted)
+    await created(swarm, noun, data=b"{{hush}}")  # without a driver it is not a template

@@ -1,5 +1,6 @@
 """The files of a container, out of the secrets and configs of its node."""
 
+import tracemalloc
 from dataclasses import replace
 
 import pytest
@@ -10,8 +11,9 @@ from common.model.container_spec import ContainerSpec, Driver, FileTarget, Secre
 from common.model.secret import Secret
 from common.template import Facts
 from tests.support.builders import config, secret, template_with
-from worker.agent.secrets_and_configs import TEMPLATE_CHARS_MAX, SecretsAndConfigs
+from worker.agent.secrets_and_configs import EXPANDED_BYTES_MAX, SecretsAndConfigs
 from worker.containers.record import ContainerFile
+from worker.runtime.start_order import FILES_BYTES_MAX
 
 KEY, CONF = secret("key"), config("conf")
 GOLANG = Driver(name="golang")
@@ -79,17 +81,29 @@ def test_placeholders_are_filled_in_where_it_is_asked_for() -> None:
 
 FAULTS: dict[str, tuple[Secret | Config, str]] = {
     "an unknown driver": (config(templating=Driver(name="jinja")), "unknown template driver jinja"),
-    "bytes that are no text": (
-        config(data=b"\xff{{", templating=GOLANG),
-        "config conf: a template must be UTF-8 text",
-    ),
     "an unknown placeholder of a config": (
         config(data=b"{{.Nope}}", templating=GOLANG),
-        "config conf: unknown placeholder",
+        "config conf: template line 1: unknown placeholder: '{{.Nope}}'",
     ),
     "an unknown placeholder of a secret": (
-        secret(data=b"hush{{hush}}", templating=GOLANG),
-        "secret key: invalid template",
+        secret(data=b"hush\n{{.hush}}", templating=GOLANG),
+        "secret key: template line 2: unknown placeholder",
+    ),
+    "an unclosed placeholder of a secret": (
+        secret(data=b"{{hush", templating=GOLANG),
+        "secret key: template line 1: unclosed placeholder",
+    ),
+    "an unknown function of a secret": (
+        secret(data=b'{{hush "hush"}}', templating=GOLANG),
+        "secret key: template line 1: unsupported placeholder",
+    ),
+    "an unknown escape of a secret": (
+        secret(data=rb'{{"\hush"}}', templating=GOLANG),
+        "secret key: template line 1: unsupported escape",
+    ),
+    "an unknown target of a secret": (
+        secret(data=b'{{config "hush"}}', templating=GOLANG),
+        "secret key: template line 1: config target not found",
     ),
 }
 
@@ -101,11 +115,82 @@ def test_a_template_that_is_none(item: Secret | Config, message: str) -> None:
     assert "hush" not in str(refused.value)
 
 
-def test_a_template_that_grows_too_large() -> None:
-    bomb = config(data=b"{{.Service.Name}}" * 10_000, templating=GOLANG)
-    long = replace(FACTS, service_name="x" * (TEMPLATE_CHARS_MAX // 10_000 + 1))
-    with pytest.raises(InvalidInputError, match="expands to more than"):
-        given(bomb).files_of(spec(bomb), long)
+def expanded(template: bytes) -> bytes:
+    """Expands a config of a container that has only some of the node's secrets and configs."""
+    main = config("main", data=template, templating=GOLANG)
+    binary = secret("binary", data=bytes(range(256)))
+    nested = secret("nested", data=b'{{config "main"}}', templating=GOLANG)
+    wanted = spec(binary, nested, CONF, main)
+    renamed = SecretReference(file=FileTarget(name="token"), secret_id="key", secret_name="key")
+    wanted = replace(
+        wanted,
+        secrets=(*wanted.secrets, renamed),
+        env=("BARE", "URL=a=b", "SLOT={{.Task.Slot}}", "TWICE=1", "TWICE=2", "web=by field"),
+    )
+    node = given(KEY, CONF, main, binary, nested, secret("foreign"), config("foreign"))
+    return node.files_of(wanted, FACTS)[-1].data
+
+
+FUNCTIONS = {
+    "a variable": (b'{{env "URL"}}', b"a=b"),
+    "a variable with its own placeholders expanded": (b'{{env "SLOT"}}', b"3"),
+    "the first of two variables": (b'{{env "TWICE"}}', b"1"),
+    "a variable that is not set is empty": (b'[{{env "PATH"}}{{env "BARE"}}]', b"[]"),
+    "a field as the argument": (b"{{env .Service.Name}}", b"by field"),
+    "a secret by its target": (b'x \n{{- secret "token" -}}\n y', b"xs3crety"),
+    "a secret by its path": (b'{{secret "/run/secrets/token"}}', b"s3cret"),
+    "a config by its target": (b"{{ config `conf` }}", b"a = 1"),
+    "binary data": (b'\xff\xc3{{secret "binary"}}\xa9', b"\xff\xc3" + bytes(range(256)) + b"\xa9"),
+    "an included template is not expanded": (b'{{secret "nested"}}', b'{{config "main"}}'),
+    "a template that includes itself": (b'<{{config "main"}}>', b'<<{{config "main"}}>>'),
+}
+
+
+@pytest.mark.parametrize(("template", "expected"), FUNCTIONS.values(), ids=FUNCTIONS)
+def test_template_functions(template: bytes, expected: bytes) -> None:
+    assert expanded(template) == expected
+
+
+NOT_FOUND = {
+    "a secret of another task": 'secret "foreign"',
+    "a config of another task": 'config "foreign"',
+    "a secret by its name instead of its target": 'secret "key"',
+    "a file of the node": 'config "/etc/passwd"',
+    "a path with ..": 'secret "../secrets/token"',
+    "a secret as a config": 'config "/run/secrets/token"',
+}
+
+
+@pytest.mark.parametrize("call", NOT_FOUND.values(), ids=NOT_FOUND)
+def test_only_the_targets_of_the_task_are_found(call: str) -> None:
+    with pytest.raises(InvalidInputError) as refused:
+        expanded(b'{{secret "token"}}\n{{%s}}' % call.encode())
+    assert refused.value.message == (
+        f"config main: template line 2: {call.split(maxsplit=1)[0]} target not found: '{{{{{call}}}}}'"
+    )
+
+
+def test_expansion_stops_at_the_size_limit() -> None:
+    large = secret(data=b"hush" * 125_000)
+    bomb = config(data=b'{{secret "key"}}' * 10_000, templating=GOLANG)
+    tracemalloc.start()
+    try:
+        with pytest.raises(InvalidInputError, match="expand to more than") as refused:
+            given(large, bomb).files_of(spec(large, bomb), FACTS)
+        _, peak = tracemalloc.get_traced_memory()
+    finally:
+        tracemalloc.stop()
+    assert peak < 3 * EXPANDED_BYTES_MAX
+    assert "hush" not in str(refused.value)
+
+
+def test_the_size_limit_is_for_all_files_of_a_container() -> None:
+    large = secret(data=bytes(500_000))
+    first, second = (config(name, data=b'{{secret "key"}}' * 5, templating=GOLANG) for name in "ab")
+    node = given(large, first, second)
+    assert len(node.files_of(spec(large, first), FACTS)[1].data) == 2_500_000
+    with pytest.raises(InvalidInputError, match=f"config b: .* more than {FILES_BYTES_MAX} bytes"):
+        node.files_of(spec(large, first, second), FACTS)
 
 
 def test_data_is_in_no_text() -> None:
