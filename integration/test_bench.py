@@ -7,6 +7,7 @@ from integration.bench import (
     build,
     growth_manager,
     images,
+    jobs,
     names,
     runtime,
     sharing,
@@ -110,6 +111,15 @@ def test_creating_services_is_measured(monkeypatch: pytest.MonkeyPatch) -> None:
     names = ("ping", "service create", "service create, 3 managers")
     assert rows.keys() == {f"{name}, {number}" for name in names for number in clients}
     assert min(rows.values()) > 0
+
+
+def test_jobs_and_idle_schedules_are_measured(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv(QUICK_VARIABLE, "1")
+    rows = {row.name: row.value for row in jobs.measure()}
+    job = "20 completions, 10 at a time"
+    idle = {"cpu without schedules", "cpu with 10 idle schedules"}
+    assert rows.keys() == {job, f"{job} cpu", *idle}
+    assert rows[job] > 0
 
 
 def test_volume_moves_are_measured_beside_rsync(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -156,12 +156,14 @@ class Engine:
             self.remove(service["ID"])
 
 
-def wait(what: str, look: Callable[[], object], *, poll_seconds: float) -> None:
+def wait(
+    what: str, look: Callable[[], object], *, poll_seconds: float, seconds: float = DEADLINE_SECONDS
+) -> None:
     """Looks again and again until there is something true to see."""
-    end = time.monotonic() + DEADLINE_SECONDS
+    end = time.monotonic() + seconds
     while not look():
         if time.monotonic() > end:
-            raise EngineError(f"waited {DEADLINE_SECONDS:g} s for {what}")
+            raise EngineError(f"waited {seconds:g} s for {what}")
         time.sleep(poll_seconds)
 
 

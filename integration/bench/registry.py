@@ -11,6 +11,7 @@ Bench = Callable[[], Iterator[Row]]
 MODULES: Mapping[str, str] = {
     "runtime": "integration.bench.runtime",
     "service": "integration.bench.service",
+    "jobs": "integration.bench.jobs",
     "api": "integration.bench.api",
     "raft": "integration.bench.raft",
     "scheduler": "integration.bench.scheduler",

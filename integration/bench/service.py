@@ -70,7 +70,7 @@ class Scaling:
 
 def measure() -> Iterator[Row]:
     """Every row of the benchmark."""
-    with _ours() as ours, _peer() as peer:
+    with swarmd_side() as ours, peer_side() as peer:
         both = _Both(ours, peer)
         yield both.row("create to running", "ms", _starts)
         yield from _scale_rows(both, 50)
@@ -218,7 +218,8 @@ class _Both:
 
 
 @contextlib.contextmanager
-def _ours() -> Iterator[Side]:
+def swarmd_side() -> Iterator[Side]:
+    """A new single-node swarm with the image."""
     name = f"swarmd-b{os.getpid()}"
     directory = Path(tempfile.mkdtemp(prefix=f"{name}-"))
     host = Host(name, directory)
@@ -235,7 +236,8 @@ def _ours() -> Iterator[Side]:
 
 
 @contextlib.contextmanager
-def _peer() -> Iterator[Side | None]:
+def peer_side() -> Iterator[Side | None]:
+    """The dockerd that ``PEER_DOCKER_HOST`` names, with the image; None if it is not set."""
     path = os.environ.get(PEER_SOCKET, "").removeprefix("unix://")
     if not path:
         yield None
