@@ -7,6 +7,7 @@ from hypothesis import strategies as st
 
 from common.errors import InvalidInputError
 from common.model.container_spec import ContainerSpec, Driver, Mount, VolumeOptions
+from common.service_volumes import volumes_of_service
 from common.template import (
     EXPANDED_CHARS_MAX,
     PLACEHOLDERS_MAX,
@@ -15,6 +16,7 @@ from common.template import (
     expand,
     expand_spec,
 )
+from tests.support.volume_builders import mounting
 
 FACTS = Facts(
     service_id="s1",
@@ -138,6 +140,16 @@ def test_environment_hostname_and_mounts_of_a_spec() -> None:
             ),
         ),
     )
+
+
+@pytest.mark.parametrize(
+    ("source", "tracked"),
+    [("data{{- .Task.Slot}}", ["data1"]), ("data{{- .Node.ID}}", []), ("data{{.Node.ID}}", [])],
+)
+def test_managers_track_no_volume_whose_name_depends_on_the_node(
+    source: str, tracked: list[str]
+) -> None:
+    assert [volume.name for volume in volumes_of_service(mounting(source), 1)] == tracked
 
 
 def test_an_error_says_where_it_is() -> None:
