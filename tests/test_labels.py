@@ -88,8 +88,12 @@ def submit(target, labels):
         "Labels": placed.get(Target.CONTAINER),
         "Mounts": [{"Type": "volume", "Source": "data", "Target": "/d", "VolumeOptions": options}],
     }
+    is_scheduled = any(name.startswith(f"{table.SCHEDULE.name}.") for name in labels)
+    if is_scheduled:
+        placed[target] = {table.SCHEDULE.name: "@daily", **labels}
     return parse_service_spec(
         {
+            "Mode": {"GlobalJob": {}} if is_scheduled else None,
             "Labels": placed.get(Target.SERVICE),
             "TaskTemplate": {"ContainerSpec": container},
             "EndpointSpec": {"Ports": [{"TargetPort": 80}]},
@@ -171,7 +175,9 @@ def test_each_flag_of_the_table_exists_with_its_choices(words):
     group = GROUPS[noun]
     command = group.get_command(click.Context(group), verb)
     (option,) = [param for param in command.params if flag in param.opts]
-    assert set(getattr(option.type, "choices", ())) == set(FLAGS[words].type.choices)
+    is_switch = getattr(option, "is_flag", False)
+    choices = ("true", "false") if is_switch else getattr(option.type, "choices", ())
+    assert set(choices) == set(FLAGS[words].type.choices)
 
 
 def test_service_flags_set_exactly_the_labels_of_the_table():

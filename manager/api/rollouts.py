@@ -142,12 +142,17 @@ def _rollback_warnings(before: Service, after: Service) -> Iterator[str]:
 
 def changes_of(state: State, before: Service, after: Service, now: float) -> list[Change]:
     """Stores a service, and restarts those that asked for it (``restart: true`` in compose files) on a new revision."""
+    if before.job_status is not None and before.job_status.one_off is not None:
+        raise ConflictError(
+            f"service {before.spec.name} is a one-off command and cannot be changed",
+            hint="`swarmctl service rm` stops it",
+        )
     changes: list[Change] = [Update(object=after)]
     if current_revision(before).number == current_revision(after).number:
         return changes
     name = after.spec.name
     for service in state.services_depending_on(name):
-        if any(
+        if service.job_status is None and any(
             one.restart and one.service == name for one in known_dependencies(service.spec.labels)
         ):
             tasks = state.tasks_of_service(service.id)
