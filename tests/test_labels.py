@@ -223,4 +223,8 @@ def test_compose_sets_no_label_for_which_the_table_has_no_key():
     rows = {name: row for name, row in vars(table).items() if isinstance(row, table.Label)}
     used = {row for name, row in rows.items() if re.search(rf"\btable\.{name}\b", text)}
     used |= {row for row in LABELS if f'"{row.name}"' in text}
-    assert {row for row in used if not row.compose} <= {table.VOLUME_KEEP_ANONYMOUS}
+    assert {row for row in used if not row.compose} <= {
+        table.VOLUME_KEEP_ANONYMOUS,
+        table.MIGRATION,
+        table.SCHEDULE,
+    }

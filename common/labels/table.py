@@ -201,8 +201,7 @@ MIGRATION: Final = Label(
     _SERVICE,
     values.BOOLEAN,
     "run to completion once per revision, and not again for a rollback",
-    default="false",
-    compose=("depends_on",),
+    default="false; true for a service of a compose file whose completion is awaited",
     manual="jobs.md#migrations",
 )
 SCHEDULE: Final = Label(
