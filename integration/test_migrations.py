@@ -20,7 +20,8 @@ from integration.stateful import Deployment, wait_for
 
 API_PORT = 8080
 FAILING, LEADER_KILLED = (3, 7), 5
-SQL = 'sql() { echo "$$1;" | /usr/lib/postgresql/15/bin/pgbench -nt1 -f- -h $${2:-db} -U postgres postgres >/dev/null; }'
+PGBENCH = "/usr/lib/postgresql/15/bin/pgbench -nt1 -f- -U postgres"
+SQL = f'sql() {{ echo "$$1;" | {PGBENCH} -h $${{2:-db}} postgres >/dev/null; }}'
 """The image has no psql."""
 MIGRATE = f"""set -e; {SQL}
 sql "create table if not exists events (id serial, kind text, release integer)"

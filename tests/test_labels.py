@@ -191,7 +191,8 @@ def test_service_flags_set_exactly_the_labels_of_the_table():
 # ------------------------------------------------------------------------------------- compose files
 
 COMPOSE = {
-    "depends_on": "[db]", "pull_policy": "never", "ports": '["127.0.0.1:80:80"]', "privileged": "true",
+    "depends_on": "{db: {condition: service_completed_successfully}}",
+    "pull_policy": "never", "ports": '["127.0.0.1:80:80"]', "privileged": "true",
     "devices": "[/dev/fuse]", "device_cgroup_rules": '["c 1:3 mr"]', "gpus": "all",
     "deploy.resources.reservations.devices": "[{capabilities: [gpu], count: 1}]",
     "pid": "host", "ipc": "none", "uts": "host", "userns_mode": "host", "cgroup": "private", "cgroup_parent": "/batch",
@@ -211,9 +212,9 @@ def test_each_compose_key_of_the_table_sets_its_label(key, tmp_path):
         f"services: {{db: {{image: a}}, web: {{image: a, {key.split('.')[0]}: {text}}}}}"
     )
     project = load(Request(files=[str(file)], environment={}, name="shop"))
-    spec = stack_of(project, Placed()).services["shop_web"]
+    spec, db = map(stack_of(project, Placed(has_jobs=True)).services.get, ("shop_web", "shop_db"))
     parse_service_spec({**spec, "EndpointSpec": None})
-    labels = {**spec["Labels"], **spec["TaskTemplate"]["ContainerSpec"]["Labels"]}
+    labels = {**db["Labels"], **spec["Labels"], **spec["TaskTemplate"]["ContainerSpec"]["Labels"]}
     ours = {name for name in labels if name.startswith(table.PREFIX)}
     assert ours == {row.name for row in LABELS if key in row.compose}
 
