@@ -117,7 +117,7 @@ def test_each_migration_runs_once_and_before_its_api() -> None:
         wait_for("the API to answer", lambda: swarm.cluster["m1"].page(check=False))
         with swarm.cluster["m1"].load(connections=1) as load:
             for release in range(2, 8):
-                flags = {3: ["--atomic"], 7: ["--detach"]}.get(release, [])
+                flags = ["--atomic"] if release == 3 else []
                 if release == LEADER_KILLED:
                     deploy_and_kill_the_leader(swarm, follower(), release)
                 elif release in FAILING:
@@ -130,6 +130,8 @@ def test_each_migration_runs_once_and_before_its_api() -> None:
                     deploy(follower(), compose_file(release))
         assert load.failures == []
         crash_an_api_task(swarm, serving=6)
+        deploy(follower(), compose_file(8), "--detach")
+        wait_for("the API of release 8", lambda: follower().page(check=False) == "8")
         for release, team in ((8, "a"), (9, "a"), (9, "b"), (10, "b")):
             deploy(follower(), compose_file(release, team))
         follower().ctl("stack", "rollback", "shop")

@@ -201,7 +201,8 @@ MIGRATION: Final = Label(
     _SERVICE,
     values.BOOLEAN,
     "run to completion once per revision, and not again for a rollback",
-    default="false; true for a service of a compose file whose completion is awaited",
+    default="false",
+    compose=("depends_on",),
     manual="jobs.md#migrations",
 )
 SCHEDULE: Final = Label(

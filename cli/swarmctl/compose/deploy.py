@@ -22,7 +22,7 @@ from cli.swarmctl.output.job_text import job_kind, last_run
 from cli.swarmctl.output.progress import POLL_SECONDS, VERIFY_SECONDS, Patience, able_nodes
 from cli.swarmctl.volume_copies import volume_copies
 from common.depends_on import Condition, Dependency
-from common.labels.table import MIGRATION, PROMOTE_AFTER
+from common.labels.table import PROMOTE_AFTER
 from common.stopwatch import Stopwatch
 
 Result = TypeVar("Result")
@@ -51,8 +51,6 @@ class _Progress:
     """Services whose new constraints are not sent yet, with those that share their volumes and must move with them."""
     patience: Mapping[str, Patience]
     begun: float
-    waits: bool
-    """False: it ends when all services are submitted, and only migrations hold them back."""
     ended: dict[str, str] = field(default_factory=dict)
     """The services that are no longer waited for, and why."""
     unplaced: dict[str, float] = field(default_factory=dict)
@@ -86,8 +84,6 @@ class Deployment:
     def run(self, *, waits: bool) -> None:
         """Does all steps; ``waits`` says whether to return only when the services have converged.
 
-        Migrations are awaited in any case, because their dependents are submitted only after them.
-
         Raises:
             click.ClickException: a service failed; the message says which and why. Exit code 1.
         """
@@ -100,10 +96,8 @@ class Deployment:
         steps = {step.name: step for step in (*services, *(self.plan.kept if self.release else ()))}
         steps = shared_volumes.most_constrained_first(steps, self.plan.specs)
         moving = shared_volumes.moving_together(steps, self.plan.specs)
-        if waits or any(
-            MIGRATION.name in self.plan.specs[one]["Labels"] for one in self._awaited()
-        ):
-            self._follow(steps, moving, waits=waits)
+        if waits:
+            self._follow(steps, moving)
         else:
             for name in in_order(self.stack.dependencies, list(steps)):
                 self._apply_service(steps[name], moving)
@@ -179,9 +173,7 @@ class Deployment:
 
     # ------------------------------------------------------------------------------------- waiting
 
-    def _follow(
-        self, steps: Mapping[str, Step], moving: dict[str, list[str]], *, waits: bool
-    ) -> None:
+    def _follow(self, steps: Mapping[str, Step], moving: dict[str, list[str]]) -> None:
         """Applies the steps of services as their dependencies allow, until all services have converged."""
         nodes = partial(self._retried, partial(able_nodes, self.client))
         progress = _Progress(
@@ -189,7 +181,6 @@ class Deployment:
             moving=moving,
             patience={name: Patience(self.stopwatch, nodes) for name in self.plan.specs},
             begun=self.stopwatch.read(),
-            waits=waits,
         )
         while True:
             left = len(progress.todo)
@@ -338,7 +329,7 @@ class Deployment:
 
     def _is_over(self, progress: _Progress) -> bool:
         """Whether all services have converged or failed, except those that wait for one that failed."""
-        if self._has_ended(progress) or not (progress.waits or progress.todo):
+        if self._has_ended(progress):
             return True
         unfinished = self.plan.specs.keys() - progress.ended.keys()
         if not all(self._is_blocked(name, progress) for name in unfinished):
@@ -354,12 +345,7 @@ class Deployment:
         needed = {name: self._required(name) for name in progress.todo}
         in_place = {name for name, one in seen.items() if not one.look.replaced_by}
         in_place -= progress.todo.keys() | progress.failed.keys()
-        asked = [
-            one
-            for found in needed.values()
-            for one in found
-            if one.service in in_place and (progress.waits or one.condition is Condition.COMPLETED)
-        ]
+        asked = [one for found in needed.values() for one in found if one.service in in_place]
         unmet = self._retried(partial(self.cluster.unmet, asked))
         if unmet is None:
             unmet = {one for one in asked if progress.ended.get(one.service) != _CONVERGED}

@@ -119,10 +119,9 @@ def deploy(api, client, run, tmp_path):
     return deploy
 
 
-@pytest.mark.parametrize("flags", [(), ("--detach",)])
-def test_a_failed_migration_fails_the_deploy_with_its_log(api, deploy, flags):
+def test_a_failed_migration_fails_the_deploy_with_its_log(api, deploy):
     api.answer("POST /swarmd/dependencies", {NEEDS: "waiting"})
-    (code, _, err), created = deploy("failed", *flags)
+    (code, _, err), created = deploy("failed")
     assert (code, created) == (1, ["shop_migrate"])
     assert err.splitlines() == [
         "Error: service shop_migrate: exit code 3",
@@ -133,10 +132,15 @@ def test_a_failed_migration_fails_the_deploy_with_its_log(api, deploy, flags):
 
 def test_the_manager_decides_when_a_dependent_is_submitted(api, deploy):
     api.answer("POST /swarmd/dependencies", {NEEDS: "waiting"}, {NEEDS: ""})
-    (code, out, _), created = deploy("succeeded", "--detach")
-    assert (code, created) == (0, ["shop_migrate", "shop_api"])
+    (_, out, _), created = deploy("succeeded", "--wait-timeout", "1500ms")
+    assert created == ["shop_migrate", "shop_api"]
     assert "shop_migrate: 1 of 1 tasks completed" in out
     assert [one.json for one in api.requests if "dependencies" in one.path] == [{NEEDS: NEEDS}] * 2
+
+
+def test_detach_does_not_wait_for_a_migration(deploy):
+    (code, _, _), created = deploy("pending", "--detach")
+    assert (code, created) == (0, ["shop_migrate", "shop_api"])
 
 
 def test_an_optional_dependency_that_fails_holds_nothing_back(deploy):
