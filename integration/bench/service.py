@@ -252,6 +252,7 @@ def peer_side() -> Iterator[Side | None]:
 def _ready(engine: Engine) -> Iterator[str]:
     """Gives the image's id, in a swarm. Afterwards all is as it was, also when a measurement broke off."""
     with contextlib.ExitStack() as stack:
+        stack.callback(engine.close)
         if engine.call("GET", "/info")["Swarm"]["LocalNodeState"] != "active":
             engine.call("POST", "/swarm/init", {"ListenAddr": "0.0.0.0:2377"})
             stack.callback(engine.call, "POST", "/swarm/leave?force=true")
