@@ -407,8 +407,9 @@ def _healthcheck(given: Mapping[str, Any]) -> Json:
 def _file(project: Project, section: str, item: Mapping[str, Any]) -> Json:
     """A secret or config at its place in the container."""
     noun = section.removesuffix("s").title()
+    target = item.get("target", item["source"])
     file = {
-        "Name": item.get("target", item["source"]).removeprefix(f"{SECRETS_DIRECTORY}/"),
+        "Name": target.removeprefix(f"{SECRETS_DIRECTORY}/") if section == "secrets" else target,
         "UID": item.get("uid", "0"),
         "GID": item.get("gid", "0"),
         "Mode": int(item["mode"], 8) if "mode" in item else _MODE,

@@ -296,3 +296,10 @@ def test_the_manual_has_every_key_that_is_not_honoured() -> None:
     rows = [f"| `{key}` | {one.reason} | {one.instead} |" for key, one in REFUSED.items()]
     rows += [f"| `{key}` | {reason} |" for key, reason in WARNED.items()]
     assert [row for row in rows if row not in manual] == []
+
+
+def test_a_config_keeps_a_target_in_the_directory_of_secrets(folder: Folder) -> None:
+    lines = "configs: [{source: dsn, target: /run/secrets/dsn}]"
+    spec = spec_of(folder, lines, "configs: {dsn: {content: x}}\n")
+    (config,) = spec["TaskTemplate"]["ContainerSpec"]["Configs"]
+    assert config["File"]["Name"] == "/run/secrets/dsn"
