@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from integration.cluster import Cluster, lab
-from integration.host import wait_until_gone
+from integration.host import wait_for, wait_until_gone
 from integration.typist import AWAIT_SIZE, Typist
 
 PROJECT = """
@@ -199,3 +199,48 @@ def test_compose_run_uses_the_file_on_the_node_of_the_deployed_volume(
     done = manager.ctl(*run, "true", text="", check=False)
     assert done.returncode == 125
     assert "volume site_data is on node w1, which the constraints exclude" in done.stderr
+
+
+MIGRATED = """
+name: blog
+x-service: &service
+  build: {context: ., dockerfile_inline: "FROM hello:1\\nENV BUILD=%s"}
+  stop_signal: SIGKILL
+  healthcheck: {disable: true}
+  volumes: [.:/source]
+services:
+  migrate:
+    <<: *service
+    command: sh -c 'echo migrate $$BUILD >>/source/log; test ! -e /source/fail'
+  api:
+    <<: *service
+    command: sh -c 'echo api $$BUILD >>/source/log; exec sleep 600'
+    depends_on: {migrate: {condition: service_completed_successfully}}
+    deploy: {update_config: {monitor: 100ms}}
+"""
+
+
+def test_no_command_and_no_task_runs_a_build_whose_migration_has_failed(
+    cluster: Cluster, tmp_path: Path
+) -> None:
+    file, log = tmp_path / "compose.yaml", tmp_path / "log"
+    manager, compose = cluster["m1"], ("compose", "-f", str(file))
+    version = ("sh", "-c", "echo $BUILD")
+    file.write_text(MIGRATED % 1)
+    manager.ctl(*compose, "up", "--detach")
+    file.write_text(MIGRATED % 2)
+    (tmp_path / "fail").touch()
+    assert manager.ctl(*compose, "up", "--detach", "--build", check=False).returncode == 1
+
+    assert manager.ctl("service", "run", "blog_api", "--", *version, text="").stdout == "1\n"
+    manager.ctl("service", "scale", "--detach", "blog_api=2")
+    wait_for("the second replica", lambda: log.read_text().count("api") == 2)
+    refused = manager.ctl(*compose, "run", "api", *version, text="", check=False)
+    assert (refused.returncode, refused.stdout) == (125, "")
+
+    (tmp_path / "fail").unlink()
+    file.write_text(MIGRATED % 3)
+    assert manager.ctl(*compose, "run", "--build", "api", *version, text="").stdout == "3\n"
+    assert manager.ctl(*compose, "run", "api", *version, text="").stdout == "3\n"
+    expected = ["migrate 1", "api 1", "migrate 2", "api 1", "migrate 2", "migrate 3"]
+    assert log.read_text().splitlines() == expected

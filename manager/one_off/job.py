@@ -31,6 +31,7 @@ from common.revisions import (
     revision_of_task,
     spec_of,
 )
+from common.task_image import own_build
 from common.template import Facts, expand_spec
 from manager.one_off.loop import is_one_off
 from manager.one_off.placement import node_with_volumes
@@ -183,6 +184,9 @@ def _container(model: Task) -> ContainerSpec:
         for key, value in container.labels.items()
         if key not in (RUN_PUBLISH.name, STACK_LABEL) and not key.startswith(HEALTH_PREFIX)
     }
+    container = replace(
+        container, image=own_build(container, model.service_labels) or container.image
+    )
     # A hostname is a DNS name of the task on its networks.
     return replace(container, labels=labels, hostname="", healthcheck=HealthConfig(test=("NONE",)))
 

@@ -120,7 +120,7 @@ def circle(name: str, needed: Iterable[str], find: FindService) -> tuple[str, ..
 
 
 def _is_met(condition: Condition, service: Service, swarm: Swarm, *, takes_old: bool) -> bool:
-    if slot_count(service.spec.mode) == 0:
+    if service.job_status is None and slot_count(service.spec.mode) == 0:
         return True
     tasks = swarm.tasks_of_service(service.id)
     if service.job_status is not None and condition is not Condition.HEALTHY:

@@ -134,7 +134,7 @@ class _Look:
         free = list(islice(self._free(slots), self._room(unfinished)))
         if is_pending and not unfinished and not free and self._has_enough():
             last = self._progress.last_completed
-            after = runs.ended(self._service, self._now, last, has_tasks=bool(self._tasks))
+            after = runs.ended(self._service, self._now, last)
             return merged([Verdict(changes=(Update(object=after),)), *verdicts])
         due, failure = self._limit(earlier) if is_pending else (None, None)
         if failure is not None:

@@ -50,11 +50,24 @@ def deployed(before: Service, after: Service, now: float, *, retries: bool = Fal
     if after.job_status is None:
         return after
     after = _rescheduled(before, after, now)
-    kind, old = kind_of(after), current_revision(before)
+    kind = kind_of(after)
+    if (
+        kind is not Kind.JOB
+        and pending_run(after)
+        and not _completions(after)
+        and _completions(before)
+    ):
+        after = ended(after, now, None, "scaled to 0 before it had completed")
+        return _without_run(after) if kind is Kind.SCHEDULED else after
     if kind is Kind.SCHEDULED:
         return _without_run(after)
-    if kind is Kind.JOB:
-        return _begun(after, now)
+    return (
+        _begun(after, now) if kind is Kind.JOB else _migrated(before, after, now, retries=retries)
+    )
+
+
+def _migrated(before: Service, after: Service, now: float, *, retries: bool) -> Service:
+    old = current_revision(before)
     new, was_scheduled = current_revision(after), kind_of(before) is Kind.SCHEDULED
     is_same = old.image.digest == new.image.digest and does_same_work(before.spec, after.spec)
     if old.outcome is Outcome.SUCCEEDED and not was_scheduled:
@@ -63,7 +76,8 @@ def deployed(before: Service, after: Service, now: float, *, retries: bool = Fal
         return _without_run(after) if is_kept else _begun(after, now)
     if is_same and not was_scheduled and pending_run(after) is not None:
         return _with_last_run(after, revision=new.number)
-    is_retry = retries and old.outcome is Outcome.FAILED
+    is_scaled_up = _completions(after) > _completions(before) == 0
+    is_retry = (retries or is_scaled_up) and old.outcome is Outcome.FAILED
     return _begun(after, now) if was_scheduled or is_retry or new.number != old.number else after
 
 
@@ -134,9 +148,7 @@ def fired(service: Service, now: float) -> Service:
     return _begun(after, now, RunCause.SCHEDULE, scheduled_at=status.next_run_at)
 
 
-def ended(
-    service: Service, now: float, task: Task | None, failure: str = "", *, has_tasks: bool = False
-) -> Service:
+def ended(service: Service, now: float, task: Task | None, failure: str = "") -> Service:
     """Records the outcome of the latest run, which ``task`` has decided. It has succeeded without a ``failure``."""
     outcome = Outcome.FAILED if failure else Outcome.SUCCEEDED
     failure = failure[:REASON_LENGTH_MAX]
@@ -150,8 +162,6 @@ def ended(
         task_id=task.id if task is not None else "",
         exit_code=None if container is None else container.exit_code,
     )
-    if not failure and slot_count(service.spec.mode) == 0 and has_tasks:
-        after = _superseded(service, now, "scaled to 0")
     if kind_of(service) is Kind.SCHEDULED:  # its revision was deployed, whatever its runs do
         return after
     after = _with_status(after, completions=0 if failure else _completions(service))

@@ -20,6 +20,7 @@ from cli.swarmctl.compose.shared_volumes import constraints
 from cli.swarmctl.compose.stack import Json, Stack
 from cli.swarmctl.flags.list_flags import query
 from cli.swarmctl.flags.service_files import with_ids
+from cli.swarmctl.output.job_text import job_kind
 from common.service_labels import PULL
 
 
@@ -43,13 +44,20 @@ class _Prerequisites(Planner):
             for step in found.of(Action.CREATE, Action.REPLACE, Action.UPDATE)
             if step.noun != "service" or step.name in self._to_start
         )
-        specs = {step.name: found.specs[step.name] for step in steps if step.noun == "service"}
+        kept = tuple(
+            step
+            for step in found.kept
+            if step.name in self._to_start and _is_unfinished(step.found)
+        )
+        specs = {
+            step.name: found.specs[step.name] for step in (*steps, *kept) if step.noun == "service"
+        }
         dependencies = {
             name: tuple(one for one in stack.dependencies.get(name, ()) if one.service in specs)
             for name in specs
         }
         stack = replace(stack, dependencies=dependencies)
-        return stack, replace(found, steps=steps, specs=specs, kept=())
+        return stack, replace(found, steps=steps, specs=specs, kept=kept)
 
 
 def prepare_run(
@@ -64,7 +72,7 @@ def prepare_run(
     started = {
         one["Spec"]["Name"].removeprefix(f"{project.name}_")
         for one in services
-        if not _is_stopped(one)
+        if not _is_stopped(one) and job_kind(one) != "migration"
     }
     needed = _closure(project, {name}, _dependencies) if starts_dependencies else {name}
     to_start = needed - started - {name}
@@ -84,6 +92,11 @@ def prepare_run(
         copy.deepcopy(planner.specs[f"{project.name}_{name}"]),
         lambda nouns, names: client.get(f"/{nouns}", **query((), names=names)),
     )
+
+
+def _is_unfinished(service: Json) -> bool:
+    """Whether it is a migration that has failed or still runs."""
+    return job_kind(service) == "migration" and service["SwarmdRollout"]["Outcome"] != "succeeded"
 
 
 def _is_stopped(service: Json) -> bool:

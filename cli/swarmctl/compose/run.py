@@ -13,12 +13,13 @@ from cli.swarmctl.compose.plan import Plan, plan
 from cli.swarmctl.compose.project import Project
 from cli.swarmctl.compose.release import Release, stack_record, unsupported
 from cli.swarmctl.compose.screen import Screen
-from cli.swarmctl.compose.service_spec import BUILT_IMAGE, Placed
+from cli.swarmctl.compose.service_spec import Placed
 from cli.swarmctl.compose.stack import Json, Stack, stack_of
 from cli.swarmctl.compose.watch import follow_rollback, stopped_services
 from cli.swarmctl.failover import Failover
 from common.errors import SwarmdError
 from common.stopwatch import Stopwatch
+from common.task_image import BUILT_IMAGE
 
 LOCAL_HOSTS: Final = "unix://"
 """Only behind a socket of this machine has swarmd the files that are here."""

@@ -15,10 +15,9 @@ from common.image_reference import parse_reference
 from common.labels import table
 from common.numbers import nanoseconds
 from common.service_labels import PULL
+from common.task_image import BUILT_IMAGE
 
 Json = dict[str, Any]
-BUILT_IMAGE: Final = "com.docker.compose.image"
-"""A container's label with the id of its image, as ``docker compose`` sets it."""
 _NANO: Final = 10**9
 _MODE: Final = 0o444
 _PROFILE_BYTES_MAX: Final = 1024 * 1024
