@@ -9,12 +9,13 @@ import socket
 import struct
 from collections import Counter
 from collections.abc import AsyncIterator, Sequence
-from contextlib import AsyncExitStack, ExitStack, asynccontextmanager
+from contextlib import AsyncExitStack, ExitStack, asynccontextmanager, suppress
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 
 import pytest
 
+from common.clock import SystemClock
 from common.model.container_spec import Driver
 from common.model.endpoint import Protocol
 from common.model.network import NetworkSpec
@@ -32,7 +33,10 @@ from integration.network_lab import (
     serving,
     sh,
 )
+from worker.balancer.published_ports import PublishedPorts
 from worker.balancer.table import Backend, PortFault, PublishedPort
+from worker.balancer.userland_proxy import wire
+from worker.balancer.userland_proxy.client import UserlandProxy
 from worker.network.attachment import DEFAULT_JOIN, Join, Sandbox
 
 TCP, UDP = Protocol.TCP, Protocol.UDP
@@ -454,6 +458,34 @@ def test_a_port_taken_while_no_doorkeeper_lived_is_left_to_who_took_it(tmp_path:
                 assert (await ask(None, "127.0.0.1", 8081))[0] == "s0"
             assert await lab.ports.sync(wanted) == []
             assert (await ask(None, "127.0.0.1", 8080))[0] == "s0"
+
+    in_lab(tmp_path, body)
+
+
+async def answers_on_loopback() -> None:
+    async with asyncio.timeout(SOON_SECONDS_MAX):
+        while True:
+            with suppress(ConnectionError):
+                assert (await ask(None, "127.0.0.1", 8080))[0] == "s0"
+                return
+            await asyncio.sleep(0.01)
+
+
+def test_ports_are_restored_in_a_proxy_that_the_dns_standby_has_started(tmp_path: Path) -> None:
+    """It does so while the balancer pauses after a restart; the connection is healthy again by then."""
+
+    async def body(lab: Lab) -> None:
+        proxy = UserlandProxy(tmp_path / "exec", SystemClock())
+        async with (
+            service(lab, 1) as made,
+            PublishedPorts(lab.netfilter, proxy, SystemClock()) as ports,
+        ):
+            assert await ports.sync([published(*made.backends())]) == []
+            kill_doorkeeper(lab)
+            await answers_on_loopback()
+            kill_doorkeeper(lab)
+            await proxy.ask_again(wire.LIST_NAMES, None)
+            await answers_on_loopback()
 
     in_lab(tmp_path, body)
 

@@ -55,8 +55,9 @@ RENEW_SECONDS = 0.1
 RENEW_TRIES_MAX = 5
 PROXY_RESTART_SECONDS = 1.0
 """Pause between two starts of the userland proxy, if it ends repeatedly."""
-PROXY_ATTEMPTS_MAX = 3
-"""A killed proxy may still have its ports when its successor starts."""
+PROXY_RETRY_SECONDS = 0.05
+PROXY_RETRY_SECONDS_MAX = 5.0
+"""The pause between two attempts to restore the proxy's ports doubles up to this."""
 _NUMBERS = {Protocol.TCP: socket.IPPROTO_TCP, Protocol.UDP: socket.IPPROTO_UDP}
 _QUIET_POLLS = 2
 """Checks in a row that must find no connection: a packet in transit is tracked by the second one."""
@@ -214,31 +215,31 @@ class PublishedPorts:
             await self._clock.sleep(RENEW_SECONDS)
 
     async def _restart_proxy(self) -> None:
-        """Starts the proxy again when it was killed.
-
-        A port that another process took meanwhile is left to that process.
-        """
+        """Restores the proxy's ports whenever it has ended."""
+        earliest = self._clock.monotonic()
         while True:
-            await self._proxy.lost()
-            for _ in range(PROXY_ATTEMPTS_MAX):
-                is_complete = await self._restore_proxy()
-                await self._clock.sleep(PROXY_RESTART_SECONDS)
-                if is_complete:
-                    break
+            await self._proxy.table_lost()
+            await self._clock.sleep(max(0.0, earliest - self._clock.monotonic()))
+            earliest = self._clock.monotonic() + PROXY_RESTART_SECONDS
+            await self._restore_proxy()
 
-    async def _restore_proxy(self) -> bool:
-        """Whether the proxy runs again with all ports."""
-        try:
-            async with self._lock:
-                faults = await self._apply(self._wanted) if self._in_kernel is not None else ()
-        except SwarmdError:
-            _log.exception(
-                "the userland proxy is not running: published ports work by nftables rules only"
-            )
-            return False
-        for fault in faults:
-            _log.warning("a published port was lost", extra={"reason": fault.reason})
-        return not faults
+    async def _restore_proxy(self) -> None:
+        """Retries until every wanted port is bound: the killed proxy or another process may still have one."""
+        pause = PROXY_RETRY_SECONDS
+        logged: set[str] = set()
+        while True:
+            try:
+                async with self._lock:
+                    reasons = {fault.reason for fault in await self._apply(self._wanted)}
+            except SwarmdError as error:
+                reasons = {f"the userland proxy is not running: {error}"}
+            if not reasons:
+                return
+            for reason in reasons - logged:
+                _log.warning("a published port was lost", extra={"reason": reason})
+            logged = reasons
+            await self._clock.sleep(pause)
+            pause = min(pause * 2, PROXY_RETRY_SECONDS_MAX)
 
     async def _renew_all(self) -> bool:
         try:

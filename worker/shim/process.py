@@ -53,7 +53,6 @@ class ShimProcess(ABC):
         self._clock = clock
         self._lock = asyncio.Lock()
         self._link: Link | None = None
-        self._has_linked = asyncio.Event()
         self.stamp = stamp
 
     @abstractmethod
@@ -75,7 +74,6 @@ class ShimProcess(ABC):
 
     async def close(self) -> None:
         """Disconnects. The shim keeps running."""
-        self._has_linked.clear()
         if self._link is not None:
             closing, self._link = self._link, None
             closing.close()
@@ -98,12 +96,6 @@ class ShimProcess(ABC):
         async with asyncio.timeout(REQUEST_SECONDS):
             await lost.wait()
         await self.close()
-
-    async def lost(self) -> None:
-        """Waits until the connection is lost."""
-        await self._has_linked.wait()
-        if self._link is not None:
-            await self._link.lost.wait()
 
     async def ask(
         self, verb: str, arguments: object, seconds: float | None = REQUEST_SECONDS
@@ -140,7 +132,6 @@ class ShimProcess(ABC):
                 self._link = await self._connect(starts=starts)
             except OSError as error:
                 raise SystemFailureError(f"the {self.name} cannot be reached: {error}") from error
-            self._has_linked.set()
             await self._leave_service(self._link)
             return self._link
 

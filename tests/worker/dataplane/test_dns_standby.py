@@ -124,8 +124,9 @@ async def test_a_doorkeeper_of_newer_code_goes_on_with_them(
 async def test_another_doorkeeper_gets_them_again(root: Path, doors: UserlandProxy) -> None:
     standby, sockets = DnsStandby(doors), opened()
     await standby.keep("c", sockets)
+    await doors.lead({})
     os.kill(int((root / "doorkeeper.pid").read_text()), signal.SIGKILL)
-    await doors.lost()
+    await doors.table_lost()
     assert await standby.held() == ()
     assert not await standby.check()
     assert await standby.check()

@@ -1,5 +1,6 @@
 """The client of the userland proxy. Closing it leaves the proxy's ports and connections open."""
 
+import asyncio
 import logging
 import sys
 from collections.abc import Collection, Iterable, Mapping, Sequence
@@ -47,6 +48,7 @@ class UserlandProxy(ShimProcess):
         self._suspected: frozenset[wire.Backend] = frozenset()
         self._led: Link | None = None
         """The connection to the process that was told of all ports."""
+        self._has_table = asyncio.Event()
 
     @override
     def command(self) -> list[str]:
@@ -66,13 +68,29 @@ class UserlandProxy(ShimProcess):
 
         Established connections stay where they are, except that those to lost backends are reset.
         """
+        if self._led is not None and self._led.lost.is_set():
+            self._suspected = frozenset()  # A new process has none.
         datagrams = [port for port in ports.values() if port.protocol is Protocol.UDP]
         await self._suspect(
             {place for port in datagrams for place in _wire_backends(port.suspected)}
         )
         refused = await self._request(wire.LEAD, _wire_table(ports))
         self._led = self._link
+        if self._led is None:
+            self._has_table.clear()
+        else:
+            self._has_table.set()
         return refused
+
+    async def table_lost(self) -> None:
+        """Waits until the process that got the last ``lead`` has ended.
+
+        Until the next ``lead`` it returns at once, even if another request has started a new process: that one has no
+        ports.
+        """
+        await self._has_table.wait()
+        if self._led is not None:
+            await self._led.lost.wait()
 
     async def change(
         self, ports: Mapping[Key, PublishedPort], released: Iterable[Key]

@@ -244,7 +244,7 @@ async def test_whoever_waits_is_told_of_its_death_and_another_takes_over(
         await doors.lead(led(port, a))
         killed = doorkeeper(root)
         os.kill(killed, signal.SIGKILL)
-        await doors.lost()
+        await doors.table_lost()
         assert await doors.live([a]) == 0
         await doors.lead(led(port, a))
         assert await asked_once(port) == b"a?"
@@ -257,3 +257,20 @@ async def test_it_has_little_to_say_on_the_host(root: Path, doors: UserlandProxy
     assert int(state["CapBnd"], 16) & ~sum(1 << number for number in KEPT) == 0
     assert (state["CapPrm"], state["NoNewPrivs"]) == (state["CapBnd"], "1")
     assert (root / "doorkeeper.sock").stat().st_mode & 0o777 == 0o600
+
+
+async def test_the_table_stays_lost_when_another_request_has_started_a_new_proxy(
+    root: Path, doors: UserlandProxy
+) -> None:
+    """The DNS standby starts a proxy too, which has no ports."""
+    port = free_port()
+    async with echoing(b"a") as a, asyncio.timeout(30):
+        await doors.lead(led(port, a))
+        os.kill(doorkeeper(root), signal.SIGKILL)
+        await doors.table_lost()
+        await doors.hold([free_port()])
+
+        await doors.table_lost()
+
+        await doors.lead(led(port, a))
+        assert await asked_once(port) == b"a?"
