@@ -9,6 +9,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from typing import Final
 
+from common import regex
 from common.errors import InvalidInputError, NotImplementedHereError
 from common.model.container_spec import Driver
 from worker.containers.record import Container
@@ -183,10 +184,9 @@ def _pattern(options: Mapping[str, str], option: str) -> Callable[[str], bool]:
     if len(text) > PATTERN_CHARACTERS_MAX:
         raise InvalidInputError(f"{option} is longer than {PATTERN_CHARACTERS_MAX} characters")
     try:
-        found = re.compile(text)
-    except re.error as error:
+        return regex.matcher([text])
+    except ValueError as error:
         raise InvalidInputError(f"invalid value for {option}: {text}: {error}") from error
-    return lambda key: found.search(key) is not None
 
 
 def tag_of(template: str, facts: LogFacts) -> str:
