@@ -1,7 +1,9 @@
 """Allocates published ports: keeps requested and present ones, picks free ones for the rest."""
 
-from collections.abc import Callable, Iterable, Iterator
+from collections import deque
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import replace
+from functools import cached_property
 from typing import Protocol as Port
 
 from common.host_ports import ports_at_of
@@ -43,32 +45,44 @@ def allocate_ports(service: Service, others: OtherServices) -> tuple[PortConfig,
         holder = others.holder(protocol, number)
         if holder is not None:
             raise PortsError(in_use(number, holder, PublishMode.INGRESS))
-    held = list(service.endpoint.ports)
-    return tuple(_number(port, held, own, others) for port in requested)
-
-
-def _number(
-    port: PortConfig,
-    held: list[PortConfig],
-    own: set[tuple[Protocol, int]],
-    others: OtherServices,
-) -> PortConfig:
-    """Keeps the present port of the service, or allocates the lowest free one."""
-    if port.published_port or port.publish_mode == PublishMode.HOST:
-        return port
-    for before in held:
-        is_same = replace(before, published_port=0) == port
-        if is_same and _port_key(before) not in own and not others.want(*_port_key(before)):
-            own.add(_port_key(before))
-            return before
-    for number in range(DYNAMIC_PORT_MIN, DYNAMIC_PORT_MAX + 1):
-        port_key = (port.protocol, number)
-        if port_key not in own and not others.want(*port_key):
-            own.add(port_key)
-            return replace(port, published_port=number)
-    raise PortsError(
-        f"no {port.protocol} port is free between {DYNAMIC_PORT_MIN} and {DYNAMIC_PORT_MAX}"
+    dynamic = _DynamicPorts(service.endpoint.ports, own, others)
+    return tuple(
+        port if port.published_port or port.publish_mode == PublishMode.HOST else dynamic.take(port)
+        for port in requested
     )
+
+
+class _DynamicPorts:
+    """Chooses the numbers of one service's ports, in time linear in their count."""
+
+    def __init__(
+        self, held: Sequence[PortConfig], own: set[tuple[Protocol, int]], others: OtherServices
+    ) -> None:
+        self._held, self._own, self._others = held, own, others
+        self._unseen: dict[Protocol, Iterator[int]] = {}
+
+    @cached_property
+    def _present(self) -> dict[PortConfig, deque[int]]:
+        """The numbers that the service has, by the request that they satisfy."""
+        found: dict[PortConfig, deque[int]] = {}
+        for port in self._held:
+            found.setdefault(replace(port, published_port=0), deque()).append(port.published_port)
+        return found
+
+    def take(self, port: PortConfig) -> PortConfig:
+        """Keeps the present port of the service, or allocates the lowest free one."""
+        present = self._present.get(port)
+        unseen = self._unseen.setdefault(
+            port.protocol, iter(range(DYNAMIC_PORT_MIN, DYNAMIC_PORT_MAX + 1))
+        )
+        while number := present.popleft() if present else next(unseen, 0):
+            port_key = (port.protocol, number)
+            if port_key not in self._own and not self._others.want(*port_key):
+                self._own.add(port_key)
+                return replace(port, published_port=number)
+        raise PortsError(
+            f"no {port.protocol} port is free between {DYNAMIC_PORT_MIN} and {DYNAMIC_PORT_MAX}"
+        )
 
 
 def _is_fixed(port: PortConfig) -> bool:

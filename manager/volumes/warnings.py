@@ -132,8 +132,10 @@ def _about_sharing(state: State, service: Service, volume: NamedVolume) -> Itera
     copies = state.volumes.named(volume.name)
     own = _claimed_by(service, copies)
     for other in state.volumes.services_mounting(volume.name):
+        if other.id == service.id:
+            continue
         shared = pinned_volume(other, 1, volume.name)
-        if other.id == service.id or shared is None or not is_single(other, shared):
+        if shared is None or not is_single(other, shared):
             continue
         first, second = sorted((service.spec.name, other.spec.name))
         both = f"services {first} and {second} mount volume {volume.name}"

@@ -5,11 +5,12 @@ from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from typing import NamedTuple
 
 from common.data_path import stand_in_text
-from common.model.endpoint import PortConfig, PublishMode
+from common.model.endpoint import PortConfig, Protocol, PublishMode
 from common.protocol.network_records import EndpointRecord, NetworkRecord, Record, ServiceRecord
 from worker.balancer.table import Backend, PublishedPort, key_of
 from worker.balancer.unreachable_nodes import SuspectedEndpoint
 
+_Port = tuple[Protocol, int]
 _ServiceKey = tuple[str, str]
 """A network, and a service on it."""
 
@@ -96,17 +97,19 @@ def published(records: Collection[Record]) -> ServicePorts:
     lost = [endpoint for endpoint in tasks if endpoint.is_lost]
     suspected = [endpoint for endpoint in tasks if isinstance(endpoint, SuspectedEndpoint)]
 
+    targets = _TargetPorts()
+
     def made(ports: Iterable[PortConfig]) -> Iterator[PublishedPort]:
         for port in ports:
             if port.publish_mode is PublishMode.INGRESS and port.published_port:
                 yield PublishedPort(
                     protocol=port.protocol,
                     port=port.published_port,
-                    backends=_backends(serving, port),
+                    backends=_backends(serving, port, targets),
                     client_address=port.client_address,
                     is_sticky=service is not None and service.is_sticky,
-                    lost=_backends(lost, port),
-                    suspected=_backends(suspected, port),
+                    lost=_backends(lost, port, targets),
+                    suspected=_backends(suspected, port, targets),
                 )
 
     own = service.ports if service else ()
@@ -121,28 +124,40 @@ def published(records: Collection[Record]) -> ServicePorts:
     return ServicePorts(tuple(made(own)), tuple(made(former.values())))
 
 
-def _backends(endpoints: Iterable[EndpointRecord], port: PortConfig) -> tuple[Backend, ...]:
+def _backends(
+    endpoints: Iterable[EndpointRecord], port: PortConfig, targets: "_TargetPorts"
+) -> tuple[Backend, ...]:
     found = {
         Backend(stand_in_text(address.partition("/")[0]), target)
         for endpoint in endpoints
-        if (target := target_port(port, endpoint.ports)) is not None
+        if (target := targets.find(port, endpoint)) is not None
         for address in endpoint.addresses
         if ":" not in address  # The mesh is one of IPv4.
     }
     return tuple(sorted(found))
 
 
-def target_port(port: PortConfig, own: Sequence[PortConfig] | None) -> int | None:
-    """The port of the container at which a task serves a published port, or None.
+class _TargetPorts:
+    """The ports at which tasks serve. Each task's ports are indexed once."""
 
-    ``own`` are the ports that the service had when the task was created. So tasks of the old version go on serving
-    while an update changes the target port.
-    """
-    if own is None:
-        return port.target_port
-    alike = [one for one in own if one.protocol is port.protocol]
-    for one in alike:
-        if one.published_port == port.published_port:
-            return one.target_port
-    is_there = any(one.target_port == port.target_port for one in alike)
-    return port.target_port if is_there else None
+    def __init__(self) -> None:
+        self._indexes: dict[int, tuple[dict[_Port, int], set[_Port]]] = {}
+        """By the identity of a record's ports: target ports by published port, and all target ports."""
+
+    def find(self, port: PortConfig, endpoint: EndpointRecord) -> int | None:
+        """The port of the container at which a task serves a published port, or None.
+
+        A record has the ports that the service had when the task was created. So tasks of the old version keep serving
+        while an update changes the target port.
+        """
+        own = endpoint.ports
+        if own is None:
+            return port.target_port
+        if id(own) not in self._indexes:
+            self._indexes[id(own)] = (
+                {(one.protocol, one.published_port): one.target_port for one in reversed(own)},
+                {(one.protocol, one.target_port) for one in own},
+            )
+        by_published, targets = self._indexes[id(own)]
+        same_target = port.target_port if (port.protocol, port.target_port) in targets else None
+        return by_published.get((port.protocol, port.published_port), same_target)

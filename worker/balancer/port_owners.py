@@ -95,8 +95,9 @@ class PortOwners:
             owner.table.pop(key, None)
         faults = []
         claimed: list[PublishedPort] = []
+        other_holder = self._other_holders(owner)
         for port in wanted:
-            other = self._other_holder(owner, key_of(port))
+            other = other_holder(key_of(port))
             if other:
                 faults.append(_already_allocated(port, other))
             else:
@@ -113,9 +114,10 @@ class PortOwners:
         """Assigns these ports to the owner, except for those that another one holds."""
         faults = []
         claimed: dict[Key, PublishedPort] = {}
+        other_holder = self._other_holders(owner)
         for port in wanted:
             key = key_of(port)
-            other = self._other_holder(owner, key)
+            other = other_holder(key)
             if other:
                 faults.append(_already_allocated(port, other))
             else:
@@ -134,13 +136,18 @@ class PortOwners:
             timer.cancel()
         self._all_synced.set()
 
-    def _other_holder(self, owner: "PortOwner", key: Key) -> str:
+    def _other_holders(self, owner: "PortOwner") -> Callable[[Key], str]:
+        """A function that describes the other owner that holds a port, or returns ""."""
+        by_number: dict[int, list[tuple[Key, PortOwner]]] = {}
         for other in self._owners:
-            if other is not owner:
-                for held in other.table:
-                    if held[1] == key[1] and overlap(held, key):
-                        return other.holder(held)
-        return ""
+            for held in other.table if other is not owner else ():
+                by_number.setdefault(held[1], []).append((held, other))
+
+        def holder(key: Key) -> str:
+            found = by_number.get(key[1], ())
+            return next((other.holder(held) for held, other in found if overlap(held, key)), "")
+
+        return holder
 
 
 class PortOwner:

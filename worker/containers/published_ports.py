@@ -86,7 +86,8 @@ class PortPublisher:
         except SwarmdError:
             await self.close(container.id)
             raise
-        own_faults = [fault for fault in faults if any(_is_of(fault, port) for port in ports)]
+        keys = set(map(key_of, ports))
+        own_faults = [fault for fault in faults if key_of(fault) in keys]
         if own_faults:
             self._hold(container, published(container, given))
             if len(own_faults) < len(ports):
@@ -120,12 +121,17 @@ class PortPublisher:
     def _clash(
         self, container: Container, own: list[PublishedPort], ports: list[PublishedPort]
     ) -> PortFault | None:
-        for place, port in enumerate(ports):
+        by_number: dict[int, list[PublishedPort]] = {}
+        for port in own:
+            by_number.setdefault(port.port, []).append(port)
+        for port in ports:
             holder = self._holder(port, but=container.id)
             if holder:
                 return _fault(port, f"container {holder}")
-            if _clashes(port, (*own, *ports[:place])):
+            earlier = by_number.setdefault(port.port, [])
+            if _clashes(port, earlier):
                 return _fault(port, "this container itself")
+            earlier.append(port)
         return None
 
     async def close(self, container_id: str) -> None:
@@ -267,10 +273,6 @@ def published(container: Container, bindings: Iterable[PortBinding]) -> list[Pub
 
 def _clashes(wanted: PublishedPort, others: Iterable[PublishedPort]) -> bool:
     return any(overlap(key_of(wanted), key_of(other)) for other in others)
-
-
-def _is_of(fault: PortFault, port: PublishedPort) -> bool:
-    return key_of(fault) == key_of(port)
 
 
 def _fault(port: PublishedPort, holder: str) -> PortFault:

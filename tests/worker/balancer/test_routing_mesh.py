@@ -14,7 +14,7 @@ from common.protocol.network_records import (
     ServiceRecord,
     record_key,
 )
-from worker.balancer.mesh_ports import target_port
+from worker.balancer.mesh_ports import published
 from worker.balancer.routing_mesh import RoutingMesh
 from worker.balancer.table import Backend, PortFault, PublishedPort
 
@@ -147,7 +147,17 @@ OWN_PORTS: Mapping[str, tuple[PortConfig, int | None]] = {
 def test_where_a_task_answers_follows_from_what_was_published_when_it_was_made(
     own: PortConfig, target: int | None
 ) -> None:
-    assert target_port(PORT, (own,)) == target
+    service = ServiceRecord(service_id="s", network_id="n", name="web", ports=(PORT,))
+    task = EndpointRecord(
+        task_id="t",
+        network_id="n",
+        node_id="x",
+        addresses=("10.0.0.5/24",),
+        is_serving=True,
+        ports=(own,),
+    )
+    [port] = published([service, task]).own
+    assert [backend.port for backend in port.backends] == ([target] if target else [])
 
 
 async def test_a_port_names_the_tasks_that_are_lost() -> None:
