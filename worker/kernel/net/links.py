@@ -5,6 +5,7 @@ import ipaddress
 import socket
 import struct
 from collections.abc import Iterable, Mapping, Sequence
+from contextlib import suppress
 from functools import cache
 from pathlib import Path
 
@@ -173,6 +174,12 @@ def ignore_router_advertisements(name: str) -> None:
     setting = _IPV6_SETTINGS / name / "accept_ra"
     if setting.exists():
         setting.write_text("0\n")
+
+
+def set_ipv6(name: str, *, enabled: bool) -> None:
+    """Enables or disables IPv6 on a link. Without IPv6 in the kernel, or with a small MTU, it has no such setting."""
+    with suppress(FileNotFoundError):
+        (_IPV6_SETTINGS / name / "disable_ipv6").write_bytes(b"0" if enabled else b"1")
 
 
 def accept_router_advertisements(name: str) -> None:

@@ -59,13 +59,14 @@ def connect(host: NetlinkSocket, inside: NetworkNamespace, wanted: Macvlan) -> N
     try:
         kernel = inside.socket
         has_ipv6 = any(address.version == 6 for address in wanted.addresses)  # noqa: PLR2004 - of IP
-        silent = () if has_ipv6 else links.without_link_local(wanted.interface, wanted.mtu)
-        if has_ipv6:  # The network's own routers may advertise routes.
-            with in_network_namespace(inside.descriptor):
+        with in_network_namespace(inside.descriptor):
+            if has_ipv6:  # The network's own routers may advertise routes.
                 links.accept_router_advertisements(wanted.interface)
+            else:
+                links.set_ipv6(wanted.interface, enabled=False)
         index = links.index_of(kernel, wanted.interface)
         addresses = links.add_addresses(index, wanted.addresses)
-        kernel.run([links.loopback_up(), *silent, *addresses, links.up(wanted.interface)])
+        kernel.run([links.loopback_up(), *addresses, links.up(wanted.interface)])
     except OSError:
         links.delete(inside.socket, wanted.interface)
         raise

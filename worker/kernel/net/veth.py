@@ -3,6 +3,7 @@
 from collections.abc import Sequence
 from dataclasses import dataclass
 
+from worker.kernel.namespaces import in_network_namespace
 from worker.kernel.net import links
 from worker.kernel.net.links import (
     IFINFO,
@@ -66,8 +67,10 @@ def connect(host: NetlinkSocket, inside: NetworkNamespace, link: Link) -> None:
     has_ipv6 = any(address.version == 6 for address in link.addresses)  # noqa: PLR2004 - of IP
     host.run([_create(link, inside.descriptor), *links.without_link_local(link.name, link.mtu)])
     kernel = inside.socket
-    silent = () if has_ipv6 else links.without_link_local(link.interface, link.mtu)
-    kernel.run([links.loopback_up(), *silent, links.up(link.interface)])
+    if not has_ipv6:
+        with in_network_namespace(inside.descriptor):
+            links.set_ipv6(link.interface, enabled=False)
+    kernel.run([links.loopback_up(), links.up(link.interface)])
     index = links.index_of(kernel, link.interface)
     kernel.run(links.add_addresses(index, link.addresses))
     host.run([links.up(link.name, u32(IFLA_MASTER, link.bridge)), _port(link)])
