@@ -569,6 +569,7 @@ class WorkerNode:
             for found in self._engine.all():
                 if found.config.task_id:
                     group.create_task(remove(found.id))
+        await self._disconnect_from_cluster_networks()
         self._names.forget_records()
         await self._cluster_networks.forget_cluster()
         StateFile(self._state_path).clear()
@@ -576,6 +577,22 @@ class WorkerNode:
         await self._volumes.membership.leave(is_removed=False)
         if failures:
             raise SystemFailureError(f"{len(failures)} containers cannot be removed: {failures[0]}")
+
+    async def _disconnect_from_cluster_networks(self) -> None:
+        """Disconnects running containers from the swarm's networks, as Docker does, so that they can restart."""
+        attached = [
+            (found.id, attachment.network)
+            for found in self._engine.all()
+            if found.has_process and not found.config.task_id
+            for attachment in found.attachments
+            if attachment.task_id
+        ]
+        for container_id, network in attached:
+            try:
+                await self._engine.disconnect(container_id, network)
+            except SwarmdError as error:
+                where = {"container": container_id, "network": network, "reason": error}
+                log.warning("cannot disconnect a container from a swarm network", extra=where)
 
     @property
     def _state_path(self) -> Path:

@@ -155,6 +155,12 @@ class Bridges:
         self._ports.pop(network_id, None)
         self._unswept.pop(network_id, None)
 
+    def release_all(self, network_id: str) -> None:
+        """Deletes all links on a bridge and releases their addresses."""
+        ports = self._ports[network_id]
+        for container_id in ports.owners():
+            ports.leave(container_id)
+
     def users(self, network_id: str) -> Collection[str]:
         """Containers that are on it."""
         ports = self._ports.get(network_id)

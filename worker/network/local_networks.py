@@ -240,6 +240,8 @@ class LocalNetworks:
                 f"({', '.join(user[:12] for user in users)})"
             )
         if network_id == GATEWAY_ID:
+            # The book may still have addresses of removed containers: a later bridge would inherit them.
+            self.bridges.release_all(GATEWAY_ID)
             self._options.gateway_bridge.unlink(missing_ok=True)
             self.bridges.drop(GATEWAY_ID)
             self.table.drop(GATEWAY_ID)
