@@ -112,6 +112,8 @@ class LogLine:
     data: bytes
     at_ns: int = 0
     """The same to the nanosecond; 0 of a node whose release does not say it."""
+    attributes: Mapping[str, str] = field(default_factory=dict)
+    """Names and values that the log options select, if the request asks for ``details``."""
 
     @property
     def moment_ns(self) -> int:
@@ -255,6 +257,7 @@ class LogRequest:
     since_ns: int = 0
     """As ``since``, to the nanosecond; 0 of a manager whose release does not say it."""
     until_ns: int = 0
+    details: bool = False
 
     def exact(self) -> "LogRequest":
         """The request with its nanoseconds, whichever release has sent it."""

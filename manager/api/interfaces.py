@@ -83,6 +83,7 @@ class LogSelection:
     since_ns: int = 0
     until_ns: int = 0
     tail: int = -1
+    details: bool = False
 
 
 class LogReader(Protocol):

@@ -163,16 +163,17 @@ class _Output:
         return await self._response.end()
 
     async def _put(self, line: LogLine) -> None:
-        details = self._details(line.task_id) if self.options.details else None
+        details = self._details(line) if self.options.details else None
         async with self._one_at_a_time:
             await self._response.line(line.stream, line.moment_ns, line.data, details)
 
-    def _details(self, task_id: str) -> dict[str, str]:
-        task = self._state.tasks.get(task_id)
+    def _details(self, line: LogLine) -> dict[str, str]:
+        task = self._state.tasks.get(line.task_id)
         return {
+            **line.attributes,
             "com.docker.swarm.node.id": task.node_id if task is not None else "",
             "com.docker.swarm.service.id": task.service_id if task is not None else "",
-            "com.docker.swarm.task.id": task_id,
+            "com.docker.swarm.task.id": line.task_id,
         }
 
 
@@ -279,4 +280,5 @@ def _selection(options: LogOptions) -> LogSelection:
         since_ns=options.since_ns,
         until_ns=options.until_ns,
         tail=options.tail,
+        details=options.details,
     )

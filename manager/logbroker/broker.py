@@ -56,6 +56,8 @@ class Selection(Protocol):
     def until_ns(self) -> int: ...  # noqa: D102
     @property
     def tail(self) -> int: ...  # noqa: D102
+    @property
+    def details(self) -> bool: ...  # noqa: D102
 
 
 class LogBroker:
@@ -201,4 +203,5 @@ def log_request(request_id: str, task_ids: Sequence[str], selection: Selection) 
         tail=selection.tail,
         since_ns=selection.since_ns,
         until_ns=selection.until_ns,
+        details=selection.details,
     )

@@ -112,6 +112,9 @@ class FakeContainers:
         finally:
             self._readers.discard(queue)
 
+    def log_details(self, container_id: str) -> dict[str, str]:
+        return {"container": container_id}
+
     async def logs(self, container_id: str, query: LogQuery) -> AsyncIterator[LogRecord]:
         lines = self.lines.get(container_id, [])
         place = 0

@@ -67,6 +67,10 @@ class Containers(Protocol):
         """Each container whenever its state or health changes; slow readers get only the latest of each."""
         ...
 
+    def log_details(self, container_id: str) -> Mapping[str, str]:
+        """The attributes that the container's log options select."""
+        ...
+
     def logs(self, container_id: str, query: LogQuery) -> AsyncIterator[LogRecord]:
         """Lines of its log, oldest first; with ``follow`` until it has ended and been read to the end."""
         ...

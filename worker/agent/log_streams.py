@@ -2,11 +2,11 @@
 
 import asyncio
 from collections import deque
-from collections.abc import AsyncGenerator, Awaitable, Callable
+from collections.abc import AsyncGenerator, Awaitable, Callable, Mapping
 from typing import Final
 
 from common.engine_json import NANOSECONDS
-from common.errors import SwarmdError
+from common.errors import SwarmdError, TooLargeError
 from common.protocol.channel import Channel
 from common.protocol.messages import (
     LOG_BATCH_BYTES_MAX,
@@ -23,6 +23,8 @@ ANSWERS_MAX: Final = 64
 """Requests answered at the same time."""
 READERS_MAX: Final = 32
 """Logs read at the same time for one request that does not follow."""
+ATTRIBUTES_BYTES_MAX: Final = 16 * 1024
+"""Of one container: they are sent with every line."""
 _LINE_BYTES: Final = 64
 """What a line costs besides its data."""
 FindContainer = Callable[[str, bool], Awaitable[str | None]]
@@ -110,6 +112,7 @@ class _Answer:
     async def _read_container(
         self, task_id: str, container_id: str, containers: Containers
     ) -> None:
+        attributes = _attributes(containers, container_id) if self.request.details else {}
         records = containers.logs(container_id, _query(self.request.exact()))
         try:
             async for record in records:
@@ -120,6 +123,7 @@ class _Answer:
                         at=record.at_ns / NANOSECONDS,
                         data=record.data,
                         at_ns=record.at_ns,
+                        attributes=attributes,
                     )
                 )
         finally:
@@ -132,6 +136,8 @@ class _Answer:
             await self._room.wait()
         self._lines.append(line)
         self._bytes += len(line.data) + _LINE_BYTES
+        if line.attributes:
+            self._bytes += _size(line.attributes)
         self._changed.set()
 
     async def _send(self) -> None:
@@ -146,6 +152,17 @@ class _Answer:
                 await self._channel.send(LogLines(request_id=self.request.request_id, lines=lines))
             else:
                 await self._changed.wait()
+
+
+def _attributes(containers: Containers, container_id: str) -> Mapping[str, str]:
+    attributes = containers.log_details(container_id)
+    if _size(attributes) > ATTRIBUTES_BYTES_MAX:
+        raise TooLargeError(f"its log attributes are larger than {ATTRIBUTES_BYTES_MAX} bytes")
+    return attributes
+
+
+def _size(attributes: Mapping[str, str]) -> int:
+    return sum(len(f"{name}={value},".encode()) for name, value in attributes.items())
 
 
 def _query(request: LogRequest) -> LogQuery:
