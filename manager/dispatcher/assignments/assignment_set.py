@@ -27,6 +27,7 @@ from manager.dispatcher.assignments.tasks import (
     diff_tasks,
     incremental_messages,
     sent_state_of,
+    with_default_log_driver,
 )
 from manager.dispatcher.drain_rounds import AcknowledgedRounds
 from manager.store.state import State
@@ -215,7 +216,10 @@ class AssignmentSet:
         return messages
 
     def _understood(self, tasks: Sequence[Task]) -> tuple[Task, ...]:
-        """The tasks as this agent's release understands them."""
+        """The tasks as this agent's release understands them, with the swarm's default log driver."""
+        cluster = self._source.state.cluster() if tasks else None
+        if cluster is not None and (driver := cluster.spec.task_defaults.log_driver) is not None:
+            tasks = [with_default_log_driver(task, driver) for task in tasks]
         if self._protocol >= PROTOCOL_OF_TAGS:
             return tuple(tasks)
         return tuple(map(by_digest if self._protocol >= PROTOCOL_OF_IMAGES else by_tag, tasks))

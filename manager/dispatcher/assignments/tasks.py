@@ -7,6 +7,7 @@ from typing import Final
 from common.codec import encode
 from common.image_reference import is_image_reference, parse_reference
 from common.model.config import Config
+from common.model.container_spec import Driver
 from common.model.copy import changed as changed_copy
 from common.model.secret import Secret
 from common.model.task import Task, TaskState, with_registry_auth
@@ -98,6 +99,13 @@ def as_sent(task: Task, is_held: Callable[[str], bool]) -> Task:
         return task
     spec = with_registry_auth(task.spec, "")
     return task if spec is task.spec else changed_copy(task, spec=spec)
+
+
+def with_default_log_driver(task: Task, driver: Driver) -> Task:
+    """The task with this log driver unless it has one. An existing container keeps its own."""
+    if task.spec.log_driver is not None and task.spec.log_driver != Driver():
+        return task
+    return changed_copy(task, spec=changed_copy(task.spec, log_driver=driver))
 
 
 def by_digest(task: Task) -> Task:
