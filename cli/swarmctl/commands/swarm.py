@@ -33,6 +33,16 @@ _SPEC_FIELDS = {
 }
 """The field of the spec that each flag of ``swarm update`` sets."""
 _DURATIONS = frozenset({"cert_expiry", "dispatcher_heartbeat"})
+_NOT_CONFIGURABLE = ("max_snapshots", "snapshot_interval")
+_OF_A_NEW_SWARM = (
+    "autolock",
+    "cert_expiry",
+    "data_path_port",
+    "default_addr_pool",
+    "default_addr_pool_mask_length",
+    "dispatcher_heartbeat",
+    "task_history_limit",
+)
 
 
 @click.group(cls=Group)
@@ -86,11 +96,9 @@ def command() -> None:
     help="address or interface to use for data path traffic",
 )
 @click.option(
-    "--snapshot-interval", type=Number(0), help="number of log entries between Raft snapshots"
+    "--snapshot-interval", type=Number(0), help="accepted for compatibility; has no effect"
 )
-@click.option(
-    "--max-snapshots", type=Number(0), help="number of additional Raft snapshots to retain"
-)
+@click.option("--max-snapshots", type=Number(0), help="accepted for compatibility; has no effect")
 @click.option(
     "--autolock",
     is_flag=True,
@@ -115,12 +123,23 @@ def init(**given: Any) -> None:  # noqa: ANN401 - click passes the options by na
     }
     client = current_client()
     node_id = client.post("/swarm/init", body)
+    _warn_about_flags(_NOT_CONFIGURABLE, "swarmd's Raft snapshots are not configurable")
+    if given["force_new_cluster"]:
+        _warn_about_flags(_OF_A_NEW_SWARM, "--force-new-cluster keeps the swarm's settings")
     print_new_swarm(client, "initialized", node_id)
     if given["autolock"] and not given["force_new_cluster"]:
         print_unlock_key(client)
 
 
 command.commands["init"].params.append(not_yet("--external-ca", "external certificate authorities"))
+
+
+def _warn_about_flags(names: tuple[str, ...], reason: str) -> None:
+    """Warns about those of these flags that are on the command line."""
+    context = click.get_current_context()
+    for name in names:
+        if context.get_parameter_source(name) is click.core.ParameterSource.COMMANDLINE:
+            click.echo(f"WARNING: --{name.replace('_', '-')} has no effect: {reason}", err=True)
 
 
 def _spec(given: dict[str, Any]) -> dict[str, Any]:
@@ -235,11 +254,9 @@ command.add_command(unlock_key)
 )
 @click.option("--cert-expiry", metavar="DURATION", help="validity period for node certificates")
 @click.option("--dispatcher-heartbeat", metavar="DURATION", help="dispatcher heartbeat period")
+@click.option("--max-snapshots", type=Number(0), help="accepted for compatibility; has no effect")
 @click.option(
-    "--max-snapshots", type=Number(0), help="number of additional Raft snapshots to retain"
-)
-@click.option(
-    "--snapshot-interval", type=Number(0), help="number of log entries between Raft snapshots"
+    "--snapshot-interval", type=Number(0), help="accepted for compatibility; has no effect"
 )
 @click.option("--task-history-limit", type=Number(), help="task history retention limit")
 def update(**given: Any) -> None:  # noqa: ANN401 - click passes the options by name
@@ -255,6 +272,7 @@ def update(**given: Any) -> None:  # noqa: ANN401 - click passes the options by 
             value = _duration(given, name) if name in _DURATIONS else given[name]
             spec.setdefault(part, {})[key] = value
     client.post("/swarm/update", spec, version=str(before["Version"]["Index"]))
+    _warn_about_flags(_NOT_CONFIGURABLE, "swarmd's Raft snapshots are not configurable")
     click.echo("Swarm updated.")
     if given["autolock"] and not is_locking(before):
         print_unlock_key(client)

@@ -32,7 +32,10 @@ class Command(click.Command):
             error.exit_code = self.usage_exit_code  # type: ignore[misc]  # of this error only
             raise
         for name in switched_off:
-            ctx.params[name] = False
+            if name in ctx.params:
+                ctx.params[name] = False
+            elif not ctx.resilient_parsing:  # a flag of ``without_effect``
+                click.echo(f"WARNING: --{name.replace('_', '-')}=false has no effect", err=True)
         return rest
 
     def _normal(self, args: Sequence[str]) -> tuple[list[str], list[str]]:

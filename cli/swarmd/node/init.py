@@ -17,6 +17,7 @@ from common.model.cluster import (
     DEFAULT_CERT_EXPIRY_SECONDS,
     DEFAULT_DATA_PATH_PORT,
     Cluster,
+    ClusterSpec,
     RootCa,
 )
 from common.model.node import (
@@ -242,6 +243,8 @@ async def _force_new_cluster(lifecycle: Lifecycle, before: Membership, request: 
     await lifecycle.stop()
     lifecycle.failure = "forcing a new cluster has failed; start swarmd again"
     running = await lifecycle.start(after, ReplicatedLog.force_new_cluster)
+    if request.spec != ClusterSpec():
+        log.warning("the requested Spec has no effect: a forced cluster keeps its settings")
 
     def first_entries(manager: Manager) -> Sequence[Sequence[Change]]:
         node = first_node(after, request.availability, lifecycle.describe())

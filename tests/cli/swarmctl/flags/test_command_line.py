@@ -66,3 +66,10 @@ def test_refuses(words: list[str], text: str) -> None:
     done = CliRunner().invoke(root, words)
     assert done.exit_code == 2
     assert text in done.output
+
+
+def test_switching_off_a_flag_without_effect_warns() -> None:
+    done = CliRunner().invoke(root, ["create", "--resolve=false", "i"])
+
+    assert (done.exit_code, done.stderr) == (0, "WARNING: --resolve=false has no effect\n")
+    assert "resolve" not in done.stdout
