@@ -2,8 +2,9 @@
 
 The JSON names and units come from the model itself (``common.model.fields``). Reading is as Go's: unknown keys are
 ignored, keys match in any case when not exactly, ``null`` is the default, and so is "" where only certain words are
-allowed. Writing leaves out what is None, and an empty string or list or False where that is the default; ``Labels``
-always stand, and so do numbers but those that the model marks (``NOT_ZERO``). So what was written reads as what it was.
+allowed; in a list or a map ``null`` is the zero value. Writing leaves out what is None, and an empty string or list or
+False where that is the default; ``Labels`` and numbers are written unless the model marks them (``NOT_ZERO``). So what
+was written reads as what it was.
 """
 
 import base64
@@ -143,7 +144,7 @@ def _dataclass_renderer(kind: Any) -> _Render:  # noqa: ANN401
         result = {}
         for name, key, step, default, not_zero in steps:
             item = getattr(value, name)
-            if item is None or (not_zero and item == 0):
+            if item is None or (not_zero and not item):
                 continue
             if _is_empty(item) and item == default and key != "Labels":
                 continue
@@ -264,8 +265,11 @@ def _unit_parser(unit: str) -> _Parse:
 
     def octets(raw: Any, where: str) -> bytes:  # noqa: ANN401
         try:
-            return base64.b64decode(string(raw, where), validate=True)
-        except ValueError:
+            if isinstance(raw, list):  # Go reads bytes from a list of numbers, too
+                return bytes(raw)
+            text = string(raw, where).replace("\r", "").replace("\n", "")
+            return base64.b64decode(text, validate=True)
+        except (ValueError, TypeError):
             raise InvalidInputError(f"invalid value for {where}: not base64") from None
 
     def index(raw: Any, where: str) -> int:  # noqa: ANN401
@@ -304,25 +308,50 @@ def _enum_parser(kind: type[Enum]) -> _Parse:
 
 
 def _container_parser(origin: Any, args: tuple[Any, ...]) -> _Parse:  # noqa: ANN401
-    if origin in (tuple, list, frozenset):
-        item = _parser(args[0])
+    is_list = origin in (tuple, list, frozenset)
+    hint = args[0] if is_list else args[1]
+    element, zero = _parser(hint), _zero(hint)
 
-        def items(raw: Any, where: str) -> Any:  # noqa: ANN401
-            if not isinstance(raw, list):
-                raise _fault(where, "a list", raw)
-            return origin(item(value, f"{where}[{place}]") for place, value in enumerate(raw))
-
-        return items
-    value_parser = _parser(args[1])
+    def items(raw: Any, where: str) -> Any:  # noqa: ANN401
+        if not isinstance(raw, list):
+            raise _fault(where, "a list", raw)
+        if hint is str and _are_texts(raw):
+            return origin(raw)
+        return origin(
+            element(zero if value is None else value, f"{where}[{place}]")
+            for place, value in enumerate(raw)
+        )
 
     def mapping(raw: Any, where: str) -> Any:  # noqa: ANN401
         if not isinstance(raw, dict):
             raise _fault(where, "an object", raw)
+        if hint is str and _are_texts([*raw, *raw.values()]):
+            return dict(raw)
         return {
-            _text(key, where): value_parser(value, f"{where}.{key}") for key, value in raw.items()
+            _text(key, where): element(zero if value is None else value, f"{where}.{key}")
+            for key, value in raw.items()
         }
 
-    return mapping
+    return items if is_list else mapping
+
+
+def _are_texts(values: list[Any]) -> bool:
+    """Whether all are valid strings, checked in one pass."""
+    try:
+        joined = "".join(values)
+    except TypeError:
+        return False
+    return "\0" not in joined and _is_text(joined)
+
+
+def _zero(hint: Any) -> object:  # noqa: ANN401
+    """The JSON of Go's zero value for a type; None if it is optional or has none."""
+    kind = typing.get_origin(hint) or hint
+    if kind in (tuple, list, frozenset):
+        return []
+    if kind is Mapping or dataclasses.is_dataclass(kind):
+        return {}
+    return kind() if kind in (str, int, float, bool) else None
 
 
 def _union_parser(args: tuple[Any, ...]) -> _Parse:

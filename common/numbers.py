@@ -13,6 +13,7 @@ _OCTAL: Final = r"^([+-]?)0(?=\d)"
 _DIGITS: Final = r"\d{1,19}"
 _MAX: Final = 2**63 - 1
 _PART: Final = r"(\d+(?:\.\d*)?|\.\d+)(ns|us|µs|\u03bcs|ms|s|m|h)"
+_DURATION_CHARACTERS_MAX: Final = 128
 _UNITS: Final = {
     "ns": 1,
     "us": 10**3,
@@ -54,7 +55,8 @@ def nanoseconds(text: str) -> int:
     """
     if text == "0":
         return 0
-    parts = re.findall(_PART, text, re.ASCII)
+    # On a long run of digits the search takes quadratic time.
+    parts = re.findall(_PART, text[:_DURATION_CHARACTERS_MAX], re.ASCII)
     if not parts or "".join(number + unit for number, unit in parts) != text.removeprefix("+"):
         raise ValueError(
             f"invalid duration {text!r}: use a number with ns, us, ms, s, m or h, as 1m30s"

@@ -30,8 +30,8 @@ class Credentials:
 
 
 ANONYMOUS: Final = Credentials()
-_EMPTY_OBJECT: Final = "e30="
-"""What Docker's client sends without a login."""
+_NO_LOGIN: Final = frozenset({"e30=", "", "null", "{}"})
+"""What clients send without a login; Docker's own sends the first."""
 _KEYS: Final = {
     "username": "username",
     "password": "password",
@@ -55,7 +55,7 @@ def decode_credentials(header: str) -> Credentials:
     Raises:
         InvalidInputError: it is none. The message does not repeat it.
     """
-    if header == _EMPTY_OBJECT or not header.strip():
+    if header.strip() in _NO_LOGIN:
         return ANONYMOUS
     if len(header) > AUTH_CHARACTERS_MAX:
         raise InvalidInputError(f"{AUTH_HEADER} is longer than {AUTH_CHARACTERS_MAX} characters")

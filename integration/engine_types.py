@@ -8,6 +8,7 @@ GET /nodes ==> [Node]                                           {port T}   an ob
 ```
 
 Go has no text for bytes (base64), moments, addresses and numbers that are too large; null is every type's zero.
+A field whose name ends in ``?`` is ``omitempty``: Docker never sends it with its zero value.
 """
 
 import base64
@@ -20,7 +21,7 @@ from pathlib import Path
 from typing import Any, Final
 
 _TABLE: Final = Path(__file__).with_suffix(".txt")
-_TOKENS: Final = re.compile(r"[A-Za-z0-9_.]+|[()\[\]{},&]")
+_TOKENS: Final = re.compile(r"[A-Za-z0-9_.]+\??|[()\[\]{},&]")
 _MOMENT: Final = re.compile(r"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(\.\d{1,9})?(Z|[+-]\d\d:\d\d)")
 _PORT: Final = re.compile(r"\d{1,5}(-\d{1,5})?/(tcp|udp|sctp)")
 _MAC: Final = re.compile(r"([0-9a-f]{2}:){5}[0-9a-f]{2}")
@@ -115,6 +116,26 @@ class Types:
         """
         self._read(iter(_TOKENS.findall(type_)))(value, where)
 
+    def fields(self, type_: str) -> Iterator[tuple[str, str]]:
+        """The innermost fields with their types, such as ``("Ports[].Name", "str")``; maps are not entered."""
+        return self._fields(iter(_TOKENS.findall(type_)), "")
+
+    def _fields(self, tokens: Iterator[str], path: str) -> Iterator[tuple[str, str]]:
+        match next(tokens):
+            case "[":
+                yield from self._fields(iter([*_until(tokens, "[", "]")]), f"{path}[]")
+            case "{":
+                yield path, "{" + " ".join(_until(tokens, "{", "}")) + "}"
+            case "(":
+                rest = _until(tokens, "(", ")")
+                for name in rest:
+                    if name != ",":
+                        yield from self._fields(rest, f"{path}.{name.rstrip('?')}".lstrip("."))
+            case name if name in SIMPLE:
+                yield path, name
+            case name:
+                yield from self._fields(iter(_TOKENS.findall(self._parts(name)[0])), path)
+
     def _read(self, tokens: Iterator[str]) -> Check:
         """One type; of one in brackets also the closing one is taken."""
         match next(tokens):
@@ -193,12 +214,14 @@ def _list_of(item: Check) -> Check:
 
 def _structure_of(fields: Mapping[str, Check]) -> Check:
     """Names of fields match in any case, as in Go."""
-    known = {name.lower(): item for name, item in fields.items()}
+    known = {name.lower().rstrip("?"): item for name, item in fields.items()}
+    omitted = {name.lower().rstrip("?") for name in fields if name.endswith("?")}
 
     def check(value: Any, where: str) -> None:
         _need(type(value) is dict, "an object", value, where)
         for key, item in value.items():
             _need(key.lower() in known, "a field of it", key, where)
+            _need(item or key.lower() not in omitted, "omitted", item, f"{where}.{key}")
             _unless_null(known[key.lower()], item, f"{where}.{key}")
 
     return check

@@ -114,7 +114,7 @@ def hub(shared_host: Host) -> Iterator[Registry]:
 
 
 def test_every_route_of_ours_has_a_type() -> None:
-    ours = {route for route in all_routes() if not route.split()[1].startswith(OWN)}
+    ours = {route.rstrip("/") for route in all_routes() if not route.split()[1].startswith(OWN)}
     assert ours - set(TYPES.answers) == set()
 
 
@@ -217,6 +217,10 @@ def _about_the_cluster(ask: Any, host: Host) -> None:
     target = {"Name": "f", "UID": "0", "GID": "0", "Mode": 0o444}
     container = {
         "Image": "hello:1",
+        "Mounts": [
+            {"Type": "tmpfs", "Target": "/t", "TmpfsOptions": {}},
+            {"Type": "volume", "Target": "/v", "VolumeOptions": {}},
+        ],
         "DNSConfig": {"Nameservers": ["127.0.0.1"]},
         "Secrets": [{"SecretID": secret, "SecretName": "typed", "File": target}],
         "Configs": [{"ConfigID": config, "ConfigName": "typed", "File": {**target, "Name": "/g"}}],
@@ -232,7 +236,7 @@ def _about_the_cluster(ask: Any, host: Host) -> None:
         },
         "Mode": {"Replicated": {"Replicas": 1}},
         "UpdateConfig": {"Parallelism": 1, "Monitor": 10**8, "MaxFailureRatio": 0.5},
-        "EndpointSpec": {"Ports": [{"TargetPort": 80, "PublishedPort": 8099}]},
+        "EndpointSpec": {"Ports": [{"TargetPort": 80, "PublishedPort": 8099}, {"TargetPort": 81}]},
     }
     service = ask("POST /services/create", spec)["ID"]
     host.wait_running("typed")
@@ -293,6 +297,7 @@ REFUSED = {
     "one below zero": (-1, "u16"),
     "a number for a string": ({"Id": 1}, "IDResponse"),
     "a field that there is not": ({"Idd": "x"}, "IDResponse"),
+    "a zero value that Go omits": ({"PublishedPort": 0}, "EndpointPortConfig"),
     "a port that is none": ({"80": None}, "PortMap"),
     "one wrong thing in many": ([{"ID": "a"}, {"ID": "b", "CreatedAt": "soon"}], "[Node]"),
 }

@@ -28,8 +28,10 @@ SHUTDOWN_SECONDS = 2.0
 """How long pending requests may take when swarmd stops; endless streams are closed after it."""
 KEEPALIVE_SECONDS = 75.0
 """Timeout for the headers of a connection's first or next request."""
-MAX_HEADER_BYTES = 32 * 1024
-"""Size limit of the request line and of each header."""
+MAX_LINE_BYTES = 1024 * 1024
+"""Size limit of the request line, as in Go. dockerode repeats the body in the query."""
+MAX_HEADER_BYTES = 64 * 1024
+"""Size limit of each header."""
 MAX_HEADERS = 128
 CONNECTIONS_MAX = 512
 """Concurrent connections of a node's API."""
@@ -60,6 +62,7 @@ class Listeners:
             shutdown_seconds=SHUTDOWN_SECONDS,
             header_bytes_max=MAX_HEADER_BYTES,
             headers_max=MAX_HEADERS,
+            line_bytes_max=MAX_LINE_BYTES,
         )
         self._background = BackgroundTasks()
         self._bound: list[tuple[str, socket.socket]] = []

@@ -133,6 +133,8 @@ async def _answer_errors(request: web.Request, handler: _Handler) -> web.StreamR
 
 def _error_response(request: web.Request, error: Exception) -> web.Response:
     match error:
+        case web.HTTPNotFound() | web.HTTPMethodNotAllowed() if request.method == "OPTIONS":
+            return web.Response()  # for any path, as Docker
         case web.HTTPNotFound() | web.HTTPMethodNotAllowed():  # Docker does not distinguish them
             return json_response({"message": "page not found"}, status=404)
         case web.RequestPayloadError():

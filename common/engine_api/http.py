@@ -19,24 +19,50 @@ MAX_JSON_BODY_BYTES = 4 * 1024 * 1024
 """A request's JSON; larger ones are refused (413) having read no more than this. Parsed, it may take 25 times that."""
 FIELD_BYTES_MAX = 1024 * 1024
 """Each field of a request, in JSON: labels, environment, mounts, options, whatever they are of."""
+VALUES_MAX = 50_000
+"""Values in a request's JSON. Decoding, storing and rendering a spec take time in proportion, on the event loop."""
+INLINE_BYTES_MAX = 16 * 1024
+"""A larger body is validated in a thread."""
 LIST_PART_ITEMS = 200
-"""Items of a list that are rendered at a time."""
+LIST_PART_BYTES = 256 * 1024
+"""A list is rendered in parts of at most so many items, which end once they have this size."""
+_NAMED_DEPTH_MAX = 4
+"""How deep an oversized field is searched for: each level encodes it again."""
 _WHOLE = re.compile(r"[+-]?[0-9]+")
 _DIGITS_MAX = 40
 """Zeros before a number of 64 bits included."""
 _UNIX_TIME = re.compile(r"-?\d{1,12}(\.\d{1,9})?")
-_TRUE = frozenset({"1", "true", "True", "TRUE", "t", "T", "yes"})
-_FALSE = frozenset({"", "0", "false", "False", "FALSE", "f", "F", "no", "none"})
+_TRUE = frozenset({"1", "true", "t", "yes"})
+_FALSE = frozenset({"", "0", "false", "f", "no", "none"})
 
 
 async def read_json(request: web.Request) -> Any:  # noqa: ANN401
     """The request's body as parsed JSON; an empty body is None.
 
     Raises:
-        TooLargeError: more than ``MAX_JSON_BODY_BYTES``, or a field of more than ``FIELD_BYTES_MAX``.
+        TooLargeError: more than ``MAX_JSON_BODY_BYTES``, ``VALUES_MAX`` or ``FIELD_BYTES_MAX``.
         InvalidInputError: not JSON, or sent as something else.
     """
-    if "Content-Type" in request.headers and request.content_type != "application/json":
+    return await parse_body(request, _as_it_is)
+
+
+async def parse_body(request: web.Request, parse: Callable[[Any], T]) -> T:
+    """Reads the body as ``read_json`` does, and passes it to ``parse``.
+
+    ``parse`` must not use shared state: for a large body it runs in a thread, so that the event loop stays responsive.
+    """
+    body = await _read(request)
+    if len(body) <= INLINE_BYTES_MAX:
+        return parse(_parsed(body) if body.strip() else None)
+    return await asyncio.to_thread(lambda: parse(_parsed_large(body)))
+
+
+def _as_it_is(value: object) -> object:
+    return value
+
+
+async def _read(request: web.Request) -> bytearray:
+    if request.headers.get("Content-Type") and request.content_type != "application/json":
         raise InvalidInputError(
             f"unsupported Content-Type header ({request.content_type}): must be 'application/json'"
         )
@@ -47,12 +73,33 @@ async def read_json(request: web.Request) -> Any:  # noqa: ANN401
         body += chunk
         if len(body) > MAX_JSON_BODY_BYTES:
             raise TooLargeError(f"request body too large: over {MAX_JSON_BODY_BYTES} bytes")
+    return body
+
+
+def _parsed_large(body: bytearray) -> Any:  # noqa: ANN401
     if not body.strip():
         return None
+    if _has_too_many_values(body):
+        raise TooLargeError(f"request body too large: over {VALUES_MAX} JSON values")
     value = _parsed(body)
     if len(body) > FIELD_BYTES_MAX and isinstance(value, dict):
         _check_fields(value, "")
     return value
+
+
+def _has_too_many_values(body: bytearray) -> bool:
+    """Counts values before decoding: the decoder holds the interpreter's lock until it is done."""
+    if _count_values(body) <= VALUES_MAX:
+        return False
+    unescaped = body.replace(b"\\\\", b"").replace(b'\\"', b"")
+    quotes_max = 4 * VALUES_MAX  # a key and a string for each value
+    parts = unescaped.split(b'"', quotes_max + 1)
+    return len(parts) > quotes_max + 1 or _count_values(b"".join(parts[::2])) > VALUES_MAX
+
+
+def _count_values(text: bytes | bytearray) -> int:
+    """Every value but the outermost follows a comma or an opening bracket."""
+    return text.count(b",") + text.count(b"[") + text.count(b"{")
 
 
 def _parsed(body: bytearray) -> Any:  # noqa: ANN401
@@ -76,7 +123,7 @@ def _check_fields(value: Mapping[str, Any], where: str) -> None:
     for key, item in value.items():
         is_field = isinstance(item, (dict, list)) or (not where and key.lower() != "data")
         if is_field and len(_json(item)) > FIELD_BYTES_MAX:
-            if isinstance(item, dict):
+            if isinstance(item, dict) and where.count(".") < _NAMED_DEPTH_MAX:
                 _check_fields(item, f"{where}{key}.")
             raise TooLargeError(f"{where}{key} is too large: over {FIELD_BYTES_MAX} bytes of JSON")
 
@@ -98,17 +145,30 @@ async def json_list_response(
 
     Other work goes on in between, so ``items`` must not be a live collection.
     """
-    if len(items) <= LIST_PART_ITEMS:
-        return json_response([render(item) for item in items])
+    part, end = _list_part(items, 0, render)
+    if end == len(items):
+        return web.Response(body=b"[%b]\n" % part, content_type="application/json")
     response = web.StreamResponse(headers={"Content-Type": "application/json"})
     response.enable_chunked_encoding()
     await response.prepare(request)
-    for start in range(0, len(items), LIST_PART_ITEMS):
-        part = [_json(render(item)).strip() for item in items[start : start + LIST_PART_ITEMS]]
-        await response.write((b"," if start else b"[") + b",".join(part))
+    await response.write(b"[" + part)
+    while end < len(items):
         await asyncio.sleep(0)
+        part, end = _list_part(items, end, render)
+        await response.write(b"," + part)
     await response.write_eof(b"]\n")
     return response
+
+
+def _list_part(items: Sequence[T], start: int, render: Callable[[T], Any]) -> tuple[bytes, int]:
+    """The JSON of some items from ``start`` on, and the index of the next item."""
+    texts, size = [], 0
+    for item in items[start : start + LIST_PART_ITEMS]:
+        texts.append(_COMPACT.encode(render(item)))
+        size += len(texts[-1])
+        if size >= LIST_PART_BYTES:
+            break
+    return ",".join(texts).encode(), start + len(texts)
 
 
 def _json(value: Any) -> bytes:  # noqa: ANN401
@@ -124,9 +184,10 @@ def flag(request: web.Request, name: str, *, default: bool = False) -> bool:
     text = request.query.get(name)
     if text is None:
         return default
-    if text in _TRUE:
+    word = text.strip().lower()
+    if word in _TRUE:
         return True
-    if text in _FALSE:
+    if word in _FALSE:
         return False
     raise InvalidInputError(
         f"invalid value {text!r} for parameter {name}", hint="use true or false"

@@ -17,6 +17,7 @@ NAME_MAX_CHARACTERS: Final = 255
 CONTAINER: Final = "container:"
 """Prefix of the network mode that shares another container's network namespace."""
 SUBNETS_MAX: Final = 16
+AUXILIARY_ADDRESSES_MAX: Final = 4096
 _NAME: Final = re.compile(r"[a-zA-Z0-9][a-zA-Z0-9_.-]*")
 """Names of swarm networks. Local networks may have any printable name, as with Docker."""
 
@@ -69,10 +70,13 @@ def parse_network(raw: Any) -> WireNetwork:  # noqa: ANN401
         InvalidInputError: the body or the name is invalid.
         ForbiddenError: the name is predefined.
     """
-    if not isinstance(raw, Mapping):
+    if not isinstance(raw, Mapping | None):
         raise InvalidInputError("invalid JSON: the request body must be an object")
-    wire = _with_versions(parse(WireNetwork, raw, "NetworkCreateRequest"))
+    wire = _with_versions(parse(WireNetwork, raw or {}, "NetworkCreateRequest"))
     _check_name(wire)
+    configs = wire.ipam.config if wire.ipam else ()
+    if sum(len(config.auxiliary_addresses) for config in configs) > AUXILIARY_ADDRESSES_MAX:
+        raise InvalidInputError(f"more than {AUXILIARY_ADDRESSES_MAX} auxiliary addresses")
     if wire.name in PREDEFINED:
         raise ForbiddenError(f"operation is not permitted on predefined {wire.name} network")
     return wire

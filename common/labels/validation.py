@@ -10,6 +10,8 @@ from common.labels.table import LABELS, PORT, PREFIX, Label, Target
 _BY_TARGET: Final = {
     target: {row.name: row for row in LABELS if target in row.targets} for target in Target
 }
+_COMPARED_MAX: Final = 100
+"""Characters of an unknown label that are compared with the known ones."""
 _PORT_NUMBER: Final = r"(?<=\.)\d{1,5}(?=\.)"
 
 
@@ -40,7 +42,7 @@ def _hint(name: str, target: Target, prefix: str) -> str:
         if find_label(name, other) is not None:
             return f"set it on a {other}, not on a {target}"
     known = sorted(key.removeprefix(prefix) for key in _BY_TARGET[target] if key.startswith(prefix))
-    if close := difflib.get_close_matches(name.removeprefix(prefix), known, n=1):
+    if close := difflib.get_close_matches(name.removeprefix(prefix)[:_COMPARED_MAX], known, n=1):
         return f"did you mean {prefix}{close[0]}?"
     return f"known labels: {', '.join(prefix + key for key in known)}"
 

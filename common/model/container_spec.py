@@ -42,7 +42,7 @@ class VolumeOptions:
     """Options of a volume mount."""
 
     no_copy: bool = False
-    labels: Mapping[str, str] = field(default_factory=dict)
+    labels: Mapping[str, str] = field(default_factory=dict, metadata=NOT_ZERO)
     driver_config: Driver | None = None
     subpath: str = ""
 
@@ -51,8 +51,8 @@ class VolumeOptions:
 class TmpfsOptions:
     """Options of a tmpfs mount."""
 
-    size_bytes: int = 0
-    mode: int = 0
+    size_bytes: int = field(default=0, metadata=NOT_ZERO)
+    mode: int = field(default=0, metadata=NOT_ZERO)
     options: tuple[tuple[str, ...], ...] = ()
     """("noexec",), ("uid", "1000"), …: further options, as of mount(8)."""
 
@@ -167,7 +167,7 @@ class ContainerSpec:
     """The container of a task."""
 
     image: str = ""
-    labels: Mapping[str, str] = field(default_factory=dict)
+    labels: Mapping[str, str] = field(default_factory=dict, metadata=NOT_ZERO)
     command: tuple[str, ...] = ()
     """Replaces the image's entrypoint (Docker names it so in service specs)."""
     args: tuple[str, ...] = ()
@@ -190,7 +190,7 @@ class ContainerSpec:
     """Lines of /etc/hosts: "address name…"."""
     dns_config: DnsConfig | None = None
     secrets: tuple[SecretReference, ...] = ()
-    oom_score_adj: int = 0
+    oom_score_adj: int = field(default=0, metadata=NOT_ZERO)
     configs: tuple[ConfigReference, ...] = ()
     isolation: str = ""
     init: bool | None = None

@@ -27,7 +27,7 @@ NOT_IN_JSON: Mapping[str, None] = {"json": None}
 
 
 NOT_ZERO: Mapping[str, bool] = {"not_zero": True}
-"""The metadata of a number that Docker leaves out where it is zero, which then means the default."""
+"""The metadata of a number or of labels that Docker omits when zero or empty (``omitempty``)."""
 
 
 def called(name: str, *, default: Any = MISSING, default_factory: Any = MISSING) -> Any:  # noqa: ANN401

@@ -80,7 +80,7 @@ class Network(Stored):
     subnets: tuple[IpamConfig, ...] = ()
     """Written by the allocator: every subnet and gateway filled in; () until then, and where nodes say them."""
     vni: int = 0
-    """VXLAN network identifier (RFC 7348), 4096 and up; written by the allocator, 0 until then or without one."""
+    """VXLAN id (RFC 7348), as requested or from 4096; written by the allocator, 0 until then or without one."""
     err: str = ""
     """Why the allocator could not assign a subnet yet; "" once it has."""
 

@@ -4,7 +4,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from enum import StrEnum
 
-from common.model.fields import NOT_IN_JSON, Bytes, Timestamp, called
+from common.model.fields import NOT_IN_JSON, NOT_ZERO, Bytes, Timestamp, called
 from common.model.meta import Stored
 from common.model.network import OVERLAY
 from common.model.placement import Platform
@@ -64,7 +64,7 @@ class Engine:
     """The engine that runs containers there."""
 
     engine_version: str = ""
-    labels: Mapping[str, str] = field(default_factory=dict)
+    labels: Mapping[str, str] = field(default_factory=dict, metadata=NOT_ZERO)
     plugins: tuple[Plugin, ...] = ()
 
 

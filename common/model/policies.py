@@ -1,9 +1,9 @@
 """Restart policy and update configuration."""
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from enum import StrEnum
 
-from common.model.fields import Seconds
+from common.model.fields import NOT_ZERO, Seconds
 
 
 class RestartCondition(StrEnum):
@@ -46,7 +46,7 @@ class UpdateConfig:
 
     parallelism: int = 1
     """Slots updated at a time; 0 is all at once."""
-    delay_seconds: Seconds = 0.0
+    delay_seconds: Seconds = field(default=0.0, metadata=NOT_ZERO)
     failure_action: FailureAction = FailureAction.PAUSE
     monitor_seconds: Seconds | None = None
     """How long after it runs a task's end counts as a failure of the update; None is SwarmKit's 5 s."""

@@ -7,6 +7,8 @@ import logging
 from collections.abc import Collection, Iterable, Sequence
 from dataclasses import replace
 
+from common.driver_options import VNI_MAX, requested_vnis
+from common.errors import InvalidInputError
 from common.model.cluster import Cluster
 from common.model.network import OVERLAY, Network
 from common.model.node import Node
@@ -36,7 +38,6 @@ ADDRESSES_REMEMBERED = 20_000
 
 log = logging.getLogger(__name__)
 VNI_MIN = 4096
-VNI_MAX = (1 << 24) - 1
 _VNI_COUNT = VNI_MAX - VNI_MIN + 1
 
 
@@ -172,7 +173,7 @@ class NetworkLoop:
             subnets = allocate_subnets(network.spec, pools, book.networks, book.all)
             vni = 0
             if network.spec.driver.name == OVERLAY:
-                vni = allocate_vni(network.id, book.vnis)
+                vni = _requested_vni(network, book.vnis) or allocate_vni(network.id, book.vnis)
         except (SubnetsError, VniError):
             self._note_network(network)
             raise
@@ -239,6 +240,21 @@ def _as_subnet(text: str) -> Subnet | None:
 
 class VniError(Exception):
     """No VXLAN id can be allocated: a sentence for the user."""
+
+
+def _requested_vni(network: Network, taken: Collection[int]) -> int:
+    """The VXLAN id in the network's options; 0 if it has none.
+
+    Raises:
+        VniError: it is invalid or in use.
+    """
+    try:
+        vni = next(iter(requested_vnis(network.spec.driver.options)), 0)
+    except InvalidInputError as error:  # accepted by a manager of an earlier release
+        raise VniError(error.message) from None
+    if vni and vni in taken:
+        raise VniError(f"VXLAN id {vni} is in use")
+    return vni
 
 
 def vni_of(network_id: str) -> int:

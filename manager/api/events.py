@@ -15,6 +15,7 @@ from common.engine_api.filters import Filters
 from common.engine_api.http import filters, moment_ns
 from common.engine_api.streaming import while_connected
 from common.engine_json import NANOSECONDS, in_nanoseconds
+from common.errors import InvalidInputError
 from common.events import Event, EventLog
 from common.model.config import Config
 from common.model.network import Network
@@ -72,6 +73,11 @@ class Events:
         """Streams one JSON object per line, until ``until`` or until the client leaves or lags too far behind."""
         wanted = filters(request, *EVENT_FILTERS)
         since_ns, until_ns = moment_ns(request, "since"), moment_ns(request, "until")
+        if since_ns and until_ns and until_ns < since_ns:
+            since_text, until_text = request.query["since"], request.query["until"]
+            raise InvalidInputError(
+                f"`since` time ({since_text}) cannot be after `until` time ({until_text})"
+            )
         if since_ns is None and until_ns is not None:
             since_ns = 0
         since = None if since_ns is None else since_ns / NANOSECONDS
@@ -112,8 +118,8 @@ def shows_event(wanted: Filters, event: Event) -> bool:
     """Whether an event matches the filters, as in Docker."""
     name = event.attributes.get("name", "")
     return (
-        wanted.accepts("type", lambda kind: kind == event.type)
-        and wanted.accepts("scope", lambda scope: scope == event.scope)
+        wanted.accepts_value("type", event.type)
+        and wanted.accepts_value("scope", event.scope)
         and wanted.accepts("event", lambda action: _is_action(action, event.action))
         and all(wanted.accepts_prefix(kind, [event.actor_id, name]) for kind in _BY_ACTOR)
         and wanted.accepts("image", lambda image: _is_image(image, event))

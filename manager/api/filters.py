@@ -36,9 +36,18 @@ def shows_service(filters: Filters, service: Service) -> bool:
         filters.accepts_prefix("id", [service.id])
         and filters.accepts_prefix("name", [service.spec.name])
         and filters.accepts_labels(service.spec.labels)
-        and filters.accepts("mode", lambda mode: mode == _MODES[type(service.spec.mode)])
+        and filters.accepts_value("mode", _MODES[type(service.spec.mode)])
         and _shows_containers(filters)
     )
+
+
+def check_service_filters(filters: Filters) -> None:
+    """Refuses invalid filter values.
+
+    Raises:
+        InvalidInputError: names the filter and the word.
+    """
+    filters.check_values("mode", _MODES.values())
 
 
 def shows_node(filters: Filters, node: Node) -> bool:
@@ -78,8 +87,8 @@ def shows_task(filters: Filters, task: Task, is_up_to_date: Callable[[Task], boo
         filters.accepts_prefix("id", [task.id])
         and filters.accepts_prefix("name", [task_name(task)])
         and filters.accepts_labels(task.service_labels)
-        and filters.accepts("service", lambda service_id: service_id == task.service_id)
-        and filters.accepts("node", lambda node_id: node_id == task.node_id)
+        and filters.accepts_value("service", task.service_id)
+        and filters.accepts_value("node", task.node_id)
         and filters.accepts("desired-state", lambda word: word == desired_state_of(task))
         and _shows_containers(filters, task.spec.runtime or CONTAINER_RUNTIME)
         and filters.accepts("_up-to-date", lambda word: is_up_to_date(task) is (word == "true"))

@@ -10,10 +10,18 @@ from typing import Any
 from aiohttp import web
 
 from common.clock import Clock
-from common.driver_options import BRIDGE_DRIVER, ignored_options
+from common.driver_options import BRIDGE_DRIVER, VNI_OPTION, ignored_options, requested_vnis
 from common.engine_api.filters import Filters, name_filter
-from common.engine_api.http import filters, flag, json_response, moment_of, read_json
-from common.engine_api.network_request import find_network, parse_network
+from common.engine_api.http import (
+    filters,
+    flag,
+    json_list_response,
+    json_response,
+    moment_of,
+    parse_body,
+    read_json,
+)
+from common.engine_api.network_request import WireNetwork, find_network, parse_network
 from common.errors import (
     ConflictError,
     ForbiddenError,
@@ -21,7 +29,14 @@ from common.errors import (
     NotFoundError,
 )
 from common.ids import id_source
-from common.model.network import GATEWAY_NETWORK, NODE_NETWORKS, SWARM, Network, NetworkSpec
+from common.model.network import (
+    GATEWAY_NETWORK,
+    NODE_NETWORKS,
+    OVERLAY,
+    SWARM,
+    Network,
+    NetworkSpec,
+)
 from common.model.service import Service, UpdateState
 from common.model.task import SHORT_ID_LENGTH, Task
 from manager.allocator.subnets import SubnetsError, check_ipam, subnet_conflict
@@ -53,7 +68,7 @@ class Networks:
         self._node, self._engine, self._clock = node, engine, clock
         self._new_id = id_source(rng)
 
-    async def list(self, request: web.Request) -> web.Response:
+    async def list(self, request: web.Request) -> web.StreamResponse:
         """``GET /networks``."""
         wanted = filters(request, *FILTERS)
         if not wanted.get("type") <= {"builtin", "custom"}:
@@ -69,7 +84,7 @@ class Networks:
                 for one in found
                 if (not _is_builtin(one) and not self._is_used(store, one)) in dangling
             ]
-        return json_response(found)
+        return await json_list_response(request, found, lambda one: one)
 
     async def inspect(self, request: web.Request) -> web.Response:
         """``GET /networks/{id}``.
@@ -96,12 +111,8 @@ class Networks:
 
     async def create(self, request: web.Request) -> web.Response:
         """``POST /networks/create``."""
-        wire = parse_network(await read_json(request))
+        wire, warning = await parse_body(request, _request_and_warning)
         self._check_name(wire.name)
-        ignored = (
-            () if wire.config_only else ignored_options(wire.driver or BRIDGE_DRIVER, wire.options)
-        )
-        warning = f"without effect: {', '.join(ignored)}" if ignored else ""
         if not wire.is_of_the_cluster:
             new_id = await self._engine.own_networks.create(wire)
             return json_response({"Id": new_id, "Warning": warning}, status=201)
@@ -116,6 +127,7 @@ class Networks:
         if spec.ingress and store.state.ingress_network() is not None:
             raise ConflictError("ingress network is already present")
         _check_subnets(store.state, spec)
+        _check_vni(store.state, spec)
         network = Network(id=self._new_id(), spec=spec)
         try:
             await store.propose([Create(object=network)])
@@ -124,7 +136,8 @@ class Networks:
         await until(store, lambda state: _is_settled(state, network.id))
         made = store.state.networks.get(network.id, network)
         if made.err:
-            warning = f"network {spec.name} has no subnet yet: {made.err}"
+            waits = f"network {spec.name} has no subnet yet: {made.err}"
+            warning = f"{waits}; {warning}" if warning else waits
         return json_response({"Id": network.id, "Warning": warning}, status=201)
 
     async def remove(self, request: web.Request) -> web.Response:
@@ -238,6 +251,27 @@ class Networks:
         return bool(self._engine.own_networks.containers_on(shown["Id"]))
 
 
+def _request_and_warning(raw: object) -> tuple[WireNetwork, str]:
+    """The request, and a warning that names its settings without effect."""
+    wire = parse_network(raw)
+    driver = wire.driver or BRIDGE_DRIVER
+    ignored = [] if wire.config_only else [*ignored_options(driver, wire.options)]
+    if driver == OVERLAY and len(requested_vnis(wire.options)) > 1:
+        ignored.append(f"all but the first id of {VNI_OPTION}")
+    if wire.is_of_the_cluster and wire.ipam is not None and wire.ipam.options:
+        ignored.append("IPAM.Options")
+    return wire, f"without effect: {', '.join(ignored)}" if ignored else ""
+
+
+def _check_vni(state: State, spec: NetworkSpec) -> None:
+    """Refuses a VXLAN id that another network has."""
+    if spec.driver.name != OVERLAY or not (vnis := requested_vnis(spec.driver.options)):
+        return
+    for other in state.networks.values():
+        if other.vni == vnis[0]:
+            raise ConflictError(f"VXLAN id {other.vni} is in use by network {other.spec.name}")
+
+
 def _is_settled(state: State, network_id: str) -> bool:
     network = state.networks.get(network_id)
     return network is None or network.is_allocated or bool(network.err)
@@ -311,15 +345,17 @@ def _dangling(wanted: Filters) -> frozenset[bool]:
     given = wanted.get("dangling")
     if not given <= _TRUE | _FALSE:
         raise InvalidInputError("invalid filter 'dangling'", hint="use true or false")
+    if len(given) > 1:
+        raise InvalidInputError('got more than one value for filter key "dangling"')
     return frozenset(value in _TRUE for value in given)
 
 
 def _shows(wanted: Filters, network: Json) -> bool:
     kind = "builtin" if _is_builtin(network) else "custom"
     return (
-        wanted.accepts("driver", lambda driver: driver == network["Driver"])
+        wanted.accepts_value("driver", network["Driver"])
         and wanted.accepts_prefix("id", [network["Id"]])
         and wanted.accepts_labels(network["Labels"])
-        and wanted.accepts("scope", lambda scope: scope == network["Scope"])
+        and wanted.accepts_value("scope", network["Scope"])
         and wanted.accepts("type", lambda value: value == kind)
     )

@@ -13,7 +13,7 @@ from common.engine_api.http import (
     integer,
     json_list_response,
     json_response,
-    read_json,
+    parse_body,
 )
 from common.engine_json import parse
 from common.errors import InvalidInputError, StaleVersionError
@@ -71,7 +71,7 @@ class Nodes:
         manager = manager_of(self._node)
         store = manager.store
         version = integer(request, "version")
-        spec = parse_node_spec(await read_json(request))
+        spec = await parse_body(request, parse_node_spec)
         abandons = flag(request, "abandon-volumes")
         warnings: Sequence[str] = ()
 

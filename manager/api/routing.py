@@ -61,6 +61,7 @@ def routes(
         web.post("/swarm/snapshot", snapshots.restore),
         # networks, also node-local ones
         web.get("/networks", networks.list),
+        web.get("/networks/", networks.list),
         web.post("/networks/create", networks.create),
         web.post("/networks/prune", networks.prune),
         web.get("/networks/{id:.+}", networks.inspect),

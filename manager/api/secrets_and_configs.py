@@ -13,7 +13,7 @@ from common.engine_api.http import (
     integer,
     json_list_response,
     json_response,
-    read_json,
+    parse_body,
 )
 from common.errors import ConflictError, InvalidInputError, StaleVersionError
 from common.ids import id_source
@@ -22,6 +22,7 @@ from common.model.copy import changed
 from common.model.secret import Secret, SecretSpec
 from manager.api.interfaces import SwarmNode
 from manager.api.manager_access import manager_of, state_of
+from manager.api.parse import no_effect
 from manager.api.parse.annotations import check_labels
 from manager.api.parse.secret_and_config_spec import (
     check_config,
@@ -105,8 +106,7 @@ class SecretsAndConfigs(Generic[Item]):
     async def create(self, request: web.Request) -> web.Response:
         """``POST /secrets/create``, ``POST /configs/create``."""
         store = manager_of(self._node).store
-        spec = self._noun.parse(await read_json(request))
-        self._noun.check(spec)
+        spec = await parse_body(request, self._new_spec)
         item = self._noun.make(self._new_id(), spec)
         try:
             await _propose(store, Create(object=item), release_id_of(request))
@@ -114,13 +114,21 @@ class SecretsAndConfigs(Generic[Item]):
             raise
         except ConflictError:
             raise _name_taken(self._noun.word, spec.name) from None
-        return json_response({"ID": item.id}, status=201)
+        answer: dict[str, Any] = {"ID": item.id}
+        if warnings := no_effect.of_secret_or_config(spec):
+            answer["SwarmdWarnings"] = warnings
+        return json_response(answer, status=201)
+
+    def _new_spec(self, raw: object) -> SecretSpec | ConfigSpec:
+        spec: SecretSpec | ConfigSpec = self._noun.parse(raw)
+        self._noun.check(spec)
+        return spec
 
     async def update(self, request: web.Request) -> web.Response:
         """``POST /secrets/{id}/update``, ``POST /configs/{id}/update``: only labels can be updated."""
         store = manager_of(self._node).store
         version = integer(request, "version")
-        spec = self._noun.parse(await read_json(request))
+        spec = await parse_body(request, self._noun.parse)
         found = self._noun.find(store.state, request.match_info["id"])
         _check_same(found, spec)
         check_labels(spec.labels)
@@ -153,7 +161,7 @@ def _shows(wanted: Filters, item: Secret | Config) -> bool:
     return (
         wanted.accepts_prefix("id", [item.id])
         and wanted.accepts_prefix("name", [item.spec.name])
-        and wanted.accepts("names", lambda name: name == item.spec.name)
+        and wanted.accepts_value("names", item.spec.name)
         and wanted.accepts_labels(item.spec.labels)
     )
 
@@ -161,7 +169,8 @@ def _shows(wanted: Filters, item: Secret | Config) -> bool:
 def _check_same(found: Secret | Config, spec: SecretSpec | ConfigSpec) -> None:
     """As in Docker, omitted data counts as unchanged; any other difference is refused."""
     is_same = spec.name == found.spec.name and spec.data in (b"", found.spec.data)
-    if not is_same or spec.templating not in (None, found.spec.templating):
+    has_driver = isinstance(spec, SecretSpec) and spec.driver is not None
+    if not is_same or has_driver or spec.templating not in (None, found.spec.templating):
         raise InvalidInputError("only updates to Labels are allowed")
 
 

@@ -18,6 +18,7 @@ from common.engine_api.http import (
     integer,
     json_list_response,
     json_response,
+    parse_body,
     read_json,
 )
 from common.errors import (
@@ -44,10 +45,11 @@ from common.model.task import TaskState
 from common.random_names import unused_name
 from common.wording import and_more
 from manager.allocator.service_networks import lacks_virtual_ips
-from manager.api.filters import SERVICE_FILTERS, shows_service
+from manager.api.filters import SERVICE_FILTERS, check_service_filters, shows_service
 from manager.api.interfaces import LocalEngine, RunningManager, SwarmNode
 from manager.api.jobs import check_job_feature
 from manager.api.manager_access import manager_of, state_of
+from manager.api.parse import no_effect
 from manager.api.parse.references import with_network_ids
 from manager.api.parse.service_spec import parse_service_spec
 from manager.api.render.objects import ServiceStatus, render_service
@@ -101,6 +103,7 @@ class Services:
         """``GET /services``."""
         state = state_of(self._node)
         wanted = resolved_uses(state, filters(request, *SERVICE_FILTERS, *USE_FILTERS))
+        check_service_filters(wanted)
         shown = [
             service
             for service in _candidates(state, wanted)
@@ -124,13 +127,13 @@ class Services:
     async def create(self, request: web.Request) -> web.Response:
         """``POST /services/create``."""
         manager = manager_of(self._node)
-        spec = parse_service_spec(await read_json(request))
+        spec, ignored = await parse_body(request, _spec_and_warnings)
         if UPDATE_ACTION.name in spec.labels:
             raise InvalidInputError(f"{UPDATE_ACTION.name} applies to an existing service")
         spec, warnings = await with_registry_facts(spec, request, self._engine)
         image, about_image = await self._images.for_create(spec, manager)
         service = await self._committed(manager, spec, image, release_id_of(request))
-        warnings = [*warnings, *about_image, *await _warnings(manager.store, service.id)]
+        warnings = [*ignored, *warnings, *about_image, *await _warnings(manager.store, service.id)]
         answer = {"ID": service.id, "Warnings": warnings}
         return json_response(answer | revision_field(manager.store.state, service), status=201)
 
@@ -194,11 +197,12 @@ class Services:
         store = manager_of(self._node).store
         version = integer(request, "version")
         is_rollback = _is_rollback(request.query)
-        body = await read_json(request)
         before = store.state.find_service(request.match_info["id"])
         if is_rollback:
+            await read_json(request)  # as in Docker, the spec is not used
             return await self._update(request, before, version, self._action(Action("rollback")))
-        spec = parse_service_spec(body)
+        spec, ignored = await parse_body(request, _spec_and_warnings)
+        before = store.state.find_service(before.id)
         check_rollout_labels(store.state, spec.labels)
         check_job_feature(store.state, spec)
         spec, warnings = await with_registry_facts(spec, request, self._engine, before)
@@ -218,7 +222,7 @@ class Services:
             tasks, now = state.tasks_of_service(service.id), self._clock.now()
             after = transitions.updated(service, spec, tasks, now, image=image, redeploys=redeploys)
             check_service(state, after.spec, own_id=service.id)
-            return after, warnings
+            return after, [*ignored, *warnings]
 
         return await self._update(request, before, version, transition)
 
@@ -266,6 +270,11 @@ class Services:
         else:
             await store.propose(changes)
         return web.Response()
+
+
+def _spec_and_warnings(raw: object) -> tuple[ServiceSpec, list[str]]:
+    spec = parse_service_spec(raw)
+    return spec, no_effect.of_service(spec, raw)
 
 
 def _candidates(state: State, wanted: Filters) -> Collection[Service]:

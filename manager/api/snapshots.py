@@ -61,7 +61,7 @@ class Snapshots:
 
     async def restore(self, request: web.Request) -> web.Response:
         """``POST /swarm/snapshot``: restores such a file, on a node outside of a swarm."""
-        body = {key: request.query.get(name, "") for name, key in _ADDRESSES.items()}
+        body = {key: request.query.get(name) or None for name, key in _ADDRESSES.items()}
         requested = parse_init_request(body)
         if self._node.local_state() is not LocalState.INACTIVE:
             raise swarm_exists()

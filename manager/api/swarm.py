@@ -22,6 +22,7 @@ from common.pki.lock import Lock
 from common.pki.tokens import new_token
 from manager.api.interfaces import LocalState, SwarmNode
 from manager.api.manager_access import has_leader, manager_of, state_of, swarm_exists
+from manager.api.parse import no_effect
 from manager.api.parse.cluster_spec import (
     parse_cluster_spec,
     parse_init_request,
@@ -145,7 +146,8 @@ class Swarm:
             await store.propose([Update(object=changed)])
         except StaleVersionError:
             raise out_of_sequence() from None
-        return web.Response()
+        warnings = no_effect.of_swarm(requested) if requested.raft != cluster.spec.raft else []
+        return json_response({"Warnings": warnings}) if warnings else web.Response()
 
     async def _with_authority(self, cluster: Cluster, requested: ClusterSpec) -> Cluster:
         """The cluster with this spec; starts a root CA rotation if it requests one."""

@@ -5,11 +5,13 @@ from typing import Any
 from aiohttp import web
 
 from common.clock import Clock
+from common.engine_api.filters import BOOLEANS
 from common.engine_api.http import filters, json_response
 from common.errors import NoLeaderError, UnavailableError
 from common.events import EventLog
 from manager.api.interfaces import LocalEngine, LocalState, RunningManager, SwarmNode
 from manager.api.manager_access import has_leader
+from manager.api.parse import no_effect
 from manager.api.render.cluster import render_cluster_info
 from manager.api.render.system import render_info, render_version
 
@@ -64,7 +66,7 @@ class System:
 
     async def plugins(self, request: web.Request) -> web.Response:
         """``GET /plugins``: always empty, as plugins cannot be installed."""
-        filters(request, "capability", "enabled")
+        filters(request, "capability", "enabled").check_values("enabled", BOOLEANS)
         return json_response([])
 
     def _swarm_header(self) -> str:
@@ -106,9 +108,11 @@ def _cluster_facts(manager: RunningManager) -> Json:
         "Nodes": len(state.nodes),
         "Managers": len(managers),
     }
-    if len(managers) == _NO_FAULT_TOLERANCE:
-        result["Warnings"] = [_TWO_MANAGERS]
+    warnings = [_TWO_MANAGERS] if len(managers) == _NO_FAULT_TOLERANCE else []
     cluster = state.cluster()
     if cluster is not None:
         result["Cluster"] = render_cluster_info(cluster)
+        warnings += (f"WARNING: {text}" for text in no_effect.of_swarm(cluster.spec))
+    if warnings:
+        result["Warnings"] = warnings
     return result

@@ -15,11 +15,7 @@ TAKEN: dict[str, tuple[str, dict[str, str], list[str]]] = {
         [],
     ),
     "a user's own": ("overlay", {"com.example.team": "a", "color": "red"}, ["color", "com.example.team"]),
-    "those of another one's answer": (
-        "overlay",
-        {"com.docker.network.driver.overlay.vxlanid_list": "4097"},
-        ["com.docker.network.driver.overlay.vxlanid_list"],
-    ),
+    "a VXLAN id": ("overlay", {"com.docker.network.driver.overlay.vxlanid_list": "4097"}, []),
     "the default bridge's": ("bridge", {f"{BRIDGE}default_bridge": "true"}, [f"{BRIDGE}default_bridge"]),
     "of a driver that there is not": ("weave", {"encrypted": ""}, ["encrypted"]),
 }  # fmt: skip

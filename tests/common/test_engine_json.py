@@ -276,7 +276,7 @@ REFUSED: dict[str, tuple[Any, Any, str]] = {
     ),
     "a string for a list": (ContainerSpec, {"Args": "a"}, "Args: expected a list, found str"),
     "a list for a map": (NodeSpec, {"Labels": []}, "Labels: expected an object, found list"),
-    "null in a list": (ContainerSpec, {"Args": [None]}, "expected a string, found null"),
+    "a number in a list": (ContainerSpec, {"Args": ["a", 1]}, "expected a string, found int"),
     "an unknown word": (NodeSpec, {"Role": "boss"}, "'boss'"),
     "a number for a word": (NodeSpec, {"Role": 1}, "Role: expected a string"),
     "no mode": (ServiceSpec, {"Mode": {}}, "expected exactly one of Replicated, Global"),

@@ -7,6 +7,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
+from aiohttp import web
+
 from common.clock import SystemClock
 from common.engine_api.network_request import find_network
 from common.errors import ForbiddenError
@@ -94,6 +96,7 @@ class Node:
     images: ImageStore
     registries: FakeRegistries
     builder: FakeBuilder
+    routes: list[web.RouteDef]
 
     async def get(self, path: str, status: int = 200, **query: str) -> Any:
         async with self.client.get(path, params=query) as answer:
@@ -155,5 +158,15 @@ async def local_node(tmp_path: Path) -> AsyncIterator[Node]:
         table = routes(parts, clock, events, handlers)
         async with api_client(table) as client:
             yield Node(
-                client, engine, runtime, clock, events, root, own, images, registries, builder
+                client,
+                engine,
+                runtime,
+                clock,
+                events,
+                root,
+                own,
+                images,
+                registries,
+                builder,
+                table,
             )

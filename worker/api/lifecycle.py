@@ -8,7 +8,15 @@ from aiohttp import web
 
 from common.clock import Clock
 from common.engine_api.filters import Filters
-from common.engine_api.http import filters, flag, integer, json_response, moment_of, read_json
+from common.engine_api.http import (
+    filters,
+    flag,
+    integer,
+    json_response,
+    moment_of,
+    parse_body,
+    read_json,
+)
 from common.engine_api.streaming import while_connected
 from common.engine_json import parse
 from common.errors import ConflictError, InvalidInputError, NotFoundError
@@ -47,7 +55,7 @@ class Lifecycle:
 
     async def create(self, request: web.Request) -> web.Response:
         """``POST /containers/create``."""
-        wire = read_create(await read_json(request))
+        wire = await parse_body(request, read_create)
         image = self._images.inspect(wire.image)
         _check_platform(request.query.get("platform", ""), wire.image, image.config.raw)
         facts = ImageFacts(
@@ -121,9 +129,9 @@ class Lifecycle:
         """``POST /containers/{id}/update``."""
         container_id = self._id(request)
         raw = await read_json(request)
-        if not isinstance(raw, dict):
+        if not isinstance(raw, dict | None):
             raise InvalidInputError("invalid JSON: expected an object")
-        wanted = update_of(parse(WireUpdate, raw, "config"), cpus=self._describe().cpus)
+        wanted = update_of(parse(WireUpdate, raw or {}, "config"), cpus=self._describe().cpus)
         await self._engine.update(container_id, wanted)
         return json_response({"Warnings": []})
 

@@ -10,7 +10,7 @@ from common.engine_api.filters import Filters
 from common.engine_api.http import json_response, moment_of
 from common.engine_api.network_report import REPORT_PATH, NetworkReport, to_json
 from common.engine_api.network_request import WireIpam, WireNetwork
-from common.engine_json import ZERO_TIME, rfc3339
+from common.engine_json import ZERO_TIME, render, rfc3339
 from common.errors import (
     ConflictError,
     ForbiddenError,
@@ -18,7 +18,7 @@ from common.errors import (
     NotFoundError,
 )
 from common.model.container_spec import Driver
-from common.model.network import IpamConfig, IpamOptions, Network, NetworkSpec
+from common.model.network import IpamOptions, Network, NetworkSpec
 from worker.api.interfaces import ApiDependencies, NodeNetworks
 from worker.api.parse.joins import connect_of, disconnect_of, join_of
 from worker.api.render.endpoint import render_endpoint
@@ -189,7 +189,7 @@ def render_network(network: Network) -> Json:
         "IPAM": {
             "Driver": spec.ipam.driver.name,
             "Options": dict(spec.ipam.driver.options) or None,
-            "Config": [_subnet(config) for config in network.subnets or spec.ipam.configs],
+            "Config": [render(config) for config in network.subnets or spec.ipam.configs],
         },
         "Internal": spec.internal,
         "Attachable": spec.attachable,
@@ -200,17 +200,6 @@ def render_network(network: Network) -> Json:
         "Options": dict(spec.driver.options),
         "Labels": dict(spec.labels),
     }
-
-
-def _subnet(config: IpamConfig) -> Json:
-    shown: Json = {"Subnet": config.subnet}
-    if config.ip_range:
-        shown["IPRange"] = config.ip_range
-    if config.gateway:
-        shown["Gateway"] = config.gateway
-    if config.auxiliary_addresses:
-        shown["AuxiliaryAddresses"] = dict(config.auxiliary_addresses)
-    return shown
 
 
 def report_route(report: Callable[[], Awaitable[NetworkReport]]) -> web.RouteDef:

@@ -7,6 +7,7 @@ from pathlib import Path
 from typing import Final
 
 from common.addresses import ip_address
+from common.driver_options import IFNAME_OPTION, SYSCTLS_OPTION
 from common.errors import InvalidInputError
 from worker.kernel.namespaces import in_network_namespace
 from worker.kernel.net import links
@@ -14,9 +15,6 @@ from worker.kernel.net.interface_name import is_interface_name
 from worker.kernel.net.netns import NetworkNamespace
 from worker.network.attachment import Join
 
-IFNAME_OPTION: Final = "com.docker.network.endpoint.ifname"
-SYSCTLS_OPTION: Final = "com.docker.network.endpoint.sysctls"
-"""Such as "net.ipv4.conf.IFNAME.log_martians=1,net.ipv6.conf.IFNAME.accept_ra=0"."""
 LINK_LOCAL_MAX: Final = 16
 """Addresses of one interface."""
 _SYSCTL: Final = re.compile(
@@ -80,6 +78,9 @@ def apply_options(inside: NetworkNamespace, interface: str, join: Join) -> None:
             ipaddress.ip_interface(f"{address}/{_PREFIX_LENGTHS[address.version]}")
             for address in addresses
         ]
+        if any(isinstance(address, ipaddress.IPv6Address) for address in addresses):
+            with in_network_namespace(inside.descriptor):
+                links.set_ipv6(interface, enabled=True)
         index = links.index_of(inside.socket, interface)
         inside.socket.run([*links.add_addresses(index, with_lengths)])
     settings = _settings(join.driver_opts)

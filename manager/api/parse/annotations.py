@@ -10,7 +10,7 @@ from common.labels.validation import check_names
 NAME_MAX_CHARACTERS = 63
 """A service's name must be one label of a DNS name."""
 
-_DNS_NAME = re.compile(r"[a-zA-Z0-9](?:[-_]*[A-Za-z0-9]+)*")
+_DNS_NAME = re.compile(r"[a-zA-Z0-9](?:[a-zA-Z0-9_-]*[a-zA-Z0-9])?")
 
 
 def check_name(name: str) -> None:

@@ -23,6 +23,7 @@ SUBNET_SIZE_MAX = 29
 DEFAULT_SWARM_PORT = 2377
 DEFAULT_LISTEN_ADDR = f"0.0.0.0:{DEFAULT_SWARM_PORT}"
 REMOTE_ADDRS_MAX = 64
+ADDR_POOLS_MAX = 128
 TOKEN_MAX_CHARACTERS = 256
 
 _ZERO_IS_MEANT = frozenset({"TaskHistoryRetentionLimit", "KeepOldSnapshots", "AutoLockManagers"})
@@ -78,18 +79,20 @@ def parse_init_request(raw: Any) -> InitRequest:  # noqa: ANN401
         InvalidInputError: in Docker's words.
         NotImplementedHereError: something of Docker's that we do not have.
     """
+    if raw is None:
+        raise InvalidInputError("invalid JSON: got EOF while reading request body")
     body = body_object(raw)
     size = _integer(body, "SubnetSize") or DEFAULT_SUBNET_SIZE
     return InitRequest(
         spec=_first_spec(body),
-        listen_addr=_text(body, "ListenAddr") or DEFAULT_LISTEN_ADDR,
+        listen_addr=_listen_addr(body),
         advertise_addr=_text(body, "AdvertiseAddr"),
         data_path_addr=_text(body, "DataPathAddr"),
         data_path_port=_data_path_port(_integer(body, "DataPathPort")),
         default_addr_pool=_address_pool(member(body, "DefaultAddrPool"), size),
         subnet_size=size,
         availability=_availability(_text(body, "Availability")),
-        force_new_cluster=member(body, "ForceNewCluster") is True,
+        force_new_cluster=_boolean(body, "ForceNewCluster"),
     )
 
 
@@ -100,7 +103,7 @@ def _first_spec(body: Mapping[str, Any]) -> ClusterSpec:
             "making a swarm with a certificate authority that is brought along: not implemented",
             hint='make the swarm, then give it to "swarmctl swarm ca --rotate"',
         )
-    if member(body, "AutoLockManagers") is True:  # Docker's client sets it in both places
+    if _boolean(body, "AutoLockManagers"):  # Docker's client sets it in both places
         return replace(spec, encryption_config=EncryptionConfig(auto_lock_managers=True))
     return spec
 
@@ -122,7 +125,7 @@ def parse_join_request(raw: Any) -> JoinRequest:  # noqa: ANN401
     if not token or len(token) > TOKEN_MAX_CHARACTERS:
         raise InvalidInputError("invalid join token")
     return JoinRequest(
-        listen_addr=_text(body, "ListenAddr") or DEFAULT_LISTEN_ADDR,
+        listen_addr=_listen_addr(body),
         advertise_addr=_text(body, "AdvertiseAddr"),
         data_path_addr=_text(body, "DataPathAddr"),
         remote_addrs=tuple(map(_remote_addr, texts)),
@@ -145,6 +148,19 @@ def _remote_addr(text: str) -> str:
     if not bare or "/" in bare or not is_port:
         raise InvalidInputError(f'invalid remoteAddr "{text}": use host:port')
     return f"[{bare}]:{port}" if ":" in bare else f"{bare}:{port}"
+
+
+def _listen_addr(body: Mapping[str, Any]) -> str:
+    if member(body, "ListenAddr") == "":
+        raise InvalidInputError(
+            'invalid ListenAddr "": invalid empty address', hint=f"use {DEFAULT_LISTEN_ADDR}"
+        )
+    return _text(body, "ListenAddr") or DEFAULT_LISTEN_ADDR
+
+
+def _boolean(body: Mapping[str, Any], key: str) -> bool:
+    value = member(body, key)
+    return value is not None and parse(bool, value, key)
 
 
 def _integer(body: Mapping[str, Any], key: str) -> int:
@@ -176,6 +192,8 @@ def _address_pool(raw: Any, size: int) -> tuple[str, ...]:  # noqa: ANN401
     if not 1 <= size <= SUBNET_SIZE_MAX:
         raise InvalidInputError(f"subnet size is out of range: {size}")
     texts = parse(tuple[str, ...], raw, "DefaultAddrPool") if raw else DEFAULT_ADDR_POOL
+    if len(texts) > ADDR_POOLS_MAX:
+        raise InvalidInputError(f"more than {ADDR_POOLS_MAX} default address pools")
     pools = [_network(text) for text in texts]
     for pool in pools:
         if size < pool.prefixlen:

@@ -7,13 +7,13 @@ from common.errors import InvalidInputError
 
 
 def body_object(raw: Any) -> dict[str, Any]:  # noqa: ANN401
-    """The request body, which must be an object.
+    """The request body, which must be an object. As in Go, null or no body is an empty one.
 
     Raises:
-        InvalidInputError: nothing was sent, or something else.
+        InvalidInputError: it is something else.
     """
     if raw is None:
-        raise InvalidInputError("invalid JSON: got EOF while reading request body")
+        return {}
     if not isinstance(raw, dict):
         raise InvalidInputError("invalid JSON: the request body must be an object")
     return raw

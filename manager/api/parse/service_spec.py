@@ -25,10 +25,11 @@ from common.model.policies import UpdateConfig
 from common.model.service import Global, GlobalJob, Mode, Replicated, ReplicatedJob, ServiceSpec
 from common.rollout_labels import canary_count
 from common.service_labels import client_address_of
+from common.template import PLACEHOLDERS_MAX
 from manager.api.parse.annotations import check_name
 from manager.api.parse.jobs import check_job
 from manager.api.parse.raw import body_object, member, with_member
-from manager.api.parse.task_template import check_task_template
+from manager.api.parse.task_template import check_count, check_task_template
 
 REPLICAS_MAX = 100_000
 """The most replicas of one service: the size for which the whole cluster is designed."""
@@ -36,6 +37,8 @@ SPEC_MAX_BYTES = 1024 * 1024
 """The largest encoded spec in the Raft log."""
 CONTAINER_RUNTIME = "container"
 PORT_MAX = 65_535
+PORTS_MAX = 4096
+"""Published ports of one service, as of one container."""
 
 
 def parse_service_spec(raw: Any) -> ServiceSpec:  # noqa: ANN401
@@ -52,8 +55,11 @@ def parse_service_spec(raw: Any) -> ServiceSpec:  # noqa: ANN401
     if spec.task_template.runtime:
         spec = replace(spec, task_template=replace(spec.task_template, runtime=""))
     _check(spec)
-    if len(encode(spec)) > SPEC_MAX_BYTES:
+    encoded = encode(spec)
+    if len(encoded) > SPEC_MAX_BYTES:
         raise TooLargeError(f"service spec too large: over {SPEC_MAX_BYTES} bytes")
+    if len(encoded) > PLACEHOLDERS_MAX:
+        check_count("placeholders", encoded.count(b"{{"), PLACEHOLDERS_MAX)
     return spec
 
 
@@ -170,6 +176,7 @@ def check_endpoint_spec(spec: EndpointSpec) -> None:
     Raises:
         InvalidInputError: in Docker's words.
     """
+    check_count("published ports", len(spec.ports), PORTS_MAX)
     taken = set()
     for port in spec.ports:
         _check_numbers(port)

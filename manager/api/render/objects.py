@@ -8,10 +8,11 @@ from common.driver_options import VNI_OPTION
 from common.engine_json import render, rfc3339
 from common.host_ports import ports_at_of
 from common.model.config import Config
+from common.model.container_spec import Driver
 from common.model.copy import changed
 from common.model.endpoint import PublishMode
 from common.model.meta import Stored
-from common.model.network import IpamConfig, Network
+from common.model.network import Network
 from common.model.node import ManagerStatus, Node, NodeState
 from common.model.secret import Secret
 from common.model.service import Service, ServiceSpec, UpdateStatus
@@ -71,27 +72,28 @@ def render_network(network: Network) -> Json:
 def render_attached(network: Network) -> Json:
     """The network of a task's ``NetworksAttachments``."""
     spec = network.spec
+    flags = {
+        "IPv6Enabled": spec.ipv6_enabled,
+        "Internal": spec.internal,
+        "Attachable": spec.attachable,
+        "Ingress": spec.ingress,
+    }
+    options = {VNI_OPTION: str(network.vni)} if network.vni else {}
+    ipam: Json = {"Driver": {"Name": spec.ipam.driver.name}}
+    if subnets := _subnets(network):
+        ipam["Configs"] = subnets
     return {
         **head(network),
         "Spec": {
             "Name": spec.name,
             "Labels": dict(spec.labels),
-            "DriverConfiguration": {"Name": spec.driver.name, "Options": dict(spec.driver.options)},
-            "IPv6Enabled": spec.ipv6_enabled,
-            "Internal": spec.internal,
-            "Attachable": spec.attachable,
-            "Ingress": spec.ingress,
-            "IPAMOptions": {
-                "Driver": {"Name": spec.ipam.driver.name},
-                "Configs": _subnets(network),
-            },
+            "DriverConfiguration": render(spec.driver),
+            **{key: True for key, is_set in flags.items() if is_set},
+            "IPAMOptions": ipam,
             "Scope": "swarm",
         },
-        "DriverState": {
-            "Name": spec.driver.name,
-            "Options": {VNI_OPTION: str(network.vni)} if network.vni else {},
-        },
-        "IPAMOptions": {"Driver": {"Name": spec.ipam.driver.name}, "Configs": _subnets(network)},
+        "DriverState": render(Driver(name=spec.driver.name, options=options)),
+        "IPAMOptions": ipam,
     }
 
 
@@ -141,16 +143,7 @@ def _task(state: State, task: Task, addresses: Sequence[str]) -> Json:
 
 
 def _subnets(network: Network) -> list[Json]:
-    return [_subnet(config) for config in network.subnets or network.spec.ipam.configs]
-
-
-def _subnet(config: IpamConfig) -> Json:
-    shown: Json = {"Subnet": config.subnet, "Gateway": config.gateway}
-    if config.ip_range:
-        shown["IPRange"] = config.ip_range
-    if config.auxiliary_addresses:
-        shown["AuxiliaryAddresses"] = dict(config.auxiliary_addresses)
-    return shown
+    return [render(config) for config in network.subnets or network.spec.ipam.configs]
 
 
 def service_spec(spec: ServiceSpec) -> Json:
@@ -279,7 +272,8 @@ class TaskRenderer:
             result["NodeID"] = task.node_id
         result["Status"] = self._status(task)
         result["DesiredState"] = desired_state_of(task)
-        result["NetworksAttachments"] = [self._attachment(attachment) for attachment in task.places]
+        if places := task.places:
+            result["NetworksAttachments"] = [self._attachment(place) for place in places]
         if task.revision:
             result["SwarmdRevision"] = task.revision
         if task.run:

@@ -61,6 +61,7 @@ def render_info(facts: EngineFacts, swarm: Json, *, now: float, listeners: int) 
         "HttpProxy": "",
         "HttpsProxy": "",
         "NoProxy": "",
+        "FirewallBackend": {"Driver": "nftables"},
         "LiveRestoreEnabled": facts.live_restore_enabled,
         "Swarm": swarm,
         "Warnings": list(facts.warnings),

@@ -9,7 +9,7 @@ ALLOWED = frozenset({"name", "label"})
 READABLE = {
     "none": (None, {}),
     "a list": ('{"name": ["a", "b"]}', {"name": {"a", "b"}}),
-    "a map": ('{"name": {"a": true, "b": false}}', {"name": {"a"}}),
+    "a map": ('{"name": {"a": true, "b": false}}', {"name": {"a", "b"}}),
 }
 UNREADABLE = {
     "not JSON": ("{", "invalid filters: not JSON"),

@@ -1,9 +1,10 @@
-"""The filter ``name`` takes patterns as docker's does, and none that could take for ever."""
+"""The filter ``name`` takes patterns as docker's does, and matches them in linear time."""
 
 import pytest
 
-from common.engine_api.filters import PATTERN_MAX, Filters, name_filter
+from common.engine_api.filters import Filters, name_filter
 from common.errors import InvalidInputError
+from common.regex import CHARACTERS_MAX
 
 NAMES = ("web", "web-2", "my.web", "db")
 
@@ -35,8 +36,17 @@ def test_one_of_several_patterns_suffices_and_without_any_all_names_do() -> None
 
 @pytest.mark.parametrize(
     "pattern",
-    ["(", "[a", "*", "(a+)+$", "(?=a)b", r"(a)\1", ".*.*.*.*x", "a" * (PATTERN_MAX + 1)],
+    ["(", "[a", "*", "(?=a)b", r"(a)\1", r"\pL{1000}", "a" * (CHARACTERS_MAX + 1)],
+    ids=lambda pattern: pattern[:10],
 )
-def test_what_is_no_pattern_or_has_no_bound_is_refused(pattern: str) -> None:
+def test_an_invalid_or_oversized_pattern_is_refused(pattern: str) -> None:
     with pytest.raises(InvalidInputError, match="invalid filter 'name="):
         name_filter(Filters({"name": frozenset({pattern})}))
+
+
+@pytest.mark.parametrize("pattern", ["(a+)+$", ".*.*.*.*.*.*x", "(a|a)" * 50 + "x"], ids=len)
+def test_a_pattern_that_would_backtrack_for_years_is_matched(pattern: str) -> None:
+    is_named = name_filter(Filters({"name": frozenset({pattern})}))
+
+    assert not is_named("a" * 254 + "!")
+    assert is_named("a" * 50 + "xa")

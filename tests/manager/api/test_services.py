@@ -199,7 +199,7 @@ async def test_shows_a_service(swarm: ApiSwarm) -> None:
             "Name": "web",
             "Labels": {},
             "TaskTemplate": {
-                "ContainerSpec": {"Image": "hello:1", "Labels": {}, "OomScoreAdj": 0},
+                "ContainerSpec": {"Image": "hello:1"},
                 "ForceUpdate": 0,
                 "Runtime": "container",
             },
@@ -246,7 +246,6 @@ async def test_inserts_defaults_when_asked(swarm: ApiSwarm) -> None:
     assert template["Placement"] == {}
     assert spec["UpdateConfig"] == {
         "Parallelism": 1,
-        "Delay": 0,
         "FailureAction": "pause",
         "Monitor": 5_000_000_000,
         "MaxFailureRatio": 0.0,

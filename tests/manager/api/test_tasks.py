@@ -98,7 +98,6 @@ async def test_shows_a_task(swarm: ApiSwarm) -> None:
             "PortStatus": {},
         },
         "DesiredState": "running",
-        "NetworksAttachments": [],
     }
 
 

@@ -2,11 +2,10 @@
 
 import pytest
 
+from common.driver_options import IFNAME_OPTION, SYSCTLS_OPTION
 from common.errors import InvalidInputError
 from worker.network.attachment import Join
 from worker.network.endpoint_options import (
-    IFNAME_OPTION,
-    SYSCTLS_OPTION,
     check_options,
     interface_name,
     link_local_addresses,

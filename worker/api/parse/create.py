@@ -26,7 +26,7 @@ from worker.api.parse.namespaces import NamespaceModes, namespaces_of
 from worker.api.parse.ports import bindings_of, exposed_of
 from worker.api.parse.resources import check_resources, requirements_of
 from worker.api.parse.security import SecurityOptions, security_of
-from worker.api.parse.wire import WireCreate, WireDevice, WireHostConfig
+from worker.api.parse.wire import WireCreate, WireDevice, WireHostConfig, check_counts
 from worker.containers.etc_files import HOST_GATEWAY
 from worker.containers.record import (
     Container,
@@ -87,6 +87,7 @@ def read_create(raw: Any) -> WireCreate:  # noqa: ANN401
     wire = parse(WireCreate, _with_lists(raw), "config")
     if not wire.image:
         raise InvalidInputError("no image is named: config.Image is empty")
+    check_counts(wire)
     return wire
 
 

@@ -7,6 +7,7 @@ Each field of the API stands here, those that are refused too: nothing that a cl
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 
+from common.errors import InvalidInputError
 from common.model.container_spec import (
     BindOptions,
     HealthConfig,
@@ -16,6 +17,8 @@ from common.model.container_spec import (
 )
 from common.model.fields import called
 from worker.containers.record import DeviceRequest, RestartPolicy
+
+LIST_ITEMS_MAX = 4096
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -255,6 +258,27 @@ class WireCreate:
     shell: tuple[str, ...] = ()
     host_config: WireHostConfig = field(default_factory=WireHostConfig)
     networking_config: WireNetworking = field(default_factory=WireNetworking)
+
+
+def check_counts(wire: WireCreate) -> None:
+    """Refuses lists whose processing would block the event loop.
+
+    Raises:
+        InvalidInputError: names the list and the limit.
+    """
+    host = wire.host_config
+    counts = {
+        "mounts": sum(map(len, (host.binds, host.mounts, host.tmpfs, wire.volumes))),
+        "containers in VolumesFrom": len(host.volumes_from),
+        "devices": len(host.devices) + len(host.device_requests),
+        "extra hosts": len(host.extra_hosts),
+        "DNS settings": len(host.dns) + len(host.dns_search) + len(host.dns_options),
+    }
+    for what, count in counts.items():
+        if count > LIST_ITEMS_MAX:
+            raise InvalidInputError(
+                f"a container can have at most {LIST_ITEMS_MAX} {what}, not {count}"
+            )
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -95,8 +95,9 @@ def test_reads_zero_values_as_docker_does(given: Json, field: str, expected: obj
 
 INVALID: dict[str, tuple[Any, str]] = {
     # names and labels
-    "no body": (None, "invalid JSON: got EOF while reading request body"),
+    "no body": (None, "TaskSpec: missing runtime"),
     "a body that is no object": ([1], "invalid JSON: the request body must be an object"),
+    "a name that backtracks": (body(Name="a" * 62 + "!"), "name must be valid as a DNS name component"),
     "a name with a dot": (body(Name="a.b"), "name must be valid as a DNS name component"),
     "a name that ends in a dash": (body(Name="a-"), "name must be valid as a DNS name component"),
     "a name in other letters": (body(Name="wéb"), "name must be valid as a DNS name component"),
@@ -197,10 +198,6 @@ INVALID: dict[str, tuple[Any, str]] = {
     "a constraint without an operator": (
         body(template={"Placement": {"Constraints": ["node.id=x"]}}),
         "constraint expected one operator from ==, !=",
-    ),
-    "a preference that is none": (
-        body(template={"Placement": {"Preferences": [{}]}}),
-        "TaskSpec: a placement preference must be Spread",
     ),
     # the service
     "fewer than no replicas": (

@@ -1,0 +1,112 @@
+"""Warnings about fields of a spec that are stored, and have no effect."""
+
+from collections.abc import Iterator
+from typing import Any, Final
+
+from common.constraints import attribute
+from common.driver_options import ENDPOINT_OPTIONS
+from common.engine_json import render
+from common.model.cluster import ClusterSpec, RaftConfig
+from common.model.config import ConfigSpec
+from common.model.container_spec import ContainerSpec, Mount, MountType
+from common.model.network import NODE_NETWORKS
+from common.model.node import Node
+from common.model.secret import SecretSpec
+from common.model.service import ServiceSpec
+from common.model.task import TaskSpec
+from manager.api.parse.raw import member
+
+WARNINGS_MAX: Final = 16
+_QUOTED_MAX: Final = 100
+_ANY_NODE: Final = Node(id="")
+
+_Finding = tuple[str, str]
+"""A field, and why it has no effect."""
+
+
+def of_service(spec: ServiceSpec, raw: Any) -> list[str]:  # noqa: ANN401
+    """The warnings for a service; ``raw`` is the JSON that ``spec`` was parsed from."""
+    template, container = spec.task_template, spec.task_template.container_spec
+    found = [*_of_template(template), *_of_networks(spec)]
+    if container is not None:
+        found += _of_container(container, raw)
+    return _worded(found) if found else []
+
+
+def of_swarm(spec: ClusterSpec) -> list[str]:
+    """The warnings for Raft settings that differ from their defaults."""
+    defaults = render(RaftConfig())
+    return _worded(
+        [
+            (f"Raft.{key}", "swarmd's Raft timing and snapshots are not configurable")
+            for key, value in render(spec.raft).items()
+            if value != defaults.get(key)
+        ]
+    )
+
+
+def of_secret_or_config(spec: SecretSpec | ConfigSpec) -> list[str]:
+    """The warnings for a secret or a config."""
+    if spec.templating is None or not spec.templating.options:
+        return []
+    return _worded([("Templating.Options", "the template driver has no options")])
+
+
+def _worded(found: list[_Finding]) -> list[str]:
+    unique = list(dict.fromkeys(found))[:WARNINGS_MAX]
+    return [f"{field[:_QUOTED_MAX]} has no effect: {reason}" for field, reason in unique]
+
+
+def _of_template(template: TaskSpec) -> Iterator[_Finding]:
+    resources = template.resources
+    if resources and resources.swap_bytes is not None and not resources.limits.memory_bytes:
+        yield "Resources.SwapBytes", "it needs a memory limit"
+    for preference in template.placement.preferences if template.placement else ():
+        key = preference.spread.spread_descriptor if preference.spread else ""
+        if attribute(_ANY_NODE, key) is None:
+            yield f"placement preference {key!r}", "use node.labels.NAME or engine.labels.NAME"
+
+
+def _of_networks(spec: ServiceSpec) -> Iterator[_Finding]:
+    preferred = spec.task_template.networks
+    if preferred and spec.networks and preferred != spec.networks:
+        yield "Networks", "TaskTemplate.Networks replaces it"
+    for network in preferred or spec.networks:
+        if network.target in NODE_NETWORKS and network.aliases:
+            yield "Networks.Aliases", f"network {network.target} has no service discovery"
+        for option in network.driver_opts:
+            if network.target in NODE_NETWORKS or option not in ENDPOINT_OPTIONS:
+                yield f"Networks.DriverOpts {option!r}", "the network's driver does not have it"
+
+
+def _of_container(container: ContainerSpec, raw: Any) -> Iterator[_Finding]:  # noqa: ANN401
+    seccomp = container.privileges.seccomp if container.privileges else None
+    if seccomp is not None and seccomp.profile and seccomp.mode != "custom":
+        yield "Seccomp.Profile", "it needs the mode custom"
+    if not (container.mounts or container.configs):
+        return
+    for mount in container.mounts:
+        yield from _of_mount(mount)
+    sent = member(raw, "TaskTemplate", "ContainerSpec")
+    if any(member(mount, "ImageOptions", "Subpath") for mount in member(sent, "Mounts") or ()):
+        yield "Mounts.ImageOptions", "it is for mounts of type image"
+    if any(member(config, "Runtime") is not None for config in member(sent, "Configs") or ()):
+        yield "Configs.Runtime", "it is for credential specs on Windows"
+
+
+def _of_mount(mount: Mount) -> Iterator[_Finding]:
+    if mount.consistency not in ("", "default", "consistent"):
+        yield "Mounts.Consistency", "mounts are always consistent on Linux"
+    for kind, field, options in (
+        (MountType.BIND, "BindOptions", mount.bind_options),
+        (MountType.VOLUME, "VolumeOptions", mount.volume_options),
+        (MountType.TMPFS, "TmpfsOptions", mount.tmpfs_options),
+    ):
+        if mount.type is not kind and options is not None and options != type(options)():
+            yield f"Mounts.{field}", f"it is for mounts of type {kind}"
+    bind = mount.bind_options
+    if bind is not None and not mount.read_only:
+        if bind.read_only_non_recursive:
+            yield "BindOptions.ReadOnlyNonRecursive", "the mount is not read-only"
+        if bind.read_only_force_recursive:
+            yield "BindOptions.ReadOnlyForceRecursive", "the mount is not read-only"
