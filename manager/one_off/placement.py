@@ -45,7 +45,7 @@ def node_with_volumes(state: State, service: Service, model: Task) -> str:
 
 
 def _anchor(state: State, service: Service, model: Task, volume: NamedVolume) -> Anchor:
-    claimed = state.volumes.claimed(volume.name, user_of(model))
+    claimed = state.volumes.claimed(volume.name, user_of(model, volume))
     anchor = None if claimed is None else anchor_of_claim(state, service, model, volume, claimed)
     return anchor or anchor_without_claim(state, service, model.spec, volume)
 

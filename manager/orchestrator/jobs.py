@@ -341,7 +341,7 @@ class _Look:
         status, view = self._service.job_status, self._view
         if self._one_off is not None and not self._one_off.is_attached:
             return NEVER
-        if view.moved_at(self._now) == self._now:
+        if view.volumes is not None and view.volumes.is_moving():
             return NEVER  # a task that starts now would cancel the move of its volume
         has_run = status is not None and any(
             one.revision == task.revision and one.outcome is Outcome.SUCCEEDED

@@ -78,6 +78,11 @@ class VolumeTasks:
             self._located[task_id] = locator.locate(self.tasks[task_id])
         return [(self.tasks[task_id], self._located[task_id].location) for task_id in ids]
 
+    def decides_for_job(self, task: Task) -> bool:
+        """Whether the task must be assigned before the other slots of its job."""
+        found = self._located.get(task.id)
+        return found is not None and found.decides_for_job
+
     def _mark(self, names: Iterable[str]) -> None:
         for name in names:
             self._unlocated.update((task.id, None) for task in self._by_volume.of(name))

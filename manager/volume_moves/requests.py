@@ -23,6 +23,7 @@ from manager.volumes.claims import (
     pinned_volume,
     suits,
     tasks_mounting,
+    user_of,
 )
 from manager.volumes.groups import group_of
 
@@ -176,7 +177,9 @@ def _single_slots(state: State, name: str, node: Node) -> Iterator[VolumeUser]:
         own_slot = slot_of_volume(service, name)
         volume = pinned_volume(service, own_slot or 1, name)
         if volume and is_single(service, volume) and suits(service.spec.task_template, node):
-            numbers = {task.slot for task in state.tasks_of_service(service.id)} or {1}
+            numbers = {
+                user_of(task, volume).slot for task in state.tasks_of_service(service.id)
+            } or {1}
             for number in (own_slot,) if own_slot else sorted(numbers):
                 yield VolumeUser(service=service.spec.name, slot=number)
 

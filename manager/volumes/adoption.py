@@ -71,8 +71,8 @@ def _recency(task: Task) -> tuple[bool, bool, int, float]:
 
 
 def _missing_claims(state: State, service: Service, task: Task) -> Iterator[ClaimVolume]:
-    user = user_of(task)
     for volume in pinned_volumes(service, task):
+        user = user_of(task, volume)
         if volume.options_digest or state.volumes.claimed(volume.name, user) is not None:
             continue
         copy = state.volumes.copy(volume.name, task.node_id)

@@ -8,7 +8,7 @@ from common.disconnect import REPLACE_LABEL, STOP_AFTER_LABEL
 from common.features import VOLUMES, is_enabled
 from common.jobs import is_per_node, slot_count
 from common.model.node import Availability, Node, NodeState, node_name
-from common.model.service import Service
+from common.model.service import ReplicatedJob, Service
 from common.model.task import Task, TaskSpec, TaskState
 from common.model.volume import VolumeCopy, VolumeMove, VolumeUser
 from common.revisions import is_paused, last_good_revision, spec_of
@@ -17,6 +17,8 @@ from common.volume_labels import is_pinned, leaves_volumes
 from manager.store.state import State
 
 DOWN, DRAINED = "down", "drained"
+JOB_SLOT = 1
+"""Holds the claim for all slots of a replicated job."""
 CLAIMS_PER_TASK_MAX = 64
 """A task follows at most this many volumes, so that its claims and a move fit into one entry."""
 
@@ -49,8 +51,11 @@ def follows_volumes(service: Service) -> bool:
 
 def is_single(service: Service, volume: NamedVolume) -> bool:
     """Whether the service wants one copy of the volume, and not one on each node of its replicas."""
-    count = slot_count(service.spec.mode)
-    return count is not None and (count <= 1 or volume.is_per_slot)
+    mode = service.spec.mode
+    count = slot_count(mode)
+    return count is not None and (
+        count <= 1 or volume.is_per_slot or isinstance(mode, ReplicatedJob)
+    )
 
 
 def is_replaced_while_down(service: Service) -> bool:
@@ -59,9 +64,15 @@ def is_replaced_while_down(service: Service) -> bool:
     return STOP_AFTER_LABEL in labels or labels.get(REPLACE_LABEL) == "true"
 
 
-def user_of(task: Task) -> VolumeUser:
-    """The slot of a task."""
-    return VolumeUser(service=task.service_name, slot=task.slot)
+def user_of(task: Task, volume: NamedVolume) -> VolumeUser:
+    """The slot that claims a volume for a task."""
+    slot = JOB_SLOT if shares_claim(task, volume) else task.slot
+    return VolumeUser(service=task.service_name, slot=slot)
+
+
+def shares_claim(task: Task, volume: NamedVolume) -> bool:
+    """Whether the task belongs to a replicated job, all of whose slots use one copy of the volume."""
+    return bool(task.slot) and task.job_iteration is not None and not volume.is_per_slot
 
 
 def pinned_volumes(service: Service, task: Task) -> list[NamedVolume]:
@@ -124,9 +135,10 @@ def mounted_volume(service: Service, name: str) -> NamedVolume | None:
 
 def tasks_of_users(state: State, copy: VolumeCopy) -> Iterator[Task]:
     """The tasks of the copy's slots on its node that mount it, in any state."""
-    slots = {(user.service, user.slot) for user in copy.users}
+    users = set(copy.users)
     for task in state.tasks_of_node(copy.node_id):
-        if (task.service_name, task.slot) in slots and _mounts(task, (copy.name,)):
+        volumes = volumes_of_task(task)
+        if any(one.name == copy.name and user_of(task, one) in users for one in volumes):
             yield task
 
 

@@ -26,6 +26,7 @@ from manager.volumes.claims import (
     is_void,
     name_of_node,
     pinned_volumes,
+    shares_claim,
     suits,
     user_of,
     why_unusable,
@@ -70,6 +71,8 @@ class Located:
     """A copy that has to move to this node before the task can run."""
     affects_others: bool = False
     """Its assignment may change the location of other tasks."""
+    decides_for_job: bool = False
+    """It makes a claim that the other slots of its job share, so it is assigned before them."""
 
 
 class Locator:
@@ -92,7 +95,17 @@ class Locator:
             return Located(location=_waiting("the swarm is recording where its volumes are"))
         anchors = [self._anchor(service, task, volume) for volume in volumes]
         located = _combine(state, service, task, anchors)
-        claims = (_claim(state, service, task, one) for one in anchors if one.bond != Bond.EXTERNAL)
+        claims = {
+            volume.name: _claim(state, service, task, volume)
+            for volume, anchor in zip(volumes, anchors, strict=True)
+            if anchor.bond is not Bond.EXTERNAL
+        }
+        decides_for_job = any(
+            shares_claim(task, volume)
+            and located.location.nodes != frozenset((claim.previous_node_id,))
+            for volume in volumes
+            if (claim := claims.get(volume.name))
+        )
         is_shared = any(
             (one.bond is not Bond.CLAIMED and not _joins_others(located, one))
             and len(state.volumes.services_mounting(one.name)) > 1
@@ -100,13 +113,14 @@ class Locator:
         )
         return replace(
             located,
-            claims=tuple(claims),
-            affects_others=is_shared or bool(located.location.preferred),
+            claims=tuple(claims.values()),
+            affects_others=is_shared or decides_for_job or bool(located.location.preferred),
+            decides_for_job=decides_for_job,
         )
 
     def _anchor(self, service: Service, task: Task, volume: NamedVolume) -> Anchor:
         state = self._state
-        claimed = state.volumes.claimed(volume.name, user_of(task))
+        claimed = state.volumes.claimed(volume.name, user_of(task, volume))
         anchor = None if claimed is None else anchor_of_claim(state, service, task, volume, claimed)
         if anchor is not None:
             return anchor
@@ -122,9 +136,9 @@ def _joins_others(located: Located, anchor: Anchor) -> bool:
     return anchor.bond is Bond.SHARED and nodes == _nodes_of(anchor)
 
 
-def _claim(state: State, service: Service, task: Task, anchor: Anchor) -> ClaimVolume:
-    user = user_of(task)
-    previous = state.volumes.claimed(anchor.name, user)
+def _claim(state: State, service: Service, task: Task, volume: NamedVolume) -> ClaimVolume:
+    user = user_of(task, volume)
+    previous = state.volumes.claimed(volume.name, user)
     abandons = (
         previous is not None
         and is_abandoned(state, previous)
@@ -132,7 +146,7 @@ def _claim(state: State, service: Service, task: Task, anchor: Anchor) -> ClaimV
         and not is_replaced_while_down(service)
     )
     return ClaimVolume(
-        name=anchor.name,
+        name=volume.name,
         node_id="",
         user=user,
         previous_node_id=previous.node_id if previous else "",

@@ -64,25 +64,30 @@ class PlacedTasks:
             move = None if here is None else active_move(state, here)
             if move is not None and move.stops_users:
                 return f"volume {volume.name} is moving to {name_of_node(state, move.target_id)}"
-            claimed = state.volumes.claimed(volume.name, user_of(task))
+            claimed = state.volumes.claimed(volume.name, user_of(task, volume))
             if claimed is not None and claimed is not here and not has_options(claimed):
                 return f"volume {volume.name} is on node {host_of(state, claimed)}"
         return ""
 
     def moved_at(self, now: float) -> float:
         """When the last move of one of its volumes completed; ``now`` during a move; 0.0 if there was none."""
+        moves = (move for move in self._moves() if not move.error)
+        return max((now if move.is_active else move.ended_at for move in moves), default=0.0)
+
+    def is_moving(self) -> bool:
+        """Whether one of its volumes is being moved."""
+        return any(move.is_active for move in self._moves())
+
+    def _moves(self) -> Iterator[VolumeMove]:
         tables = self.state.volumes
-        if not self.state.moves:
-            return 0.0
-        names = {copy.name for copy in tables.of_service(self.service.spec.name)}
-        moves = (move for name in names for move in tables.moves_of(name))
-        moments = (now if move.is_active else move.ended_at for move in moves if not move.error)
-        return max(moments, default=0.0)
+        copies = tables.of_service(self.service.spec.name) if self.state.moves else ()
+        for name in {copy.name for copy in copies}:
+            yield from tables.moves_of(name)
 
     def _copies(self, task: Task) -> Iterator[VolumeCopy]:
         """The copies on the task's node that its slot has claimed."""
         for volume in pinned_volumes(self.service, task):
-            copy = self.state.volumes.claimed(volume.name, user_of(task))
+            copy = self.state.volumes.claimed(volume.name, user_of(task, volume))
             if copy is not None and copy.node_id == task.node_id and not has_options(copy):
                 yield copy
 

@@ -3,6 +3,7 @@
 from collections.abc import Iterable, Iterator
 
 from common.constraints import parse_constraints
+from common.jobs import Kind, kind_of
 from common.model.node import Node, node_name
 from common.model.service import Replicated, Service
 from common.model.volume import VolumeCopy
@@ -130,7 +131,7 @@ def _about_options(state: State, volume: NamedVolume, copies: list[VolumeCopy]) 
 
 def _about_sharing(state: State, service: Service, volume: NamedVolume) -> Iterator[str]:
     copies = state.volumes.named(volume.name)
-    own = _claimed_by(service, copies)
+    own, is_scheduled = _claimed_by(service, copies), kind_of(service) is Kind.SCHEDULED
     for other in state.volumes.services_mounting(volume.name):
         shared = pinned_volume(other, 1, volume.name)
         if other.id == service.id or shared is None or not is_single(other, shared):
@@ -143,6 +144,11 @@ def _about_sharing(state: State, service: Service, volume: NamedVolume) -> Itera
             yield f"{both} but run on different nodes, {hosts}: each has its own copy"
         elif not any(suits_all((service, other), node) for node in state.nodes.values()):
             yield f"{both} but no node satisfies the constraints of both: each has its own copy"
+        elif is_scheduled and other.job_status is None and _excluded_hosts(state, service, theirs):
+            yield (
+                f"the constraints of {service.spec.name} exclude {host_of(state, theirs[0])}: its next run "
+                f"moves volume {volume.name} to another node, which restarts {other.spec.name}"
+            )
 
 
 def _claimed_by(service: Service, copies: Iterable[VolumeCopy]) -> list[VolumeCopy]:

@@ -12,11 +12,12 @@ from dataclasses import replace
 import pytest
 
 from common.errors import SwarmdError
+from common.jobs import pending_run
 from common.model.container_spec import ContainerSpec
 from common.model.node import Availability, NodeState
 from common.model.placement import Placement
 from common.model.policies import UpdateConfig, UpdateOrder
-from common.model.service import Replicated, Service, ServiceSpec
+from common.model.service import Replicated, ReplicatedJob, Service, ServiceSpec
 from common.model.task import Task, TaskSpec, TaskState
 from common.model.volume import MovePhase
 from common.volume_labels import DRAIN_VOLUMES, WAIT
@@ -104,6 +105,19 @@ class Operator:
         )
         self._count += 1
         await self._world.create(f"{name}{self._count}", spec)
+
+    async def run_job(self) -> None:
+        """Starts a job whose slots write to the volume of ``db``, unless it is running."""
+        job = self._state.services.get("dump")
+        if job is None:
+            container = ContainerSpec(image="exit:4", mounts=(mount_of("data"),))
+            mode = ReplicatedJob(max_concurrent=3, total_completions=7)
+            task = TaskSpec(container_spec=container)
+            await self._world.create(
+                "dump", ServiceSpec(name="dump", mode=mode, task_template=task)
+            )
+        elif pending_run(job) is None:
+            await self._world.change_spec("dump")
 
     async def update(self) -> str:
         service, order = self._service(), self._rng.choice(list(UpdateOrder))
@@ -203,7 +217,7 @@ class Operator:
             await self._world.change_node(
                 name, state=NodeState.READY, availability=Availability.ACTIVE
             )
-        for service in list(self._state.services.values()):
+        for service in self._servers():
             mode = Replicated(replicas=SERVICES[service.spec.name][0])
             await self._change(service, image="ok:9", constraints=(), mode=mode, update_config=None)
 
@@ -216,7 +230,10 @@ class Operator:
         await self._world.change_spec(service.id, task_template=spec, **fields)
 
     def _service(self) -> Service:
-        return self._rng.choice(list(self._state.services.values()))
+        return self._rng.choice(self._servers())
+
+    def _servers(self) -> list[Service]:
+        return [one for one in self._state.services.values() if one.job_status is None]
 
     def _node(self) -> str:
         return self._rng.choice(list(self._state.nodes))
@@ -239,6 +256,8 @@ async def run(seed: int, *, tracks_volumes: bool = True) -> tuple[Databases, Ope
             await cluster.clock.advance(rng.choice((0.0, 0.3, 1.0, 3.0, 11.0)))
             databases.write_everywhere()
             await operator.act()
+            if tracks_volumes and seed % 2 and rng.random() < 0.2:
+                await operator.run_job()
             for name in databases.acknowledged if tracks_volumes else ():
                 current = [copy.id for copy in cluster.state.volumes.named(name) if copy.users]
                 assert len(current) <= 1, "\n".join([*operator.log, f"current: {current}"])
@@ -247,6 +266,10 @@ async def run(seed: int, *, tracks_volumes: bool = True) -> tuple[Databases, Ope
         await cluster.clock.advance(SETTLE_SECONDS)
         databases.write_everywhere()
         try:
+            assert not any(map(pending_run, cluster.state.services.values())), "a run did not end"
+            if "dump" in cluster.state.services:
+                await cluster.store.propose([Delete(table="service", id="dump")])
+                await cluster.clock.advance(10)
             check_settled(cluster)
             assert not [move for move in cluster.state.moves.values() if move.is_active]
         except AssertionError as error:
