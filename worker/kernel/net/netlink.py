@@ -5,7 +5,7 @@ through pyroute2. Lists are read here: pyroute2 decodes all of them, which takes
 links.
 
 Only threads without a running event loop may make changes, since pyroute2 runs its own loop. The library is imported by
-the first one, so that the import (0.1 s) happens in that thread, and processes that make none do not hold its 11 MB.
+the first one, so that the import happens in that thread, and processes that make none do not hold its 5 MB.
 """
 
 import _socket
@@ -20,6 +20,7 @@ from dataclasses import dataclass
 from functools import lru_cache
 from typing import TYPE_CHECKING, NamedTuple
 
+from worker.kernel.net.lazy_package import defer_package_init
 from worker.kernel.net.links import (
     IFINFO,
     IFLA_IFNAME,
@@ -38,7 +39,7 @@ from worker.kernel.net.netlink_socket import (
 )
 
 if TYPE_CHECKING:
-    from pyroute2 import IPRoute
+    from pyroute2.iproute.linux import IPRoute
 
 Address = ipaddress.IPv4Interface
 Network = ipaddress.IPv4Network
@@ -250,7 +251,8 @@ def _kernel() -> "Iterator[IPRoute]":
     # Other libraries (PySyncObj 0.3.17) replace it by a function that only Windows needs, and pyroute2 keeps what it
     # finds when it is imported.
     socket.inet_ntop = _socket.inet_ntop
-    from pyroute2 import IPRoute  # noqa: PLC0415 - see the module
+    defer_package_init("pyroute2")  # it imports every protocol, SQLite and more: 5 MB
+    from pyroute2.iproute.linux import IPRoute  # noqa: PLC0415 - see the module
     from pyroute2.netlink.exceptions import NetlinkError  # noqa: PLC0415 - see the module
 
     try:
