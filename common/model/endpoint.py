@@ -3,7 +3,7 @@
 from dataclasses import dataclass, field
 from enum import StrEnum
 
-from common.model.fields import called
+from common.model.fields import NOT_ZERO, called
 
 
 class Protocol(StrEnum):
@@ -46,7 +46,7 @@ class PortConfig:
     name: str = ""
     protocol: Protocol = Protocol.TCP
     target_port: int = 0
-    published_port: int = 0
+    published_port: int = field(default=0, metadata=NOT_ZERO)
     publish_mode: PublishMode = PublishMode.INGRESS
     client_address: ClientAddress = ClientAddress.HIDDEN
     """Of mode ingress. Not in Docker's API: clients that drop it say it by the service's label

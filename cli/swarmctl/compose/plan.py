@@ -246,7 +246,7 @@ _KEYS: Final[Mapping[str, Callable[[Any], str]]] = {
     "Env": lambda item: str(item).partition("=")[0],
     "Mounts": lambda item: str(item["Target"]),
     "Networks": lambda item: str(item["Target"]),
-    "Ports": lambda item: f"{item['TargetPort']}/{item['Protocol']}/{item['PublishedPort']}",
+    "Ports": lambda item: f"{item['TargetPort']}/{item['Protocol']}/{item.get('PublishedPort', 0)}",
     "Secrets": lambda item: str(item["File"]["Name"]),
     "Configs": lambda item: str(item["File"]["Name"]),
     "Ulimits": lambda item: str(item["Name"]),
