@@ -284,8 +284,7 @@ def _enable_keepalive(transport: asyncio.Transport) -> None:
 
 def wants_upgrade(request: web.Request) -> bool:
     """Whether the client requests an upgrade (101); otherwise it gets 200 and the same stream."""
-    words = {word.strip().lower() for word in request.headers.get("Connection", "").split(",")}
-    return "upgrade" in words and request.headers.get("Upgrade", "").lower() == "tcp"
+    return request.headers.get("Upgrade", "").lower() == "tcp"
 
 
 def hijack(request: web.Request, *, content_type: str) -> Hijacked:
