@@ -17,11 +17,14 @@ def requested_addresses(join: Join) -> Sequence[IpAddress]:
     return [ipaddress.ip_address(text) for text in (join.address, join.address6) if text]
 
 
-def with_prefixes(addresses: Sequence[IpAddress], subnets: Sequence[Subnet]) -> Sequence[Interface]:
-    """Addresses with the prefix lengths of their subnets."""
+def with_prefixes(
+    join: Join, addresses: Sequence[IpAddress], subnets: Sequence[Subnet]
+) -> Sequence[Interface]:
+    """The addresses of the interface, with the prefix lengths of their subnets."""
     return [
         ipaddress.ip_interface(f"{address}/{subnet.prefix_length}")
         for address, subnet in zip(addresses, subnets, strict=True)
+        if not (join.without_ipv6 and isinstance(address, ipaddress.IPv6Address))
     ]
 
 
@@ -33,7 +36,7 @@ def attachment_of(
         subnet.version: (address, subnet)
         for address, subnet in zip(addresses, subnets, strict=True)
     }
-    of4, of6 = found.get(4), found.get(6)
+    of4, of6 = found.get(4), None if join.without_ipv6 else found.get(6)
     return Attachment(
         network=join.network_name,
         network_id=join.network_id,

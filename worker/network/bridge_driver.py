@@ -74,7 +74,7 @@ class BridgePorts:
             bridge=self.bridge.index,
             mtu=self.bridge.mtu,
             mac_address=bytes.fromhex(mac.replace(":", "")),
-            addresses=with_prefixes(addresses, self.bridge.subnets),
+            addresses=with_prefixes(join, addresses, self.bridge.subnets),
             interface=interface,
             is_isolated=self.bridge.is_isolated,
         )

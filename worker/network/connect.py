@@ -183,6 +183,7 @@ def again(place: Attachment) -> Join:
         task_id=place.task_id,
         links=place.links,
         link_local=place.link_local,
+        without_ipv6=not place.address6,
     )
 
 

@@ -92,7 +92,7 @@ class Macvlans:
             parent=links.index_of(self._host, parent.name),
             mode=parent.mode,
             mac_address=bytes.fromhex(mac.replace(":", "")),
-            addresses=with_prefixes(addresses, parent.subnets),
+            addresses=with_prefixes(join, addresses, parent.subnets),
             mtu=parent.mtu,
         )
         try:
