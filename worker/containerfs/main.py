@@ -15,7 +15,7 @@ import sys
 from pathlib import Path
 from typing import IO, Any, cast
 
-sys.path.append(str(Path(__file__).resolve().parents[2]))
+sys.path.insert(0, str(Path(__file__).resolve().parents[2]))
 
 from common.error_lines import error_line
 from common.errors import ForbiddenError, InvalidInputError, SwarmdError, SystemFailureError
