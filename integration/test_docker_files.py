@@ -255,3 +255,13 @@ def test_a_daemon_that_is_killed_leaves_no_helper_and_nothing_that_stands_still(
     assert inside(node, "cut", "echo goes on") == "goes on\n"
     assert list((node.data_root / "images/tmp").iterdir()) == []
     node.docker("rm", "-f", "cut")
+
+
+def test_cp_into_the_working_directory_before_the_start(node: Host, tmp_path: Path) -> None:
+    (tmp_path / "f").write_text("copied\n")
+    node.docker(
+        "create", "--name", "early", "--network", "none", "-w", "/a/b", "hello:1", "cat", "f"
+    )
+    node.docker("cp", str(tmp_path / "f"), "early:/a/b")
+    assert node.docker("start", "-a", "early").stdout == "copied\n"
+    node.docker("rm", "early")

@@ -358,7 +358,8 @@ def test_links(node: Host, network: str) -> None:
     node.stop()
     node.start()
     until_served(node, "database", "exec", "web")
-    assert "db:database" in inspected(node, "container", "web")["HostConfig"]["Links"]
+    shown = "/db:/web/database" if network == "bridge" else "db:database"
+    assert shown in inspected(node, "container", "web")["HostConfig"]["Links"]
     said = refused(node.docker("run", "--rm", "--link", "nobody:x", "hello:1", "true", check=False))
     assert "No such container: nobody" in said
     node.docker("rm", "-f", "web", "db")
@@ -399,3 +400,22 @@ def test_options_of_an_endpoint_on_a_network_with_a_blank_in_its_name(node: Host
         assert shown == {"message": "network two words not found"} or is_found
     node.docker("rm", "-f", "web")
     node.docker("network", "rm", "two words")
+
+
+def test_a_container_with_ipv6_disabled_has_no_ipv6_address(node: Host) -> None:
+    for name in ("dual1", "dual2"):
+        node.docker("network", "create", "--ipv6", name)
+    options = ("--name", "v4", "--network", "dual1", "--sysctl", "net.ipv6.conf.all.disable_ipv6=1")
+    node.docker("run", "-d", *options, "hello:1", "sleep", "1000")
+    node.docker("network", "connect", "dual2", "v4")
+
+    shown = json.loads(node.docker("inspect", "v4").stdout)[0]["NetworkSettings"]["Networks"]
+    assert [(bool(one["IPAddress"]), one["GlobalIPv6Address"]) for one in shown.values()] == [
+        (True, "")
+    ] * 2
+    assert ":" not in node.docker("exec", "v4", "cat", "/etc/hosts").stdout
+    answer = node.docker("exec", "v4", "nslookup", "-type=AAAA", "v4.", check=False).stdout
+    assert "127.0.0.11" in answer
+    assert "Address: fd" not in answer
+    node.docker("rm", "-f", "v4")
+    node.docker("network", "rm", "dual1", "dual2")

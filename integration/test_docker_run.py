@@ -362,3 +362,77 @@ def test_a_name_is_free_once_the_end_of_a_container_with_rm_is_told(
         one.start()
         with contextlib.suppress(docker.errors.NotFound):  # it may be removed by now
             assert one.wait()["StatusCode"] == 0
+
+
+# ------------------------------------------------------------------- files of /etc, users, exit codes
+
+
+@needs_docker
+def test_files_of_etc_under_a_read_only_root_a_volume_and_the_hosts_network(node: Host) -> None:
+    def output(*options: str, script: str) -> str:
+        return node.docker("run", "--rm", *options, "hello:1", "sh", "-c", script).stdout
+
+    writable = "for f in hosts hostname resolv.conf; do echo x >> /etc/$f && echo $f; done; true"
+    assert output("--read-only", script=writable) == ""
+    readable = (
+        "cat /etc/hostname; grep -c localhost /etc/hosts; grep -c nameserver /etc/resolv.conf"
+    )
+    name, *counts = output("-v", "/etc", "-h", "box", script=readable).split()
+    assert (name, "0" in counts, len(counts)) == ("box", False, 2)
+    assert output("--tmpfs", "/etc:ro", script="echo started") == "started\n"
+    on_host = output(
+        "--network", "host", "--dns-search", "a.test", script="cat /etc/hosts /etc/resolv.conf"
+    )
+    assert on_host.startswith(Path("/etc/hosts").read_text())
+    assert on_host.endswith("\nsearch a.test\n")
+
+
+@needs_docker
+def test_user_groups_and_environment_of_run_and_exec(node: Host) -> None:
+    options = ("-dt", "--name", "ids", "-u", "1000:2000", "--group-add", "777", "-e", "HOME=")
+    node.docker("run", *options, "hello:1", "sleep", "1000")
+
+    def output(*options: str, script: str) -> list[str]:
+        return node.docker("exec", *options, "ids", "sh", "-c", script).stdout.split()
+
+    assert output(script="grep Groups /proc/1/status") == ["Groups:", "777", "2000"]
+    assert output("-u", "5:6", script="grep Groups /proc/self/status") == ["Groups:", "6", "777"]
+    assert output(script="echo $HOME ${TERM-none}") == ["/", "none"]
+
+    def create_exec(user: str) -> Any:
+        body = json.dumps({"Cmd": ["true"], "User": user})
+        return node.api(
+            "POST", "/containers/ids/exec", "-H", "Content-Type: application/json", "-d", body
+        )
+
+    assert "unable to find user late" in create_exec("late")["message"]
+    output("-u", "0", script="echo late:x:7:7::/:/bin/sh >> /etc/passwd")
+    assert "Id" in create_exec("late")
+    assert "unable to find group none" in create_exec("late:none")["message"]
+    output("-u", "0", script="rm /etc/passwd; mkfifo /etc/passwd")
+    assert "Id" in create_exec(
+        "late"
+    )  # the daemon does not open it, and leaves the check to the start
+    node.docker("rm", "-f", "ids")
+
+
+@needs_docker
+def test_exit_codes_of_processes_that_close_their_output_early(node: Host) -> None:
+    node.docker(
+        "run",
+        "-d",
+        "--name",
+        "quiet",
+        "hello:1",
+        "sh",
+        "-c",
+        "exec >&- 2>&-; until [ -e /end ]; do sleep 0.05; done; exit 7",
+    )
+    silent = "exec >&- 2>&-; sleep 2.2; exit 5"  # longer than the wait for output after an exit
+    assert node.docker("exec", "quiet", "sh", "-c", silent, check=False).returncode == 5
+    with contextlib.closing(docker.APIClient(node.socket)) as client:
+        stream = client.attach("quiet", stream=True)
+        node.docker("exec", "-d", "quiet", "touch", "/end")
+        assert list(stream) == []
+        assert client.inspect_container("quiet")["State"]["ExitCode"] == 7
+    node.docker("rm", "quiet")

@@ -6,7 +6,7 @@ from contextlib import nullcontext
 from dataclasses import dataclass, field
 
 from common.clock import Clock
-from common.errors import NotFoundError
+from common.errors import InvalidInputError, NotFoundError
 from common.model.container_spec import Mount
 from worker.images.config import ResolvedImage
 from worker.network.attachment import DEFAULT_JOIN, Attachment, Join, Sandbox
@@ -180,6 +180,10 @@ class FakeRuntime:
         self.attach_options.append((before_start, with_input, with_output))
         return self.attached[-1][1]
 
+    async def check_user(self, pid: int, user: str) -> None:
+        if user == "unknown":
+            raise InvalidInputError("unable to find user unknown")
+
     async def spawn(self, container_id: str, process: FurtherProcess) -> FakeSpawned:
         self._check_runs(container_id)
         self.spawned.append(FakeSpawned(process, 2001 + len(self.spawned)))
@@ -236,6 +240,12 @@ class FakeImages:
         self.held.pop(container_id, None)
 
 
+def _set_event() -> asyncio.Event:
+    event = asyncio.Event()
+    event.set()
+    return event
+
+
 @dataclass
 class FakeNetworks:
     attached: set[str] = field(default_factory=set)
@@ -243,6 +253,9 @@ class FakeNetworks:
     """Containers have namespaces all the same: a real runtime makes an empty one where none is named."""
     refusal: Exception | None = None
     """Of taking away."""
+    may_attach: asyncio.Event = field(default_factory=_set_event)
+    may_detach: asyncio.Event = field(default_factory=_set_event)
+    """Cleared, these two hold the calls up."""
 
     def host_address(self) -> str:
         return "10.0.0.1"
@@ -255,6 +268,7 @@ class FakeNetworks:
         name: str = "",
         present: Sequence[Attachment] | None = None,
     ) -> Sandbox:
+        await self.may_attach.wait()
         self.attached.add(container_id)
         await asyncio.sleep(0)
         attachments = tuple(
@@ -281,6 +295,7 @@ class FakeNetworks:
     async def detach(self, container_id: str) -> None:
         if self.refusal is not None:
             raise self.refusal
+        await self.may_detach.wait()
         self.attached.discard(container_id)
 
     async def reconcile(self, keep: Mapping[str, Sequence[Attachment]]) -> None:
@@ -325,7 +340,9 @@ class FakeVolumes:
     async def end(self, container_id: str) -> None:
         self.running = {item for item in self.running if item[1] != container_id}
 
-    async def release(self, container_id: str, *, keep_anonymous: bool = False) -> None:
+    async def release(
+        self, container_id: str, *, keep_anonymous: bool = False, discard: Collection[str] = ()
+    ) -> None:
         self.held = {item for item in self.held if item[1] != container_id}
 
     async def sweep(self, running: Collection[str] = ()) -> None:

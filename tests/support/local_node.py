@@ -123,7 +123,7 @@ class Node:
 async def local_node(tmp_path: Path) -> AsyncIterator[Node]:
     clock, root = FakeClock(), tmp_path
     events = EventLog(clock)
-    names = iter(f"{number:064x}" for number in range(1, 100))
+    names = iter(f"{number:064x}" for number in range(1, 1000))
     content = ContentStore(str(root / "images"), flush=lambda _path: None)
     images = ImageStore(str(root / "images"), clock, events, content=content)
     volumes = LocalVolumes(

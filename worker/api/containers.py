@@ -1,43 +1,26 @@
 """Handlers that list and inspect containers, and read their logs and processes."""
 
-import re
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import aclosing, suppress
 
 from aiohttp import web
 
 from common.clock import Clock
-from common.engine_api.filters import Filters, name_filter
+from common.engine_api.filters import Filters
 from common.engine_api.http import filters, flag, integer, json_list_response, json_response
 from common.engine_api.logs import LogOptions, LogResponse, log_options
 from common.engine_api.streaming import while_connected
-from common.errors import InvalidInputError, NotFoundError
+from common.errors import NotFoundError
 from common.ids import CONTAINER_ID_LENGTH
+from worker.api.container_filters import FILTERS, ContainerFilter
 from worker.api.render.container import ContainerView, render_container, render_container_summary
 from worker.containers.engine import LocalEngine
 from worker.containers.logs import LogQuery
 from worker.containers.record import Container
-from worker.containers.resources import endpoints_of, joins_of
 from worker.containers.security import apparmor_profile
 from worker.images.store import ImageStore
 from worker.runtime.apparmor_profile import AppArmor
 
-FILTERS = (
-    "ancestor",
-    "before",
-    "exited",
-    "expose",
-    "health",
-    "id",
-    "is-task",
-    "label",
-    "name",
-    "network",
-    "publish",
-    "since",
-    "status",
-    "volume",
-)
 _NO_LIMIT = -1
 
 
@@ -51,18 +34,11 @@ class Containers:
         """``GET /containers/json``: those that run; all of them with ``all``, ``limit`` or a filter on the state."""
         wanted, limit = filters(request, *FILTERS), integer(request, "limit", default=_NO_LIMIT)
         every = flag(request, "all") or limit > 0 or wanted.get("status") or wanted.get("exited")
-        ancestors, is_named = self._image_ids(wanted), name_filter(wanted)
-        before = [self._engine.find(item).created_at for item in wanted.get("before")]
-        since = [self._engine.find(item).created_at for item in wanted.get("since")]
+        matcher = ContainerFilter(wanted, self._engine.find, self._images.inspect)
         found = [
             container
             for container in self._candidates(wanted)
-            if (every or container.is_active)
-            and (is_named(container.config.name) or is_named(f"/{container.config.name}"))
-            and shows(wanted, container)
-            and (ancestors is None or container.image_id in ancestors)
-            and all(container.created_at < moment for moment in before)
-            and all(container.created_at > moment for moment in since)
+            if (every or container.is_active) and matcher.accepts(container)
         ]
         now = self._clock.now()
         shown = found[:limit] if limit > 0 else found
@@ -93,18 +69,6 @@ class Containers:
                 found[container.id] = await container_sizes(
                     self._engine, self._images, container.id
                 )
-        return found
-
-    def _image_ids(self, wanted: Filters) -> set[str] | None:
-        names = wanted.get("ancestor")
-        if not names:
-            return None
-        found = set()
-        for name in names:
-            try:
-                found.add(self._images.resolve(name).id)
-            except NotFoundError:
-                continue
         return found
 
     async def inspect(self, request: web.Request) -> web.Response:
@@ -161,85 +125,6 @@ def _query(options: LogOptions) -> LogQuery:
         until_ns=options.until_ns,
         tail=options.tail,
         follow=options.follow,
-    )
-
-
-def shows(wanted: Filters, container: Container) -> bool:
-    """Whether a container matches the filters, except that for the name.
-
-    Raises:
-        InvalidInputError: ports that are none.
-    """
-    config = container.config
-    is_task = "true" if config.task_id else "false"
-    volumes = {name for point in container.mounts for name in (point.name, point.destination)}
-    return (
-        wanted.accepts_prefix("id", [container.id])
-        and wanted.accepts_labels(config.labels)
-        and wanted.accepts("status", lambda word: word == container.state.value)
-        and wanted.accepts("exited", lambda code: _has_exited(container, code))
-        and wanted.accepts("health", lambda state: state == container.health.state.value)
-        and wanted.accepts("network", lambda network: _is_on(container, network))
-        and wanted.accepts("publish", lambda ports: publishes(container, ports))
-        and wanted.accepts("expose", lambda ports: exposes(container, ports))
-        and wanted.accepts("volume", lambda name: name in volumes)
-        and wanted.accepts(
-            "is-task",
-            lambda value: value.lower() in (is_task, {"true": "1", "false": "0"}[is_task]),
-        )
-    )
-
-
-def _is_on(container: Container, network: str) -> bool:
-    """Whether the container is, or will be, connected to a network."""
-    attachments, joins = endpoints_of(container), joins_of(container.config)
-    names = {attachment.network for attachment in attachments} | {
-        join.network_name for join in joins
-    }
-    ids = {attachment.network_id for attachment in attachments} | {
-        join.network_id for join in joins
-    }
-    return network in (names | ids | {container.config.network}) and network != ""
-
-
-def _has_exited(container: Container, code: str) -> bool:
-    return container.finished_at > 0 and str(container.exit_code) == code
-
-
-_PORTS = re.compile(r"([0-9]{1,5})(?:-([0-9]{1,5}))?(?:/(tcp|udp|sctp))?", re.ASCII)
-_PORT_MAX = 65535
-
-
-def publishes(container: Container, ports: str) -> bool:
-    """Whether the container publishes one of these ports (``80``, ``80/udp``, ``8000-8080/tcp``).
-
-    Raises:
-        InvalidInputError: ports that are none.
-    """
-    bound = (*container.ports, *container.config.host.port_bindings)
-    return _has_any(ports, (f"{item.port}/{item.protocol}" for item in bound))
-
-
-def exposes(container: Container, ports: str) -> bool:
-    """Whether the container exposes one of these ports.
-
-    Raises:
-        InvalidInputError: ports that are none.
-    """
-    return _has_any(ports, container.config.host.exposed_ports)
-
-
-def _has_any(ports: str, keys: Iterable[str]) -> bool:
-    found = _PORTS.fullmatch(ports)
-    if found is None:
-        raise InvalidInputError(f"invalid filter: {ports!r} is no port or range of ports")
-    first, last = int(found[1]), int(found[2] or found[1])
-    if not 0 < first <= last <= _PORT_MAX:
-        raise InvalidInputError(f"invalid filter: {ports!r} is no port or range of ports")
-    pairs = (key.partition("/") for key in keys)
-    return any(
-        first <= int(port) <= last and protocol == (found[3] or "tcp")
-        for port, _, protocol in pairs
     )
 
 

@@ -19,6 +19,7 @@ from worker.api.lifecycle import terminal_size
 from worker.api.parse.create import console_size
 from worker.api.parse.wire import WireExec, WireExecStart
 from worker.api.pump import EndReason, StreamPlan, copy_streams
+from worker.containers.attach import RunStreams
 from worker.containers.engine import LocalEngine
 from worker.containers.execs import Exec, ExecConfig, ExecState
 from worker.containers.interfaces import Streams
@@ -27,8 +28,6 @@ from worker.runtime.bundle import FurtherProcess
 
 OUTPUT_AFTER_END_SECONDS: Final = 2.0
 """How long what a process has begun may hold its output open, and be silent, after the process itself has ended."""
-END_AFTER_OUTPUT_SECONDS: Final = 2.0
-"""How long a process that has closed its output may take to end before its client is let go."""
 
 
 class Execs:
@@ -41,6 +40,7 @@ class Execs:
         """``POST /containers/{id}/exec``."""
         container = self._engine.find(request.match_info["id"])
         config = exec_config_of(await read_json(request))
+        await self._execs.check_user(container.id, config.process.user)
         return json_response({"Id": self._execs.create(container.id, config).id}, status=201)
 
     async def inspect(self, request: web.Request) -> web.Response:
@@ -104,24 +104,17 @@ class Execs:
             closes_input=not tty,
             detach_keys=detach_sequence(config.detach_keys) if tty else b"",
         )
-        why = await self._carry(client, found, streams, plan)
-        if (
-            why is EndReason.OUTPUT_ENDED
-        ):  # a client that inspects the exec next must find its exit code
-            with suppress(TimeoutError):
-                async with asyncio.timeout(END_AFTER_OUTPUT_SECONDS):
-                    await self._execs.wait(found.id)
-        elif why is EndReason.DETACHED:
+        if await self._carry(client, found, streams, plan) is EndReason.DETACHED:
             self._execs.detached(found.id)
 
     async def _carry(
         self, client: Hijacked, found: Exec, streams: Streams, plan: StreamPlan
     ) -> EndReason:
-        """Copies until the output ends, or until the process has ended and only its children hold the output open."""
+        """Copies until the process has ended, and its output has ended or only its children hold it open."""
         loop = asyncio.get_running_loop()
-        watched = Watched(streams)
-        carrying = loop.create_task(copy_streams(client, watched, plan))
         ending = loop.create_task(self._execs.wait(found.id))
+        watched = Watched(RunStreams(streams, ending))
+        carrying = loop.create_task(copy_streams(client, watched, plan))
         try:
             await asyncio.wait((carrying, ending), return_when=asyncio.FIRST_COMPLETED)
             while not carrying.done() and watched.has_news():

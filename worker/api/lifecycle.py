@@ -1,7 +1,8 @@
 """Handlers that change containers: create, start, stop, kill, pause, update, wait, remove."""
 
 import json
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
+from dataclasses import replace
 from typing import Any, Final
 
 from aiohttp import web
@@ -12,19 +13,22 @@ from common.engine_api.http import filters, flag, integer, json_response, moment
 from common.engine_api.streaming import while_connected
 from common.engine_json import parse
 from common.errors import ConflictError, InvalidInputError, NotFoundError
-from worker.api.parse.create import ImageFacts, Node, creation_of, read_create
+from common.oci import Platform, fits, parse_platform
+from worker.api.parse.create import ImageFacts, creation_of, read_create
+from worker.api.parse.node import Node
 from worker.api.parse.resources import update_of
+from worker.api.parse.warnings import update_warnings
 from worker.api.parse.wire import WireUpdate
 from worker.containers.engine import LocalEngine
 from worker.containers.record import Container, ContainerState
 from worker.containers.wait import WaitCondition
+from worker.images.config import ImageConfig
+from worker.images.manifest import own_platform
 from worker.images.store import ImageStore
 
 PRUNE_FILTERS: Final = ("label", "label!", "until")
 TERMINAL_MAX: Final = 0xFFFF
 """Rows or columns."""
-
-_ARCHITECTURES: Final = {"x86_64": "amd64", "aarch64": "arm64"}
 
 
 class Lifecycle:
@@ -49,14 +53,17 @@ class Lifecycle:
         """``POST /containers/create``."""
         wire = read_create(await read_json(request))
         image = self._images.inspect(wire.image)
-        _check_platform(request.query.get("platform", ""), wire.image, image.config.raw)
+        foreign = _check_platform(request.query.get("platform", ""), wire.image, image.config)
         facts = ImageFacts(
             cmd=image.config.cmd,
             exposed_ports=tuple(image.config.settings.get("ExposedPorts") or ()),
             volumes=image.config.volumes,
         )
         name = request.query.get("name", "")
-        creation = creation_of(wire, name=name, node=self._describe(), image=facts)
+        try:
+            creation = creation_of(wire, name=name, node=self._describe(), image=facts)
+        except NotFoundError as error:  # another container; after a 404, clients pull the image
+            raise InvalidInputError(error.message) from error
         container = await self._engine.create(creation.config)
         stale = [
             f"volume {point.name} on this node is stale: {why}"
@@ -64,7 +71,7 @@ class Lifecycle:
             if point.name and (why := self._why_stale(point.name))
         ]
         return json_response(
-            {"Id": container.id, "Warnings": [*creation.warnings, *stale]}, status=201
+            {"Id": container.id, "Warnings": [*foreign, *creation.warnings, *stale]}, status=201
         )
 
     async def start(self, request: web.Request) -> web.Response:
@@ -124,8 +131,8 @@ class Lifecycle:
         if not isinstance(raw, dict):
             raise InvalidInputError("invalid JSON: expected an object")
         wanted = update_of(parse(WireUpdate, raw, "config"), cpus=self._describe().cpus)
-        await self._engine.update(container_id, wanted)
-        return json_response({"Warnings": []})
+        updated = await self._engine.update(container_id, wanted)
+        return json_response({"Warnings": list(update_warnings(wanted, updated.config))})
 
     async def wait(self, request: web.Request) -> web.StreamResponse:
         """``POST /containers/{id}/wait``: sends the headers at once, the body after the exit.
@@ -205,19 +212,29 @@ def terminal_size(request: web.Request) -> tuple[int, int]:
     return rows, columns
 
 
-def _check_platform(platform: str, reference: str, image: Mapping[str, Any]) -> None:
-    """Refuses an image of another platform than the requested one ("linux/amd64")."""
-    if not platform:
-        return
-    system, _, rest = platform.partition("/")
-    architecture = rest.partition("/")[0]
-    wanted = (system, _ARCHITECTURES.get(architecture, architecture))
-    has = (image.get("os") or "linux", image.get("architecture") or wanted[1])
-    if wanted[0] != has[0] or (wanted[1] and wanted[1] != has[1]):
+def _check_platform(text: str, reference: str, image: ImageConfig) -> list[str]:
+    """Refuses an image of another platform than the requested one; without a request, warns of a foreign one."""
+    own, raw = own_platform(), image.raw
+    wanted = parse_platform(text, own) if text else own
+    offered = Platform(
+        os=str(raw.get("os") or "linux"),
+        architecture=str(raw.get("architecture") or wanted.architecture),
+        variant=str(raw.get("variant") or ""),
+    )
+    if not (text and wanted.variant and offered.variant):  # a missing variant matches any
+        wanted = replace(wanted, variant=offered.variant)
+    if fits(wanted, offered) is not None:
+        return []
+    if text:
         raise NotFoundError(
             f"image with reference {reference} was found but does not provide the specified "
-            f"platform ({platform})"
+            f"platform ({text})"
         )
+    warning = (
+        f"The requested image's platform ({offered}) does not match the detected host platform "
+        f"({own}) and no specific platform was requested"
+    )
+    return [warning]
 
 
 def _is_wanted(container: Container, wanted: Filters, until: list[float]) -> bool:

@@ -6,7 +6,7 @@ from pathlib import Path
 
 from common.errors import InvalidInputError, NotFoundError
 from worker.api.interfaces import NodeNetworks
-from worker.api.parse.create import Node
+from worker.api.parse.node import Node
 from worker.containers.engine import LocalEngine
 from worker.containers.record import Container
 from worker.kernel.cgroup.detect import cgroup_version, has_realtime_limits

@@ -42,11 +42,14 @@ class Volumes:
     async def list(self, request: web.Request) -> web.Response:
         """``GET /volumes``."""
         wanted = filters(request, *FILTERS)
-        is_named = name_filter(wanted)
+        is_named, dangling = name_filter(wanted), _boolean(wanted, "dangling")
         found = [
             volume
             for volume in self._volumes.all()
-            if is_named(volume.name) and self._shows(wanted, volume)
+            if is_named(volume.name)
+            and (dangling is None or dangling == self._volumes.is_dangling(volume))
+            and wanted.accepts("driver", lambda driver: driver == "local")
+            and wanted.accepts_labels(volume.shown_labels)
         ]
         return json_response(
             {"Volumes": [self._render(volume) for volume in found], "Warnings": None}
@@ -81,7 +84,7 @@ class Volumes:
     async def prune(self, request: web.Request) -> web.Response:
         """``POST /volumes/prune``: unused anonymous volumes; with the filter ``all`` all unused ones."""
         wanted = filters(request, *PRUNE_FILTERS)
-        every = requested_version(request) < _ALL_BY_DEFAULT_BEFORE or _says_all(wanted)
+        every = requested_version(request) < _ALL_BY_DEFAULT_BEFORE or _boolean(wanted, "all")
         pruned = await self._volumes.prune(
             lambda volume: (
                 (every or volume.is_anonymous) and wanted.accepts_labels(volume.shown_labels)
@@ -89,16 +92,6 @@ class Volumes:
         )
         return json_response(
             {"VolumesDeleted": list(pruned.names), "SpaceReclaimed": pruned.bytes_freed}
-        )
-
-    def _shows(self, wanted: Filters, volume: Volume) -> bool:
-        return (
-            wanted.accepts(
-                "dangling",
-                lambda value: (value in ("1", "true")) == self._volumes.is_dangling(volume),
-            )
-            and wanted.accepts("driver", lambda driver: driver == "local")
-            and wanted.accepts_labels(volume.shown_labels)
         )
 
     def _render(self, volume: Volume) -> dict[str, Any]:
@@ -133,10 +126,10 @@ def _status(volume: Volume, assignments: AssignedVolumes) -> dict[str, Any]:
     return {"State": "current" if assigned.is_claimed else "assigned", "Services": services}
 
 
-def _says_all(wanted: Filters) -> bool:
-    values = wanted.get("all")
+def _boolean(wanted: Filters, name: str) -> bool | None:
+    values = wanted.get(name)
     if not values:
-        return False
+        return None
     if len(values) > 1 or not values <= {*_TRUE, *_FALSE}:
-        raise InvalidInputError("invalid filter 'all'", hint="use true or false")
+        raise InvalidInputError(f"invalid filter '{name}'", hint="use true or false")
     return values <= set(_TRUE)

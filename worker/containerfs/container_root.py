@@ -99,6 +99,9 @@ def mounted(order: TreeOrder) -> int:
         move_mount(tree, target)
         os.close(target)
         os.close(tree)
+    if order.working_dir:
+        with suppress(OSError):  # the start reports why it cannot be created
+            os.close(_make_target(root, os.fsencode(order.working_dir), is_directory=True))
     if order.root_read_only:
         set_mount(root, attributes=MOUNT_ATTR_RDONLY, recursive=False)
     return root

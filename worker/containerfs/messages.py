@@ -54,6 +54,8 @@ class TreeOrder:
     is_strict: bool = False
     as_user: str = ""
     """Owner of all that is extracted, looked up in the container's passwd file; "" takes the archive's."""
+    working_dir: str = ""
+    """Of a container that has not started yet; created if it is missing, as the start would do."""
 
     def encode(self) -> bytes:
         """Encodes the order for the helper's standard input."""

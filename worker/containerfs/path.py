@@ -48,10 +48,10 @@ def tree_path(path: str) -> TreePath:
     if "\0" in path or len(path.encode("utf-8", "surrogateescape")) > PATH_BYTES_MAX:
         raise InvalidInputError(f"invalid path: {path[:80]!r} is too long or holds a null byte")
     clean = posixpath.normpath("/" + path.lstrip("/"))
+    if path.rstrip("/").rpartition("/")[2] == ".":
+        return TreePath(directory=clean, name=".", shown=".")
     if clean == "/":
         return TreePath(directory="/", name=".", shown="/")
-    if path.endswith("/."):
-        return TreePath(directory=clean, name=".", shown=".")
     if path.endswith("/"):
         return TreePath(directory=clean, name=".", shown=posixpath.basename(clean))
     directory, name = posixpath.split(clean)

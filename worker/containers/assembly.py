@@ -1,7 +1,7 @@
 """Creates and deletes what a container consists of: directory, volumes, network, process. Every step is idempotent."""
 
 import asyncio
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial
 from pathlib import Path
@@ -11,7 +11,7 @@ from common.etc_text import check_etc_text
 from common.model.container_spec import Mount, MountType
 from worker.containers.bundle import ETC_FILES, BundlePaths, bundle_of
 from worker.containers.defaults import hostname_of, joins_with_hostname, mounts_of
-from worker.containers.etc_files import hosts_text, resolv_conf_text
+from worker.containers.etc_files import host_network_hosts_text, hosts_text, resolv_conf_text
 from worker.containers.health import NetworkProbe, probe_network
 from worker.containers.interfaces import (
     HostPorts,
@@ -22,7 +22,7 @@ from worker.containers.interfaces import (
 )
 from worker.containers.published_ports import NoHostPorts, PortPublisher
 from worker.containers.record import Container, ContainerFile, MountPoint
-from worker.containers.resources import HOST, joined
+from worker.containers.resources import HOST, disables_ipv6, joined
 from worker.containers.security import THIS_HOST, Hardware
 from worker.containers.store import ContainerStore, disk_errors
 from worker.images.config import ResolvedImage
@@ -34,6 +34,7 @@ from worker.runtime.oci_runtimes import Runtimes
 from worker.runtime.userns_remap import Remap
 
 HOST_RESOLV_CONF = Path("/etc/resolv.conf")
+HOST_HOSTS = Path("/etc/hosts")
 _RESOLV_CONF = "resolv.conf"
 ETC_BYTES_MAX = 1024 * 1024
 """Of each file in /etc of a container whose network another one shares."""
@@ -195,31 +196,34 @@ class Assembler:
 
     def _etc_texts(self, container: Container, sandbox: Sandbox | None) -> dict[str, str]:
         spec = container.config.spec
-        hostname = hostname_of(spec, container.id)
-        try:
-            host_text = HOST_RESOLV_CONF.read_text()
-        except FileNotFoundError:
-            host_text = ""
-        domain = container.config.host.domainname
-        name = f"{hostname}.{domain}" if domain and "." not in hostname else hostname
-        attachments = sandbox.attachments if sandbox else ()
-        addresses = [text for one in attachments for text in (one.address, one.address6) if text]
         return {
-            "hosts": hosts_text(
-                spec,
-                hostname=name,
-                addresses=addresses,
-                host_address=self._backends.networks.host_address(),
-                has_ipv6=has_ipv6(),
-            ),
-            "hostname": f"{hostname}\n",
-            _RESOLV_CONF: resolv_conf_text(spec.dns_config, sandbox, host_text),
+            "hosts": self._hosts_text(container, sandbox),
+            "hostname": f"{hostname_of(spec, container.id)}\n",
+            _RESOLV_CONF: resolv_conf_text(spec.dns_config, sandbox, _host_file(HOST_RESOLV_CONF)),
         }
+
+    def _hosts_text(self, container: Container, sandbox: Sandbox | None) -> str:
+        config, host_address = container.config, self._backends.networks.host_address()
+        if config.network == HOST and (host_text := _host_file(HOST_HOSTS)):
+            return host_network_hosts_text(config.spec, host_text, host_address=host_address)
+        hostname, domain = hostname_of(config.spec, container.id), config.host.domainname
+        attachments = sandbox.attachments if sandbox else ()
+        return hosts_text(
+            config.spec,
+            hostname=f"{hostname}.{domain}" if domain and "." not in hostname else hostname,
+            addresses=[text for one in attachments for text in (one.address, one.address6) if text],
+            host_address=host_address,
+            has_ipv6=has_ipv6() and not disables_ipv6(config),
+        )
+
+    async def disconnect(self, container_id: str) -> None:
+        """Releases a container's published ports and its networks."""
+        await self.port_publisher.close(container_id)
+        await self._backends.networks.detach(container_id)
 
     async def teardown(self, container_id: str) -> None:
         """Releases what only a running container needs: ports, network, cgroup, mounts of volumes, files of /etc."""
-        await self.port_publisher.close(container_id)
-        await self._backends.networks.detach(container_id)
+        await self.disconnect(container_id)
         await self._backends.runtime.cleanup(container_id)
         await self._backends.volumes.end(container_id)
         _remove_run_files(self.paths(container_id))
@@ -229,13 +233,20 @@ class Assembler:
         return not Path(self.paths(container_id).etc).exists()
 
     async def delete(
-        self, container_id: str, *, keep_anonymous: bool = False, is_durable: bool = False
+        self,
+        container_id: str,
+        *,
+        keep_anonymous: bool = False,
+        discard: Collection[str] = (),
+        is_durable: bool = False,
     ) -> None:
         """Deletes directory and anonymous volumes, and releases the image; named volumes stay."""
         with disk_errors():
             remove = partial(self.records.remove, container_id, is_durable=is_durable)
             await asyncio.to_thread(remove)
-        await self._backends.volumes.release(container_id, keep_anonymous=keep_anonymous)
+        await self._backends.volumes.release(
+            container_id, keep_anonymous=keep_anonymous, discard=discard
+        )
         self._backends.images.release(container_id)
 
     async def size(self, container_id: str) -> int:
@@ -290,6 +301,13 @@ def _check_bind_source(mount: Mount) -> None:
     raise InvalidInputError(
         f'invalid mount config for type "bind": bind source path does not exist: {mount.source}'
     )
+
+
+def _host_file(path: Path) -> str:
+    try:
+        return path.read_bytes().decode(errors="surrogateescape")
+    except FileNotFoundError:
+        return ""
 
 
 def _etc_of(other: BundlePaths) -> dict[str, str]:

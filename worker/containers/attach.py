@@ -2,14 +2,39 @@
 
 import asyncio
 from collections.abc import Sequence
+from functools import partial
+from typing import Any
 
-from common.errors import ConflictError
+from common.errors import ConflictError, NotFoundError
 from worker.containers.interfaces import Runtime, Streams
 from worker.containers.process_table import ProcessTable, read_process_table
 from worker.containers.record import ContainerState
 from worker.containers.registry import ContainerRegistry, LiveContainer
 from worker.containers.stop import not_running
 from worker.runtime.bundle import Usage
+from worker.runtime.streams import ProcessStreams
+
+
+class RunStreams:
+    """The streams of one run. They end after its exit is recorded: a client that inspects next finds the exit code."""
+
+    def __init__(self, streams: Streams, run: asyncio.Future[Any]) -> None:
+        """``run`` is done when the exit is recorded."""
+        self._streams, self._run = streams, run
+        self.write, self.close_input = streams.write, streams.close_input
+        self.resize = streams.resize
+
+    async def read(self) -> tuple[int, bytes] | None:
+        """The next output; None after the exit, even if the process closes its output earlier."""
+        piece = await self._streams.read()
+        if piece is None:
+            await asyncio.wait((self._run,))
+        return piece
+
+    def close(self) -> None:
+        """Detaches; idempotent."""
+        self._run.cancel()
+        self._streams.close()
 
 
 class Attacher:
@@ -33,14 +58,24 @@ class Attacher:
             raise ConflictError(
                 f"container {container.id} is restarting, wait until the container is running"
             )
-        streams = await self._runtime.attach(
-            container.id,
-            before_start=not live.has_process,
-            with_input=with_input,
-            with_output=with_output,
-        )
+        run = live.waits.run()
+        try:
+            streams = await self._runtime.attach(
+                container.id,
+                before_start=not live.has_process,
+                with_input=with_input,
+                with_output=with_output,
+            )
+        except (
+            NotFoundError
+        ):  # it has just exited: there is no more output, only the exit to wait for
+            streams = ProcessStreams(-1, {})
+        except BaseException:
+            run.cancel()
+            raise
+        run.add_done_callback(partial(_close_without_run, streams))
         self._registry.log_event(live.container, "attach")
-        return streams
+        return RunStreams(streams, run)
 
     async def resize(self, live: LiveContainer, rows: int, columns: int) -> None:
         """Resizes the container's terminal.
@@ -82,3 +117,9 @@ class Attacher:
         if not live.has_process:
             raise not_running(live.container)
         return await self._runtime.processes(live.container.id)
+
+
+def _close_without_run(streams: Streams, run: asyncio.Future[bool]) -> None:
+    """The supervisor does not know of a start that fails early, and would keep the client waiting."""
+    if not run.cancelled() and not run.result():
+        streams.close()

@@ -2,6 +2,8 @@
 
 from collections.abc import Sequence
 from dataclasses import dataclass
+from os.path import lexists, normpath
+from pathlib import Path
 
 from common.disconnect import stop_grace_seconds
 from common.model.container_spec import Mount, MountType
@@ -47,7 +49,7 @@ def bundle_of(  # noqa: PLR0913, PLR0917 - one value each
     remap: Remap | None = None,
     hardware: Hardware = THIS_HOST,
 ) -> Bundle:
-    """Makes the bundle. Pure but for the lookup of devices.
+    """Makes the bundle. Pure but for the lookup of devices, and of files in a read-only mount at /etc.
 
     Args:
         container: its record.
@@ -120,24 +122,35 @@ def _stop_grace_seconds(container: Container) -> float:
 def _mounts(
     container: Container, paths: BundlePaths, files: Sequence[ContainerFile]
 ) -> tuple[BundleMount, ...]:
-    """Files of /etc first, then the others, those nearer to the root before those below them.
+    """All mounts, those nearer to the root before those below them.
 
     At one depth a secret or config comes last: nothing else may cover it.
     """
     requested = {mount.target: mount for mount in container.config.spec.mounts}
-    taken = {point.destination.rstrip("/") for point in container.mounts}
+    given = [_mount(point, requested.get(point.destination)) for point in container.mounts]
+    taken = {normpath(point.destination) for point in container.mounts}
     taken |= {file.path for file in files}
     own = [
-        BundleMount(target=f"/etc/{name}", source=f"{paths.etc}/{name}", maps_owners=True)
+        BundleMount(
+            target=f"/etc/{name}",
+            source=f"{paths.etc}/{name}",
+            read_only=container.config.spec.read_only,
+            maps_owners=True,
+        )
         for name in ETC_FILES
-        if f"/etc/{name}" not in taken
+        if f"/etc/{name}" not in taken and _has_mount_point(given, name)
     ]
-    mounts = [
-        *(_mount(point, requested.get(point.destination)) for point in container.mounts),
-        *map(_file, files),
-    ]
-    mounts.sort(key=lambda mount: mount.target.rstrip("/").count("/"))
-    return (*own, *mounts)
+    mounts = [*own, *given, *map(_file, files)]
+    return tuple(sorted(mounts, key=lambda mount: normpath(mount.target).count("/")))
+
+
+def _has_mount_point(mounts: Sequence[BundleMount], name: str) -> bool:
+    """Whether a file can be mounted in /etc: no mount point can be created in a read-only mount there."""
+    return all(
+        mount.source and lexists(Path(mount.source, mount.subpath, name))
+        for mount in mounts
+        if mount.read_only and normpath(mount.target) == "/etc"
+    )
 
 
 def _file(file: ContainerFile) -> BundleMount:

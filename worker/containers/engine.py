@@ -81,7 +81,9 @@ class LocalEngine:
         self._updater = Updater(registry, backends.runtime)
         self._attacher = Attacher(registry, backends.runtime)
         self._connector = NetworkConnector(registry, backends.networks, self._assembler)
-        self.execs = Execs(registry, backends.runtime, self._background, dependencies.new_id)
+        self.execs = Execs(
+            registry, backends.runtime, backends.images, self._background, dependencies.new_id
+        )
         self.files = ContainerFiles(registry, self._assembler, backends, self._stopper)
         self._remover.forget = self.execs.forget
         self._lifecycle.remove = self._remover.remove_after_end

@@ -36,6 +36,13 @@ def hosts_text(
     return "\n".join([*_LOCAL4, *(_LOCAL6 if has_ipv6 else ()), *extra, *own]) + "\n"
 
 
+def host_network_hosts_text(spec: ContainerSpec, host_text: str, *, host_address: str) -> str:
+    """/etc/hosts on the host's network: the host's file, then the spec's extra hosts."""
+    if spec.hosts and host_text and not host_text.endswith("\n"):
+        host_text += "\n"
+    return host_text + "".join(f"{_hosts_line(line, host_address)}\n" for line in spec.hosts)
+
+
 def _hosts_line(line: str, host_address: str) -> str:
     address, *names = line.split(maxsplit=1) or [""]
     return "\t".join([host_address if address == HOST_GATEWAY else address, *names])
@@ -49,21 +56,40 @@ def _with_short_name(hostname: str) -> str:
 def resolv_conf_text(wanted: DnsConfig | None, sandbox: Sandbox | None, host_text: str) -> str:
     """/etc/resolv.conf: the container's own name server, if its network has one, which forwards to the spec's.
 
-    Else what the spec says, else what the network says, else the host's own.
+    Else what the spec says, else what the network says. On the host's network it is the host's file, in which the
+    spec replaces nameservers, search domains and options separately.
     """
     dns = wanted or DnsConfig()
+    if sandbox is None:
+        return _with_overrides(host_text, dns)
     options: Sequence[str] = dns.options
-    nameservers: Sequence[str] = dns.nameservers or (sandbox.nameservers if sandbox else ())
-    if sandbox is not None and sandbox.has_name_server:
+    nameservers: Sequence[str] = dns.nameservers or sandbox.nameservers
+    if sandbox.has_name_server:
         nameservers = (NAME_SERVER,)
         if not any(option.startswith("ndots:") for option in options):
             options = (*options, "ndots:0")
-    if not nameservers:
+    return "\n".join(_resolver_lines(nameservers, dns.search or sandbox.search, options)) + "\n"
+
+
+def _with_overrides(host_text: str, dns: DnsConfig) -> str:
+    given = {
+        "nameserver": dns.nameservers,
+        "search": dns.search,
+        "domain": dns.search,
+        "options": dns.options,
+    }
+    if not any(given.values()):
         return host_text
-    search: Sequence[str] = dns.search or (sandbox.search if sandbox else ())
+    kept = [line for line in host_text.splitlines() if not given.get("".join(line.split()[:1]))]
+    return "\n".join([*kept, *_resolver_lines(dns.nameservers, dns.search, dns.options)]) + "\n"
+
+
+def _resolver_lines(
+    nameservers: Sequence[str], search: Sequence[str], options: Sequence[str]
+) -> list[str]:
     lines = [f"nameserver {address}" for address in nameservers]
     if search and tuple(search) != (".",):
         lines.append(f"search {' '.join(search)}")
     if options:
         lines.append(f"options {' '.join(options)}")
-    return "\n".join(lines) + "\n"
+    return lines

@@ -15,7 +15,7 @@ from common.errors import (
     UnavailableError,
 )
 from common.ids import IdSource
-from worker.containers.interfaces import Runtime, Spawned, Streams
+from worker.containers.interfaces import Images, Runtime, Spawned, Streams
 from worker.containers.lifecycle import exit_code_of_failed_start
 from worker.containers.record import Container, ContainerState
 from worker.containers.registry import ContainerRegistry
@@ -78,10 +78,11 @@ class Execs:
         self,
         registry: ContainerRegistry,
         runtime: Runtime,
+        images: Images,
         background: BackgroundTasks,
         new_id: IdSource,
     ) -> None:
-        self._registry, self._runtime = registry, runtime
+        self._registry, self._runtime, self._images = registry, runtime, images
         self._background, self._new_id = background, new_id
         self._entries: dict[str, _Entry] = {}
         self._of: dict[str, list[str]] = {}
@@ -103,6 +104,16 @@ class Execs:
             for exec_id in self._of.get(container_id, ())
             if self._entries[exec_id].exec.state is not ExecState.ENDED
         ]
+
+    async def check_user(self, container_id: str, user: str) -> None:
+        """Refuses a user or group name that a running container does not have.
+
+        Raises:
+            InvalidInputError: "unable to find user x: no matching entries in passwd file".
+        """
+        container = self._registry.known(container_id).container
+        if container.state is ContainerState.RUNNING and user.strip("0123456789:"):
+            await self._runtime.check_user(container.pid, user)
 
     # ------------------------------------------------------------------------------- changing
 
@@ -142,8 +153,11 @@ class Execs:
                 "is already running" if entry.exec.state is ExecState.RUNNING else "has already run"
             )
             raise ConflictError(f"Error: Exec command {exec_id} {state}")
-        check_takes_exec(self._registry.known(entry.exec.container_id).container)
+        container = self._registry.known(entry.exec.container_id).container
+        check_takes_exec(container)
         process = entry.exec.config.process
+        if not process.tty and self._has_default_term(container):
+            process = replace(process, env=("TERM", *process.env))  # a name alone removes it
         process = replace(
             process,
             detached=detach,
@@ -158,6 +172,14 @@ class Execs:
             if entry.streams is not None:
                 entry.streams.close()
             raise
+
+    def _has_default_term(self, container: Container) -> bool:
+        """Whether the container has TERM only because its first process has a terminal."""
+        spec = container.config.spec
+        if not spec.tty:
+            return False
+        given = (*spec.env, *self._images.resolve(container.image_id).env)
+        return not any(line.startswith("TERM=") for line in given)
 
     async def _start(self, entry: _Entry, process: FurtherProcess) -> Streams | None:
         try:

@@ -231,6 +231,7 @@ class ContainerFiles:
             root_read_only=container.config.spec.read_only,
             mounts=() if is_whole else self._mounts(container),
             path=path,
+            working_dir=container.working_dir if container.state is ContainerState.CREATED else "",
         )
 
     def _mounts(self, container: Container) -> tuple[TreeMount, ...]:

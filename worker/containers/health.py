@@ -1,9 +1,10 @@
 """Healthchecks: runs a container's probes by command, HTTP or TCP, and derives its health status as Docker does."""
 
 import asyncio
+import json
 import os
 import socket
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass, replace
 
 from common.clock import Clock
@@ -24,10 +25,10 @@ FIRST_PROBE_SECONDS = 0.25
 SHELL = ("/bin/sh", "-c")
 
 
-def argv_of(config: HealthConfig) -> tuple[str, ...]:
-    """The command of a probe."""
+def argv_of(config: HealthConfig, shell: Sequence[str] = ()) -> tuple[str, ...]:
+    """The command of a probe; ``shell`` is the container's ``Config.Shell``."""
     kind, *rest = config.test
-    return (*SHELL, *rest) if kind == "CMD-SHELL" else tuple(rest)
+    return (*(shell or SHELL), *rest) if kind == "CMD-SHELL" else tuple(rest)
 
 
 def probe_of(
@@ -158,7 +159,7 @@ class HealthMonitor:
             return await self._probe_backends.network(self._current().pid, target, timeout_seconds)
         return await self._probe_backends.runtime.exec(
             self._current().id,
-            argv_of(self._config),
+            argv_of(self._config, json.loads(self._current().config.host.extra.get("Shell", "[]"))),
             timeout_seconds=timeout_seconds,
             output_max_bytes=OUTPUT_BYTES_MAX,
         )

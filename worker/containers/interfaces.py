@@ -138,6 +138,14 @@ class Runtime(Protocol):
         """
         ...
 
+    async def check_user(self, pid: int, user: str) -> None:
+        """Checks the user of an exec process in the container with this first process.
+
+        Raises:
+            InvalidInputError: the container has no such user or group.
+        """
+        ...
+
     async def spawn(self, container_id: str, process: FurtherProcess) -> Spawned:
         """Starts an exec process in a running container.
 
@@ -324,7 +332,9 @@ class Volumes(Protocol):
         """Unmounts the volumes of a container that has ended; idempotent."""
         ...
 
-    async def release(self, container_id: str, *, keep_anonymous: bool = False) -> None:
+    async def release(
+        self, container_id: str, *, keep_anonymous: bool = False, discard: Collection[str] = ()
+    ) -> None:
         """Removes the anonymous volumes of a removed container, or keeps them on request; named ones stay."""
         ...
 

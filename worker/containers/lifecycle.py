@@ -33,6 +33,8 @@ log = logging.getLogger("swarmd.containers")
 END_KNOWN_SECONDS = 5.0
 """How long the runtime may take to tell an end that it has on record."""
 WATCH_RETRY_SECONDS = 1.0
+DISCONNECT_SECONDS_MAX = 5.0
+"""How long a busy network may delay the record of an exit."""
 STARTS_AT_A_TIME = 16
 """Of containers that start again of themselves, as all do after a reboot."""
 
@@ -86,6 +88,8 @@ class Lifecycle:
                 await self._run(live, started_by_daemon, files)
                 await self._registry.flush(live)
             except SwarmdError:
+                if not live.has_process:
+                    live.waits.start_failed()
                 self._remove_after_end(live)
                 raise
             return live.container
@@ -219,15 +223,33 @@ class Lifecycle:
     # --------------------------------------------------------------------------------- its end
 
     async def _watch(self, live: LiveContainer) -> None:
-        """Waits for a container's exit, records it, tears the container down, then restarts or removes it."""
+        """Waits for a container's exit, records it, tears the container down, then restarts or removes it.
+
+        Ports and addresses are released before the exit becomes visible: a client may reuse them at once. A task's
+        exit is not delayed by that, because the managers replace it.
+        """
         ended = await self._wait_exit(live.container.id)
         self.stop_healthcheck(live)
+        disconnect = None
+        if not live.container.config.task_id:
+            disconnect = self._background.spawn(self._disconnect_or_log(live.container.id))
+            await asyncio.wait([disconnect], timeout=DISCONNECT_SECONDS_MAX)
         await self._retry_on_disk_error(
             lambda: self.record_end(live, after_exit(live.container, ended))
         )
         live.ended.set()
+        await _done(disconnect)
         await self.teardown_or_log(live.container.id)
         self.restart_or_remove(live)
+
+    async def _disconnect_or_log(self, container_id: str) -> None:
+        try:
+            await self._assembler.disconnect(container_id)
+        except SwarmdError as error:  # the teardown tries again
+            log.warning(
+                "cannot release the network of an exited container",
+                extra={"container": container_id, "reason": error.message},
+            )
 
     def record_end(self, live: LiveContainer, ended: Container) -> None:
         """Records its exit together with the decision of its restart policy.
@@ -390,7 +412,7 @@ def _starting(container: Container, sandbox: Sandbox | None, *, now: float) -> C
 
 
 async def _done(task: "asyncio.Task[None] | None") -> None:
-    if task is not None:
+    if task is not None and not task.done():
         await asyncio.wait([task])
 
 

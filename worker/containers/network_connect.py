@@ -89,11 +89,19 @@ class NetworkConnector:
                     changed = await self._published(changed)
                 except SwarmdError:
                     moved_back = await self._moved(changed, before.config)
-                    self._registry.update(live, await self._published(moved_back))
+                    await self._record(live, await self._published(moved_back))
                     raise
-        self._registry.update(live, changed)
+        await self._record(live, changed)
         await self._registry.flush(live)
         return live.container
+
+    async def _record(self, live: LiveContainer, changed: Container) -> None:
+        """Records a change of networks without overwriting an exit that was recorded meanwhile."""
+        if changed.has_process and not live.has_process:
+            self._registry.update(live, replace(live.container, config=changed.config))
+            await self._assembler.disconnect(changed.id)
+        else:
+            self._registry.update(live, changed)
 
     async def _moved(self, container: Container, config: ContainerConfig) -> Container:
         """Reconnects a running container to the networks of ``config``."""
@@ -103,7 +111,8 @@ class NetworkConnector:
             name=config.name,
             present=attachments_of(container),
         )
-        self._assembler.update_resolv_conf(container, sandbox)
+        if not self._assembler.is_torn_down(container.id):  # it may have exited meanwhile
+            self._assembler.update_resolv_conf(container, sandbox)
         return replace(
             container,
             config=with_known_networks(config, sandbox.attachments),

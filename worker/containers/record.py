@@ -128,6 +128,8 @@ class HostOptions:
     """As the user wrote it: a path or a systemd slice, below the daemon's own group."""
     apparmor_profile: str = ""
     """"" is the default one, "unconfined", or the name of a profile that the host has loaded."""
+    anonymous_volumes_from: tuple[str, ...] = ()
+    """The volumes of ``volumes_from`` that are anonymous in their container."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

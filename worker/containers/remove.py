@@ -11,6 +11,7 @@ from common.errors import ConflictError, SwarmdError, SystemFailureError
 from worker.containers.assembly import Assembler
 from worker.containers.record import Container, ContainerState
 from worker.containers.registry import ContainerRegistry, LiveContainer
+from worker.containers.resources import anonymous_volumes
 from worker.containers.restart_policy import is_durable
 from worker.containers.stop import Stopper
 
@@ -66,6 +67,7 @@ class Remover:
             await self._assembler.delete(
                 live.container.id,
                 keep_anonymous=not volumes,
+                discard=anonymous_volumes(live.container) if volumes else (),
                 is_durable=is_durable(live.container),
             )
         except SwarmdError as error:

@@ -97,7 +97,7 @@ NVIDIA_ADVICE = (
 def confinement_of(config: ContainerConfig, hardware: Hardware = THIS_HOST) -> Confinement:
     """The confinement of a container, with Docker's defaults.
 
-    A privileged container has every capability, no filter but one that was named, and nothing masked.
+    A privileged container has every capability, and only the filter and the masked paths that were requested.
 
     Raises:
         InvalidInputError: a capability, a profile or a device that is none.
@@ -170,9 +170,9 @@ def _profile_of_service(options: SeccompOptions | None) -> str:
 def _paths(
     host: HostOptions, requested: tuple[str, ...] | None, default: tuple[str, ...]
 ) -> tuple[str, ...]:
-    if host.privileged:
-        return ()
-    return default if requested is None else requested
+    if requested is not None:
+        return requested
+    return () if host.privileged else default
 
 
 def _devices(host: HostOptions, hardware: Hardware) -> tuple[DeviceNode, ...]:

@@ -94,8 +94,8 @@ def updated(config: ContainerConfig, wanted: ContainerUpdate) -> ContainerConfig
         raise InvalidInputError(
             "Minimum memoryswap limit should be larger than memory limit, see usage"
         )
-    if wanted.restart is not None and config.host.auto_remove:
-        raise InvalidInputError(
+    if wanted.restart is not None and wanted.restart.name != "no" and config.host.auto_remove:
+        raise ConflictError(
             "Restart policy cannot be updated because AutoRemove is enabled for the container"
         )
     check_policy(host.restart, auto_remove=host.auto_remove)

@@ -35,6 +35,7 @@ class Waits:
     def __init__(self) -> None:
         self._for_end: set[asyncio.Future[Ended]] = set()
         self._for_removal: set[asyncio.Future[Ended]] = set()
+        self._for_run: set[asyncio.Future[bool]] = set()
 
     def wait(self, container: Container, condition: WaitCondition) -> asyncio.Future[Ended]:
         """Returns a future; an exit after this call is never missed.
@@ -53,14 +54,32 @@ class Waits:
         future.add_done_callback(waiting.discard)
         return future
 
+    def run(self) -> asyncio.Future[bool]:
+        """A future for the current or next run: True after its exit, False if it does not take place."""
+        future: asyncio.Future[bool] = asyncio.get_running_loop().create_future()
+        self._for_run.add(future)
+        future.add_done_callback(self._for_run.discard)
+        return future
+
     def end(self, container: Container) -> None:
         """Resolves waits for the exit."""
         _answer(self._for_end, container)
+        self._resolve_run(has_run=True)
+
+    def start_failed(self) -> None:
+        """Resolves waits for the run; waits for an exit go on."""
+        self._resolve_run(has_run=False)
+
+    def _resolve_run(self, *, has_run: bool) -> None:
+        for future in list(self._for_run):
+            if not future.done():
+                future.set_result(has_run)
 
     def gone(self, container: Container) -> None:
         """Resolves all waits: the container was removed."""
         _answer(self._for_end, container)
         _answer(self._for_removal, container)
+        self._resolve_run(has_run=False)
 
 
 def _ended(container: Container) -> Ended:

@@ -24,6 +24,7 @@ from worker.runtime.bundle import (
     Usage,
 )
 from worker.runtime.exec_client import Ends, SpawnedProcess
+from worker.runtime.exec_user import check_user
 from worker.runtime.init.hooks import seconds_of
 from worker.runtime.order_types import ExecOrder
 from worker.runtime.start_order import check_id, plain_limits, spawn_order, start_order
@@ -199,6 +200,14 @@ class RuntimeClient:
             streams.close()
             raise
         return streams
+
+    async def check_user(self, pid: int, user: str) -> None:
+        """Checks the user of an exec process in the container with this first process.
+
+        Raises:
+            InvalidInputError: the container has no such user or group.
+        """
+        await asyncio.to_thread(check_user, pid, user)
 
     async def spawn(self, container_id: str, process: FurtherProcess) -> SpawnedProcess:
         """Starts an exec process in a running container.

@@ -11,6 +11,8 @@ from worker.runtime.bundle import Bundle, BundleMount
 
 OWN: Final = "swarmd"
 """As users call our own."""
+DOCKERS_DEFAULT: Final = "runc"
+"""Clients send this name for "the usual runtime": where it is not installed, it means the default one."""
 WELL_KNOWN: Final = ("crun", "runc", "youki", "runsc", "kata-runtime")
 """Told by ``docker info`` where they are installed; any other on PATH is taken by its name, too."""
 INITS: Final = ("docker-init", "catatonit", "tini-static")
@@ -41,7 +43,8 @@ class Runtimes:
         Raises:
             InvalidInputError: there is no such runtime.
         """
-        settled = name or self.default
+        is_default = not name or (name == DOCKERS_DEFAULT and self._find(name) is None)
+        settled = self.default if is_default else name
         self.program(settled)
         return settled
 

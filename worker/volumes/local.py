@@ -354,8 +354,12 @@ class LocalVolumes:
             self._announce_users(name)
             self._records.log_event("unmount", name, {"container": container_id})
 
-    async def release(self, container_id: str, *, keep_anonymous: bool = False) -> None:
+    async def release(
+        self, container_id: str, *, keep_anonymous: bool = False, discard: Collection[str] = ()
+    ) -> None:
         """The container is gone: its anonymous volumes are removed, or kept until they are removed by name.
+
+        Those in ``discard`` are removed even if another container has left them behind, unless they are still in use.
 
         Raises:
             SystemFailureError: the disk failed.
@@ -366,6 +370,8 @@ class LocalVolumes:
                 if volume and volume.is_anonymous and keep_anonymous and not volume.is_kept:
                     await self._records.keep(volume)
                 self._held.get(name, set()).discard(container_id)
+                if volume and name in discard and not volume.slot_key and self.is_dangling(volume):
+                    await self._records.remove(volume)
                 await self._remove_unheld(name)
             self._announce_users(name)
         self._tasks.discard(container_id)

@@ -207,6 +207,8 @@ async def test_attach_before_the_start_carries_both_ways(node: Node) -> None:
         streams.output.put_nowait((1, b"out"))
         streams.output.put_nowait((2, b"err"))
         streams.output.put_nowait(None)
+        await post(node, "/containers/one/start")
+        await node.runtime.end(container_id, 0)
         await until(lambda: streams.closed)
 
 
@@ -222,6 +224,7 @@ async def test_a_web_socket_carries_text_and_bytes(node: Node) -> None:
         assert await socket.receive_bytes() == b"out"
         await until(lambda: b"".join(streams.written) == b"text bytes")
         streams.output.put_nowait(None)
+        await post(node, "/containers/one/kill")
         assert (await socket.receive()).data == 1000
     await until(lambda: streams.closed)
 

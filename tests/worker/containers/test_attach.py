@@ -12,12 +12,12 @@ async def test_attached_before_its_start_and_while_it_runs(
     machine: Machine, engine: LocalEngine
 ) -> None:
     one = (await engine.create(plain())).id
-    before = await engine.attach(one)
+    await engine.attach(one)
     await engine.start(one)
-    after = await engine.attach(one, with_input=False)
+    await engine.attach(one, with_input=False)
     engine.detached(one)
 
-    assert machine.runtime.attached == [(one, before), (one, after)]
+    assert [attached for attached, _ in machine.runtime.attached] == [one, one]
     assert machine.runtime.attach_options == [(True, True, True), (False, False, True)]
     assert machine.told() == ["create", "attach", "start", "attach", "detach"]
 

@@ -1,6 +1,7 @@
 """A record, an image and a network as one bundle."""
 
 from dataclasses import replace
+from pathlib import Path
 
 import pytest
 
@@ -96,6 +97,7 @@ def test_what_the_spec_asks_for_is_in_the_bundle() -> None:
     assert bundle_of(container(spec), IMAGE, SANDBOX, PLACES) == replace(
         PLAIN,
         rootfs=replace(PLAIN.rootfs, read_only=True),
+        mounts=tuple(replace(mount, read_only=True) for mount in ETC),
         hostname="web.example",
         groups=("wheel",),
         init=True,
@@ -140,9 +142,9 @@ def test_mounts_come_from_the_root_down_and_may_replace_the_files_of_etc() -> No
     found = bundle_of(container(ContainerSpec(mounts=asked), *points), IMAGE, SANDBOX, PLACES)
 
     assert found.mounts == (
-        *ETC[1:],
         BundleMount(target="/a", tmpfs_size_bytes=9, tmpfs_mode=0o700),
         BundleMount(target="/data", source="/v/_data", maps_owners=True),
+        *ETC[1:],
         BundleMount(target="/a/b", source="/h", propagation="rslave", recursive=False),
         BundleMount(target="/etc/hosts", source="/own", read_only=True),
     )
@@ -157,8 +159,8 @@ def test_files_come_after_what_lies_above_them_and_cover_what_lies_at_their_plac
     deep = MountPoint(type="volume", source="/d", destination="/run/secrets/key/deep")
     made = bundle_of(container(ContainerSpec(), deep, volume), IMAGE, SANDBOX, PLACES, files)
     assert made.mounts == (
-        *ETC[1:],
         BundleMount(target="/run", source="/v", maps_owners=True),
+        *ETC[1:],
         BundleMount(target="/etc/hosts", read_only=True, content=FileContent(data=b"h")),
         BundleMount(
             target="/run/secrets/key",
@@ -167,6 +169,15 @@ def test_files_come_after_what_lies_above_them_and_cover_what_lies_at_their_plac
         ),
         BundleMount(target="/run/secrets/key/deep", source="/d", maps_owners=True),
     )
+
+
+def test_a_read_only_mount_at_etc_gets_the_files_that_it_has_a_mount_point_for(
+    tmp_path: Path,
+) -> None:
+    (tmp_path / "hosts").touch()
+    point = MountPoint(type="bind", source=str(tmp_path), destination="/etc/", read_only=True)
+    made = bundle_of(container(ContainerSpec(), point), IMAGE, SANDBOX, PLACES)
+    assert [mount.target for mount in made.mounts] == ["/etc/", "/etc/hosts"]
 
 
 STOPS = {

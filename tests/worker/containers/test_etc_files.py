@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 from common.errors import InvalidInputError
 from common.etc_text import check_etc_text
 from common.model.container_spec import ContainerSpec, DnsConfig
-from worker.containers.etc_files import hosts_text, resolv_conf_text
+from worker.containers.etc_files import host_network_hosts_text, hosts_text, resolv_conf_text
 from worker.network.attachment import Attachment, Sandbox
 from worker.network.builtin import BRIDGE_ID
 
@@ -153,3 +153,22 @@ def test_resolv_conf_says_what_was_given_and_nothing_else(dns: DnsConfig) -> Non
         assert read["nameserver"] == " ".join(dns.nameservers).split()
         assert read["search"] in (" ".join(dns.search).split(), [])
         assert read["options"] == " ".join(dns.options).split()
+
+
+def test_on_the_hosts_network_extra_hosts_follow_the_hosts_file() -> None:
+    spec = ContainerSpec(hosts=("host-gateway gw",))
+    text = host_network_hosts_text(spec, "192.0.2.7 nas", host_address="10.0.0.1")
+    assert text == "192.0.2.7 nas\n10.0.0.1\tgw\n"
+
+
+OVERRIDES = {
+    DnsConfig(search=("mine",)): "nameserver 127.0.0.53\noptions edns0\nsearch mine\n",
+    DnsConfig(search=(".",)): "nameserver 127.0.0.53\noptions edns0\n",
+    DnsConfig(options=("ndots:2",)): "nameserver 127.0.0.53\ndomain lan\noptions ndots:2\n",
+    DnsConfig(nameservers=("192.0.2.9",)): "domain lan\noptions edns0\nnameserver 192.0.2.9\n",
+}
+
+
+@pytest.mark.parametrize("dns", OVERRIDES)
+def test_on_the_hosts_network_each_dns_setting_replaces_only_its_own_lines(dns: DnsConfig) -> None:
+    assert resolv_conf_text(dns, None, f"{HOST}domain lan\noptions edns0\n") == OVERRIDES[dns]

@@ -87,7 +87,7 @@ REFUSED: dict[str, tuple[ContainerConfig, ContainerUpdate, type[SwarmdError], st
     "a policy for one that is removed after its end": (
         plain(auto_remove=True),
         ContainerUpdate(restart=RestartPolicy(name="always")),
-        InvalidInputError,
+        ConflictError,
         "because AutoRemove is enabled",
     ),
     "a policy that there is not": (

@@ -17,6 +17,7 @@ PROGRAMS = {
     "nothing asked, ours by default": ("", "", "swarmd", ""),
     "nothing asked, another by default": ("crun", "", "crun", "/usr/bin/crun"),
     "ours, another by default": ("crun", "swarmd", "swarmd", ""),
+    "runc, where it is not installed": ("", "runc", "swarmd", ""),
     "one that is not well known": ("", "mine", "mine", "/opt/mine"),
 }
 
@@ -30,7 +31,7 @@ def test_programs(default: str, asked: str, name: str, program: str) -> None:
     assert found.program(name) == program
 
 
-@pytest.mark.parametrize("name", ["runc", "../crun", "/usr/bin/crun", "-x", "x" * (NAME_MAX + 1)])
+@pytest.mark.parametrize("name", ["youki", "../crun", "/usr/bin/crun", "-x", "x" * (NAME_MAX + 1)])
 def test_others_are_refused(name: str) -> None:
     with pytest.raises(InvalidInputError, match="unknown or invalid runtime name"):
         runtimes().settled(name)

@@ -1,11 +1,12 @@
 """Parses the body of ``POST /containers/create`` into a ``ContainerConfig``. Pure.
 
-Each field of the request is honoured, or refused by its name; none is passed over in silence.
+Each field of the request takes effect, gets a warning (``warnings.py``) or is refused by its name.
 """
 
 import json
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 from dataclasses import dataclass, field
+from posixpath import normpath
 from typing import Any, Final
 
 from common.addresses import ip_address
@@ -19,44 +20,29 @@ from common.model.container_spec import (
     HealthConfig,
     Privileges,
 )
-from worker.api.parse.joins import FindNetwork, joins_of
+from worker.api.parse.joins import joins_of
 from worker.api.parse.links import with_linked_containers
-from worker.api.parse.mounts import mounts_of
+from worker.api.parse.mounts import inherited_anonymous_volumes, mounts_of
 from worker.api.parse.namespaces import NamespaceModes, namespaces_of
+from worker.api.parse.node import Node
 from worker.api.parse.ports import bindings_of, exposed_of
 from worker.api.parse.resources import check_resources, requirements_of
 from worker.api.parse.security import SecurityOptions, security_of
+from worker.api.parse.warnings import create_warnings
 from worker.api.parse.wire import WireCreate, WireDevice, WireHostConfig
 from worker.containers.etc_files import HOST_GATEWAY
 from worker.containers.record import (
-    Container,
     ContainerConfig,
     DeviceMapping,
     HostOptions,
     RestartPolicy,
 )
 from worker.containers.restart_policy import check_policy
-from worker.runtime.apparmor_profile import UNCONFINED
+from worker.runtime.oci_runtimes import DOCKERS_DEFAULT
 
 OOM_SCORE_ADJ: Final = range(-1000, 1001)
 HEALTH_DURATION_SECONDS_MIN: Final = 0.001
 _CONSOLE: Final = 2
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Node:
-    """What a request can refer to on the node: containers, networks, its number of processors."""
-
-    find: Callable[[str], Container]
-    """A container by name or id; raises an error where there is none."""
-    cpus: int
-    find_network: FindNetwork = lambda _: None
-    """One of its networks by name or id."""
-    cgroup_version: str = "1"
-    has_realtime: bool = False
-    """Whether its kernel limits real-time processes."""
-    has_apparmor: bool = False
-    has_selinux: bool = False
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -122,12 +108,12 @@ def creation_of(wire: WireCreate, *, name: str, node: Node, image: ImageFacts) -
         labels=dict(wire.labels),
         log_driver=_log_driver(host),
         network=modes.network,
-        host=_options(wire, modes, security, image),
+        host=_options(wire, node, modes, security, image),
         entrypoint_given=wire.entrypoint,
         cmd_given=wire.cmd,
         joins=with_linked_containers(joins_of(wire, modes.network, node.find_network), node.find),
     )
-    return Creation(config=config, warnings=warnings_of(config, node))
+    return Creation(config=config, warnings=create_warnings(wire, config, node))
 
 
 # ------------------------------------------------------------------------------------------- the spec
@@ -144,7 +130,7 @@ def _spec(
         args=args,
         hostname=wire.hostname,
         env=wire.env,
-        dir=wire.working_dir,
+        dir=wire.working_dir and normpath(wire.working_dir),
         user=wire.user,
         groups=host.group_add,
         privileges=Privileges(no_new_privileges=True) if security.no_new_privileges else None,
@@ -217,7 +203,11 @@ def _log_driver(host: WireHostConfig) -> Driver | None:
 
 
 def _options(
-    wire: WireCreate, modes: NamespaceModes, security: SecurityOptions, image: ImageFacts
+    wire: WireCreate,
+    node: Node,
+    modes: NamespaceModes,
+    security: SecurityOptions,
+    image: ImageFacts,
 ) -> HostOptions:
     host = wire.host_config
     policy = host.restart_policy
@@ -265,6 +255,7 @@ def _options(
         console_size=console_size(host.console_size),
         stop_timeout_seconds=None if wire.stop_timeout is None else float(wire.stop_timeout),
         volumes_from=host.volumes_from,
+        anonymous_volumes_from=inherited_anonymous_volumes(wire, node.find),
         extra=_extra(wire),
     )
 
@@ -310,7 +301,9 @@ def _extra(wire: WireCreate) -> dict[str, str]:
         "Isolation": host.isolation,
         "Links": list(host.links),
         "Mounts": [mount.target for mount in host.mounts],
+        "NetworkDisabled": wire.network_disabled,
         "OnBuild": list(wire.on_build),
+        "Runtime": host.runtime if host.runtime == DOCKERS_DEFAULT else "",
         "SecurityOpt": list(host.security_opt),
         "Shell": list(wire.shell),
         "Tmpfs": dict(host.tmpfs),
@@ -373,28 +366,3 @@ def check_healthcheck(health: HealthConfig) -> None:
             raise InvalidInputError(f"{name} in Healthcheck cannot be less than 1ms")
     if health.retries < 0:
         raise InvalidInputError("Retries in Healthcheck cannot be negative")
-
-
-def warnings_of(config: ContainerConfig, node: Node) -> tuple[str, ...]:
-    """Warnings for the client, with Docker's texts."""
-    host = config.host
-    is_published = host.port_bindings or host.publish_all_ports
-    on_v2 = node.cgroup_version == "2"
-    found = {
-        "Published ports are discarded when using host network mode": (
-            config.network == "host" and is_published
-        ),
-        "OOM killer is disabled for the container, but no memory limit is set, this can result in "
-        "the system running out of resources.": (
-            host.oom_kill_disable and not config.resources.limits.memory_bytes
-        ),
-        "Your kernel does not support OomKillDisable. OomKillDisable discarded.": (
-            host.oom_kill_disable and on_v2
-        ),
-        "Your kernel does not support memory swappiness capabilities or the cgroup is not mounted. "
-        "Memory swappiness discarded.": host.memory_swappiness >= 0 and on_v2,
-        f"AppArmor is not enabled on this host. Profile {host.apparmor_profile} discarded.": (
-            host.apparmor_profile not in ("", UNCONFINED) and not node.has_apparmor
-        ),
-    }
-    return tuple(text for text, is_so in found.items() if is_so)

@@ -1,7 +1,7 @@
 """Parses the networks of a create request and of ``POST /networks/{id}/connect``. Pure."""
 
 import re
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass, replace
 from typing import Any, Final
 
@@ -20,6 +20,7 @@ from worker.network.endpoint_options import check_options, link_local_addresses
 CONTAINER: Final = "container:"
 ALIASES_MAX: Final = 64
 """Of one container on one network."""
+_DEFAULT: Final = ("", "default")
 _MAC: Final = re.compile(r"([0-9a-f]{2}[:-]){5}[0-9a-f]{2}", re.IGNORECASE)
 _MULTICAST: Final = 1
 """The bit of a MAC address's first byte."""
@@ -46,11 +47,12 @@ class _Place:
         return self.own.spec.name if self.own else self.reference
 
 
-def network_of(mode: str, find: FindNetwork) -> str:
-    """Parses ``NetworkMode``, except "container:…"."""
-    if mode in ("", "default"):
-        return BRIDGE
-    return _Place(reference=mode, own=find(mode)).name
+def network_of(mode: str, endpoints: Iterable[str], find: FindNetwork) -> str:
+    """Parses ``NetworkMode``, except "container:…". Without a mode, the container joins only its ``endpoints``."""
+    if mode not in _DEFAULT:
+        return _name(mode, find)
+    names = [_name(reference, find) for reference in endpoints]
+    return BRIDGE if not names or BRIDGE in names or HOST in names else names[0]
 
 
 def joins_of(wire: WireCreate, network: str, find: FindNetwork) -> tuple[Join, ...]:
@@ -76,7 +78,7 @@ def joins_of(wire: WireCreate, network: str, find: FindNetwork) -> tuple[Join, .
     if len(endpoints) > NETWORKS_MAX:
         raise InvalidInputError(f"more than {NETWORKS_MAX} networks of one container")
     first = _with_mac(endpoints.get(network) or WireEndpoint(), wire.mac_address)
-    first = replace(first, links=first.links or wire.host_config.links)
+    first = replace(first, links=(*wire.host_config.links, *first.links))
     joins = [join_of(network, first, find)]
     joins += [join_of(name, endpoints[name] or WireEndpoint(), find) for name in others]
     return () if joins == [DEFAULT_JOIN] else tuple(joins)
@@ -149,9 +151,9 @@ def _object(raw: Any) -> Mapping[str, Any]:  # noqa: ANN401
 
 
 def _name(reference: str, find: FindNetwork) -> str:
-    return (
-        BRIDGE if reference == "default" else _Place(reference=reference, own=find(reference)).name
-    )
+    if reference in _DEFAULT:
+        return BRIDGE
+    return _Place(reference=reference, own=find(reference)).name
 
 
 def _with_mac(endpoint: WireEndpoint, mac_address: str) -> WireEndpoint:

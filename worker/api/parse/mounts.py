@@ -3,6 +3,7 @@
 import re
 from collections.abc import Callable, Sequence
 from dataclasses import replace
+from posixpath import normpath
 from typing import Final
 
 from common.errors import InvalidInputError, NotImplementedHereError
@@ -15,6 +16,7 @@ from common.model.container_spec import (
 )
 from worker.api.parse.wire import WireCreate, WireMount
 from worker.containers.record import Container
+from worker.containers.resources import anonymous_volumes
 from worker.containers.tmpfs import tmpfs_plan
 
 Find = Callable[[str], Container]
@@ -53,6 +55,14 @@ def mounts_of(wire: WireCreate, find: Find, image_volumes: Sequence[str] = ()) -
     return tuple(_first_of_each([*requested, *inherited, *anonymous]))
 
 
+def inherited_anonymous_volumes(wire: WireCreate, find: Find) -> tuple[str, ...]:
+    """The anonymous volumes of the containers in ``VolumesFrom``, which ``rm -v`` removes with their last container."""
+    host = wire.host_config
+    sources = [find(text.partition(":")[0]) for text in host.volumes_from]
+    named = {text.partition(":")[0] for text in host.binds} | {one.source for one in host.mounts}
+    return tuple(sorted({name for one in sources for name in anonymous_volumes(one)} - named))
+
+
 def _first_of_each(mounts: Sequence[Mount]) -> list[Mount]:
     found: dict[str, Mount] = {}
     for mount in mounts:
@@ -69,7 +79,7 @@ def _refuse_twice(mounts: Sequence[Mount]) -> None:
 
 
 def _place(target: str) -> str:
-    return target.rstrip("/")
+    return normpath(target)
 
 
 def _check_driver(name: str) -> None:

@@ -67,7 +67,7 @@ def _network(wire: WireCreate, find: Find, find_network: FindNetwork) -> str:
     mode = "none" if wire.network_disabled else wire.host_config.network_mode
     if mode.startswith(CONTAINER):
         return _container(mode, find)
-    return network_of(mode, find_network)
+    return network_of(mode, wire.networking_config.endpoints_config, find_network)
 
 
 def _check_network_of_another(wire: WireCreate, network: str) -> None:

@@ -37,7 +37,7 @@ def exposed_of(keys: Iterable[str]) -> tuple[str, ...]:
 def bindings_of(
     requested: Mapping[str, tuple[WirePortBinding, ...] | None],
 ) -> tuple[PortBinding, ...]:
-    """Parses ``PortBindings``.
+    """Parses ``PortBindings``; a port with an empty list is published on a free port of the host.
 
     Raises:
         InvalidInputError: not a port, or not an address.
@@ -50,7 +50,9 @@ def bindings_of(
             raise NotImplementedHereError(
                 f"publishing the range {key} at once is not available", hint="name each port"
             )
-        found += [_binding(first, protocol, binding) for binding in bindings or ()]
+        found += [
+            _binding(first, protocol, binding) for binding in bindings or (WirePortBinding(),)
+        ]
     if len(found) > PUBLISHED_MAX:
         raise InvalidInputError(f"more than {PUBLISHED_MAX} ports are published")
     return tuple(found)

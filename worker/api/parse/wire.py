@@ -199,6 +199,10 @@ class WireEndpoint:
     aliases: tuple[str, ...] = ()
     driver_opts: Mapping[str, str] = field(default_factory=dict)
     gw_priority: int = 0
+    endpoint_id: str = called("EndpointID", default="")
+    """This and the next two are results that ``inspect`` shows; they are read only for a warning."""
+    ip_address: str = called("IPAddress", default="")
+    ipv6_address: str = called("GlobalIPv6Address", default="")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -3,11 +3,12 @@
 import json
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
+from posixpath import normpath
 from typing import Any
 
 from common.engine_json import render, rfc3339
 from common.host_ports import EVERYWHERE4, EVERYWHERE6
-from common.model.container_spec import HealthConfig
+from common.model.container_spec import HealthConfig, MountType
 from worker.api.render.endpoint import endpoint_id, render_networks
 from worker.api.render.host_config import render_host_config
 from worker.containers.defaults import hostname_of
@@ -61,7 +62,7 @@ def render_container_summary(
     sizes: Mapping[str, int] | None = None,
 ) -> dict[str, Any]:
     """An item of ``GET /containers/json``; ``sizes`` as ``ContainerView`` has them."""
-    config = container.config
+    config, annotations = container.config, _extra(container, "Annotations")
     shown: dict[str, Any] = {
         "Id": container.id,
         "Names": [f"/{config.name}"],
@@ -73,9 +74,12 @@ def render_container_summary(
         "Labels": dict(config.labels),
         "State": container.state.value,
         "Status": status_text(container, now=now),
-        "HostConfig": {"NetworkMode": config.network},
+        "HostConfig": {
+            "NetworkMode": config.network,
+            **({"Annotations": annotations} if annotations else {}),
+        },
         "NetworkSettings": {"Networks": render_networks(container)},
-        "Mounts": [_mount(point) for point in container.mounts],
+        "Mounts": _mounts(container),
     }
     return {**shown, **(sizes or {})}
 
@@ -155,7 +159,7 @@ def render_container(container: Container, view: ContainerView) -> dict[str, Any
         "ExecIDs": list(view.exec_ids) or None,
         "HostConfig": render_host_config(container),
         "GraphDriver": {"Name": "overlay2", "Data": {"ID": container.id, **view.graph}},
-        "Mounts": [_mount(point) for point in container.mounts],
+        "Mounts": _mounts(container),
         "Config": _config(container, view),
         "NetworkSettings": _network_settings(container),
     }
@@ -224,8 +228,11 @@ def _config(container: Container, view: ContainerView) -> dict[str, Any]:
         shown["ExposedPorts"] = {key: {} for key in host.exposed_ports}
     if host.stop_timeout_seconds is not None:
         shown["StopTimeout"] = int(host.stop_timeout_seconds)
-    if (shell := _extra(container, "Shell")) is not None:
-        shown["Shell"] = shell
+    for name in ("ArgsEscaped", "NetworkDisabled", "Shell"):
+        if (value := _extra(container, name)) is not None:
+            shown[name] = value
+    if config.joins and config.joins[0].mac_address and not config.task_id:
+        shown["MacAddress"] = config.joins[0].mac_address
     if healthcheck := shown_healthcheck(container, view.image.healthcheck):
         shown["Healthcheck"] = healthcheck
     return shown
@@ -324,12 +331,39 @@ def _addresses(item: PortBinding) -> tuple[str, ...]:
     return (EVERYWHERE4, EVERYWHERE6) if has_ipv6() else (EVERYWHERE4,)
 
 
-def _mount(point: MountPoint) -> dict[str, Any]:
+def _mounts(container: Container) -> list[dict[str, Any]]:
+    """``Mounts``; those of ``--tmpfs`` are only in ``HostConfig.Tmpfs``, as in Docker."""
+    if not container.mounts:
+        return []
+    tmpfs = _extra(container, "Tmpfs") or {}
+    modes = _modes(container)
+    return [
+        _mount(point, modes.get(point.destination, ""))
+        for point in container.mounts
+        if point.destination not in tmpfs
+    ]
+
+
+def _modes(container: Container) -> dict[str, str]:
+    """``Mode`` by target: the options of ``-v``; for a volume of ``--mount`` or a named one Docker's default, "z"."""
+    requested = set(_extra(container, "Mounts") or ())
+    modes = {
+        mount.target: "z"
+        for mount in container.config.spec.mounts
+        if mount.type is MountType.VOLUME and mount.target in requested
+    }
+    for text in container.config.host.binds:
+        source, target, mode, *_ = (*text.split(":"), "", "")
+        modes[target] = mode or ("" if source.startswith("/") else "z")
+    return modes
+
+
+def _mount(point: MountPoint, mode: str) -> dict[str, Any]:
     shown: dict[str, Any] = {
         "Type": point.type,
-        "Source": point.source,
-        "Destination": point.destination,
-        "Mode": point.mode,
+        "Source": point.source and normpath(point.source),
+        "Destination": normpath(point.destination),
+        "Mode": mode,
         "RW": not point.read_only,
         "Propagation": point.propagation or ("rprivate" if point.type == "bind" else ""),
     }

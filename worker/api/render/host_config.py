@@ -4,7 +4,9 @@ import json
 from typing import Any, Final
 
 from common.engine_json import render
+from worker.api.parse.links import links_of
 from worker.containers.record import Container, HostOptions, PortBinding
+from worker.network.builtin import BRIDGE
 from worker.runtime.bundle import MASKED_PATHS, READ_ONLY_PATHS
 
 SHM_BYTES_DEFAULT: Final = 64 * 1024 * 1024
@@ -23,7 +25,7 @@ def render_host_config(container: Container) -> dict[str, Any]:
             "MaximumRetryCount": host.restart.maximum_retry_count,
         },
         "AutoRemove": host.auto_remove,
-        "Runtime": host.runtime or OUR_RUNTIME,
+        "Runtime": _extra(host, "Runtime") or host.runtime or OUR_RUNTIME,
         "Isolation": _extra(host, "Isolation") or "",
         "ConsoleSize": list(host.console_size),
         "Annotations": _extra(host, "Annotations"),
@@ -56,11 +58,20 @@ def _namespaces_and_io(container: Container) -> dict[str, Any]:
         "DnsOptions": list(dns.options) if dns else [],
         "DnsSearch": list(dns.search) if dns else [],
         "ExtraHosts": [_extra_host(line) for line in spec.hosts] or None,
-        "Links": _extra(host, "Links"),
+        "Links": _links(container),
         "PublishAllPorts": host.publish_all_ports,
         "StorageOpt": None,
         "ShmSize": host.shm_bytes or SHM_BYTES_DEFAULT,
     }
+
+
+def _links(container: Container) -> list[str] | None:
+    """Legacy links; on the default bridge in Docker's form, ``/db:/web/alias``."""
+    config = container.config
+    texts: list[str] | None = _extra(config.host, "Links")
+    if not texts or config.network != BRIDGE:
+        return texts
+    return [f"/{name}:/{config.name}/{alias}" for alias, name in links_of(texts).items()]
 
 
 def _port_bindings(host: HostOptions) -> dict[str, Any]:

@@ -12,14 +12,16 @@ NOT_EXECUTABLE_CODE = 126
 
 
 def environment(env: list[str], home: str) -> dict[str, str]:
-    """The variables, with defaults for PATH and HOME."""
-    variables = {}
+    """The variables, with defaults for PATH and an empty HOME; a name without "=" removes a variable."""
+    variables: dict[str, str] = {}
     for item in env:
-        name, _, value = item.partition("=")
-        if name:
+        name, sign, value = item.partition("=")
+        if not sign:
+            variables.pop(name, None)
+        elif name:
             variables[name] = value
     variables.setdefault("PATH", DEFAULT_PATH)
-    variables.setdefault("HOME", home)
+    variables["HOME"] = variables.get("HOME") or home
     return variables
 
 

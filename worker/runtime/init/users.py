@@ -26,7 +26,8 @@ class User:
 def resolve_user(user: str, more_groups: list[str], passwd: str, group: str) -> User:
     """Resolves user and groups by Docker's rules.
 
-    A group that is named in ``user`` replaces the user's own and the supplementary ones of the group file.
+    A group that is named in ``user`` replaces the user's own and the supplementary ones of the group file. The primary
+    group is also a supplementary one: otherwise a set-group-id program would drop it (CVE-2022-36109).
 
     Raises:
         Refusal: a name is in neither file, or a number out of range.
@@ -39,7 +40,7 @@ def resolve_user(user: str, more_groups: list[str], passwd: str, group: str) -> 
     elif name:
         groups = [number for number, members in _groups(group) if name in members]
     groups += [_find_group(wanted, group) for wanted in more_groups]
-    return User(uid, gid, list(dict.fromkeys(groups))[:GROUPS_MAX], home or "/")
+    return User(uid, gid, list(dict.fromkeys((gid, *groups)))[:GROUPS_MAX], home or "/")
 
 
 def _find_user(wanted: str, passwd: str) -> tuple[int, int, str, str]:

@@ -26,7 +26,8 @@ from common.model.container_spec import (
     VolumeOptions,
 )
 from common.model.resources import Limit, ResourceRequirements, Resources
-from worker.api.parse.create import Creation, ImageFacts, Node, creation_of, read_create
+from worker.api.parse.create import Creation, ImageFacts, creation_of, read_create
+from worker.api.parse.node import Node
 from worker.api.render.host_config import render_host_config
 from worker.containers.record import (
     Container,
@@ -248,7 +249,9 @@ HONOURED: dict[str, tuple[dict[str, Any], dict[str, Any], ContainerConfig]] = {
             network=f"container:{OTHER}",
         ),
     ),
-    "no network": ({"NetworkDisabled": True}, {}, expected_with({}, {}, network="none")),
+    "no network": (
+        {"NetworkDisabled": True}, {}, expected_with({}, {"extra": {"NetworkDisabled": "true"}}, network="none"),
+    ),
     "names": (
         {},
         {
@@ -331,6 +334,7 @@ HONOURED: dict[str, tuple[dict[str, Any], dict[str, Any], ContainerConfig]] = {
                     PortBinding(port=80, host_ip="127.0.0.1", host_port=8080),
                     PortBinding(port=80),
                     PortBinding(port=80, host_port=90, host_port_last=99),
+                    PortBinding(port=81),
                 ),
                 "publish_all_ports": True,
             },

@@ -41,7 +41,9 @@ KNOWN: dict[type, str] = {
     """,
     TmpfsOptions: "Mode Options SizeBytes",
     wire.WireImageOptions: "Subpath",
-    wire.WireEndpoint: "Aliases DriverOpts GwPriority IPAMConfig Links MacAddress",
+    wire.WireEndpoint: """
+        Aliases DriverOpts EndpointID GlobalIPv6Address GwPriority IPAddress IPAMConfig Links MacAddress
+    """,
     wire.WireAddresses: "IPv4Address IPv6Address LinkLocalIPs",
     wire.WireNetworking: "EndpointsConfig",
     wire.WireConnect: "Container EndpointConfig",

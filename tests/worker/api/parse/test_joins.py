@@ -40,7 +40,7 @@ def joins(endpoints: dict[str, Any], mode: str = "", mac: str = "") -> tuple[Joi
         "MacAddress": mac,
         "NetworkingConfig": {"EndpointsConfig": endpoints},
     }
-    return joins_of(read_create(raw), network_of(mode, find), find)
+    return joins_of(read_create(raw), network_of(mode, (), find), find)
 
 
 APP = Join(network_id="app-id", network_name="app")

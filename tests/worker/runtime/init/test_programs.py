@@ -20,7 +20,7 @@ def test_path_and_home_are_there_when_nobody_set_them() -> None:
         "PATH": DEFAULT_PATH,
         "HOME": "/home/me",
     }
-    assert environment(["PATH=/p", "HOME="], "/h") == {"PATH": "/p", "HOME": ""}
+    assert environment(["PATH=/p", "HOME=", "A=1", "A"], "/h") == {"PATH": "/p", "HOME": "/h"}
 
 
 def test_the_first_in_path_is_taken(tmp_path: Path) -> None:

@@ -21,13 +21,13 @@ data:x:77:app
 
 CASES = {
     "nothing is root": ("", (), (0, 0, [0, 10], "/root")),
-    "a name": ("app", (), (1000, 1001, [10, 77], "/home/app")),
-    "a number with an entry": ("1000", (), (1000, 1001, [10, 77], "/home/app")),
-    "a number without an entry": ("4242", (), (4242, 0, [], "/")),
-    "a name and a group's name": ("app:data", (), (1000, 77, [], "/home/app")),
-    "numbers alone": ("7:8", (), (7, 8, [], "/")),
-    "a name that looks like a number": ("1234", (), (50, 60, [], "/numeric")),
-    "more groups": ("app:app", ("data", "5", "data"), (1000, 1001, [77, 5], "/home/app")),
+    "a name": ("app", (), (1000, 1001, [1001, 10, 77], "/home/app")),
+    "a number with an entry": ("1000", (), (1000, 1001, [1001, 10, 77], "/home/app")),
+    "a number without an entry": ("4242", (), (4242, 0, [0], "/")),
+    "a name and a group's name": ("app:data", (), (1000, 77, [77], "/home/app")),
+    "numbers alone": ("7:8", (), (7, 8, [8], "/")),
+    "a name that looks like a number": ("1234", (), (50, 60, [60], "/numeric")),
+    "more groups": ("app:app", ("data", "5", "data"), (1000, 1001, [1001, 77, 5], "/home/app")),
 }
 
 
@@ -41,7 +41,7 @@ def test_resolves_by_dockers_rules(
 
 def test_an_image_without_files_has_root_and_numbers() -> None:
     found = resolve_user("", [], "", "")
-    assert (found.uid, found.gid, found.groups, found.home) == (0, 0, [], "/root")
+    assert (found.uid, found.gid, found.groups, found.home) == (0, 0, [0], "/root")
 
 
 REFUSED = {

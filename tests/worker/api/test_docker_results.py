@@ -1,0 +1,180 @@
+"""Results of container and volume requests that clients of Docker rely on."""
+
+import json
+import shutil
+from collections.abc import AsyncIterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from tests.support.archives import docker_archive
+from tests.support.local_node import LAYER, Node, local_node, until
+from worker.images.manifest import own_platform
+
+MAC = "02:00:00:00:00:42"
+OWN = own_platform().architecture
+
+
+@pytest.fixture
+async def node(tmp_path: Path) -> AsyncIterator[Node]:
+    async with local_node(tmp_path) as made:
+        await made.load(Cmd=["serve"])
+        yield made
+
+
+async def post(node: Node, path: str, body: Any = None, **query: str) -> tuple[int, Any]:
+    async with node.client.post(path, params=query, json=body) as answer:
+        text = await answer.text()
+        return answer.status, json.loads(text) if text.strip() else None
+
+
+async def create(node: Node, name: str = "one", **config: Any) -> Any:
+    """Creates a container; returns what inspect shows."""
+    status, made = await post(node, "/containers/create", {"Image": "hello:1", **config}, name=name)
+    assert status == 201, made
+    return await node.get(f"/containers/{name}/json")
+
+
+async def volumes(node: Node) -> list[str]:
+    return [volume["Name"] for volume in (await node.get("/volumes"))["Volumes"]]
+
+
+@pytest.mark.parametrize(
+    ("mode", "endpoints", "joined"),
+    [
+        ("", ["a"], ["a"]),
+        ("default", ["a", "b"], ["a", "b"]),
+        ("", ["a", "bridge"], ["bridge", "a"]),
+        ("default", ["default"], ["bridge"]),
+        ("", ["none"], ["none"]),
+        ("bridge", ["a"], ["bridge", "a"]),
+    ],
+)
+async def test_without_a_network_mode_only_the_endpoints_are_joined(
+    node: Node, mode: str, endpoints: list[str], joined: list[str]
+) -> None:
+    networking = {"EndpointsConfig": {name: {} for name in endpoints}}
+    shown = await create(node, HostConfig={"NetworkMode": mode}, NetworkingConfig=networking)
+    assert list(shown["NetworkSettings"]["Networks"]) == joined
+
+
+async def test_inspect_shows_dockers_forms(node: Node) -> None:
+    plain = await create(node, "db")
+    host = {
+        "Runtime": "runc",
+        "Links": ["db:alias"],
+        "Binds": ["/tmp/:/a/:ro", "data:/b"],
+        "Tmpfs": {"/t": ""},
+        "Annotations": {"a": "b"},
+    }
+    networking = {"EndpointsConfig": {"bridge": {"MacAddress": MAC}}}
+    shown = await create(node, WorkingDir="/w/", HostConfig=host, NetworkingConfig=networking)
+
+    assert "MacAddress" not in plain["Config"]
+    assert (shown["Config"]["MacAddress"], shown["Config"]["WorkingDir"]) == (MAC, "/w")
+    assert (shown["HostConfig"]["Runtime"], shown["HostConfig"]["Links"]) == (
+        "runc",
+        ["/db:/one/alias"],
+    )
+    assert [(one["Destination"], one["Mode"]) for one in shown["Mounts"]] == [
+        ("/a", "ro"),
+        ("/b", "z"),
+    ]
+    (listed,) = await node.get("/containers/json", all="1", filters='{"name": ["one"]}')
+    assert listed["HostConfig"]["Annotations"] == {"a": "b"}
+
+
+@pytest.mark.parametrize(
+    ("platform", "status"),
+    [
+        ("", 201),
+        ("linux/arm", 201),
+        ("arm", 201),
+        ("linux/arm/v7", 201),
+        ("linux/arm/v5", 404),
+        ("linux/s390x", 404),
+        ("windows/arm", 404),
+        ("linux/a b", 400),
+    ],
+)
+async def test_the_platform_of_the_image_is_checked(node: Node, platform: str, status: int) -> None:
+    archive = docker_archive([LAYER], tags=("arm:1",), config={"Cmd": ["x"]})
+    assert (await node.send("POST", "/images/load", archive))[0] == 200
+    node.images.inspect("arm:1").config.raw.update(architecture="arm", variant="v6")  # type: ignore[attr-defined]
+
+    found, answer = await post(node, "/containers/create", {"Image": "arm:1"}, platform=platform)
+
+    assert found == status, answer
+    is_warned = "platform (linux/arm/v6) does not match" in str(answer)
+    assert is_warned == (not platform and OWN != "arm")
+
+
+@pytest.mark.parametrize(
+    "host", [{"PidMode": "container:x"}, {"VolumesFrom": ["x"]}, {"Links": ["x"]}]
+)
+async def test_a_missing_container_is_not_reported_like_a_missing_image(
+    node: Node, host: Any
+) -> None:
+    answer = await post(node, "/containers/create", {"Image": "hello:1", "HostConfig": host})
+    assert answer == (400, {"message": "No such container: x"})
+
+
+async def test_upgrade_needs_no_connection_header(node: Node) -> None:
+    await create(node)
+    async with node.client.post("/containers/one/attach", headers={"Upgrade": "tcp"}) as answer:
+        assert answer.status == 101
+
+
+async def test_a_healthcheck_runs_in_the_configured_shell(node: Node) -> None:
+    await create(node, Shell=["bash", "-ec"], Healthcheck={"Test": ["CMD-SHELL", "x"]})
+    await post(node, "/containers/one/start")
+    await node.clock.advance(1)
+    await until(lambda: node.runtime.probes)
+    assert node.runtime.probes[0] == ("bash", "-ec", "x")
+
+
+async def test_an_unknown_user_is_refused_at_exec_create(node: Node) -> None:
+    path = f"/containers/{await node.run()}/exec"
+    answer = await post(node, path, {"Cmd": ["x"], "User": "unknown"})
+    assert answer == (400, {"message": "unable to find user unknown"})
+
+
+@pytest.mark.parametrize(
+    "order", [("one", "two", "three"), ("three", "two", "one"), ("one", "three", "two")]
+)
+async def test_rm_v_of_the_last_user_removes_an_anonymous_volume(
+    node: Node, order: tuple[str, ...]
+) -> None:
+    await create(node, Volumes={"/a": {}}, HostConfig={"Binds": ["named:/b"]})
+    await create(node, "two", HostConfig={"VolumesFrom": ["one"]})
+    await create(node, "three", HostConfig={"VolumesFrom": ["two:ro"]})
+    await node.send("DELETE", f"/containers/{order[0]}")
+    await node.send("DELETE", f"/containers/{order[1]}", v="1")
+    assert len(await volumes(node)) == 2
+
+    await node.send("DELETE", f"/containers/{order[2]}", v="1")
+
+    assert await volumes(node) == ["named"]
+
+
+async def test_rm_v_keeps_an_anonymous_volume_that_was_mounted_by_its_name(node: Node) -> None:
+    name = (await create(node, Volumes={"/a": {}}))["Mounts"][0]["Name"]
+    await node.send("DELETE", "/containers/one")
+    await create(node, "two", HostConfig={"Binds": [f"{name}:/a"]})
+    await create(node, "three", HostConfig={"VolumesFrom": ["two"]})
+    for container in ("two", "three"):
+        await node.send("DELETE", f"/containers/{container}", v="1")
+    assert await volumes(node) == [name]
+
+
+async def test_a_volume_whose_directory_was_deleted_is_removed(node: Node) -> None:
+    _, volume = await post(node, "/volumes/create", {"Name": "data"})
+    shutil.rmtree(Path(volume["Mountpoint"]).parent)
+    assert await node.send("DELETE", "/volumes/data", force="1") == (204, "")
+    assert await volumes(node) == []
+
+
+async def test_an_invalid_dangling_filter_is_refused(node: Node) -> None:
+    answer = await node.get("/volumes", status=400, filters='{"dangling": ["maybe"]}')
+    assert "invalid filter 'dangling'" in answer["message"]
