@@ -65,7 +65,7 @@ def config(
         "root": {"path": root, "readonly": asked.read_only},
         "hostname": "probe",
         "process": {
-            "user": {"uid": uid, "gid": gid},
+            "user": {"uid": uid, "gid": gid, "additionalGids": [gid]},
             "args": argv,
             "cwd": "/",
             "env": ["PATH=/bin"],
