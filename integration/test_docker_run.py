@@ -4,6 +4,7 @@ import contextlib
 import json
 import os
 import shutil
+import socket
 import subprocess
 import sys
 import time
@@ -430,9 +431,13 @@ def test_exit_codes_of_processes_that_close_their_output_early(node: Host) -> No
     )
     silent = "exec >&- 2>&-; sleep 2.2; exit 5"  # longer than the wait for output after an exit
     assert node.docker("exec", "quiet", "sh", "-c", silent, check=False).returncode == 5
-    with contextlib.closing(docker.APIClient(node.socket)) as client:
-        stream = client.attach("quiet", stream=True)
+    with socket.socket(socket.AF_UNIX) as attached:
+        attached.settimeout(DEADLINE_SECONDS)
+        attached.connect(node.socket.removeprefix("unix://"))
+        request = "POST /containers/quiet/attach?stream=1&stdout=1 HTTP/1.1"
+        attached.sendall(f"{request}\r\nHost: swarmd\r\nUpgrade: tcp\r\n\r\n".encode())
+        assert attached.recv(4096).startswith(b"HTTP/1.1 101")
         node.docker("exec", "-d", "quiet", "touch", "/end")
-        assert list(stream) == []
-        assert client.inspect_container("quiet")["State"]["ExitCode"] == 7
+        assert attached.recv(4096) == b""
+        assert node.api("GET", "/containers/quiet/json")["State"]["ExitCode"] == 7
     node.docker("rm", "quiet")
