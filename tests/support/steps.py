@@ -1,5 +1,6 @@
 """The cost of a piece of work as a number that is the same each time: how many instructions of Python it takes."""
 
+import gc
 import sys
 from collections.abc import Callable
 from types import FrameType
@@ -18,10 +19,13 @@ def steps(work: Callable[[], object]) -> int:
         count += event == "opcode"
         return trace
 
-    before = sys.gettrace()
+    before, was_collecting = sys.gettrace(), gc.isenabled()
+    gc.disable()  # a collection would run the finalizers of other tests' objects, which would be counted
     sys.settrace(trace)  # type: ignore[arg-type]
     try:
         work()
     finally:
         sys.settrace(before)
+        if was_collecting:
+            gc.enable()
     return count
