@@ -9,6 +9,7 @@ from typing import Any
 
 import pytest
 
+from common.driver_options import VNI_OPTION
 from integration.conftest import lone_host
 from integration.host import CLIENT_ADDRESS, Host, wait_for
 
@@ -419,3 +420,40 @@ def test_a_container_with_ipv6_disabled_has_no_ipv6_address(node: Host) -> None:
     assert "Address: fd" not in answer
     node.docker("rm", "-f", "v4")
     node.docker("network", "rm", "dual1", "dual2")
+
+
+def test_an_interface_of_an_ipv4_network_has_ipv6_disabled(node: Host) -> None:
+    settings = [f"/proc/sys/net/ipv6/conf/{name}/disable_ipv6" for name in ("lo", "eth0")]
+    for network, expected in {"bridge": ["0", "1"], "app": ["0", "0"]}.items():
+        done = node.docker("run", "--rm", "--network", network, "hello:1", "cat", *settings)
+        assert done.stdout.split() == expected
+
+
+def test_leaving_the_swarm_disconnects_containers_from_its_networks(node: Host) -> None:
+    """It makes a new swarm, so it is the last test of this module."""
+
+    def run_on_an_overlay(*networks: str) -> None:
+        options = ("-d", "overlay", "--attachable", "-o", f"{VNI_OPTION}=77")
+        node.docker("network", "create", *options, "leaving")
+        assert inspected(node, "network", "leaving")["Options"][VNI_OPTION] == "77"
+        assert "77 is in use" in refused(
+            node.docker("network", "create", *options, "b", check=False)
+        )
+        node.docker("run", "-d", "--name", "stays", "--network", "leaving", "hello:1")
+        for network in networks:
+            node.docker("network", "connect", network, "stays")
+
+    run_on_an_overlay("app")
+    node.docker("run", "-d", "--name", "only", "--network", "leaving", "hello:1")
+    node.docker("swarm", "leave", "--force")
+    node.docker("restart", "-t", "0", "stays", "only")
+    assert (set(networks_of(node, "stays")), networks_of(node, "only")) == ({"app"}, {})
+    node.docker("rm", "-f", "stays", "only")
+
+    for _ in range(2):  # The second gateway bridge must not inherit an address of the first.
+        node.init()
+        run_on_an_overlay()
+        node.docker("rm", "-f", "stays")
+        node.docker("swarm", "leave", "--force")
+        node.docker("network", "rm", "docker_gwbridge")
+    node.init()

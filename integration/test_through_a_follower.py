@@ -9,6 +9,7 @@ import time
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
+from urllib.parse import urlencode
 
 import pytest
 
@@ -34,7 +35,7 @@ def four() -> Iterator[Cluster]:
         cluster["m1"].ctl(
             "service", "create", "-d", "--name", "talk", "--replicas", "2", "--no-healthcheck",
             "--constraint", "node.hostname!=m2", "--constraint", "node.hostname!=m3",
-            "--env", "SLOT={{.Task.Slot}}",
+            "--env", "SLOT={{.Task.Slot}}", "--log-driver", "json-file", "--log-opt", "env=SLOT",
             "--entrypoint", "/bin/sh -c", "hello:1", TICKS,
         )  # fmt: skip
         cluster["m1"].wait_running("talk")
@@ -60,6 +61,30 @@ def test_logs_come_from_all_nodes_on_every_manager(four: Cluster) -> None:
     follower = next(name for name in MANAGERS if name != four.leader())
     done = four[follower].docker("service", "logs", "--raw", "--tail", "1", "talk")
     assert len(done.stdout.splitlines()) == 2
+
+
+def test_a_follower_passes_log_attributes_on(four: Cluster) -> None:
+    follower = four[next(name for name in MANAGERS if name != four.leader())]
+    lines = follower.docker("service", "logs", "--raw", "--details", "talk").stdout.splitlines()
+    assert lines
+    for line in lines:
+        assert line.startswith(f"SLOT={line.rpartition(' of ')[2]},com.docker.swarm.node.id=")
+
+
+def test_a_spec_in_the_query_is_accepted_and_forwarded(four: Cluster) -> None:
+    """dockerode repeats the body of a request in its query."""
+    follower = four[next(name for name in MANAGERS if name != four.leader())].engine
+    template = {"ContainerSpec": {"Image": "hello:1", "Env": ["K=" + "x" * 500_000]}}
+    spec = {"Name": "large", "Mode": {"Replicated": {"Replicas": 0}}, "TaskTemplate": template}
+    repeated = {"TaskTemplate": json.dumps(template)}
+    follower.call("POST", f"/services/create?{urlencode(repeated)}", spec)
+    version = follower.get("/services/large")["Version"]["Index"]
+    query = urlencode({**repeated, "version": version})
+    follower.call("POST", f"/services/large/update?{query}", {**spec, "Labels": {"a": "b"}})
+    assert follower.get("/services/large")["Spec"]["Labels"] == {"a": "b"}
+    follower.call("DELETE", "/services/large")
+
+    assert elsewhere(four["m2"], "w1", "GET", f"/info?unused={'x' * 100_000}")["Name"] == "w1"
 
 
 def elsewhere(host: Host, node_name: str, method: str, path: str, *more: str) -> Any:

@@ -13,7 +13,6 @@ from common.jobs import JOB_LABELS, is_job_mode, last_run
 from common.model.service import ServiceSpec
 from manager.api.interfaces import SwarmNode
 from manager.api.manager_access import manager_of, state_of
-from manager.api.parse.raw import body_object
 from manager.api.render.jobs import render_run
 from manager.api.rollouts import require_feature
 from manager.api.version_check import update_in_sequence
@@ -58,8 +57,9 @@ class Jobs:
 
     async def dependencies(self, request: web.Request) -> web.Response:
         """``POST /swarmd/dependencies``: what services with these labels would wait for."""
-        store, body = manager_of(self._node).store, body_object(await read_json(request))
-        is_valid = all(isinstance(one, str) for one in body.values())
+        store, body = manager_of(self._node).store, await read_json(request)
+        body = {} if body is None else body
+        is_valid = isinstance(body, dict) and all(isinstance(one, str) for one in body.values())
         if not is_valid or len(body) > QUERIES_MAX:
             raise InvalidInputError(
                 f"expected an object with up to {QUERIES_MAX} values of {depends_on.LABEL}"

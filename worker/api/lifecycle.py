@@ -20,7 +20,7 @@ from common.engine_api.http import (
 )
 from common.engine_api.streaming import while_connected
 from common.engine_json import parse
-from common.errors import ConflictError, InvalidInputError, NotFoundError
+from common.errors import ConflictError, InvalidInputError, NotFoundError, NotImplementedHereError
 from common.oci import Platform, fits, parse_platform
 from worker.api.parse.create import ImageFacts, creation_of, read_create
 from worker.api.parse.node import Node
@@ -84,6 +84,8 @@ class Lifecycle:
 
     async def start(self, request: web.Request) -> web.Response:
         """``POST /containers/{id}/start``: 304 when it runs already."""
+        if request.query.get("checkpoint") or request.query.get("checkpoint-dir"):
+            raise NotImplementedHereError("checkpoints are not available")
         container = self._engine.find(request.match_info["id"])
         if container.state in (ContainerState.RUNNING, ContainerState.RESTARTING):
             return web.Response(status=304)

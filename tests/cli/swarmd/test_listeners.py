@@ -87,12 +87,20 @@ async def test_a_given_socket_whose_file_is_gone_is_made_anew(
 
 MALFORMED = {
     "a long request line": (
-        f"GET /{'x' * 40_000} HTTP/1.1\r\n\r\n",
-        (431, "request line or header too long: over 32768 bytes"),
+        f"GET /?{'x' * 2**20} HTTP/1.1\r\n",
+        (431, "request line or header too long: over 1048576 bytes"),
+    ),
+    "a long path": (
+        f"GET {'/x' * 2049} HTTP/1.1\r\nHost: a\r\n\r\n",
+        (414, "request path too long: over 4096 characters"),
+    ),
+    "many query parameters": (
+        f"GET /?{'x&' * 10_000} HTTP/1.1\r\nHost: a\r\n\r\n",
+        (414, "too many query parameters: over 10000"),
     ),
     "a long header": (
-        f"GET / HTTP/1.1\r\nHost: a\r\nX: {'x' * 40_000}\r\n\r\n",
-        (431, "request line or header too long: over 32768 bytes"),
+        f"GET / HTTP/1.1\r\nHost: a\r\nX: {'x' * 70_000}\r\n\r\n",
+        (431, "request line or header too long: over 65536 bytes"),
     ),
     "many headers": (
         "GET / HTTP/1.1\r\nHost: a\r\n" + "X: y\r\n" * 200 + "\r\n",

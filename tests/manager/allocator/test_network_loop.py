@@ -2,7 +2,9 @@ from dataclasses import replace
 
 import pytest
 
+from common.driver_options import VNI_OPTION
 from common.model.cluster import Cluster
+from common.model.container_spec import Driver
 from common.model.endpoint import Endpoint, VirtualIp
 from common.model.network import IpamConfig, IpamOptions, Network, NetworkSpec
 from common.model.node import Engine, Node, NodeSpec, NodeState, NodeStatus, Role
@@ -118,6 +120,19 @@ def test_an_identifier_that_is_taken_goes_to_nobody_else() -> None:
     own = vni_of("net")
     assert allocate_vni("net", {own}) not in (own, 0)
     assert allocate_vni("net", ()) == own
+
+
+def test_a_requested_vxlan_id_is_used_once() -> None:
+    driver = Driver(name="overlay", options={VNI_OPTION: "42"})
+    first, second = (
+        Network(id=name, version=1, spec=NetworkSpec(name=name, driver=driver)) for name in "ab"
+    )
+    state = state_of([CLUSTER, first, second])
+    loop = begun(state)
+    look(loop, state, "a")
+    look(loop, state, "b")
+    assert (state.networks["a"].vni, state.networks["b"].vni) == (42, 0)
+    assert state.networks["b"].err == "VXLAN id 42 is in use"
 
 
 def test_a_cluster_without_one_gets_its_ingress_network_once() -> None:

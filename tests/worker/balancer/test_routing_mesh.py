@@ -14,7 +14,7 @@ from common.protocol.network_records import (
     ServiceRecord,
     record_key,
 )
-from worker.balancer.mesh_ports import published
+from worker.balancer import mesh_ports
 from worker.balancer.routing_mesh import RoutingMesh
 from worker.balancer.table import Backend, PortFault, PublishedPort
 
@@ -156,7 +156,7 @@ def test_where_a_task_answers_follows_from_what_was_published_when_it_was_made(
         is_serving=True,
         ports=(own,),
     )
-    [port] = published([service, task]).own
+    [port] = mesh_ports.published([service, task]).own
     assert [backend.port for backend in port.backends] == ([target] if target else [])
 
 

@@ -138,3 +138,13 @@ def test_update_refuses_what_is_no_duration(run: Run) -> None:
     code, _, err = run("swarm", "update", "--cert-expiry", "x")
     assert code == 2
     assert "--cert-expiry" in err
+
+
+def test_raft_settings_warn(run: Run) -> None:
+    code, _, errors = run("swarm", "update", "--max-snapshots", "3", "--task-history-limit", "1")
+
+    assert code == 0
+    assert (
+        errors
+        == "WARNING: --max-snapshots has no effect: swarmd's Raft snapshots are not configurable\n"
+    )

@@ -5,7 +5,8 @@ from dataclasses import replace
 
 import pytest
 
-from common.model.container_spec import ContainerSpec
+from common.model.cluster import Cluster, ClusterSpec, TaskDefaults
+from common.model.container_spec import ContainerSpec, Driver
 from common.model.node import Node, NodeDescription, NodeStatus, Role
 from common.model.task import NetworkAttachment, Task, TaskSpec, TaskState, TaskStatus
 from common.protocol.messages import Assignments, NodeTold, Register
@@ -194,3 +195,14 @@ def test_an_address_is_told_of_one_task_at_a_time() -> None:
         known.difference_update(message.removed_records)
         assert not {"endpoint/net/t2", "endpoint/net/t3"} <= known
     assert "endpoint/net/t3" in known
+
+
+def test_a_task_without_a_log_driver_gets_the_default_of_the_swarm() -> None:
+    world, default, own = World(), Driver(name="local"), Driver(name="none")
+    cluster = Cluster(id="c", spec=ClusterSpec(task_defaults=TaskDefaults(log_driver=default)))
+    chosen = replace(placed("t3", "n1"), spec=TaskSpec(log_driver=own))
+    world.state.put(world.state.index + 1, [Changed(None, cluster), Changed(None, chosen)])
+
+    sent = [task for message in world.assignments.complete() for task in message.tasks]
+
+    assert {task.id: task.spec.log_driver for task in sent} == {"t1": default, "t3": own}
