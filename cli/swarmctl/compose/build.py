@@ -14,8 +14,9 @@ import click
 from cli.swarmctl.build.build import Build, build_image
 from cli.swarmctl.build.display import Display, PlainLines, Quiet, Screen
 from cli.swarmctl.build.secrets import BuildSecrets, build_secrets
-from cli.swarmctl.client import ApiError, Client
+from cli.swarmctl.client import Client
 from cli.swarmctl.compose.cluster import in_stack
+from cli.swarmctl.compose.local_tags import image_id
 from cli.swarmctl.compose.project import Project
 from cli.swarmctl.compose.service_spec import ulimit
 from cli.swarmctl.compose.shared_volumes import constraints
@@ -24,7 +25,6 @@ from common.file_targets import SECRETS_DIRECTORY
 from common.image_reference import parse_reference
 
 Json = Any
-_NOT_FOUND: Final = 404
 _DOCKERFILE: Final = "Dockerfile"
 _IMAGE, _SERVICE = "docker-image://", "service:"
 _ON_NODE: Final = "node.id=="
@@ -110,7 +110,7 @@ def build_images(
     ids = {}
     for name in names:
         image = image_of(project, name)
-        ids[name] = "" if when is When.ALWAYS else _id_of(client, image)
+        ids[name] = "" if when is When.ALWAYS else image_id(client, image)
         is_forced = project.services[name].get("pull_policy") == "build" and when is not When.NEVER
         if (ids[name] or when is When.NEVER) and not is_forced:
             continue
@@ -126,7 +126,7 @@ def is_due(client: Client, project: Project, name: str, when: When) -> bool:
     if project.services[name].get("pull_policy") == "build":
         return True
     image = image_of(project, name)
-    if _id_of(client, image):
+    if image_id(client, image):
         return False
     wanted = query((), reference=[parse_reference(image).tagged().familiar])
     return not client.get("/swarmd/images", **wanted)["Images"]
@@ -139,15 +139,6 @@ def runs_elsewhere(client: Client, project: Project) -> bool:
         one for item in services for one in constraints(item["Spec"]) if one.startswith(_ON_NODE)
     }
     return bool(pins) and f"{_ON_NODE}{client.get('/info')['Swarm']['NodeID']}" not in pins
-
-
-def _id_of(client: Client, image: str) -> str:
-    try:
-        return str(client.get(f"/images/{image}/json")["Id"])
-    except ApiError as error:
-        if error.status != _NOT_FOUND:
-            raise
-        return ""
 
 
 def _display(options: BuildOptions | None) -> Display:

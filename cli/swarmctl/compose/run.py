@@ -6,9 +6,15 @@ from typing import Final
 import click
 
 from cli.swarmctl.client import ApiError, CannotConnectError, Client
-from cli.swarmctl.compose.cluster import Cluster
+from cli.swarmctl.compose.cluster import Cluster, in_stack
 from cli.swarmctl.compose.deploy import Deployment
 from cli.swarmctl.compose.files import show_warnings
+from cli.swarmctl.compose.local_tags import (
+    LocalTags,
+    container_labels,
+    not_rolled_back,
+    with_container_label,
+)
 from cli.swarmctl.compose.plan import Plan, plan
 from cli.swarmctl.compose.project import Project
 from cli.swarmctl.compose.release import Release, stack_record, unsupported
@@ -80,6 +86,7 @@ class Planner:
             raise unsupported("--atomic" if options.is_atomic else "--message")
         self._built: dict[str, str] = {}
         """By service: the id of its image if this command has built it, else ""."""
+        self._tags = LocalTags(client, project.name, all_here=options.all_here)
         self._stack = self._stack_of(project)
 
     def _stack_of(self, project: Project) -> Stack:
@@ -146,13 +153,17 @@ class Planner:
             specs[name] = _with_build(specs[name], image_id, present.services.get(name))
         stack = replace(stack, services=specs)
         specs = cluster.with_digests(stack, present.services, options.resolve, self._built)
+        unbuilt = {
+            name: spec for name, spec in specs.items() if BUILT_IMAGE not in container_labels(spec)
+        }
+        specs |= self._tags.labelled(unbuilt, present.services)
         stack = replace(stack, services=specs)
         return stack, plan(stack, present, cluster.has_content, prunes=options.prunes)
 
     def checked_plan(self) -> tuple[Stack, Plan]:
         """The first plan; prints the warnings about it."""
         stack, found = self.plan()
-        show_warnings([*stack.warnings, *found.warnings])
+        show_warnings([*stack.warnings, *found.warnings, *self._tags.warnings])
         if external := stack.external["volumes"]:
             from cli.swarmctl.compose import volumes  # noqa: PLC0415 - rarely needed
 
@@ -162,16 +173,8 @@ class Planner:
 
 def _with_build(spec: Json, image_id: str, found: Json | None) -> Json:
     """The spec with the label of a new build. Without one the label stays: this node's image may be an older build."""
-    before = found["Spec"]["TaskTemplate"]["ContainerSpec"].get("Labels") or {} if found else {}
-    task = spec["TaskTemplate"]
-    labels = {
-        **task["ContainerSpec"].get("Labels", {}),
-        BUILT_IMAGE: image_id or before.get(BUILT_IMAGE),
-    }
-    if labels[BUILT_IMAGE] is None:
-        del labels[BUILT_IMAGE]
-    container = {**task["ContainerSpec"], "Labels": labels}
-    return {**spec, "TaskTemplate": {**task, "ContainerSpec": container}}
+    before = container_labels(found["Spec"]).get(BUILT_IMAGE, "") if found else ""
+    return with_container_label(spec, BUILT_IMAGE, image_id or before)
 
 
 def deploy(client: Client, planner: Planner, waiting: Waiting) -> None:
@@ -273,6 +276,7 @@ def roll_back(client: Client, name: str, to: int, waiting: Waiting) -> None:
     failover, screen = Failover(Stopwatch()), Screen(is_quiet=waiting.is_quiet)
     if stack_record(client, name, failover) is None:
         raise unsupported("stack rollback")
+    before = failover.call(lambda: client.get("/services", **in_stack(name)))
     release = Release.start(client, failover, name, "rollback", to=str(to))
     target = f"release {release.state['Previous']}"
     screen.say(f"Rolling back stack {name} to {target}")
@@ -288,4 +292,6 @@ def roll_back(client: Client, name: str, to: int, waiting: Waiting) -> None:
         screen.close()
     if reason:
         raise click.ClickException(f"the rollback to {target} did not converge: {reason}")
+    if lines := failover.call(lambda: not_rolled_back(client, name, before)):
+        raise click.ClickException("\n".join([f"the rollback to {target} is incomplete", *lines]))
     screen.say(f"The stack {name} was rolled back to {target}.")
