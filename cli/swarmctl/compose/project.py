@@ -14,6 +14,7 @@ from cli.swarmctl.compose.kinds import Json
 from common.labels.table import SCHEDULE
 
 DEFAULT: Final = "default"
+COMPLETED: Final = "service_completed_successfully"
 _NAMED: Final = ("networks", "volumes", "secrets", "configs")
 _OF_SERVICE: Final = "service:"
 _NAMESPACES: Final = ("network_mode", "ipc", "pid", "uts", "cgroup")
@@ -46,15 +47,12 @@ class Project:
     warnings: tuple[Fault, ...] = ()
     local_paths: frozenset[str] = frozenset()
     """Sources of binds that were relative to the project's folder or the user's home."""
+    migrations: frozenset[str] = frozenset()
+    """The services whose completion another one waits for, also one of an inactive profile."""
 
     def place(self, way: Way) -> Place:
         """Where a key stands, or what holds it."""
         return _place(self.places, way)
-
-    def is_awaited(self, name: str) -> bool:
-        """Whether another service waits for this one to complete, which makes it a migration."""
-        entries = (other.get("depends_on", {}).get(name, {}) for other in self.services.values())
-        return any(one.get("condition") == "service_completed_successfully" for one in entries)
 
     def as_json(self) -> dict[str, Json]:
         """As ``docker compose config --format json`` prints it."""
@@ -77,6 +75,14 @@ def mode_of(service: Mapping[str, Any]) -> str:
 def is_job(service: Mapping[str, Any]) -> bool:
     """Whether a service has one of Docker's job modes."""
     return mode_of(service).endswith("-job")
+
+
+def is_always_restarted(service: Mapping[str, Any]) -> bool:
+    """Whether its file says that a service is restarted after exit code 0, too."""
+    policy = service.get("deploy", {}).get("restart_policy")
+    if policy is not None:
+        return bool(policy.get("condition") == "any")
+    return service.get("restart") in ("always", "unless-stopped")
 
 
 def _place(places: Mapping[Way, Place], way: Way) -> Place:
@@ -117,6 +123,12 @@ def normalize(  # noqa: PLR0913 - what the files say, and what they are read wit
         places=places,
         warnings=tuple(dict.fromkeys(findings.warnings)),
         local_paths=frozenset(findings.local_paths),
+        migrations=frozenset(
+            other
+            for service in services.values()
+            for other, dependency in service.get("depends_on", {}).items()
+            if dependency.get("condition") == COMPLETED and other in active
+        ),
     )
     return work.with_named(project, data)
 

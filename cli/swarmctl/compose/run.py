@@ -8,6 +8,7 @@ import click
 from cli.swarmctl.client import ApiError, CannotConnectError, Client
 from cli.swarmctl.compose.cluster import Cluster, in_stack
 from cli.swarmctl.compose.deploy import Deployment
+from cli.swarmctl.compose.faults import Fault
 from cli.swarmctl.compose.files import show_warnings
 from cli.swarmctl.compose.local_tags import (
     LocalTags,
@@ -15,15 +16,17 @@ from cli.swarmctl.compose.local_tags import (
     not_rolled_back,
     with_container_label,
 )
-from cli.swarmctl.compose.plan import Plan, plan
-from cli.swarmctl.compose.project import Project
+from cli.swarmctl.compose.plan import Plan, Present, plan
+from cli.swarmctl.compose.project import Project, is_always_restarted, is_scheduled
 from cli.swarmctl.compose.release import Release, stack_record, unsupported
 from cli.swarmctl.compose.screen import Screen
 from cli.swarmctl.compose.service_spec import Placed
 from cli.swarmctl.compose.stack import Json, Stack, stack_of
 from cli.swarmctl.compose.watch import follow_rollback, stopped_services
 from cli.swarmctl.failover import Failover
+from cli.swarmctl.output.job_text import job_kind
 from common.errors import SwarmdError
+from common.labels.table import MIGRATION
 from common.stopwatch import Stopwatch
 from common.task_image import BUILT_IMAGE
 
@@ -32,6 +35,10 @@ LOCAL_HOSTS: Final = "unix://"
 _VOLUMES_FEATURE, _JOBS_FEATURE = "volumes", "jobs"
 """As in ``common.features``; that module is slow to load."""
 _ELSEWHERE: Final = "these folders must be on every node, for swarmd is on another machine: {}"
+_STILL_MIGRATION: Final = (
+    "stays a migration, although no service waits for it",
+    f"to confirm that, set {MIGRATION.name} to true in deploy.labels; for a server, set restart: always",
+)
 
 _INTERRUPTED: Final = """
 Updates that have started continue in the background; services that waited for others were not deployed.
@@ -87,9 +94,10 @@ class Planner:
         self._built: dict[str, str] = {}
         """By service: the id of its image if this command has built it, else ""."""
         self._tags = LocalTags(client, project.name, all_here=options.all_here)
-        self._stack = self._stack_of(project)
+        self._project, self._placed = self._prepared(project)
+        self._stack = stack_of(self._project, self._placed)
 
-    def _stack_of(self, project: Project) -> Stack:
+    def _prepared(self, project: Project) -> tuple[Project, Placed]:
         client, options = self._client, self.options
         if project.local_paths and not client.host.startswith(LOCAL_HOSTS):
             show_warnings([_ELSEWHERE.format(", ".join(sorted(project.local_paths)))])
@@ -98,7 +106,7 @@ class Planner:
         if any("build" in service for service in project.services.values()):
             project, built = self._build(project)
         is_here = options.all_here or bool(project.local_paths)
-        has_migrations = any(map(project.is_awaited, project.services))
+        has_migrations = bool(project.migrations)
         info = self.failover.call(lambda: client.get("/info")) if is_here or has_migrations else {}
         swarm = info.get("Swarm", {})
         # Until a feature is enabled, the swarm may have a manager that refuses its labels.
@@ -110,7 +118,7 @@ class Planner:
             keeps_anonymous_volumes=options.all_here and _VOLUMES_FEATURE in features,
             has_jobs=_JOBS_FEATURE in features,
         )
-        return stack_of(project, placed)
+        return project, placed
 
     def _build(self, project: Project) -> tuple[Project, dict[str, str]]:
         """The project with the names of its images, and the ids of those that come from no registry."""
@@ -143,6 +151,7 @@ class Planner:
     def _plan(self) -> tuple[Stack, Plan]:
         stack, cluster, options = self._stack, self.cluster, self.options
         present = cluster.present(stack)
+        stack = self._wanted(present)
         if record := stack_record(self._client, stack.name, self.failover):
             in_use, earlier = frozenset(record["InUse"]), frozenset(record["KeptForRollback"])
             present = replace(present, in_use=in_use, kept_for_rollback=earlier)
@@ -159,6 +168,28 @@ class Planner:
         specs |= self._tags.labelled(unbuilt, present.services)
         stack = replace(stack, services=specs)
         return stack, plan(stack, present, cluster.has_content, prunes=options.prunes)
+
+    def _wanted(self, present: Present) -> Stack:
+        """The stack, in which deployed migrations stay migrations: as servers they would run in an endless loop."""
+        project = self._project
+        kept = {
+            name
+            for name, service in project.services.items()
+            if job_kind(present.services.get(f"{project.name}_{name}", {})) == "migration"
+            and name not in project.migrations
+            and MIGRATION.name not in service.get("deploy", {}).get("labels", {})
+            and not (is_always_restarted(service) or is_scheduled(service))
+        }
+        if not kept:
+            return self._stack
+        warnings = (
+            Fault(project.place(("services", name)), f"services.{name}", *_STILL_MIGRATION)
+            for name in sorted(kept)
+        )
+        project = replace(
+            project, migrations=project.migrations | kept, warnings=(*project.warnings, *warnings)
+        )
+        return stack_of(project, replace(self._placed, has_jobs=True))
 
     def checked_plan(self) -> tuple[Stack, Plan]:
         """The first plan; prints the warnings about it."""

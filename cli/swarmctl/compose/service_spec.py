@@ -83,7 +83,7 @@ def service_spec(project: Project, name: str, own: Mapping[str, str], placed: Pl
         spec["Labels"].setdefault(PULL, pull)
     if placed.keeps_anonymous_volumes:
         spec["Labels"].setdefault(table.VOLUME_KEEP_ANONYMOUS.name, "true")
-    if placed.has_jobs and project.is_awaited(name):
+    if placed.has_jobs and name in project.migrations:
         spec["Labels"].setdefault(table.MIGRATION.name, "true")
     for key, name_ in (("update_config", "UpdateConfig"), ("rollback_config", "RollbackConfig")):
         if key in deploy and not is_job(service):
@@ -136,7 +136,7 @@ def _restart_policy(project: Project, name: str, placed: Placed) -> Json:
         policy = {title: given[key] for key, title in names.items() if key in given}
         return policy | _durations(given, {"delay": "Delay", "window": "Window"})
     word, _, attempts = str(service.get("restart", "")).partition(":")
-    is_awaited = project.is_awaited(name)
+    is_awaited = name in project.migrations
     if not word and placed.has_jobs and (is_awaited or placed.everything):
         word = "no"
     match word:

@@ -76,7 +76,7 @@ def _unsupported_for_jobs(
     for key in ("update_config", "rollback_config"):
         if is_job(service) and key in service["deploy"]:
             yield (*way, key), "has no effect: jobs have no rolling updates", "", False
-    if is_scheduled(service) and project.is_awaited(name):
+    if is_scheduled(service) and name in project.migrations:
         reason = "a deploy does not run a scheduled job, so no service can wait for its completion"
         yield (*way, "labels"), reason, "remove the schedule or the depends_on", True
 

@@ -161,6 +161,32 @@ def test_a_job_is_not_run_twice_after_a_lost_response(api, client, folder):
     assert {one.path for one in api.requests if one.method == "POST"} == {"/services/create"}
 
 
+NO_LONGER_AWAITED = {
+    "": ("none", "true"),
+    "restart: on-failure": ("on-failure", "true"),
+    "restart: always": ("any", None),
+    "deploy: {restart_policy: {condition: any}}": ("any", None),
+    "deploy: {labels: {swarmd.migration: 'false'}}": (None, "false"),
+}
+
+
+@pytest.mark.parametrize("keys", NO_LONGER_AWAITED)
+def test_a_deployed_migration_stays_one_unless_the_file_says_otherwise(api, client, folder, keys):
+    api.answer("GET /services", [service("shop_web", "migration")])
+    project = folder.load(f"services: {{web: {{image: a, {keys}}}}}")
+    stack, plan = Planner(client, project, Options(resolve="never")).plan()
+    spec = plan.specs["shop_web"]
+    condition = spec["TaskTemplate"].get("RestartPolicy", {}).get("Condition")
+    label = spec["Labels"].get("swarmd.migration")
+    assert (condition, label) == NO_LONGER_AWAITED[keys]
+    assert any("stays a migration" in str(one) for one in stack.warnings) == (label == "true")
+
+
+def test_a_service_of_an_inactive_profile_makes_a_migration_too(folder):
+    spec = spec_of(folder, "", AWAITED.replace("image: a", "image: a, profiles: [x]"), STACK)
+    assert spec["Labels"]["swarmd.migration"] == "true"
+
+
 # ----------------------------------------------------------------------------------------- compose up
 
 STATES = {
