@@ -5,7 +5,7 @@ from typing import Any, Final, NamedTuple
 
 from cli.swarmctl.compose.document import Way
 from cli.swarmctl.compose.mounts import OF_CONTAINER, volumes_of
-from cli.swarmctl.compose.project import Project, is_job, is_scheduled
+from cli.swarmctl.compose.project import COMPLETED, Project, is_job, is_scheduled
 
 
 class Refusal(NamedTuple):
@@ -73,12 +73,21 @@ def _unsupported_for_jobs(
     project: Project, name: str, service: Mapping[str, Any]
 ) -> Iterator[tuple[Way, str, str, bool]]:
     way: Way = ("services", name, "deploy")
-    for key in ("update_config", "rollback_config"):
-        if is_job(service) and key in service["deploy"]:
-            yield (*way, key), "has no effect: jobs have no rolling updates", "", False
+    for config in ("update_config", "rollback_config"):
+        if is_job(service) and config in service["deploy"]:
+            yield (*way, config), "has no effect: jobs have no rolling updates", "", False
     if is_scheduled(service) and name in project.migrations:
         reason = "a deploy does not run a scheduled job, so no service can wait for its completion"
         yield (*way, "labels"), reason, "remove the schedule or the depends_on", True
+    replicas = service.get("deploy", {}).get("replicas", service.get("scale", 1))
+    if name in project.migrations and replicas > 1 and not is_job(service):
+        key = ("services", name, "scale") if "scale" in service else (*way, "replicas")
+        yield key, f"this migration runs {replicas} times at once", "set it to 1", False
+    for other, given in service.get("depends_on", {}).items():
+        if given["condition"] == COMPLETED and not given["required"] and other in project.services:
+            reason = f"{name} does not wait for {other}, and also starts if it fails"
+            place = ("services", name, "depends_on", other, "required")
+            yield place, reason, "remove required: false", False
 
 
 def _unsupported_values(

@@ -52,6 +52,21 @@ def test_a_schedule_makes_a_job_whose_update_config_is_dropped_with_a_warning(fo
     assert "jobs have no rolling updates" in str(stack.warnings[0])
 
 
+@pytest.mark.parametrize(
+    ("lines", "required", "expected"),
+    [
+        ("", "true", []),
+        ("", "false", ["api does not wait for web, and also starts if it fails"]),
+        ("deploy: {replicas: 3}", "true", ["this migration runs 3 times at once"]),
+        ("scale: 2", "true", ["this migration runs 2 times at once"]),
+    ],
+)
+def test_warnings_about_migrations(folder, lines, required, expected):
+    api = AWAITED.replace("{condition", f"{{required: {required}, condition")
+    stack = stack_of(folder.load(f"services:\n  web: {{image: a, {lines}}}\n{api}"), STACK)
+    assert [one.message for one in stack.warnings] == expected
+
+
 def test_waiting_for_the_completion_of_a_scheduled_job_is_refused(folder):
     with pytest.raises(FaultyFileError, match="a deploy does not run a scheduled job"):
         spec_of(folder, f"deploy: {{{SCHEDULE}}}", AWAITED)
