@@ -244,3 +244,38 @@ def test_no_command_and_no_task_runs_a_build_whose_migration_has_failed(
     assert manager.ctl(*compose, "run", "api", *version, text="").stdout == "3\n"
     expected = ["migrate 1", "api 1", "migrate 2", "api 1", "migrate 2", "migrate 3"]
     assert log.read_text().splitlines() == expected
+
+
+TAGGED = """
+name: wiki
+x-service: &service
+  image: wiki:latest
+  pull_policy: never
+  stop_signal: SIGKILL
+  healthcheck: {disable: true}
+  volumes: [.:/source]
+services:
+  migrate: {<<: *service, command: sh -c 'echo migrate $$BUILD >>/source/log'}
+  api:
+    <<: *service
+    command: sh -c 'echo api $$BUILD >>/source/log; exec sleep 600'
+    depends_on: {migrate: {condition: service_completed_successfully}}
+    deploy: {update_config: {monitor: 100ms}, rollback_config: {monitor: 100ms}}
+  other: {<<: *service, command: sh -c 'echo other >>/source/log'}
+"""
+
+
+def test_up_of_a_service_rolls_out_a_rebuilt_tag_after_its_migration(
+    cluster: Cluster, tmp_path: Path
+) -> None:
+    file, log = tmp_path / "compose.yaml", tmp_path / "log"
+    manager, up = cluster["m1"], ("compose", "-f", str(file), "up", "--detach")
+    file.write_text(TAGGED)
+    for build in "12":
+        (tmp_path / "Dockerfile").write_text(f"FROM hello:1\nENV BUILD={build}\n")
+        manager.ctl("build", "-q", "-t", "wiki:latest", str(tmp_path))
+        manager.ctl(*up, "api")
+    assert "Nothing changes" in manager.ctl(*up, "api").stdout
+    manager.ctl("stack", "rollback", "wiki")
+    wait_for("the earlier build", lambda: log.read_text().count("api") == 3)
+    assert log.read_text().splitlines() == ["migrate 1", "api 1", "migrate 2", "api 2", "api 1"]

@@ -2,7 +2,7 @@
 
 import os
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from typing import Any, TypeVar
 
 import click
@@ -63,7 +63,18 @@ def _project(**overrides: Any) -> Project:  # noqa: ANN401 - how files are read
     return make(**overrides)
 
 
+def _project_with(names: Collection[str]) -> Project:
+    """The project; services that are named need no active profile."""
+    project = _project()
+    if not set(names) <= project.services.keys():
+        project = _project(profiles=("*",))
+    if unknown := [name for name in names if name not in project.services]:
+        raise click.ClickException(f"no such service: {unknown[0]}")
+    return project
+
+
 @command.command()
+@click.argument("names", nargs=-1, metavar="[SERVICE...]")
 @click.option(
     "-d",
     "--detach",
@@ -71,32 +82,39 @@ def _project(**overrides: Any) -> Project:  # noqa: ANN401 - how files are read
     help="return when all services run, instead of showing their logs",
 )
 @click.option("--build", is_flag=True, help="build images first")
+@click.option("--no-deps", is_flag=True, help="do not start the services that they depend on")
 @click.option("--remove-orphans", is_flag=True, help="remove what the files have no more")
 @click.option("--no-log-prefix", is_flag=True, help="logs without the names of services")
 @click.option("--quiet-pull", is_flag=True, hidden=True, help="taken as docker does")
 def up(
-    *, detach: bool, build: bool, remove_orphans: bool, no_log_prefix: bool, quiet_pull: bool
+    names: tuple[str, ...], *, detach: bool, build: bool, remove_orphans: bool, **flags: bool
 ) -> None:
-    """Start or update all services; Ctrl-C stops them."""
-    del quiet_pull
-    client, project = current_client(), _project()
+    """Start or update all services, or these and their dependencies; Ctrl-C stops them."""
+    client, project = current_client(), _project_with(names)
     options = Options(
         prunes=remove_orphans,
         resolve="never",
         all_here=True,
         builds="always" if build else "missing",
     )
-    planner = Planner(client, project, options)
+    if names:
+        from cli.swarmctl.compose import selection  # noqa: PLC0415 - slow to load
+
+        planner = selection.planner_for(
+            client, project, options, set(names), alone=flags["no_deps"]
+        )
+    else:
+        planner = Planner(client, project, options)
     try:
         deploy(client, planner, Waiting())
         if not detach:
-            asked = Asked(follow=True, prefix=not no_log_prefix)
-            show_logs(client, services_of(project.name, ()), asked)
+            asked = Asked(follow=True, prefix=not flags["no_log_prefix"])
+            show_logs(client, services_of(project.name, names), asked)
     except KeyboardInterrupt:
         if detach:
             raise
         click.echo("\nStopping; the data of its volumes stays.", err=True)
-        stop_stack(client, project.name, Screen())
+        stop_stack(client, project.name, Screen(), names)
         raise
 
 
@@ -157,11 +175,7 @@ def run(service: str, words: tuple[str, ...], **given: Any) -> None:  # noqa: AN
 
     with one_off.exit_codes_of_run():
         body = service_run.request_body(words, _with_tty(given))
-        client, project = current_client(), _project()
-        if service not in project.services:
-            project = _project(profiles=("*",))
-        if service not in project.services:
-            raise click.ClickException(f"no such service: {service}")
+        client, project = current_client(), _project_with((service,))
         body["Spec"] = prepare_run(
             client,
             project,

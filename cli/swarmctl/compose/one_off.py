@@ -2,20 +2,18 @@
 
 import copy
 import sys
-from collections.abc import Callable, Iterable, Mapping, Sequence
-from collections.abc import Set as AbstractSet
+from collections.abc import Sequence
 from contextlib import redirect_stdout
-from dataclasses import replace
 
 import click
 from typing_extensions import override
 
 from cli.swarmctl.client import Client
-from cli.swarmctl.compose.build import image_of
 from cli.swarmctl.compose.cluster import in_stack
-from cli.swarmctl.compose.plan import Action, Plan
+from cli.swarmctl.compose.plan import Plan
 from cli.swarmctl.compose.project import Project
-from cli.swarmctl.compose.run import Options, Planner, Waiting, deploy
+from cli.swarmctl.compose.run import Options, Waiting, deploy
+from cli.swarmctl.compose.selection import SelectionPlanner, with_dependencies, with_steps
 from cli.swarmctl.compose.shared_volumes import constraints
 from cli.swarmctl.compose.stack import Json, Stack
 from cli.swarmctl.flags.list_flags import query
@@ -24,40 +22,26 @@ from cli.swarmctl.output.job_text import job_kind
 from common.service_labels import PULL
 
 
-class _Prerequisites(Planner):
-    """Plans the services to start, and new networks, secrets and configs. Other services stay as they are."""
+class _Prerequisites(SelectionPlanner):
+    """Plans the services to start, and new networks, secrets and configs. The command's service stays as it is."""
 
     def __init__(
-        self, client: Client, project: Project, options: Options, to_start: AbstractSet[str]
+        self, client: Client, project: Project, options: Options, name: str, to_start: set[str]
     ) -> None:
-        super().__init__(client, project, options)
-        self._to_start = {f"{project.name}_{name}" for name in to_start}
-        self.specs: Mapping[str, Json] = {}
-        """Of all services, by the latest plan."""
+        super().__init__(client, project, options, to_start | {name})
+        self._own = f"{project.name}_{name}"
+        self.spec: Json = {}
+        """Of the command's service, by the latest plan."""
 
     @override
     def plan(self) -> tuple[Stack, Plan]:
         stack, found = super().plan()
-        self.specs = found.specs
-        steps = tuple(
-            step
-            for step in found.of(Action.CREATE, Action.REPLACE, Action.UPDATE)
-            if step.noun != "service" or step.name in self._to_start
-        )
-        kept = tuple(
-            step
-            for step in found.kept
-            if step.name in self._to_start and _is_unfinished(step.found)
-        )
-        specs = {
-            step.name: found.specs[step.name] for step in (*steps, *kept) if step.noun == "service"
-        }
-        dependencies = {
-            name: tuple(one for one in stack.dependencies.get(name, ()) if one.service in specs)
-            for name in specs
-        }
-        stack = replace(stack, dependencies=dependencies)
-        return stack, replace(found, steps=steps, specs=specs, kept=kept)
+        self.spec = found.specs[self._own]
+        steps = [step for step in found.steps if (step.noun, step.name) != ("service", self._own)]
+        kept = [
+            step for step in found.kept if step.name != self._own and _is_unfinished(step.found)
+        ]
+        return with_steps(stack, found, steps, kept)
 
 
 def prepare_run(
@@ -74,7 +58,7 @@ def prepare_run(
         for one in services
         if not _is_stopped(one) and job_kind(one) != "migration"
     }
-    needed = _closure(project, {name}, _dependencies) if starts_dependencies else {name}
+    needed = with_dependencies(project, {name}) if starts_dependencies else {name}
     to_start = needed - started - {name}
     options = Options(
         resolve="never",
@@ -82,14 +66,14 @@ def prepare_run(
         builds="always" if builds else "missing",
     )
     with redirect_stdout(sys.stderr):  # stdout belongs to the command
-        planner = _Prerequisites(client, _part(project, to_start | {name}), options, to_start)
+        planner = _Prerequisites(client, project, options, name, to_start)
         if to_start and planner.plan()[1].specs:
             deploy(client, planner, Waiting())
         else:
             for step in planner.checked_plan()[1].steps:
                 planner.cluster.apply(step)
     return with_ids(
-        copy.deepcopy(planner.specs[f"{project.name}_{name}"]),
+        copy.deepcopy(planner.spec),
         lambda nouns, names: client.get(f"/{nouns}", **query((), names=names)),
     )
 
@@ -117,39 +101,6 @@ def _is_local(client: Client, deployed: Sequence[Json]) -> bool:
     here = f"node.id=={client.get('/info')['Swarm']['NodeID']}"
     is_pinned = all(here in constraints(spec) for spec in deployed)
     return is_pinned and any(PULL in spec["Labels"] for spec in deployed)
-
-
-def _part(project: Project, used: AbstractSet[str]) -> Project:
-    """The used services, and those that they refer to. Nothing is built or created for the latter."""
-    built, services = _closure(project, used, _build_contexts), {}
-    for name in sorted(_closure(project, built, _dependencies)):
-        service = services[name] = dict(project.services[name])
-        if name not in used:
-            service |= {"secrets": [], "configs": []}
-        if name not in built:
-            service["image"] = image_of(project, name)
-            service.pop("build", None)
-    return replace(project, services=services)
-
-
-def _dependencies(service: Json) -> Iterable[str]:
-    return tuple(service.get("depends_on", ()))
-
-
-def _build_contexts(service: Json) -> Iterable[str]:
-    contexts = service.get("build", {}).get("additional_contexts", {}).values()
-    return [one.removeprefix("service:") for one in contexts if one.startswith("service:")]
-
-
-def _closure(
-    project: Project, names: AbstractSet[str], refers_to: Callable[[Json], Iterable[str]]
-) -> set[str]:
-    found, queue = set(names), list(names)
-    while queue:
-        new = (set(refers_to(project.services[queue.pop()])) & project.services.keys()) - found
-        found |= new
-        queue += new
-    return found
 
 
 def running_task(client: Client, service_id: str, name: str, index: int | None) -> str:

@@ -2,7 +2,7 @@
 
 import os
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any, Final
@@ -49,6 +49,8 @@ class Project:
     """Sources of binds that were relative to the project's folder or the user's home."""
     migrations: frozenset[str] = frozenset()
     """The services whose completion another one waits for, also one of an inactive profile."""
+    link_aliases: Mapping[str, Sequence[str]] = field(default_factory=dict)
+    """By service, the names that the ``links`` of others give it."""
 
     def place(self, way: Way) -> Place:
         """Where a key stands, or what holds it."""
@@ -129,8 +131,18 @@ def normalize(  # noqa: PLR0913 - what the files say, and what they are read wit
             for other, dependency in service.get("depends_on", {}).items()
             if dependency.get("condition") == COMPLETED and other in active
         ),
+        link_aliases=_link_aliases(active.values()),
     )
     return work.with_named(project, data)
+
+
+def _link_aliases(services: Iterable[Mapping[str, Any]]) -> dict[str, list[str]]:
+    found: dict[str, list[str]] = {}
+    for link in (link for service in services for link in service.get("links", [])):
+        target, _, alias = link.partition(":")
+        if alias:
+            found.setdefault(target, []).append(alias)
+    return found
 
 
 def _is_active(service: Mapping[str, Any], profiles: frozenset[str]) -> bool:

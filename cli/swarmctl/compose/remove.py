@@ -1,6 +1,6 @@
 """Stops or removes a stack: its services, then what they used, when their tasks are gone."""
 
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from http import HTTPStatus
 from typing import Final
 
@@ -66,17 +66,20 @@ def _forget_releases(client: Client, name: str) -> None:
             raise
 
 
-def stop_stack(client: Client, name: str, screen: Screen) -> None:
-    """Stops the containers of a stack on this node without losing data.
+def stop_stack(client: Client, name: str, screen: Screen, only: Collection[str] = ()) -> None:
+    """Stops the containers of a stack on this node, or ``only`` those of some services, without losing data.
 
     Anonymous volumes belong to a service's id, so a service that has one stays, without tasks and published ports.
     A stack without such a service is removed. So are jobs and migrations, which an update would not stop.
     """
     volumes = client.get("/volumes", **in_stack(name))["Volumes"] or ()
     owners = {(volume["Labels"] or {}).get(SERVICE_NAME) for volume in volumes}
-    services = client.get("/services", **in_stack(name))
+    everything = client.get("/services", **in_stack(name))
+    services = [
+        one for one in everything if not only or _name(one).removeprefix(f"{name}_") in only
+    ]
     kept = [one for one in services if _name(one) in owners and not job_kind(one)]
-    if not kept:
+    if not kept and len(services) == len(everything):
         remove_stack(client, name, screen, waits=True)
         return
     for service in services:
@@ -89,7 +92,8 @@ def stop_stack(client: Client, name: str, screen: Screen) -> None:
         else:
             screen.say(f"Removing service {_name(service)}")
             client.delete(path)
-    _wait_for_tasks(client, name, Stopwatch())
+    others = {one["ID"] for one in everything} - {one["ID"] for one in services}
+    _wait_for_tasks(client, name, Stopwatch(), others)
 
 
 def _stopped(spec: Json) -> Json:
@@ -106,10 +110,16 @@ def _name(item: Json) -> str:
     return str(item.get("Name") or item["Spec"]["Name"])
 
 
-def _wait_for_tasks(client: Client, name: str, stopwatch: Stopwatch) -> None:
-    """Returns when no container of the stack runs."""
+def _wait_for_tasks(
+    client: Client, name: str, stopwatch: Stopwatch, others: Collection[str] = ()
+) -> None:
+    """Returns when no container of the stack runs, except those of the services with the ids ``others``."""
     begun = stopwatch.read()
-    while left := _running(client.get("/tasks", **in_stack(name))):
+    while left := [
+        one
+        for one in _running(client.get("/tasks", **in_stack(name)))
+        if one["ServiceID"] not in others
+    ]:
         if stopwatch.read() - begun > GONE_SECONDS_MAX:
             raise click.ClickException(f"{len(left)} tasks of the stack {name} are still stopping")
         stopwatch.sleep(POLL_SECONDS)

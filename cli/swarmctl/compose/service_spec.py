@@ -278,11 +278,7 @@ def _other_names(project: Project, name: str) -> Iterator[str]:
     """By what else containers look for a service on one host: its container's name, and the aliases of links."""
     if "container_name" in project.services[name]:
         yield project.services[name]["container_name"]
-    for other in project.services.values():
-        for link in other.get("links", []):
-            target, _, alias = link.partition(":")
-            if target == name and alias:
-                yield alias
+    yield from project.link_aliases.get(name, ())
 
 
 # ---------------------------------------------------------------------------------------- container
