@@ -158,8 +158,8 @@ class Planner:
         if options.all_here:
             present = replace(present, stopped=stopped_services(self._client, stack.name))
         specs = dict(stack.services)
-        for name, image_id in self._built.items():
-            specs[name] = _with_build(specs[name], image_id, present.services.get(name))
+        for name in self._built.keys() & specs.keys():
+            specs[name] = _with_build(specs[name], self._built[name], present.services.get(name))
         stack = replace(stack, services=specs)
         specs = cluster.with_digests(stack, present.services, options.resolve, self._built)
         unbuilt = {

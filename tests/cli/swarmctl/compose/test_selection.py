@@ -15,6 +15,8 @@ services:
   migrate: {image: a, depends_on: [db]}
   api: {image: a, depends_on: {migrate: {condition: service_completed_successfully}}}
   other: {build: ., links: ["db:database"], secrets: [key]}
+  base: {build: .}
+  tool: {build: {additional_contexts: ["base=service:base"]}}
 secrets: {key: {file: missing}}
 """
 
@@ -37,6 +39,12 @@ def plan(api, folder):
 
 def test_a_service_comes_with_its_dependencies_and_nothing_else(plan):
     assert list(plan("api").specs) == ["shop_db", "shop_migrate", "shop_api"]
+
+
+def test_a_service_whose_image_a_build_uses_is_not_deployed(api, plan):
+    for name in ("base", "tool"):
+        api.answer(f"GET /images/shop-{name}/json", {"Id": "sha256:1"})
+    assert list(plan("tool").specs) == ["shop_tool"]
 
 
 def test_a_spec_does_not_depend_on_the_selection(plan):
