@@ -16,8 +16,9 @@ from cli.swarmctl.build.display import Display, PlainLines, Quiet, Screen
 from cli.swarmctl.build.secrets import BuildSecrets, build_secrets
 from cli.swarmctl.client import Client
 from cli.swarmctl.compose.cluster import in_stack
+from cli.swarmctl.compose.graph import depth_first
 from cli.swarmctl.compose.local_tags import image_id
-from cli.swarmctl.compose.project import Project
+from cli.swarmctl.compose.project import Project, build_contexts
 from cli.swarmctl.compose.service_spec import ulimit
 from cli.swarmctl.compose.shared_volumes import constraints
 from cli.swarmctl.flags.filters import query
@@ -78,21 +79,11 @@ def built_here(project: Project, *, named_too: bool) -> list[str]:
         project: The stack.
         named_too: Also those with a name of their own: elsewhere they are pulled, not built.
     """
-    found: dict[str, None] = {}
-
-    def add(name: str) -> None:
-        service = project.services.get(name, {})
-        if name in found or "build" not in service:
-            return
-        for other in service["build"].get("additional_contexts", {}).values():
-            if other.startswith(_SERVICE) and other.removeprefix(_SERVICE) != name:
-                add(other.removeprefix(_SERVICE))
-        found[name] = None
-
-    for name, service in project.services.items():
-        if named_too or "image" not in service:
-            add(name)
-    return list(found)
+    built = {name: service for name, service in project.services.items() if "build" in service}
+    wanted = (name for name, service in built.items() if named_too or "image" not in service)
+    return depth_first(
+        wanted, lambda name: (one for one in build_contexts(built[name]) if one in built)
+    )
 
 
 def build_images(

@@ -10,6 +10,7 @@ import click
 from cli.swarmctl.client import ApiError, Client
 from cli.swarmctl.compose import shared_volumes
 from cli.swarmctl.compose.cluster import Applied, Cluster
+from cli.swarmctl.compose.graph import depth_first
 from cli.swarmctl.compose.plan import Action, Plan, Step, id_of
 from cli.swarmctl.compose.release import Release, stack_record
 from cli.swarmctl.compose.screen import Screen
@@ -332,7 +333,7 @@ class Deployment:
         if self._has_ended(progress):
             return True
         unfinished = self.plan.specs.keys() - progress.ended.keys()
-        if not all(self._is_blocked(name, progress) for name in unfinished):
+        if not unfinished <= self._blocked(progress):
             return False
         is_pending = self.release is not None and self.release.state["Outcome"] == "pending"
         return not is_pending or bool(set(progress.ended.values()) - {_CONVERGED})
@@ -354,18 +355,22 @@ class Deployment:
             for name, found in needed.items()
         }
 
-    def _is_blocked(self, name: str, progress: _Progress) -> bool:
-        """Whether a service waits for one that has failed, or restarts after one that awaits promotion."""
-        return any(
-            one.service in progress.failed
-            or (
-                one.restart
-                and name not in progress.todo
-                and progress.ended.get(one.service) == _CANARIES
-            )
-            or self._is_blocked(one.service, progress)
-            for one in self._required(name)
-        )
+    def _blocked(self, progress: _Progress) -> set[str]:
+        """The services that wait for one that has failed, or restart after one that awaits promotion."""
+        blocked: set[str] = set()
+        for name in in_order(self.stack.dependencies, list(self.plan.specs)):
+            if any(
+                one.service in progress.failed
+                or one.service in blocked
+                or (
+                    one.restart
+                    and name not in progress.todo
+                    and progress.ended.get(one.service) == _CANARIES
+                )
+                for one in self._required(name)
+            ):
+                blocked.add(name)
+        return blocked
 
     def _failure(self, progress: _Progress) -> list[str]:
         """The lines of the error message; none if it has succeeded."""
@@ -407,16 +412,8 @@ def _effect_on_unchanged(step: Step, applied: Applied) -> str:
 
 def in_order(dependencies: Mapping[str, Sequence[Dependency]], names: Sequence[str]) -> list[str]:
     """The names, each after those that it depends on."""
-    found: dict[str, None] = {}
-
-    def add(name: str) -> None:
-        if name in found:
-            return
-        for one in dependencies.get(name, ()):
-            if one.service in names:
-                add(one.service)
-        found[name] = None
-
-    for name in names:
-        add(name)
-    return list(found)
+    given = set(names)
+    return depth_first(
+        names,
+        lambda name: (one.service for one in dependencies.get(name, ()) if one.service in given),
+    )

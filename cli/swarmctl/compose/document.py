@@ -5,24 +5,31 @@ Scalars stay texts until the schema says what they are, so YAML 1.1 cannot turn 
 that a merge clears in the files before.
 """
 
+import re
 from collections.abc import Iterator
-from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Any, Final
 
 import yaml
 from typing_extensions import override
 
+from cli.swarmctl.compose.budget import Budget
 from cli.swarmctl.compose.encoding import text_of
-from cli.swarmctl.compose.faults import Fault, FaultyFileError, Place, key_text
+from cli.swarmctl.compose.faults import Fault, FaultyFileError, Place, key_text, within_budget
 
 DOCUMENT_BYTES_MAX: Final = 4 * 1024 * 1024
 VALUES_MAX: Final = 50_000
-"""Values of one document once its aliases are followed: a few lines of nested aliases could fill the memory."""
+"""Values of one file once its aliases are followed: a few lines of nested aliases could fill the memory."""
 DEPTH_MAX: Final = 64
+_SLOW_PARSER_CHARACTERS_MAX: Final = 512 * 1024
 _NULL_TAG: Final = "tag:yaml.org,2002:null"
+_SURROGATE: Final = re.compile("[\ud800-\udfff]")
 _MERGE_KEY: Final = "<<"
 _YAML_TAGS: Final = "tag:yaml.org,2002:"
+_TOO_MANY: Final = (
+    f"too many values: a file has at most {VALUES_MAX}, counting each use of an alias"
+)
+_TOO_DEEP: Final = f"values are nested more than {DEPTH_MAX} deep, or an alias refers to itself"
 
 Way = tuple[str | int, ...]
 """The keys and positions that lead to a value."""
@@ -78,7 +85,7 @@ class Document:
     """What ``!reset`` and ``!override`` take away from the files before this one."""
 
 
-def read_documents(content: bytes, file: str) -> list[Document]:
+def read_documents(content: bytes, file: str, budget: Budget) -> list[Document]:
     """The documents of a file.
 
     Raises:
@@ -88,32 +95,41 @@ def read_documents(content: bytes, file: str) -> list[Document]:
         raise _error(Place(file), f"it is larger than {DOCUMENT_BYTES_MAX} bytes")
     text = text_of(content, file)
     try:
-        return [_Reader(file).document(node) for node in _nodes(text)]
+        with within_budget(Place(file)):
+            budget.spend(characters=len(content))
+            reader = _Reader(file, budget)
+            return [reader.document(node) for node in _nodes(text, file)]
     except yaml.MarkedYAMLError as error:
         mark = error.problem_mark or error.context_mark
         place = Place(file, mark.line + 1 if mark else 0)
         hint = _hint(text, place.line)
         raise _error(place, str(error.problem or error.context), hint=hint) from None
-    except (yaml.YAMLError, RecursionError) as error:
+    except (yaml.YAMLError, ValueError) as error:  # the latter: an escape that is no character
         raise _error(Place(file), str(error).partition("\n")[0]) from None
 
 
-def _nodes(text: str) -> list[yaml.Node]:
+def _nodes(text: str, file: str) -> list[yaml.Node]:
     """The root of each document: by libyaml, which is many times faster, where it is there and takes the text."""
     if yaml.__with_libyaml__:
-        with suppress(yaml.YAMLError):
-            return _roots(yaml.CSafeLoader(text))
-    return _roots(_Loader(text))
+        try:
+            return _roots(yaml.CSafeLoader, text, file)
+        except yaml.YAMLError:
+            if len(text) > _SLOW_PARSER_CHARACTERS_MAX:
+                raise
+    return _roots(_Loader, text, file)
 
 
-def _roots(loader: Any) -> list[yaml.Node]:  # noqa: ANN401 - either of two classes without a common one
-    found = []
-    try:
-        while loader.check_node():
-            found.append(loader.get_node())
-    finally:
-        loader.dispose()
-    return [node for node in found if node is not None]
+def _roots(loader: Any, text: str, file: str) -> list[yaml.Node]:  # noqa: ANN401 - two unrelated classes
+    """Measures the text before it builds a tree, which takes much memory, and in libyaml recurses without a limit."""
+    count = depth = 0
+    for event in yaml.parse(text, loader):
+        count += isinstance(event, yaml.NodeEvent)
+        depth += isinstance(event, yaml.CollectionStartEvent)
+        depth -= isinstance(event, yaml.CollectionEndEvent)
+        if count > 2 * VALUES_MAX or depth > DEPTH_MAX + 1:  # keys are nodes, too
+            place = Place(file, event.start_mark.line + 1)
+            raise _error(place, _TOO_DEEP if depth > DEPTH_MAX else _TOO_MANY)
+    return list(yaml.compose_all(text, loader))
 
 
 def _hint(text: str, line: int) -> str:
@@ -147,8 +163,8 @@ class _Loader(yaml.SafeLoader):
 
     def _line_has_words(self) -> bool:
         """Whether anything but blanks stands before this on its line."""
-        before = self.buffer[self.pointer - self.column : self.pointer]
-        return bool(before.strip(" \t"))
+        before = range(self.pointer - 1, self.pointer - self.column - 1, -1)
+        return any(self.buffer[position] not in " \t" for position in before)
 
     def _is_rest_blank(self) -> bool:
         length = 0
@@ -158,23 +174,26 @@ class _Loader(yaml.SafeLoader):
 
 
 class _Reader:
-    """Turns the nodes of one document into values."""
+    """Turns the nodes of one file into values."""
 
-    def __init__(self, file: str) -> None:
-        self._file, self._count = file, 0
+    def __init__(self, file: str, budget: Budget) -> None:
+        self._file, self._budget, self._count, self._merges = file, budget, 0, 0
         self._cleared: list[Way] = []
 
     def document(self, node: yaml.Node) -> Document:
-        place = self._place(node)
-        return Document(self._value(node, ()), place, self._cleared)
+        self._cleared = []
+        return Document(self._value(node, ()), self._place(node), self._cleared)
 
     def _place(self, node: yaml.Node) -> Place:
         return Place(self._file, node.start_mark.line + 1)
 
     def _value(self, node: yaml.Node, way: Way) -> Value:
         self._count += 1
-        if self._count > VALUES_MAX or len(way) > DEPTH_MAX:
-            raise _error(self._place(node), "too many values: do the aliases go in a circle?", way)
+        if self._count > VALUES_MAX:
+            raise _error(self._place(node), _TOO_MANY, way)
+        if len(way) + self._merges > DEPTH_MAX:
+            raise _error(self._place(node), _TOO_DEEP, way)
+        self._budget.spend(1, len(node.value) if isinstance(node, yaml.ScalarNode) else 0)
         if node.tag in ("!reset", "!override"):
             self._cleared.append(way)
             if node.tag == "!reset":
@@ -197,6 +216,8 @@ class _Reader:
     def _scalar(self, node: yaml.ScalarNode) -> Value:
         if node.tag == _NULL_TAG:
             return None
+        if not node.value.isascii() and _SURROGATE.search(node.value):
+            raise _error(self._place(node), "invalid Unicode escape")
         return Scalar.of(node.value, self._place(node), is_plain=not node.style)
 
     def _items(self, node: yaml.SequenceNode, way: Way) -> Items:
@@ -217,6 +238,7 @@ class _Reader:
             if not isinstance(key_node, yaml.ScalarNode):
                 raise _error(place, "a key must be a text", way)
             key = str(key_node.value)
+            self._budget.spend(characters=len(key))
             if key == _MERGE_KEY and not key_node.style:
                 merged += self._merged(value_node, way)
                 continue
@@ -238,7 +260,9 @@ class _Reader:
     def _merged(self, node: yaml.Node, way: Way) -> Iterator[Table]:
         """The mappings that ``<<`` names; the first one that has a key counts."""
         for one in node.value if isinstance(node, yaml.SequenceNode) else [node]:
+            self._merges += 1
             value = self._value(one, way)
+            self._merges -= 1
             if not isinstance(value, Table):
                 raise _error(self._place(node), "<< wants a mapping, or a list of them", way)
             yield value

@@ -1,17 +1,19 @@
 """Compose's dialect of env files: ``.env``, ``--env-file`` and ``env_file``, with quotes, comments and variables."""
 
 import re
+from collections import ChainMap
 from collections.abc import Iterable, Mapping
 from pathlib import Path
 from typing import Final
 
+from cli.swarmctl.compose.budget import Budget
 from cli.swarmctl.compose.encoding import text_of
-from cli.swarmctl.compose.faults import Fault, FaultyFileError, Place
-from cli.swarmctl.compose.variables import TemplateError, interpolate
+from cli.swarmctl.compose.faults import Fault, FaultyFileError, Place, within_budget
+from cli.swarmctl.compose.variables import TemplateError, interpolate_within
 
 FILE_BYTES_MAX: Final = 4 * 1024 * 1024
 _LINE: Final = re.compile(r"(?:export[ \t]+)?([^\s=:#'\"]+)[ \t]*(?:([=:])[ \t]*)?")
-_COMMENT: Final = re.compile(r"[ \t]+#.*|^#.*")
+_COMMENT: Final = re.compile(r"[ \t]#.*|^#.*")
 _ESCAPES: Final = {
     "n": "\n",
     "r": "\r",
@@ -28,13 +30,14 @@ _ESCAPE: Final = re.compile(r"\\(.)", re.DOTALL)
 
 
 def read_env_file(
-    path: Path, outer: Mapping[str, str], *, raw: bool = False
+    path: Path, outer: Mapping[str, str], budget: Budget, *, raw: bool = False
 ) -> dict[str, str | None]:
     """The variables of a file; None: only the name stands there.
 
     Args:
         path: The file.
         outer: What variables in values may name besides those further up in the file.
+        budget: Of the project.
         raw: Take values as they stand, with their quotes.
 
     Raises:
@@ -48,7 +51,9 @@ def read_env_file(
     if len(content) > FILE_BYTES_MAX:
         raise _fault(path, 0, f"it is larger than {FILE_BYTES_MAX} bytes")
     text = text_of(content, str(path))
-    return _raw(text) if raw else _Parser(text, path, outer).variables()
+    with within_budget(Place(str(path))):
+        budget.spend(1 + text.count("\n"), len(text))
+        return _raw(text) if raw else _Parser(text, path, outer, budget).variables()
 
 
 def _fault(path: Path, line: int, message: str, hint: str = "") -> FaultyFileError:
@@ -66,8 +71,9 @@ def _raw(text: str) -> dict[str, str | None]:
 class _Parser:
     """Goes through one file."""
 
-    def __init__(self, text: str, path: Path, outer: Mapping[str, str]) -> None:
-        self._text, self._path, self._outer = text, path, outer
+    def __init__(self, text: str, path: Path, outer: Mapping[str, str], budget: Budget) -> None:
+        self._text, self._path, self._outer, self._budget = text, path, outer, budget
+        self._set: dict[str, str] = {}
         self._found: dict[str, str | None] = {}
 
     def variables(self) -> dict[str, str | None]:
@@ -104,11 +110,11 @@ class _Parser:
         quote = self._text[match.end() : match.end() + 1]
         if quote not in ("'", '"') or not quote:
             value = _COMMENT.sub("", self._text[match.end() : end]).strip()
-            self._found[name] = self._filled(value, start)
+            self._found[name] = self._set[name] = self._filled(value, start)
             return end + 1
         close = self._closing(match.end() + 1, quote, start)
         value = self._text[match.end() + 1 : close]
-        self._found[name] = (
+        self._found[name] = self._set[name] = (
             value.replace("\\'", "'") if quote == "'" else self._filled(_unescaped(value), start)
         )
         return self._end_of_line(close) + 1
@@ -121,9 +127,8 @@ class _Parser:
         raise self._wrong(start, f"unterminated quoted value: {quote} is missing")
 
     def _filled(self, value: str, start: int) -> str:
-        known = {name: text for name, text in self._found.items() if text is not None}
         try:
-            return interpolate(value, {**known, **self._outer})
+            return interpolate_within(self._budget, value, layered(self._outer, self._set))
         except TemplateError as error:
             raise self._wrong(start, str(error), "write the value in single quotes") from None
 
@@ -140,7 +145,14 @@ def _unescaped(text: str) -> str:
     return _ESCAPE.sub(character, text)
 
 
-def read_env_files(paths: Iterable[Path], outer: Mapping[str, str]) -> dict[str, str]:
+def layered(first: Mapping[str, str], second: Mapping[str, str]) -> Mapping[str, str]:
+    """The variables of both, without a copy; those of the first count."""
+    return ChainMap(first, second)  # type: ignore[arg-type]  # it is only read
+
+
+def read_env_files(
+    paths: Iterable[Path], outer: Mapping[str, str], budget: Budget
+) -> Mapping[str, str]:
     """The variables of several files; later files count, and what is set outside counts more.
 
     Raises:
@@ -148,6 +160,6 @@ def read_env_files(paths: Iterable[Path], outer: Mapping[str, str]) -> dict[str,
     """
     found: dict[str, str] = {}
     for path in paths:
-        given = read_env_file(path, {**found, **outer})
+        given = read_env_file(path, layered(outer, found), budget)
         found |= {name: value for name, value in given.items() if value is not None}
-    return {**found, **outer}
+    return {**found, **outer} if found else outer

@@ -2,6 +2,7 @@
 
 import re
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Final
@@ -13,10 +14,14 @@ from cli.swarmctl.compose.faults import Fault, Findings, Place, key_text, neares
 
 Json = Any
 """Canonical JSON, as ``docker compose config --format json`` prints it."""
+SHORT_FORM_CHARACTERS_MAX: Final = 4096
+"""Of a path, a size or a duration."""
 _TRUE: Final = ("true", "yes", "on", "y", "1", "t")
 _FALSE: Final = ("false", "no", "off", "n", "0", "f")
 _INTEGER: Final = re.compile(r"[-+]?(?:0[xX][0-9a-fA-F_]+|0[oO]?[0-7_]*|0[bB][01_]+|[1-9][0-9_]*)")
-_NUMBER: Final = re.compile(r"[-+]?(?:\d+\.?\d*|\.\d+)(?:[eE][-+]?\d{1,3})?", re.ASCII)
+_NUMBER: Final = re.compile(r"[-+]?(?:\d+(?:\.\d*)?|\.\d+)(?:[eE][-+]?\d{1,3})?", re.ASCII)
+_NUMBER_MAX: Final = 2**64
+_OUT_OF_RANGE: Final = "the number is out of range"
 _EXTENSION: Final = "x-"
 
 
@@ -48,11 +53,11 @@ class Spot:
 
     def fault(self, message: str, hint: str = "") -> None:
         """Notes that something is wrong here; the reading goes on, to find all that is."""
-        self.reading.findings.faults.append(Fault(self.place, key_text(self.way), message, hint))
+        self.reading.findings.fault(Fault(self.place, key_text(self.way), message, hint))
 
     def warn(self, message: str, hint: str = "") -> None:
         """Notes that something here has no effect."""
-        self.reading.findings.warnings.append(Fault(self.place, key_text(self.way), message, hint))
+        self.reading.findings.warn(Fault(self.place, key_text(self.way), message, hint))
 
 
 class Kind:
@@ -84,18 +89,29 @@ class Kind:
 def _resolved(text: str) -> str | bool | int | float:
     if text.lower() in ("true", "false"):
         return text.lower() == "true"
-    if _INTEGER.fullmatch(text):
-        return whole(text)
-    return float(text) if _NUMBER.fullmatch(text) else str(text)
+    with suppress(ValueError):  # such as 0x_, or thousands of digits
+        if _INTEGER.fullmatch(text):
+            return whole(text)
+        if _NUMBER.fullmatch(text):
+            return _finite(text)
+    return str(text)
+
+
+def _finite(text: str) -> float:
+    if not abs(number := float(text)) < _NUMBER_MAX:
+        raise ValueError(_OUT_OF_RANGE)
+    return number
 
 
 def whole(text: str) -> int:
     """A whole number as YAML writes it: ``0x1f``, ``0o17``, ``017``, ``1_000``."""
     plain = text.replace("_", "")
     digits = plain.lstrip("+-")
-    if digits[:1] == "0" and digits[1:].isdigit():
-        return int(plain.replace("0", "0o", 1), 8)
-    return int(plain, 0)
+    is_octal = digits[:1] == "0" and digits[1:].isdigit()
+    number = int(plain, 8 if is_octal else 0)
+    if abs(number) >= _NUMBER_MAX:
+        raise ValueError(_OUT_OF_RANGE)
+    return number
 
 
 class Text(Kind):
@@ -153,7 +169,7 @@ class Number(Text):
     def convert(self, text: Scalar, at: Spot) -> Json:
         if not _NUMBER.fullmatch(text.strip()):
             raise ValueError
-        return float(text)
+        return _finite(text)
 
 
 class Boolean(Text):
@@ -177,7 +193,14 @@ class Converted(Text):
 
     @override
     def convert(self, text: Scalar, at: Spot) -> Json:
-        return self._convert(text, at)
+        if len(text) > SHORT_FORM_CHARACTERS_MAX:
+            raise ValueError(
+                f"must be {self.what}, of at most {SHORT_FORM_CHARACTERS_MAX} characters"
+            )
+        try:
+            return self._convert(text, at)
+        except OverflowError:
+            raise ValueError(_OUT_OF_RANGE) from None
 
 
 class Object(Kind):

@@ -6,16 +6,27 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Final
 
+from cli.swarmctl.compose.budget import Budget
 from cli.swarmctl.compose.document import DOCUMENT_BYTES_MAX, Document, Way, read_documents
 from cli.swarmctl.compose.env_file import read_env_files
-from cli.swarmctl.compose.faults import Fault, FaultyFileError, Findings, Place, key_text, nearest
+from cli.swarmctl.compose.faults import (
+    Fault,
+    FaultyFileError,
+    Findings,
+    Place,
+    key_text,
+    nearest,
+    within_budget,
+)
 from cli.swarmctl.compose.kinds import Json, Kind, Reading, Spot
 from cli.swarmctl.compose.project import Project, normalize, project_name
 from cli.swarmctl.compose.schema import PROJECT, SERVICE
 from cli.swarmctl.compose.variables import fill_in
 
 FILES_MAX: Final = 256
-"""Of one stack, with those that are included and extended."""
+"""YAML documents of one stack, with those that are included and extended."""
+EXTENDS_DEPTH_MAX: Final = 100
+NAME_CHARACTERS_MAX: Final = 255
 STANDARD_INPUT: Final = "-"
 _SECTIONS: Final = ("services", "networks", "volumes", "secrets", "configs", "models")
 
@@ -46,8 +57,8 @@ def load(request: Request) -> Project:
     """
     directory = request.directory or _folder(request.files[0])
     directory = Path(os.path.abspath(directory))  # noqa: PTH100 - links stay as they are
-    variables = _variables(request, directory)
     loading = _Loading(request)
+    variables = _variables(request, directory, loading.findings.budget)
     data = loading.files([Path(file) for file in request.files], directory, variables)
     name = request.name or project_name(
         variables.get("COMPOSE_PROJECT_NAME", "") or data.get("name", "") or directory.name
@@ -55,7 +66,10 @@ def load(request: Request) -> Project:
     profiles = [*request.profiles, *variables.get("COMPOSE_PROFILES", "").split(",")]
     if not name:
         hint = "name it by the key name, with letters, digits, - and _"
-        loading.findings.faults.append(Fault(Place(), "", "project name must not be empty", hint))
+        loading.findings.fault(Fault(Place(), "", "project name must not be empty", hint))
+    if len(name) > NAME_CHARACTERS_MAX:
+        message = f"project name has more than {NAME_CHARACTERS_MAX} characters"
+        loading.findings.fault(Fault(Place(), "", message))
     loading.findings.check()
     project = normalize(
         data,
@@ -74,12 +88,12 @@ def _folder(file: str) -> Path:
     return Path() if file == STANDARD_INPUT else Path(file).parent
 
 
-def _variables(request: Request, directory: Path) -> dict[str, str]:
+def _variables(request: Request, directory: Path, budget: Budget) -> Mapping[str, str]:
     """What texts may name: this process's variables, else those of the env files."""
     files = [Path(file) for file in request.env_files]
     if not files and (directory / ".env").is_file():
         files = [directory / ".env"]
-    return read_env_files(files, request.environment)
+    return read_env_files(files, request.environment, budget)
 
 
 def merged(request: Request) -> Json:
@@ -93,7 +107,7 @@ def merged(request: Request) -> Json:
         for document in loading.documents(Path(file)):
             reading = Reading(Path(), Path(), loading.findings)
             found = Kind().read(document.root, Spot(reading, (), document.place))
-            data = _over(_cleared(data or {}, document.cleared), found)
+            data = _over(_cleared(data if isinstance(data, dict) else {}, document.cleared), found)
     return data
 
 
@@ -104,6 +118,24 @@ def _over(old: Json, new: Json) -> Json:
             **{key: _over(old[key], new[key]) if key in old else new[key] for key in new},
         }
     return [*old, *new] if isinstance(old, list) and isinstance(new, list) else new
+
+
+@dataclass(slots=True)
+class _Source:
+    """The services of one document, which others may extend."""
+
+    document: Document
+    directory: Path
+    services: Mapping[str, Json]
+    resolved: dict[str, tuple[Json, int]] = field(default_factory=dict)
+    """With what they extend, and the length of that chain."""
+    cleared: dict[str | int, list[Way]] = field(default_factory=dict)
+    """By service, the keys with ``!reset`` or ``!override``."""
+
+    def __post_init__(self) -> None:
+        for way in self.document.cleared:
+            if way[:1] == ("services",) and way[2:]:
+                self.cleared.setdefault(way[1], []).append(way[2:])
 
 
 class _Loading:
@@ -123,6 +155,7 @@ class _Loading:
     ) -> dict[str, Any]:
         """Several files, merged; relative paths in them start from one folder."""
         merged: dict[str, Any] = {}
+        bases: dict[Path, _Source] = {}
         for path in paths:
             documents = self.documents(path)
             if not documents:
@@ -130,9 +163,10 @@ class _Loading:
             for document in documents:
                 merged = _cleared(merged, document.cleared)
                 found = self._read(document, directory, variables)
+                source = _Source(document, directory, found.get("services", {}))
                 found["services"] = {
-                    name: self._extended(name, found["services"], document, directory, variables)
-                    for name in found.get("services", {})
+                    name: self._extended(name, source, variables, bases)[0]
+                    for name in source.services
                 }
                 for include in found.pop("include", []):
                     self._include(found, include, directory, variables, (*including, path))
@@ -141,28 +175,31 @@ class _Loading:
 
     def documents(self, path: Path) -> list[Document]:
         """The YAML documents of a file."""
-        self._count += 1
-        if self._count > FILES_MAX:
-            raise _fault(path, f"a stack has at most {FILES_MAX} files")
         if str(path) == STANDARD_INPUT:
-            return read_documents(self._request.standard_input, "standard input")
-        try:
-            with path.open("rb") as opened:
-                content = opened.read(DOCUMENT_BYTES_MAX + 1)
-        except OSError as error:
-            raise _fault(path, f"cannot be read: {error.strerror}") from None
-        return read_documents(content, str(path))
+            content, name = self._request.standard_input, "standard input"
+        else:
+            try:
+                with path.open("rb") as opened:
+                    content, name = opened.read(DOCUMENT_BYTES_MAX + 1), str(path)
+            except OSError as error:
+                raise _fault(path, f"cannot be read: {error.strerror}") from None
+        documents = read_documents(content, name, self.findings.budget)
+        self._count += len(documents)
+        if self._count > FILES_MAX:
+            raise _fault(path, f"a stack has at most {FILES_MAX} files or YAML documents")
+        return documents
 
     def _read(
         self, document: Document, directory: Path, variables: Mapping[str, str]
     ) -> dict[str, Any]:
         """One document in canonical form."""
-        root = fill_in(document.root, variables, self.findings)
         home = Path(variables.get("HOME", "/"))
         reading = Reading(directory, home, self.findings, self.places)
-        found: dict[str, Any] = (
-            PROJECT.read(root, Spot(reading, (), document.place)) if root else {}
-        )
+        with within_budget(Place(document.place.file)):
+            root = fill_in(document.root, variables, self.findings)
+            found: dict[str, Any] = (
+                PROJECT.read(root, Spot(reading, (), document.place)) if root else {}
+            )
         return found
 
     # ------------------------------------------------------------------------------------- extends
@@ -170,44 +207,57 @@ class _Loading:
     def _extended(
         self,
         name: str,
-        services: Mapping[str, Json],
-        document: Document,
-        directory: Path,
+        source: _Source,
         variables: Mapping[str, str],
+        bases: dict[Path, _Source],
         chain: tuple[tuple[str, str], ...] = (),
-    ) -> Json:
-        """A service with what it extends, in canonical form."""
-        service = dict(services[name])
+    ) -> tuple[Json, int]:
+        """A service with what it extends, and the length of that chain; ``bases`` has the files read for that."""
+        if name in source.resolved:
+            return source.resolved[name]
+        service = dict(source.services[name])
         extends = service.pop("extends", None)
         if not extends:
-            return service
+            return service, 0
         way = ("services", name, "extends")
-        link = (document.place.file, name)
+        link = (source.document.place.file, name)
         if link in chain:
             circle = " -> ".join(service for _file, service in (*chain, link))
             self._fault(way, f"services extend each other in a circle: {circle}")
-            return service
-        wanted = extends.get("service", "")
-        if file := extends.get("file"):
-            path = directory / file
-            document, directory = self._only_document(path), path.parent
-            known = self.places.copy()
-            services = self._read(document, directory, variables).get("services", {})
-            self.places.update(known)
-        if wanted not in services:
-            self._fault(way, f"there is no service {wanted}", nearest(wanted, services))
-            return service
-        base = self._extended(wanted, services, document, directory, variables, (*chain, link))
-        cleared = [
-            after[2:] for after in document.cleared if after[:2] == ("services", name) and not file
-        ]
-        return SERVICE.merge(_cleared(base, cleared), service)
+            return service, 0
+        wanted, file = extends.get("service") or "", extends.get("file")
+        other = self._base(source.directory / file, variables, bases) if file else source
+        if wanted not in other.services:
+            self._fault(way, f"there is no service {wanted}", nearest(wanted, other.services))
+            return service, 0
+        self._check_depth(way, len(chain))
+        base, depth = self._extended(wanted, other, variables, bases, (*chain, link))
+        self._check_depth(way, depth)
+        with within_budget(self.places.get(way, Place()), way):
+            self.findings.budget.spend_on(base)
+        cleared = () if file else source.cleared.get(name, ())
+        source.resolved[name] = SERVICE.merge(_cleared(base, cleared), service), depth + 1
+        return source.resolved[name]
 
-    def _only_document(self, path: Path) -> Document:
-        documents = self.documents(path)
-        if len(documents) != 1:
-            raise _fault(path, "must have one YAML document to be extended")
-        return documents[0]
+    def _check_depth(self, way: Way, depth: int) -> None:
+        if depth >= EXTENDS_DEPTH_MAX:
+            self._fault(way, f"a chain of extends has more than {EXTENDS_DEPTH_MAX} services")
+            self.findings.check()
+
+    def _base(
+        self, path: Path, variables: Mapping[str, str], bases: dict[Path, _Source]
+    ) -> _Source:
+        if path not in bases:
+            documents = self.documents(path)
+            if len(documents) != 1:
+                raise _fault(path, "must have one YAML document to be extended")
+            known, self.places = self.places, {}
+            services = self._read(documents[0], path.parent, variables).get("services", {})
+            for way, place in self.places.items():
+                known.setdefault(way, place)
+            self.places = known
+            bases[path] = _Source(documents[0], path.parent, services)
+        return bases[path]
 
     # ------------------------------------------------------------------------------------- include
 
@@ -220,17 +270,17 @@ class _Loading:
         including: tuple[Path, ...],
     ) -> None:
         """Adds another project's services and what belongs to them."""
-        paths = [directory / path for path in include.get("path", [])]
+        paths = [directory / path for path in include.get("path", []) if path is not None]
         if not paths:
             return
         if circle := set(paths) & set(including):
             raise _fault(circle.pop(), "files include each other in a circle")
-        inner = directory / include["project_directory"] if "project_directory" in include else None
-        inner = inner or paths[0].parent
-        env_files = [directory / file for file in include.get("env_file", [])]
+        given = include.get("project_directory")
+        inner = paths[0].parent if given is None else directory / given
+        env_files = [directory / file for file in include.get("env_file", []) if file]
         if not env_files and inner != directory and (inner / ".env").is_file():
             env_files = [inner / ".env"]
-        known = read_env_files(env_files, variables)
+        known = read_env_files(env_files, variables, self.findings.budget)
         other = self.files(paths, inner, known, including)
         for section in _SECTIONS:
             present = found.setdefault(section, {})
@@ -241,7 +291,7 @@ class _Loading:
 
     def _fault(self, way: Way, message: str, hint: str = "") -> None:
         place = self.places.get(way, Place())
-        self.findings.faults.append(Fault(place, key_text(way), message, hint))
+        self.findings.fault(Fault(place, key_text(way), message, hint))
 
 
 def _fault(path: Path, message: str) -> FaultyFileError:
@@ -250,15 +300,15 @@ def _fault(path: Path, message: str) -> FaultyFileError:
 
 def _cleared(data: dict[str, Any], ways: Iterable[Way]) -> dict[str, Any]:
     """The data without what ``!reset`` and ``!override`` name."""
+    below: dict[str | int, list[Way]] = {}
     for way in ways:
-        data = _without(data, way)
-    return data
-
-
-def _without(data: Json, way: Way) -> Json:
-    key, *rest = way
-    if not isinstance(data, dict) or key not in data:
+        if not way:
+            return {}
+        below.setdefault(way[0], []).append(way[1:])
+    if not below:
         return data
-    if not rest:
-        return {name: value for name, value in data.items() if name != key}
-    return {**data, key: _without(data[key], tuple(rest))}
+    return {
+        key: _cleared(value, below[key]) if key in below and isinstance(value, dict) else value
+        for key, value in data.items()
+        if () not in below.get(key, ())
+    }

@@ -1,8 +1,12 @@
 """Volumes, binds and memory file systems of a compose service as the mounts of the Engine API."""
 
 from collections.abc import Iterator, Mapping
+from dataclasses import replace
 from typing import Any
 
+from cli.swarmctl.compose.budget import Budget
+from cli.swarmctl.compose.faults import within_budget
+from cli.swarmctl.compose.graph import depth_first
 from cli.swarmctl.compose.project import Project
 from cli.swarmctl.flags import arguments
 
@@ -30,7 +34,7 @@ def mounts_of(
     Raises:
         ValueError: an option of a tmpfs is malformed.
     """
-    found = [_mount(project, volume, labels) for volume in volumes_of(project, service)]
+    found = [_mount(project, volume, labels) for volume in service.get("volumes", [])]
     found += [_tmpfs(text) for text in service.get("tmpfs", [])]
     if "shm_size" in service and all(mount["Target"] != SHARED_MEMORY for mount in found):
         options = {"SizeBytes": int(service["shm_size"]), "Mode": 0o1777}
@@ -38,17 +42,38 @@ def mounts_of(
     return found
 
 
-def volumes_of(project: Project, service: Mapping[str, Any]) -> list[Mapping[str, Any]]:
-    """The volumes and binds of a service, with those that it takes over from others by ``volumes_from``."""
-    found = {volume["target"]: volume for volume in service.get("volumes", [])}
-    for text in service.get("volumes_from", []):
-        name, _, mode = text.partition(":")
-        if text.startswith(OF_CONTAINER) or name not in project.services:
-            continue
-        for volume in volumes_of(project, project.services[name]):
-            inherited = {**volume, "read_only": True} if mode == "ro" else volume
-            found.setdefault(volume["target"], inherited)
-    return list(found.values())
+def with_inherited_volumes(project: Project) -> Project:
+    """The project, in which each service also has the volumes and binds that it takes over by ``volumes_from``.
+
+    Raises:
+        FaultyFileError: that makes it too large.
+    """
+    services, budget = dict(project.services), Budget()
+
+    def sources(name: str) -> list[tuple[str, str]]:
+        texts = (
+            one
+            for one in services[name].get("volumes_from", [])
+            if not one.startswith(OF_CONTAINER)
+        )
+        return [
+            (other, mode)
+            for other, _, mode in (one.partition(":") for one in texts)
+            if other in services
+        ]
+
+    for name in depth_first(project.services, lambda name: (other for other, _ in sources(name))):
+        found = {volume["target"]: volume for volume in services[name].get("volumes", [])}
+        for other, mode in sources(name):
+            volumes = services[other].get("volumes", [])
+            with within_budget(project.place(("services", name)), ("services", name)):
+                budget.spend_on(volumes)
+            for volume in volumes:
+                found.setdefault(
+                    volume["target"], {**volume, "read_only": True} if mode == "ro" else volume
+                )
+            services[name] = {**services[name], "volumes": list(found.values())}
+    return replace(project, services=services)
 
 
 def _mount(project: Project, volume: Mapping[str, Any], labels: Mapping[str, str]) -> Json:

@@ -2,14 +2,16 @@
 
 import os
 import re
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any, Final
 
+from cli.swarmctl.compose.budget import Budget
 from cli.swarmctl.compose.document import Way
-from cli.swarmctl.compose.env_file import read_env_file
-from cli.swarmctl.compose.faults import Fault, Findings, Place, key_text, nearest
+from cli.swarmctl.compose.env_file import layered, read_env_file
+from cli.swarmctl.compose.faults import Fault, Findings, Place, key_text, nearest, within_budget
+from cli.swarmctl.compose.graph import CycleError, depth_first
 from cli.swarmctl.compose.kinds import Json
 from common.labels.table import SCHEDULE
 
@@ -123,7 +125,7 @@ def normalize(  # noqa: PLR0913 - what the files say, and what they are read wit
         extensions={key: value for key, value in data.items() if key.startswith("x-")},
         variables=variables,
         places=places,
-        warnings=tuple(dict.fromkeys(findings.warnings)),
+        warnings=tuple(findings.warnings),
         local_paths=frozenset(findings.local_paths),
         migrations=frozenset(
             other
@@ -162,10 +164,11 @@ class _Normalizing:
     ) -> None:
         self._directory, self._variables = directory, variables
         self._places, self._findings = places, findings
+        self._size = Budget()
 
     def _fault(self, way: Way, message: str, hint: str = "") -> None:
         fault = Fault(_place(self._places, way), key_text(way), message, hint)
-        self._findings.faults.append(fault)
+        self._findings.fault(fault)
 
     # ------------------------------------------------------------------------------------ services
 
@@ -191,6 +194,8 @@ class _Normalizing:
         if not {"image", "build", "provider"} & service.keys():
             self._fault(way, "has neither an image nor a build")
         self._check_doubles(way, service)
+        with within_budget(_place(self._places, way), way):
+            self._size.spend_on(service)
         return service
 
     def _check_doubles(self, way: Way, service: Mapping[str, Any]) -> None:
@@ -210,9 +215,11 @@ class _Normalizing:
         found: dict[str, str] = {}
         for position, file in enumerate(service.pop("env_file", [])):
             path = Path(file.get("path", ""))
-            if path.is_file():
-                known = {**found, **self._variables}
-                read = read_env_file(path, known, raw=file.get("format") == "raw")
+            if os.path.isfile(path):  # noqa: PTH113 - false for a name that is too long, too
+                known = layered(self._variables, found)
+                read = read_env_file(
+                    path, known, self._findings.budget, raw=file.get("format") == "raw"
+                )
                 found |= {key: value for key, value in read.items() if value is not None}
             elif file.get("required", True):
                 self._fault(("services", name, "env_file", position), f"env file {path} not found")
@@ -224,11 +231,11 @@ class _Normalizing:
             }
         labels: dict[str, str] = {}
         for position, file in enumerate(service.get("label_file", [])):
-            if not Path(file).is_file():
+            if not os.path.isfile(file):  # noqa: PTH113 - as above
                 way = ("services", name, "label_file", position)
                 self._fault(way, f"label file {file} not found")
                 continue
-            given = read_env_file(Path(file), self._variables)
+            given = read_env_file(Path(file), self._variables, self._findings.budget)
             labels |= {key: value or "" for key, value in given.items()}
         if labels:
             service["labels"] = {**labels, **service.get("labels", {})}
@@ -259,10 +266,17 @@ class _Normalizing:
                         else nearest(other, services)
                     )
                     self._fault(place, f"depends on the service {other}, which is not there", hint)
-        if circle := circle_in({key: value.get("depends_on", {}) for key, value in active.items()}):
-            way = ("services", circle[0], "depends_on")
-            self._fault(way, f"dependency cycle detected: {' -> '.join(circle)}")
+        self._check_cycle(active, "depends_on", lambda service: service.get("depends_on", ()))
+        self._check_cycle(active, "build", build_contexts)
         return dict(active)
+
+    def _check_cycle(
+        self, active: Mapping[str, Json], key: str, refers_to: Callable[[Json], Iterable[str]]
+    ) -> None:
+        try:
+            depth_first(active, lambda name: refers_to(active.get(name, {})))
+        except CycleError as cycle:
+            self._fault(("services", cycle.names[0], key), f"dependency cycle detected: {cycle}")
 
     # ---------------------------------------------------------------------------- what services use
 
@@ -272,7 +286,10 @@ class _Normalizing:
         for service, section, name, way in _uses(project.services):
             given = data.get(section, {})
             if name in given or (section == "networks" and name == DEFAULT):
-                found[section][name] = self._named(project.name, section, name, given.get(name))
+                if name not in found[section]:
+                    found[section][name] = self._named(project.name, section, name, given.get(name))
+                    with within_budget(_place(self._places, way), way):
+                        self._size.spend_on(found[section][name])
             else:
                 hint = nearest(name, given) or f"define it below the key {section}"
                 message = f"the service {service} uses {name}, which {section} does not define"
@@ -337,22 +354,7 @@ def _uses(services: Mapping[str, Any]) -> Iterator[tuple[str, str, str, Way]]:
             yield service, "secrets", item["source"], (*way, "build", "secrets", position)
 
 
-def circle_in(dependencies: Mapping[str, Mapping[str, Any]]) -> list[str]:
-    """A chain of names that ends where it begins; empty when there is none."""
-    done: set[str] = set()
-
-    def follow(name: str, chain: list[str]) -> list[str]:
-        if name in chain:
-            return [*chain[chain.index(name) :], name]
-        if name in done:
-            return []
-        for other in dependencies.get(name, {}):
-            if circle := follow(other, [*chain, name]):
-                return circle
-        done.add(name)
-        return []
-
-    for name in dependencies:
-        if circle := follow(name, []):
-            return circle
-    return []
+def build_contexts(service: Mapping[str, Any]) -> list[str]:
+    """The services whose images the build of this one uses."""
+    contexts = service.get("build", {}).get("additional_contexts", {}).values()
+    return [one.removeprefix(_OF_SERVICE) for one in contexts if one.startswith(_OF_SERVICE)]

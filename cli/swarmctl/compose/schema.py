@@ -25,6 +25,10 @@ from cli.swarmctl.compose.kinds import (
 from cli.swarmctl.flags import arguments
 
 NAME: Final = re.compile(r"[a-zA-Z0-9._-]+", re.ASCII)
+COMMAND_CHARACTERS_MAX: Final = 128 * 1024
+"""Of a command that is one text: the kernel's limit for one argument."""
+_CHARACTERS_PER_VALUE: Final = 4
+"""Splitting a command into words is slow, so it counts as many values."""
 TEXT, INTEGER, NUMBER, BOOLEAN, ANYTHING = Text(), Integer(), Number(), Boolean(), Kind()
 SIZE = Converted(short_forms.size, "a size, as 64m")
 DURATION = Converted(short_forms.duration, "a duration, as 1m30s")
@@ -41,6 +45,10 @@ class Command(Kind):
 
     @staticmethod
     def _words(text: str, at: Spot) -> list[str]:
+        if len(text) > COMMAND_CHARACTERS_MAX:
+            at.fault(f"has more than {COMMAND_CHARACTERS_MAX} characters", "write it as a list")
+            return []
+        at.reading.findings.budget.spend(len(text) // _CHARACTERS_PER_VALUE)
         try:
             return arguments.command(text)
         except ValueError as error:
@@ -79,7 +87,7 @@ class Hosts(Kind):
                     for address in (found if isinstance(found, Items) else [found])
                 ]
             case Items():
-                lines = [str(line) for line in value]
+                lines = TEXTS_AS_GIVEN.read(value, at)
             case _:
                 at.fault("must be a list of name:address, or a mapping")
                 return []
@@ -289,7 +297,10 @@ DEPLOY = Object(
                     {
                         **LIMITS,
                         "generic_resources": ListOf(
-                            Object({"discrete_resource_spec": DISCRETE_RESOURCE})
+                            Object(
+                                {"discrete_resource_spec": DISCRETE_RESOURCE},
+                                required=("discrete_resource_spec",),
+                            )
                         ),
                         "devices": ListOf(DEVICE_REQUEST),
                     }

@@ -10,7 +10,7 @@ from cli.swarmctl.client import Client
 from cli.swarmctl.compose.build import image_of
 from cli.swarmctl.compose.faults import Fault, Place
 from cli.swarmctl.compose.plan import Action, Plan, Present, Step
-from cli.swarmctl.compose.project import Project
+from cli.swarmctl.compose.project import Project, build_contexts
 from cli.swarmctl.compose.run import Options, Planner
 from cli.swarmctl.compose.stack import Json, Stack
 from common.depends_on import LABEL as DEPENDS_ON
@@ -96,7 +96,7 @@ def with_dependencies(project: Project, names: AbstractSet[str]) -> set[str]:
 
 def _part(project: Project, used: AbstractSet[str]) -> Project:
     """The used services, and those that they refer to. Nothing is built or created for the latter."""
-    built, services = _closure(project, used, _build_contexts), {}
+    built, services = _closure(project, used, build_contexts), {}
     referred = with_dependencies(project, built)
     for name in (name for name in project.services if name in referred):
         service = services[name] = dict(project.services[name])
@@ -108,17 +108,13 @@ def _part(project: Project, used: AbstractSet[str]) -> Project:
     return replace(project, services=services)
 
 
-def _build_contexts(service: Json) -> Iterable[str]:
-    contexts = service.get("build", {}).get("additional_contexts", {}).values()
-    return [one.removeprefix("service:") for one in contexts if one.startswith("service:")]
-
-
 def _closure(
     project: Project, names: AbstractSet[str], refers_to: Callable[[Json], Iterable[str]]
 ) -> set[str]:
+    services = project.services
     found, queue = set(names), list(names)
     while queue:
-        new = (set(refers_to(project.services[queue.pop()])) & project.services.keys()) - found
+        new = {one for one in refers_to(services[queue.pop()]) if one in services} - found
         found |= new
         queue += new
     return found

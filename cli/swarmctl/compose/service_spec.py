@@ -6,7 +6,8 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Final
 
-from cli.swarmctl.compose.mounts import mounts_of, volumes_of
+from cli.swarmctl.compose.budget import Budget
+from cli.swarmctl.compose.mounts import mounts_of
 from cli.swarmctl.compose.project import Project, is_job, mode_of
 from cli.swarmctl.flags import arguments
 from common.file_targets import SECRETS_DIRECTORY
@@ -165,8 +166,8 @@ def _resources(service: Mapping[str, Any], deploy: Mapping[str, Any]) -> Json:
     for key, name in (("cpus", "cpus"), ("mem_limit", "memory"), ("pids_limit", "pids")):
         if key in service:
             limits.setdefault(name, service[key])
-    if "cpu_quota" in service:
-        limits.setdefault("cpus", service["cpu_quota"] / service.get("cpu_period", 100_000))
+    if service.get("cpu_quota", 0) > 0:
+        limits.setdefault("cpus", service["cpu_quota"] / (service.get("cpu_period") or 100_000))
     if "mem_reservation" in service:
         reservations.setdefault("memory", service["mem_reservation"])
     found: Json = {"Limits": _amounts(limits), "Reservations": _amounts(reservations)}
@@ -201,7 +202,7 @@ def _placement(
     given = deploy.get("placement", {})
     constraints = list(given.get("constraints", []))
     sources = {
-        mount.get("source") for mount in volumes_of(project, service) if mount["type"] == "bind"
+        mount.get("source") for mount in service.get("volumes", []) if mount["type"] == "bind"
     }
     if placed.node_id and (placed.everything or sources & project.local_paths):
         constraints.append(f"node.id=={placed.node_id}")
@@ -262,8 +263,10 @@ def _networks(project: Project, name: str) -> list[Json]:
     if "network_mode" in service:
         return [{"Target": service["network_mode"]}]
     found = []
+    others = list(dict.fromkeys(_other_names(project, name)))
+    Budget().spend(len(others) * len(service["networks"]))
     for key, end in service["networks"].items():
-        aliases = [*(end or {}).get("aliases", []), *_other_names(project, name), name]
+        aliases = [*(end or {}).get("aliases", []), *others, name]
         attachment: Json = {
             "Target": project.networks[key]["name"],
             "Aliases": list(dict.fromkeys(aliases)),
@@ -314,7 +317,7 @@ def _container(project: Project, service: Mapping[str, Any], own: Mapping[str, s
             ulimit(key, value) for key, value in sorted(service.get("ulimits", {}).items())
         ],
         "Healthcheck": _healthcheck(service.get("healthcheck", {})),
-        "Privileges": _privileges(service.get("security_opt", [])),
+        "Privileges": _privileges(service.get("security_opt", []), project.directory),
         "Secrets": [_file(project, "secrets", item) for item in service.get("secrets", [])],
         "Configs": [_file(project, "configs", item) for item in service.get("configs", [])],
     }
@@ -412,7 +415,7 @@ def _file(project: Project, section: str, item: Mapping[str, Any]) -> Json:
     return {f"{noun}Name": getattr(project, section)[item["source"]]["name"], "File": file}
 
 
-def _privileges(options: list[str]) -> Json:
+def _privileges(options: list[str], directory: Path) -> Json:
     """What ``security_opt`` says, where services have it."""
     found: Json = {}
     for option in options:
@@ -423,7 +426,7 @@ def _privileges(options: list[str]) -> Json:
             case "seccomp", "unconfined":
                 found["Seccomp"] = {"Mode": "unconfined"}
             case "seccomp", _:
-                found["Seccomp"] = {"Mode": "custom", "Profile": _profile(value)}
+                found["Seccomp"] = {"Mode": "custom", "Profile": _profile(directory / value)}
             case "apparmor", _ if _apparmor_name(option):
                 pass  # a label says it
             case "apparmor", "unconfined":
@@ -441,10 +444,16 @@ def _apparmor_name(option: str) -> str:
     return name if key == "apparmor" and name != "unconfined" else ""
 
 
-def _profile(file: str) -> str:
+def _profile(file: Path) -> str:
     import base64  # noqa: PLC0415 - rarely needed
 
-    with Path(file).open("rb") as opened:
-        profile = opened.read(_PROFILE_BYTES_MAX)
-    json.loads(profile)
+    try:
+        with file.open("rb") as opened:
+            profile = opened.read(_PROFILE_BYTES_MAX)
+        json.loads(profile)
+    except (OSError, ValueError, RecursionError) as error:
+        reason = getattr(error, "strerror", None) or error
+        raise ValueError(
+            f"security_opt: cannot read the seccomp profile {file}: {reason}"
+        ) from None
     return base64.b64encode(profile).decode()

@@ -7,14 +7,15 @@ from pathlib import Path
 from typing import Any, Final
 
 from cli.swarmctl.compose.document import Items, Scalar
-from cli.swarmctl.compose.faults import nearest
+from cli.swarmctl.compose.faults import nearest, within_budget
 from cli.swarmctl.compose.kinds import Json, Spot, whole
 from cli.swarmctl.flags import arguments
 from cli.swarmctl.output import formatting
 from common.numbers import nanoseconds
 
 PORTS_MAX: Final = 65_535
-_PORT: Final = re.compile(r"(\d+)(?:-(\d+))?", re.ASCII)
+_PORT: Final = re.compile(r"(\d{1,9})(?:-(\d{1,9}))?", re.ASCII)
+_VALUES_PER_PORT: Final = 4
 _PROTOCOLS: Final = ("tcp", "udp", "sctp")
 _DAYS: Final = re.compile(r"(\d+(?:\.\d+)?)(w|d)", re.ASCII)
 _HOURS: Final = {"d": 24, "w": 7 * 24}
@@ -79,8 +80,11 @@ def path(text: Scalar, at: Spot) -> str:
 def absolute(text: str, at: Spot) -> str:
     """The same for a part of a text."""
     if text == "~" or text.startswith("~/"):
-        return str(at.reading.home) + text[1:]
-    return str(_normal(at.reading.directory / text))
+        found = str(at.reading.home) + text[1:]
+    else:
+        found = str(_normal(at.reading.directory / text))
+    at.reading.findings.budget.spend(characters=len(found))
+    return found
 
 
 def _normal(given: Path) -> Path:
@@ -106,7 +110,7 @@ def ports(text: str, at: Spot) -> list[Json]:
     rest, _, target = rest.rpartition(":")
     address, _, published = rest.rpartition(":")
     try:
-        targets, sources = _range(target), _range(published) if published else []
+        targets, sources = _range(target), _range(published) if published else range(0)
     except ValueError as error:
         at.fault(
             f"invalid port {text!r}{error}",
@@ -117,9 +121,12 @@ def ports(text: str, at: Spot) -> list[Json]:
     if protocol not in _PROTOCOLS:
         at.fault(f"invalid port {text!r}: {protocol} is none of {', '.join(_PROTOCOLS)}")
     host_ip = _address(address.strip("[]"), at)
-    texts = [str(port) for port in sources] or [""] * len(targets)
-    if len(targets) == 1 and len(texts) > 1:
+    with within_budget(at.place, at.way):
+        at.reading.findings.budget.spend(_VALUES_PER_PORT * len(targets))
+    if len(targets) == 1 and len(sources) > 1:
         texts = [published]  # one of them, as the node chooses
+    else:
+        texts = [str(port) for port in sources[: len(targets) + 1]] or [""] * len(targets)
     if len(texts) != len(targets):
         at.fault(f"invalid port {text!r}: the ranges have different lengths")
         return []
@@ -154,14 +161,14 @@ def host_ip(text: Scalar, at: Spot) -> str:
     return _address(text.strip().strip("[]"), at)
 
 
-def _range(text: str) -> list[int]:
+def _range(text: str) -> range:
     match = _PORT.fullmatch(text)
     if match is None:
         raise ValueError("")
     first, last = int(match[1]), int(match[2] or match[1])
     if not 0 < first <= last <= PORTS_MAX:
         raise ValueError(f": ports go from 1 to {PORTS_MAX}")
-    return list(range(first, last + 1))
+    return range(first, last + 1)
 
 
 def volume(text: Scalar | Items, at: Spot) -> Json:
@@ -225,7 +232,9 @@ def device(text: Scalar | Items, at: Spot) -> Json:
 
 def ulimit(text: Scalar | Items, at: Spot) -> Json:
     """One number for both limits."""
-    if isinstance(text, Scalar) and re.fullmatch(r"-?\d+", text.strip()):
+    if isinstance(text, Scalar) and re.fullmatch(
+        r"-?(?:0|[1-9]\d{0,18}|0[0-7]{1,20})", text.strip()
+    ):
         return whole(text.strip())
     at.fault("must be a number, or a mapping with soft and hard")
     return 0

@@ -7,8 +7,9 @@ from pathlib import Path
 from typing import Any, Final
 
 from cli.swarmctl.compose.document import Way
-from cli.swarmctl.compose.faults import Fault, Findings, key_text
+from cli.swarmctl.compose.faults import Fault, FaultyFileError, Findings, key_text, within_budget
 from cli.swarmctl.compose.labels import NAMESPACE
+from cli.swarmctl.compose.mounts import with_inherited_volumes
 from cli.swarmctl.compose.project import Project
 from cli.swarmctl.compose.service_spec import Placed, service_spec
 from cli.swarmctl.compose.support import unsupported
@@ -20,6 +21,8 @@ NAMESPACE_LABEL: Final = NAMESPACE
 IMAGE_LABEL: Final = "com.docker.stack.image"
 PAYLOAD_BYTES_MAX: Final = 1024 * 1024
 """Bytes taken of a secret's or config's file: more than swarmd takes, so that it can say so."""
+PAYLOADS_BYTES_MAX: Final = 32 * 1024 * 1024
+"""Of all secrets of a stack, and of all its configs."""
 _CONDITIONS: Final = {
     "service_started": Condition.STARTED,
     "service_healthy": Condition.HEALTHY,
@@ -76,10 +79,11 @@ def stack_of(project: Project, placed: Placed) -> Stack:
     Raises:
         FaultyFileError: it wants what a swarm does not have; or a secret's or config's file cannot be read.
     """
-    findings = Findings(warnings=list(project.warnings))
+    findings = Findings(warnings=dict.fromkeys(project.warnings))
+    project = with_inherited_volumes(project)
     for key, reason, instead, is_refused in unsupported(project):
         fault = Fault(project.place(key), key_text(key), reason, instead)
-        (findings.faults if is_refused else findings.warnings).append(fault)
+        (findings.fault if is_refused else findings.warn)(fault)
     findings.check()
     own = {NAMESPACE_LABEL: project.name}
     payloads = {
@@ -88,11 +92,15 @@ def stack_of(project: Project, placed: Placed) -> Stack:
     services, dependencies = {}, {}
     for name, service in project.services.items():
         full = f"{project.name}_{name}"
+        way: Way = ("services", name)
         try:
-            spec = service_spec(project, name, own, placed)
+            with within_budget(project.place(way), way):
+                spec = service_spec(project, name, own, placed)
+                findings.budget.spend_on(spec)
+        except FaultyFileError:
+            raise
         except (ValueError, InvalidInputError) as error:
-            way: Way = ("services", name)
-            findings.faults.append(Fault(project.place(way), key_text(way), str(error)))
+            findings.fault(Fault(project.place(way), key_text(way), str(error)))
             continue
         spec["Labels"] |= {IMAGE_LABEL: service["image"]}
         if found := tuple(_dependencies(project, service)):
@@ -163,7 +171,7 @@ def _network(network: Json, own: Mapping[str, str]) -> Json:
 def _payloads(
     project: Project, section: str, own: Mapping[str, str], findings: Findings
 ) -> dict[str, Payload]:
-    found = {}
+    found, total = {}, 0
     mounted = {
         item["source"] for service in project.services.values() for item in service.get(section, [])
     }
@@ -178,8 +186,12 @@ def _payloads(
             fault = Fault(
                 project.place(way), key_text(way), f"{item.get('file', '')} {reason}".strip()
             )
-            findings.faults.append(fault)
+            findings.fault(fault)
             continue
+        total += len(data)
+        if total > PAYLOADS_BYTES_MAX:
+            message = f"together they have more than {PAYLOADS_BYTES_MAX} bytes"
+            raise FaultyFileError([Fault(project.place((section,)), section, message)])
         found[item["name"]] = Payload(
             name=item["name"],
             data=data,

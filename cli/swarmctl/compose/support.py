@@ -4,7 +4,7 @@ from collections.abc import Iterator, Mapping
 from typing import Any, Final, NamedTuple
 
 from cli.swarmctl.compose.document import Way
-from cli.swarmctl.compose.mounts import OF_CONTAINER, volumes_of
+from cli.swarmctl.compose.mounts import OF_CONTAINER
 from cli.swarmctl.compose.project import COMPLETED, Project, is_job, is_scheduled
 
 
@@ -112,7 +112,7 @@ def _not_inherited(project: Project, text: str) -> str:
     if text.startswith(OF_CONTAINER):
         return "tasks may run on different nodes than that container"
     other = project.services.get(text.partition(":")[0], {})
-    nameless = [one["target"] for one in volumes_of(project, other) if not one.get("source")]
+    nameless = [one["target"] for one in other.get("volumes", []) if not one.get("source")]
     if not nameless:
         return ""
     return f"a volume without a name belongs to one task alone: {', '.join(nameless)}"

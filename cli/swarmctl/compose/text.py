@@ -11,6 +11,7 @@ from cli.swarmctl.compose.project import Project
 
 VALUE_CHARACTERS_MAX: Final = 120
 """Of one value in a plan."""
+_DUMPER: Final = yaml.CSafeDumper if yaml.__with_libyaml__ else yaml.SafeDumper
 _SIGNS: Final = {Action.CREATE: "+", Action.UPDATE: "~", Action.REPLACE: "~", Action.REMOVE: "-"}
 
 
@@ -23,8 +24,8 @@ def model_text(found: Any, *, as_json: bool = False) -> str:  # noqa: ANN401 - J
     """A model as YAML or JSON."""
     if as_json:
         return json.dumps(found, indent=2, ensure_ascii=False)
-    text: str = yaml.safe_dump(
-        found, sort_keys=False, allow_unicode=True, width=VALUE_CHARACTERS_MAX
+    text: str = yaml.dump(
+        found, Dumper=_DUMPER, sort_keys=False, allow_unicode=True, width=VALUE_CHARACTERS_MAX
     )
     return text.rstrip("\n")
 

@@ -4,10 +4,12 @@ import re
 from collections.abc import Callable, Mapping
 from typing import Final
 
+from cli.swarmctl.compose.budget import Budget
 from cli.swarmctl.compose.document import Items, Scalar, Table, Value, Way
 from cli.swarmctl.compose.faults import Fault, Findings, Place, key_text
 
 _NAME: Final = re.compile(r"[A-Za-z_][A-Za-z0-9_]*", re.ASCII)
+_BRACE: Final = re.compile(r"\$\{|\}")
 _OPERATORS: Final = (":-", ":?", ":+", "-", "?", "+")
 NESTED_MAX: Final = 32
 """Of ``${A:-${B:-…}}``."""
@@ -32,9 +34,23 @@ def interpolate(
     Raises:
         TemplateError: the text is malformed, or a variable is missing that it requires.
     """
-    filled = _Template(text, variables, unset).fill()
-    if len(filled) > TEXT_CHARACTERS_MAX:
-        raise TemplateError(f"it has more than {TEXT_CHARACTERS_MAX} characters once filled in")
+    return _Template(text, variables, unset).fill()
+
+
+def interpolate_within(
+    budget: Budget,
+    text: str,
+    variables: Mapping[str, str],
+    unset: Callable[[str], None] = lambda _name: None,
+) -> str:
+    """As ``interpolate``; each variable counts as a value.
+
+    Raises:
+        BudgetError: the budget is used up.
+    """
+    budget.spend(text.count("$"))
+    filled = interpolate(text, variables, unset)
+    budget.spend(characters=len(filled))
     return filled
 
 
@@ -54,12 +70,21 @@ class _Template:
 
     def fill(self) -> str:
         """The whole text."""
-        parts, position = [], 0
-        while (dollar := self._text.find("$", position)) >= 0:
-            parts.append(self._text[position:dollar])
-            part, position = self._variable(dollar)
+        parts, position, length = [], 0, 0
+        while position < len(self._text):
+            dollar = self._text.find("$", position)
+            if dollar == position:
+                part, position = self._variable(dollar)
+            else:
+                end = len(self._text) if dollar < 0 else dollar
+                part, position = self._text[position:end], end
             parts.append(part)
-        return "".join([*parts, self._text[position:]])
+            length += len(part)
+            if length > TEXT_CHARACTERS_MAX:
+                raise TemplateError(
+                    f"it has more than {TEXT_CHARACTERS_MAX} characters once filled in"
+                )
+        return "".join(parts)
 
     def _variable(self, dollar: int) -> tuple[str, int]:
         """What stands for the variable that begins here, and where the text goes on."""
@@ -73,15 +98,11 @@ class _Template:
         return (self._value(name[0]), name.end()) if name else ("$", after)
 
     def _closing(self, start: int) -> int:
-        depth, position = 1, start
-        while position < len(self._text):
-            if self._text.startswith("${", position):
-                depth, position = depth + 1, position + 1
-            elif self._text[position] == "}":
-                depth -= 1
-                if not depth:
-                    return position
-            position += 1
+        depth = 1
+        for brace in _BRACE.finditer(self._text, start):
+            depth += -1 if brace[0] == "}" else 1
+            if not depth:
+                return brace.start()
         raise TemplateError(f"invalid interpolation format: {self._text[start - 2 :][:20]!r}")
 
     def _braced(self, text: str) -> str:
@@ -143,11 +164,11 @@ def fill_in(root: Value, variables: Mapping[str, str], findings: Findings) -> Va
 def _filled(text: Scalar, way: Way, variables: Mapping[str, str], findings: Findings) -> Scalar:
     def unset(name: str) -> None:
         message = f'The "{name}" variable is not set. Defaulting to a blank string.'
-        findings.warnings.append(Fault(Place(text.place.file), "", message))
+        findings.warn(Fault(Place(text.place.file), "", message))
 
     try:
-        return Scalar.of(interpolate(text, variables, unset), text.place)
+        return Scalar.of(interpolate_within(findings.budget, text, variables, unset), text.place)
     except TemplateError as error:
         hint = "write $$ for a dollar sign" if "invalid interpolation" in str(error) else ""
-        findings.faults.append(Fault(text.place, key_text(way), str(error), hint))
+        findings.fault(Fault(text.place, key_text(way), str(error), hint))
         return text
