@@ -47,6 +47,11 @@ async def read_json(request: web.Request) -> Any:  # noqa: ANN401
         body += chunk
         if len(body) > MAX_JSON_BODY_BYTES:
             raise TooLargeError(f"request body too large: over {MAX_JSON_BODY_BYTES} bytes")
+    return parse_json(body)
+
+
+def parse_json(body: bytearray) -> Any:  # noqa: ANN401
+    """As ``read_json``, for a body that has been read."""
     if not body.strip():
         return None
     value = _parsed(body)

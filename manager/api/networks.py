@@ -115,7 +115,7 @@ class Networks:
         spec = cluster_spec_of(wire)
         if spec.ingress and store.state.ingress_network() is not None:
             raise ConflictError("ingress network is already present")
-        _check_subnets(store.state, spec)
+        check_subnets(store.state, spec)
         network = Network(id=self._new_id(), spec=spec)
         try:
             await store.propose([Create(object=network)])
@@ -243,7 +243,7 @@ def _is_settled(state: State, network_id: str) -> bool:
     return network is None or network.is_allocated or bool(network.err)
 
 
-def _check_subnets(state: State, spec: NetworkSpec) -> None:
+def check_subnets(state: State, spec: NetworkSpec) -> None:
     """Refuses subnets that the allocator could never allocate."""
     try:
         check_ipam(spec)

@@ -37,6 +37,12 @@ def release_id_of(request: web.Request) -> str:
     return request.headers.get(RELEASE_HEADER, "")
 
 
+def check_stack_name(name: str) -> None:
+    """Refuses an invalid name with ``InvalidInputError``."""
+    if not _NAME.fullmatch(name):
+        raise InvalidInputError(f"invalid stack name: {name[:100]!r}")
+
+
 class Stacks:
     """The handlers of stacks and their releases."""
 
@@ -84,8 +90,7 @@ class Stacks:
             is_rollback=is_rollback,
         )
         to = integer(request, "to", default=0)
-        if not _NAME.fullmatch(draft.stack):
-            raise InvalidInputError(f"invalid stack name: {draft.stack[:100]!r}")
+        check_stack_name(draft.stack)
         if not _ID.fullmatch(draft.id):
             raise InvalidInputError("the id of a release must be 16 to 64 letters and digits")
 

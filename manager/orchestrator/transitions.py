@@ -92,10 +92,7 @@ def updated(
     Raises:
         NotImplementedHereError: the name or the mode changes.
     """
-    if type(spec.mode) is not type(service.spec.mode):
-        raise NotImplementedHereError("service mode change is not allowed")
-    if spec.name != service.spec.name:
-        raise NotImplementedHereError("renaming services is not supported")
+    check_same_kind(service.spec, spec)
     spec = normalized(spec, service.spec)
     if service.job_status is None and is_labelled_migration(spec.labels):
         service = runs.adopted(service, tasks, now)
@@ -104,6 +101,14 @@ def updated(
         return after
     retries = redeploys or difference(service.spec, spec) is Difference.NONE
     return runs.deployed(service, after, now, retries=retries)
+
+
+def check_same_kind(old: ServiceSpec, new: ServiceSpec) -> None:
+    """Refuses a change of the mode or the name with ``NotImplementedHereError``."""
+    if type(new.mode) is not type(old.mode):
+        raise NotImplementedHereError("service mode change is not allowed")
+    if new.name != old.name:
+        raise NotImplementedHereError("renaming services is not supported")
 
 
 def _with_update(
