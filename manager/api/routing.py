@@ -23,6 +23,7 @@ from manager.api.rollouts import Rollouts
 from manager.api.secrets_and_configs import CONFIGS, SECRETS, SecretsAndConfigs
 from manager.api.services import Services
 from manager.api.snapshots import Snapshots
+from manager.api.stack_check import StackCheck
 from manager.api.stacks import Stacks
 from manager.api.swarm import Swarm
 from manager.api.system import System
@@ -111,6 +112,7 @@ def routes(
                 # stacks
                 web.get("/swarmd/stacks/{name}", stacks.inspect),
                 web.delete("/swarmd/stacks/{name}", stacks.remove),
+                web.post("/swarmd/stacks/{name}/check", StackCheck(node, engine).check),
                 web.post("/swarmd/stacks/{name}/deploy", stacks.deploy),
                 web.post("/swarmd/stacks/{name}/rollback", stacks.rollback),
                 web.get("/swarmd/releases/{id}", stacks.inspect_release),

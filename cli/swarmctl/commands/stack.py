@@ -136,7 +136,12 @@ def plan(
     """Show what deploying a stack would change; change nothing."""
     project = load_project(files, stack, **options)
     wanted = Options(prunes=prune, resolve=resolve_image, builds="never")
-    _stack, found = Planner(current_client(), project, wanted).checked_plan()
+    planner = Planner(current_client(), project, wanted)
+    _stack, found = planner.checked_plan()
+    if not planner.is_validated:
+        show_warnings(
+            ["this manager is too old to validate a plan, so a deploy may still be refused"]
+        )
     click.echo(plan_json(found) if format_ == "json" else plan_text(found))
     if exit_code and found.steps:
         raise click.exceptions.Exit(CHANGES)

@@ -319,7 +319,8 @@ class _Normalizing:
             if len(sources) != 1:
                 way = (section, name)
                 self._fault(way, "needs one of file, environment, content, or external: true")
-        return {"name": f"{project}_{name}", **value}
+        given_name = value.pop("name", "")
+        return {"name": given_name or f"{project}_{name}", **value}
 
 
 def _implied(service: Mapping[str, Any]) -> dict[str, Json]:

@@ -6,6 +6,7 @@ from typing import Final
 import click
 
 from cli.swarmctl.client import ApiError, CannotConnectError, Client
+from cli.swarmctl.compose.check import check_plan
 from cli.swarmctl.compose.cluster import Cluster, in_stack
 from cli.swarmctl.compose.deploy import Deployment
 from cli.swarmctl.compose.faults import Fault
@@ -94,6 +95,9 @@ class Planner:
         self._built: dict[str, str] = {}
         """By service: the id of its image if this command has built it, else ""."""
         self._tags = LocalTags(client, project.name, all_here=options.all_here)
+        self._present = Present()
+        self.is_validated = False
+        """Whether the manager has validated the first plan; one of release 0.1.0 cannot."""
         self._project, self._placed = self._prepared(project)
         self._stack = stack_of(self._project, self._placed)
 
@@ -151,7 +155,7 @@ class Planner:
     def _plan(self) -> tuple[Stack, Plan]:
         stack, cluster, options = self._stack, self.cluster, self.options
         present = cluster.present(stack)
-        stack = self._wanted(present)
+        stack, self._present = self._wanted(present), present
         if record := stack_record(self._client, stack.name, self.failover):
             in_use, earlier = frozenset(record["InUse"]), frozenset(record["KeptForRollback"])
             present = replace(present, in_use=in_use, kept_for_rollback=earlier)
@@ -192,9 +196,16 @@ class Planner:
         return stack_of(project, replace(self._placed, has_jobs=True))
 
     def checked_plan(self) -> tuple[Stack, Plan]:
-        """The first plan; prints the warnings about it."""
+        """The first plan, validated by the manager; prints the warnings about it.
+
+        Raises:
+            FaultyFileError: the manager would refuse a step.
+        """
         stack, found = self.plan()
         show_warnings([*stack.warnings, *found.warnings, *self._tags.warnings])
+        self.is_validated = self.failover.call(
+            lambda: check_plan(self._client, self._project, stack, found, self._present)
+        )
         if external := stack.external["volumes"]:
             from cli.swarmctl.compose import volumes  # noqa: PLC0415 - rarely needed
 

@@ -114,7 +114,8 @@ def stack_of(project: Project, placed: Placed) -> Stack:
         services=services,
         networks={
             network["name"]: _network(network, own)
-            for network in project.networks.values()
+            # Those with a subnet come first, or it might be allocated to another one.
+            for network in sorted(project.networks.values(), key=lambda one: not one.get("ipam"))
             if not network.get("external")
         },
         secrets=payloads["secrets"],

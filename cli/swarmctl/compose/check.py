@@ -1,0 +1,86 @@
+"""Asks the manager to validate a plan, so that a deploy is refused before it has changed anything."""
+
+import copy
+import io
+import json
+from collections.abc import Iterator
+from http import HTTPStatus
+from typing import Final
+
+from cli.swarmctl.client import ApiError, Client
+from cli.swarmctl.compose.deploy import in_order
+from cli.swarmctl.compose.faults import Fault, FaultyFileError, key_text
+from cli.swarmctl.compose.plan import Action, Plan, Present, Step
+from cli.swarmctl.compose.project import Project
+from cli.swarmctl.compose.stack import Stack
+from cli.swarmctl.flags.service_files import with_ids
+
+_HINTS: Final = {
+    "valid as a DNS name": "use letters, digits, - and _ in the names of the stack and the service; "
+    "a network alias can keep the old name",
+    "characters or fewer": "that includes the name of the stack; a network alias can keep the long name",
+    "is already in use by service": "to move a port to another service, remove it in one deploy and add it in the next",
+    "mode change is not allowed": "remove the service first",
+}
+"""By a part of the manager's message."""
+
+
+def check_plan(
+    client: Client, project: Project, stack: Stack, plan: Plan, present: Present
+) -> bool:
+    """Validates the steps of a plan; returns False if the manager is of release 0.1.0, which cannot.
+
+    Raises:
+        FaultyFileError: with each object that the manager would refuse.
+    """
+    steps = list(_in_deploy_order(stack, plan))
+    if not steps:
+        return True
+    body = io.BytesIO("".join(_line(step, present) for step in steps).encode())
+    try:
+        path = f"/swarmd/stacks/{stack.name}/check"
+        errors = json.loads(b"".join(client.upload(path, body, content="text/plain")))["Errors"]
+    except ApiError as error:
+        if error.status != HTTPStatus.NOT_FOUND:
+            raise
+        return False
+    if errors:
+        raise FaultyFileError(
+            _fault(project, steps[one["Line"] - 1], one["Message"], one["Hint"]) for one in errors
+        )
+    return True
+
+
+def _in_deploy_order(stack: Stack, plan: Plan) -> Iterator[Step]:
+    yield from plan.of(Action.REMOVE, noun="service")
+    yield from (step for step in plan.of(Action.CREATE, Action.REPLACE) if step.noun != "service")
+    services = {step.name: step for step in plan.of(Action.CREATE, Action.UPDATE, noun="service")}
+    yield from (services[name] for name in in_order(stack.dependencies, list(services)))
+
+
+def _line(step: Step, present: Present) -> str:
+    if step.action is Action.REMOVE:
+        return f"removal {json.dumps(step.name)}\n"
+    spec = step.spec
+    if step.noun == "service":
+        spec = with_ids(
+            copy.deepcopy(spec),
+            lambda nouns, names: [
+                present.of(nouns.removesuffix("s")).get(name)
+                or {"ID": name, "Spec": {"Name": name}}
+                for name in names
+            ],
+        )
+    return f"{step.noun} {json.dumps(spec)}\n"
+
+
+def _fault(project: Project, step: Step, message: str, hint: str) -> Fault:
+    section = f"{step.noun}s"
+    if step.noun == "service":
+        key = step.name.removeprefix(f"{project.name}_")
+    else:
+        key = next(
+            key for key, one in getattr(project, section).items() if one["name"] == step.name
+        )
+    hint = hint or next((text for part, text in _HINTS.items() if part in message), "")
+    return Fault(project.place((section, key)), key_text((section, key)), message, hint)

@@ -1,0 +1,217 @@
+"""``POST /swarmd/stacks/{name}/check``: validates the writes of a deploy without applying them.
+
+It runs the checks of the routes that create and update objects, against the state that the earlier writes would leave.
+"""
+
+import asyncio
+from collections import ChainMap
+from collections.abc import AsyncIterator, Collection
+from typing import Any, Final
+
+from aiohttp import web
+from typing_extensions import override
+
+from common.driver_options import ignored_options
+from common.engine_api.http import MAX_JSON_BODY_BYTES, json_response, parse_json
+from common.engine_api.network_request import parse_network
+from common.errors import ConflictError, InvalidInputError, SwarmdError, TooLargeError
+from common.labels.table import UPDATE_ACTION
+from common.model.cluster import Cluster
+from common.model.config import Config
+from common.model.endpoint import Protocol
+from common.model.network import Network
+from common.model.secret import Secret
+from common.model.service import Service
+from common.model.stack import STACK_LABEL
+from common.model.task import Task
+from common.template import Facts, expand_spec
+from manager.api.interfaces import LocalEngine, SwarmNode
+from manager.api.jobs import check_job_feature
+from manager.api.manager_access import state_of
+from manager.api.networks import check_subnets
+from manager.api.parse.network_spec import cluster_spec_of
+from manager.api.parse.references import with_network_ids
+from manager.api.parse.service_spec import parse_service_spec
+from manager.api.rollouts import check_rollout_labels
+from manager.api.secrets_and_configs import CONFIGS, SECRETS
+from manager.api.service_checks import check_service
+from manager.api.stacks import check_stack_name
+from manager.orchestrator.transitions import check_same_kind
+from manager.store.changes import StoredObject
+from manager.store.state import State
+from manager.store.watch import Changed
+
+BODY_BYTES_MAX: Final = 128 * 1024 * 1024
+WRITES_MAX: Final = 50_000
+ERRORS_MAX: Final = 50
+MESSAGE_CHARACTERS_MAX: Final = 1000
+_KINDS: Final = ("removal", "network", "secret", "config", "service")
+
+
+class _PlannedState(State):
+    """The planned objects over the swarm's state, for the queries of the checks. Their names are their ids."""
+
+    def __init__(self, actual: State) -> None:
+        super().__init__()
+        self.actual = actual
+        self.removed: set[str] = set()
+        """The names of services."""
+        self.secrets = ChainMap(self._secrets, actual.secrets)  # type: ignore[arg-type]  # only read
+        self.configs = ChainMap(self._configs, actual.configs)  # type: ignore[arg-type]  # only read
+
+    def add(self, item: StoredObject) -> None:
+        self.put(0, [Changed(old=None, new=item)])
+
+    @override
+    def cluster(self) -> Cluster | None:
+        return self.actual.cluster()
+
+    @override
+    def tasks_of_service(self, service_id: str) -> Collection[Task]:
+        return self.actual.tasks_of_service(service_id)
+
+    @override
+    def service_named(self, name: str) -> Service | None:
+        actual = None if name in self.removed else self.actual.service_named(name)
+        return super().service_named(name) or actual
+
+    @override
+    def services_with_port(self, protocol: Protocol, port: int) -> Collection[Service]:
+        """A service that gives up a port still has it, until its update has replaced all tasks."""
+        actual = self.actual.services_with_port(protocol, port)
+        staying = (one for one in actual if one.spec.name not in self.removed)
+        return [*super().services_with_port(protocol, port), *staying]
+
+    @override
+    def find_network(self, reference: str) -> Network:
+        return self.networks.get(reference) or self.actual.find_network(reference)
+
+
+class _DryRun:
+    """Checks one write after another. An object that another deploy has just created is no error."""
+
+    def __init__(self, actual: State, engine: LocalEngine, stack: str) -> None:
+        self._state, self._actual = _PlannedState(actual), actual
+        self._engine, self._stack = engine, stack
+
+    def check(self, kind: str, spec: Any) -> None:  # noqa: ANN401 - JSON
+        match kind:
+            case "removal":
+                self._state.removed.add(str(spec))
+            case "network":
+                self._network(spec)
+            case "service":
+                self._service(spec)
+            case _:
+                self._payload(kind, spec)
+
+    def _network(self, raw: Any) -> None:  # noqa: ANN401 - JSON
+        wire = parse_network(raw)
+        if self._engine.own_networks.has_name(wire.name):
+            raise ConflictError(
+                f"network with name {wire.name} already exists on this node",
+                hint="remove that local network, or choose another name",
+            )
+        ignored_options(wire.driver, wire.options)
+        spec, actual = cluster_spec_of(wire), self._actual.network_holding_name(wire.name)
+        _check_name_is_free(wire.name, self._state.network_holding_name(wire.name), actual)
+        if actual is None:
+            check_subnets(self._actual, spec)
+            check_subnets(self._state, spec)
+            self._state.add(Network(id=spec.name, spec=spec))
+
+    def _payload(self, kind: str, raw: Any) -> None:  # noqa: ANN401 - JSON
+        noun = SECRETS if kind == "secret" else CONFIGS
+        spec = noun.parse(raw)
+        noun.check(spec)
+        holder = State.secret_holding_name if kind == "secret" else State.config_holding_name
+        _check_name_is_free(
+            spec.name, holder(self._state, spec.name), holder(self._actual, spec.name)
+        )
+        self._state.add(noun.make(spec.name, spec))
+
+    def _service(self, raw: Any) -> None:  # noqa: ANN401 - JSON
+        state, spec = self._state, parse_service_spec(raw)
+        before = self._actual.service_holding_name(spec.name)
+        if before is not None and before.spec.name in state.removed:
+            before = None
+        _check_name_is_free(spec.name, state.service_holding_name(spec.name), before)
+        if before is not None:
+            if before.spec.labels.get(STACK_LABEL) != self._stack:
+                raise ConflictError(f"service {spec.name} already exists outside of this stack")
+            check_same_kind(before.spec, spec)
+        if UPDATE_ACTION.name in spec.labels:
+            raise InvalidInputError(f"{UPDATE_ACTION.name} cannot be part of a stack")
+        spec = with_network_ids(state, spec, self._engine.own_networks.has_name)
+        check_rollout_labels(state, spec.labels)
+        check_job_feature(state, spec)
+        check_service(state, spec, own_id=before.id if before else "")
+        if (container := spec.task_template.container_spec) is not None:
+            expand_spec(container, Facts(service_name=spec.name, service_labels=spec.labels))
+        state.add(Service(id=spec.name, spec=spec))
+
+
+def _check_name_is_free(
+    name: str,
+    planned: Service | Network | Secret | Config | None,
+    actual: Service | Network | Secret | Config | None,
+) -> None:
+    other = planned or (actual if actual is not None and actual.spec.name != name else None)
+    if other is not None:
+        raise ConflictError(
+            f"name conflicts with {other.spec.name}", hint="names must differ in more than case"
+        )
+
+
+class StackCheck:
+    """The handler."""
+
+    def __init__(self, node: SwarmNode, engine: LocalEngine) -> None:
+        self._node, self._engine = node, engine
+
+    async def check(self, request: web.Request) -> web.Response:
+        """Takes a line for each write: its kind, a space, and the JSON body of its request."""
+        stack, errors = request.match_info["name"], []
+        check_stack_name(stack)
+        dry_run = _DryRun(state_of(self._node), self._engine, stack)
+        has_all_references, position = True, 0
+        async for line in _lines(request):
+            word, _, body = line.partition(b" ")
+            kind, position = word[:20].decode(errors="replace"), position + 1
+            if kind not in _KINDS:
+                raise InvalidInputError(
+                    f"line {position} must begin with one of {', '.join(_KINDS)}"
+                )
+            if len(errors) == ERRORS_MAX or (kind == "service" and not has_all_references):
+                continue
+            try:
+                dry_run.check(kind, parse_json(body))
+            except SwarmdError as error:
+                has_all_references &= kind == "service"
+                message = error.message[:MESSAGE_CHARACTERS_MAX]
+                errors.append({"Line": position, "Message": message, "Hint": error.hint or ""})
+        return json_response({"Errors": errors})
+
+
+async def _lines(request: web.Request) -> AsyncIterator[bytearray]:
+    """The lines of the body; the event loop runs between them."""
+    pending, total, count = bytearray(), 0, 0
+    async for chunk in request.content.iter_any():
+        total += len(chunk)
+        *ends, rest = chunk.split(b"\n")
+        count += len(ends)
+        if total > BODY_BYTES_MAX or count > WRITES_MAX:
+            raise TooLargeError(
+                f"request body too large: over {BODY_BYTES_MAX} bytes or {WRITES_MAX} lines"
+            )
+        for end in ends:
+            yield pending + end
+            pending.clear()
+            await asyncio.sleep(0)
+        pending += rest
+        if len(pending) > MAX_JSON_BODY_BYTES:
+            raise TooLargeError(
+                f"an object of the stack is too large: over {MAX_JSON_BODY_BYTES} bytes"
+            )
+    if pending:
+        yield pending

@@ -1,0 +1,166 @@
+"""``stack plan`` accepts exactly what the manager's routes accept, against a real API."""
+
+import asyncio
+import json
+import random
+
+import click
+import pytest
+from aiohttp import web
+
+from cli.swarmctl.client import Client
+from cli.swarmctl.compose.deploy import Deployment
+from cli.swarmctl.compose.faults import FaultyFileError
+from cli.swarmctl.compose.run import Options, Planner
+from cli.swarmctl.compose.screen import Screen
+from common.engine_api.application import engine_application
+from manager.api import services
+from tests.support.api_swarm import api_swarm
+
+OPTIONS = Options(resolve="never", prunes=True)
+NAMES = (["a", "b", "c"], ["A", "app.test", "x" * 60, "_a_", "taken"])
+KEYS = (
+    [
+        {"ports": ["80:80"]},
+        {"ports": ["81:80"]},
+        {"ports": ["127.0.0.1:80:80"]},
+        {"ports": [{"target": 80, "published": 81, "mode": "host"}]},
+        {"networks": ["n"]},
+        {"networks": ["n", "m"]},
+        {"secrets": ["s"]},
+        {"configs": ["s"]},
+        {"volumes": ["v:/v"]},
+        {"deploy": {"mode": "global"}},
+        {"hostname": "{{.Service.Name}}"},
+    ],
+    [
+        {"ports": ["9000:80"]},
+        {"ports": ["82:80", "82:81"]},
+        {"ports": ["83:80"], "deploy": {"endpoint_mode": "dnsrr"}},
+        {"network_mode": "nowhere"},
+        {"networks": {"n": {"aliases": ["a b"]}}},
+        {"secrets": [{"source": "s", "uid": "me"}]},
+        {"secrets": ["s"], "volumes": ["v:/run/secrets/s"]},
+        {"volumes": ["v:relative"]},
+        {"mem_limit": "1k"},
+        {"stop_signal": "SIGNONE"},
+        {"pid": "other"},
+        {"deploy": {"replicas": -1}},
+        {"deploy": {"labels": {"swarmd.typo": "1"}}},
+        {"deploy": {"labels": {"swarmd.schedule": "never"}}},
+        {"deploy": {"placement": {"constraints": ["nonsense"]}}},
+        {"healthcheck": {"test": ["curl"]}},
+        {"environment": {"A": "x" * 600_000, "B": "x" * 600_000}},
+    ],
+)
+NETWORKS = (
+    [{}, {"name": ""}, {"ipam": {"config": [{"subnet": "10.7.0.0/24"}]}}],
+    [
+        {"name": "a b"},
+        {"name": "host"},
+        {"name": "SHOP_default"},
+        {"driver": "ipvlan"},
+        {"driver_opts": {"encrpyted": ""}},
+        {"ipam": {"config": [{"subnet": "10.9.0.0/16"}]}},
+    ],
+)
+PAYLOADS = (
+    [{"environment": "SET"}, {"environment": "HOME"}, {"environment": "SET", "name": ""}],
+    [
+        {"file": "empty"},
+        {"file": "large"},
+        {"environment": "SET", "name": "a/b"},
+        {"environment": "SET", "template_driver": "jinja"},
+    ],
+)
+
+
+def generated(rng):
+    def pick(choices):
+        return rng.choice(choices[rng.random() < 0.12])
+
+    return {
+        "services": {pick(NAMES): {"image": "a", **pick(KEYS)} for _ in range(3)},
+        "networks": {"n": pick(NETWORKS), "m": pick(NETWORKS)},
+        "secrets": {"s": pick(PAYLOADS)},
+        "configs": {"s": pick(PAYLOADS)},
+        "volumes": {"v": {}},
+    }
+
+
+@pytest.fixture
+async def swarm(monkeypatch):
+    """A manager with the service shop_taken on port 9000, and a network in 10.9.0.0/16."""
+    monkeypatch.setattr(services, "ALLOCATION_WAIT_SECONDS", 0.0)
+    async with api_swarm() as made:
+        await made.create(name="shop_taken", port=9000)
+        ipam = {"Config": [{"Subnet": "10.9.1.0/24"}]}
+        network = {"Name": "other", "Driver": "overlay", "IPAM": ipam}
+        assert (await made.call("POST", "/networks/create", json=network))[0] == 201
+        yield made
+
+
+@pytest.fixture
+async def client(swarm, tmp_path):
+    runner = web.AppRunner(engine_application(swarm.routes(), server="swarmd/test"))
+    await runner.setup()
+    await web.UnixSite(runner, str(tmp_path / "api.sock")).start()
+    yield Client(f"unix://{tmp_path}/api.sock", {})
+    await runner.cleanup()
+
+
+def refusal_of_plan(client, project):
+    try:
+        Planner(client, project, OPTIONS).checked_plan()
+    except FaultyFileError as error:
+        return str(error)
+    return ""
+
+
+def refusal_of_writes(client, project):
+    planner = Planner(client, project, OPTIONS)
+    try:
+        Deployment(client, planner.cluster, *planner.plan(), Screen(is_quiet=True)).run(waits=False)
+    except click.ClickException as error:
+        return error.message
+    return ""
+
+
+@pytest.mark.parametrize("seed", range(4))
+async def test_what_a_plan_accepts_can_be_deployed(swarm, client, folder, seed):
+    (folder.path / "empty").touch()
+    (folder.path / "large").write_bytes(b"x" * 1024 * 1000)
+    rng, outcomes = random.Random(seed), set()
+    for _ in range(15):
+        text = json.dumps(generated(rng))
+        project, index = folder.load(text), swarm.store.state.index
+        planned = await asyncio.to_thread(refusal_of_plan, client, project)
+        assert swarm.store.state.index == index
+        written = await asyncio.to_thread(refusal_of_writes, client, project)
+        # A write can take a port from a service that has just given it up only while that has no tasks.
+        if "already in use" not in planned:
+            assert bool(planned) == bool(written), (planned, written, text[:2000])
+        outcomes.add(bool(planned))
+    assert outcomes == {True, False}
+
+
+REFUSALS = {
+    "app.test: {image: a}": "1.yaml:1: services.app.test: name must be valid as a DNS name component (use",
+    "a: {image: a, ports: ['80:80']}, b: {image: a, ports: ['80:81']}": "services.b: port '80' is already in use",
+    "a: {image: a, environment: ['A={{.Nothing}}']}": "services.a: ",
+}
+
+
+@pytest.mark.parametrize("text", REFUSALS)
+async def test_a_refusal_names_the_place_in_the_file(client, folder, text):
+    project = folder.load(f"services: {{{text}}}")
+    assert REFUSALS[text] in await asyncio.to_thread(refusal_of_plan, client, project)
+
+
+@pytest.mark.parametrize(
+    ("body", "status"),
+    [(b"volume {}", 400), (b"service " + b" " * 5_000_000, 413), (b'removal "a"\n' * 50_001, 413)],
+    ids=["an unknown kind", "a long line", "many lines"],
+)
+async def test_the_request_is_bounded(swarm, body, status):
+    assert (await swarm.call("POST", "/swarmd/stacks/shop/check", data=body))[0] == status
