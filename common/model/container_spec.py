@@ -6,6 +6,9 @@ from enum import StrEnum
 
 from common.model.fields import NOT_IN_JSON, NOT_ZERO, Seconds, called
 
+NO_ENTRYPOINT_LABEL = "swarmctl.no-entrypoint"
+"""On a container whose ``command`` is no entrypoint, but a command that runs without the image's entrypoint."""
+
 
 class MountType(StrEnum):
     """Where a mount's content comes from."""

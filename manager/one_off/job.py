@@ -6,7 +6,7 @@ from typing import Final
 
 from common.errors import InvalidInputError
 from common.labels.table import HEALTH_PREFIX, PREFIX, PULL, RUN_PUBLISH, VOLUME_PIN
-from common.model.container_spec import ContainerSpec, HealthConfig
+from common.model.container_spec import NO_ENTRYPOINT_LABEL, ContainerSpec, HealthConfig
 from common.model.endpoint import EndpointMode, EndpointSpec
 from common.model.placement import Placement
 from common.model.policies import RestartCondition, RestartPolicy
@@ -192,7 +192,9 @@ def _container(model: Task) -> ContainerSpec:
 
 
 def _with_command(container: ContainerSpec, command: Command) -> ContainerSpec:
-    if command.entrypoint is None:
+    if command.entrypoint is None and command.args and NO_ENTRYPOINT_LABEL in container.labels:
+        program, args = command.args, ()
+    elif command.entrypoint is None:
         program, args = container.command, command.args or container.args
     elif command.entrypoint:
         program, args = command.entrypoint, command.args

@@ -103,6 +103,8 @@ def _known(join: Join, attachments: Sequence[Attachment]) -> Join:
 
 def argv_of(spec: ContainerSpec, image: ResolvedImage) -> tuple[str, ...]:
     """The command to run. A command of the spec replaces the image's entrypoint and arguments."""
+    if spec.command == ("",):  # Docker's way to remove the image's entrypoint
+        return spec.args or image.cmd
     if spec.command:
         return (*spec.command, *spec.args)
     return (*image.entrypoint, *(spec.args or image.cmd))
