@@ -17,6 +17,7 @@ from cli.swarmctl.compose.project import Project
 from cli.swarmctl.compose.remove import remove_stack, stop_stack
 from cli.swarmctl.compose.run import Options, Planner, Waiting, deploy
 from cli.swarmctl.compose.screen import Screen
+from cli.swarmctl.compose.support import build_warnings
 from cli.swarmctl.compose.text import project_text
 from cli.swarmctl.compose.volumes import nodes_of_stack, remove_volumes
 from cli.swarmctl.errors import CommandError
@@ -108,7 +109,8 @@ def up(
     try:
         deploy(client, planner, Waiting())
         if not detach:
-            asked = Asked(follow=True, prefix=not flags["no_log_prefix"])
+            muted = {name for name, one in project.services.items() if one.get("attach") is False}
+            asked = Asked(follow=True, prefix=not flags["no_log_prefix"], muted=muted)
             show_logs(client, services_of(project.name, names), asked)
     except KeyboardInterrupt:
         if detach:
@@ -255,6 +257,7 @@ def build(names: tuple[str, ...], args: tuple[str, ...], **flags: bool) -> None:
     wanted = [
         name for name in builds.built_here(project, named_too=True) if not names or name in names
     ]
+    show_warnings([*project.warnings, *build_warnings(project, wanted)])
     builds.build_images(current_client(), project, wanted, builds.When.ALWAYS, options)
     for name in wanted:
         click.echo(f"Built {builds.image_of(project, name)}")

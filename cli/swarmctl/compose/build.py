@@ -29,14 +29,6 @@ Json = Any
 _DOCKERFILE: Final = "Dockerfile"
 _IMAGE, _SERVICE = "docker-image://", "service:"
 _ON_NODE: Final = "node.id=="
-_WITHOUT_EFFECT: Final = (
-    "cache_to",
-    "entitlements",
-    "isolation",
-    "privileged",
-    "provenance",
-    "sbom",
-)
 
 
 class When(StrEnum):
@@ -145,10 +137,6 @@ def build_of(project: Project, name: str, options: BuildOptions | None = None) -
         click.ClickException: a secret or an ssh agent is not there, or a further context is no image.
     """
     given, options = project.services[name]["build"], options or BuildOptions()
-    if ignored := [key for key in _WITHOUT_EFFECT if given.get(key)]:
-        click.echo(
-            f"WARNING: services.{name}.build: without effect: {', '.join(ignored)}", err=True
-        )
     context, file = given["context"], given.get("dockerfile", _DOCKERFILE)
     is_here = context.startswith("/")
     dockerfile = "" if file == _DOCKERFILE else file

@@ -242,8 +242,8 @@ class Cluster:
             self._writer.delete(f"/{step.noun}s/{id_of(step.found)}")
             return Applied()
         if step.noun != "service":
-            self._writer.post(f"/{step.noun}s/create", step.spec)
-            return Applied()
+            warning = (self._writer.post(f"/{step.noun}s/create", step.spec) or {}).get("Warning")
+            return Applied([f"{step.noun} {step.name}: {warning}"] if warning else ())
         for _ in range(WRITE_ATTEMPTS_MAX - 1 if may_be_done or self._is_in_release else 0):
             try:
                 return self._apply_service(step)

@@ -92,7 +92,7 @@ class Deployment:
             self._apply(step)
         for step in self.plan.of(Action.CREATE, Action.REPLACE):
             if step.noun != "service":
-                self._apply(step)
+                self.screen.warn(self._apply(step))
         services = self.plan.of(Action.CREATE, Action.UPDATE, noun="service")
         steps = {step.name: step for step in (*services, *(self.plan.kept if self.release else ()))}
         steps = shared_volumes.most_constrained_first(steps, self.plan.specs)

@@ -2,7 +2,7 @@
 
 import queue
 import threading
-from collections.abc import Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass, replace
 from typing import Final
 
@@ -37,6 +37,8 @@ class Asked:
     since: str = ""
     timestamps: bool = False
     prefix: bool = True
+    muted: Collection[str] = ()
+    """Services that are waited for, but not shown (``attach: false``)."""
 
 
 def show_logs(client: Client, services: Mapping[str, str], asked: Asked) -> None:
@@ -49,7 +51,8 @@ def show_logs(client: Client, services: Mapping[str, str], asked: Asked) -> None
     """
     width = max(map(len, services), default=0) + len(".99")
     for stamp, source, text in (_followed if asked.follow else _written)(client, services, asked):
-        click.echo(_shown(stamp, source, text, asked, width))
+        if source.partition(".")[0] not in asked.muted:
+            click.echo(_shown(stamp, source, text, asked, width))
 
 
 def _followed(client: Client, services: Mapping[str, str], asked: Asked) -> Iterator[_Line]:

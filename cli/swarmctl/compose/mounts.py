@@ -1,5 +1,7 @@
 """Volumes, binds and memory file systems of a compose service as the mounts of the Engine API."""
 
+import copy
+import os
 from collections.abc import Iterator, Mapping
 from dataclasses import replace
 from typing import Any
@@ -22,7 +24,7 @@ SHARED_MEMORY = "/dev/shm"  # noqa: S108 - in the container
 
 
 def mounts_of(
-    project: Project, service: Mapping[str, Any], labels: Mapping[str, str]
+    project: Project, service: Mapping[str, Any], labels: Mapping[str, str], *, is_here: bool
 ) -> list[Json]:
     """All mounts of a service.
 
@@ -30,16 +32,46 @@ def mounts_of(
         project: The stack with its volumes.
         service: The service in canonical form.
         labels: What volumes that are made for it are labelled with.
+        is_here: Whether it runs on this node alone, where missing sources of binds are created.
 
     Raises:
         ValueError: an option of a tmpfs is malformed.
     """
-    found = [_mount(project, volume, labels) for volume in service.get("volumes", [])]
+    found = [
+        _mount(project, volume, labels, is_here=is_here) for volume in service.get("volumes", [])
+    ]
     found += [_tmpfs(text) for text in service.get("tmpfs", [])]
     if "shm_size" in service and all(mount["Target"] != SHARED_MEMORY for mount in found):
         options = {"SizeBytes": int(service["shm_size"]), "Mode": 0o1777}
         found.append({"Type": "tmpfs", "Target": SHARED_MEMORY, "TmpfsOptions": options})
     return found
+
+
+def local_binds(project: Project, service: Mapping[str, Any]) -> list[str]:
+    """The sources of a service's binds that are relative to the project or the user's home."""
+    binds = (one.get("source") for one in service.get("volumes", []) if one["type"] == "bind")
+    return [source for source in binds if source in project.local_paths]
+
+
+def with_deployed_binds(spec: Json, deployed: Json) -> Json:
+    """The spec without ``CreateMountpoint`` for sources that exist and are deployed without it: no task is replaced."""
+    before = deployed["TaskTemplate"]["ContainerSpec"].get("Mounts") or ()
+    plain = {
+        one["Source"]
+        for one in before
+        if one["Type"] == "bind"
+        and not (one.get("BindOptions") or {}).get("CreateMountpoint")
+        and os.path.exists(one["Source"])  # noqa: PTH110 - false without permission, too
+    }
+    if not plain:
+        return spec
+    spec = copy.deepcopy(spec)
+    for mount in spec["TaskTemplate"]["ContainerSpec"].get("Mounts", ()):
+        if mount.get("Source") in plain and "BindOptions" in mount:
+            mount["BindOptions"].pop("CreateMountpoint", None)
+            if not mount["BindOptions"]:
+                del mount["BindOptions"]
+    return spec
 
 
 def with_inherited_volumes(project: Project) -> Project:
@@ -76,7 +108,9 @@ def with_inherited_volumes(project: Project) -> Project:
     return replace(project, services=services)
 
 
-def _mount(project: Project, volume: Mapping[str, Any], labels: Mapping[str, str]) -> Json:
+def _mount(
+    project: Project, volume: Mapping[str, Any], labels: Mapping[str, str], *, is_here: bool
+) -> Json:
     mount: Json = {"Type": volume["type"], "Target": volume["target"]}
     if volume.get("source"):
         mount["Source"] = volume["source"]
@@ -86,7 +120,9 @@ def _mount(project: Project, volume: Mapping[str, Any], labels: Mapping[str, str
         mount["Consistency"] = volume["consistency"]
     options = dict(_options(volume))
     is_made = volume.get("bind", {}).get("create_host_path", True)
-    if volume.get("source") in project.local_paths and is_made:
+    # As in compose, the short form has a bind section, and a long one without it creates nothing.
+    is_local = volume.get("source") in project.local_paths or (is_here and "bind" in volume)
+    if volume["type"] == "bind" and is_local and is_made:
         options["CreateMountpoint"] = True
     if volume["type"] == "volume" and volume.get("source"):
         named = project.volumes[volume["source"]]

@@ -125,7 +125,6 @@ def normalize(  # noqa: PLR0913 - what the files say, and what they are read wit
         extensions={key: value for key, value in data.items() if key.startswith("x-")},
         variables=variables,
         places=places,
-        warnings=tuple(findings.warnings),
         local_paths=frozenset(findings.local_paths),
         migrations=frozenset(
             other
@@ -169,6 +168,9 @@ class _Normalizing:
     def _fault(self, way: Way, message: str, hint: str = "") -> None:
         fault = Fault(_place(self._places, way), key_text(way), message, hint)
         self._findings.fault(fault)
+
+    def _warn(self, way: Way, message: str) -> None:
+        self._findings.warn(Fault(_place(self._places, way), key_text(way), message))
 
     # ------------------------------------------------------------------------------------ services
 
@@ -215,6 +217,9 @@ class _Normalizing:
         found: dict[str, str] = {}
         for position, file in enumerate(service.pop("env_file", [])):
             path = Path(file.get("path", ""))
+            if file.get("format", "raw") != "raw":
+                way: Way = ("services", name, "env_file", position, "format")
+                self._warn(way, "has no effect: the only other format is raw")
             if os.path.isfile(path):  # noqa: PTH113 - false for a name that is too long, too
                 known = layered(self._variables, found)
                 read = read_env_file(
@@ -300,12 +305,15 @@ class _Normalizing:
             volumes=found["volumes"],
             secrets=found["secrets"],
             configs=found["configs"],
+            warnings=tuple(self._findings.warnings),
         )
 
     def _named(self, project: str, section: str, name: str, given: Json) -> dict[str, Any]:
         value = dict(given or {})
         external = value.pop("external", False)
         if external is not False:
+            for key in sorted(value.keys() - {"name"}):
+                self._warn((section, name, key), f"has no effect: {name} is external")
             inner = external.get("name") if isinstance(external, dict) else None
             return {"name": value.get("name") or inner or name, "external": True}
         if section == "networks":

@@ -17,6 +17,7 @@ from cli.swarmctl.compose.local_tags import (
     not_rolled_back,
     with_container_label,
 )
+from cli.swarmctl.compose.mounts import with_deployed_binds
 from cli.swarmctl.compose.plan import Plan, Present, plan
 from cli.swarmctl.compose.project import Project, is_always_restarted, is_scheduled
 from cli.swarmctl.compose.release import Release, stack_record, unsupported
@@ -162,6 +163,8 @@ class Planner:
         if options.all_here:
             present = replace(present, stopped=stopped_services(self._client, stack.name))
         specs = dict(stack.services)
+        for name in specs.keys() & present.services.keys() if options.all_here else ():
+            specs[name] = with_deployed_binds(specs[name], present.services[name]["Spec"])
         for name in self._built.keys() & specs.keys():
             specs[name] = _with_build(specs[name], self._built[name], present.services.get(name))
         stack = replace(stack, services=specs)

@@ -7,13 +7,14 @@ from pathlib import Path
 from typing import Any, Final
 
 from cli.swarmctl.compose.budget import Budget
-from cli.swarmctl.compose.mounts import mounts_of
+from cli.swarmctl.compose.mounts import local_binds, mounts_of
 from cli.swarmctl.compose.project import Project, is_job, mode_of
 from cli.swarmctl.flags import arguments
 from common.file_targets import SECRETS_DIRECTORY
 from common.host_ports import EVERYWHERE4, EVERYWHERE6, port_text
 from common.image_reference import parse_reference
 from common.labels import table
+from common.model.container_spec import NO_ENTRYPOINT_LABEL
 from common.numbers import nanoseconds
 from common.service_labels import PULL
 from common.task_image import BUILT_IMAGE
@@ -58,7 +59,9 @@ def service_spec(project: Project, name: str, own: Mapping[str, str], placed: Pl
     deploy = service.get("deploy", {})
     parse_reference(service["image"])
     task: Json = {
-        "ContainerSpec": _container(project, service, {**own, **_image_label(name, placed)}),
+        "ContainerSpec": _container(
+            project, service, {**own, **_image_label(name, placed)}, placed
+        ),
         "Resources": _resources(service, deploy),
         "Placement": _placement(project, service, deploy, placed),
         "Networks": _networks(project, name),
@@ -201,10 +204,7 @@ def _placement(
 ) -> Json:
     given = deploy.get("placement", {})
     constraints = list(given.get("constraints", []))
-    sources = {
-        mount.get("source") for mount in service.get("volumes", []) if mount["type"] == "bind"
-    }
-    if placed.node_id and (placed.everything or sources & project.local_paths):
+    if placed.node_id and (placed.everything or local_binds(project, service)):
         constraints.append(f"node.id=={placed.node_id}")
     placement: Json = {
         "Constraints": constraints,
@@ -287,7 +287,9 @@ def _other_names(project: Project, name: str) -> Iterator[str]:
 # ---------------------------------------------------------------------------------------- container
 
 
-def _container(project: Project, service: Mapping[str, Any], own: Mapping[str, str]) -> Json:
+def _container(
+    project: Project, service: Mapping[str, Any], own: Mapping[str, str], placed: Placed
+) -> Json:
     environment = service.get("environment", {})
     found: Json = {
         "Image": service["image"],
@@ -297,7 +299,7 @@ def _container(project: Project, service: Mapping[str, Any], own: Mapping[str, s
         "Env": [
             key if value is None else f"{key}={value}" for key, value in sorted(environment.items())
         ],
-        "Mounts": mounts_of(project, service, own),
+        "Mounts": mounts_of(project, service, own, is_here=placed.everything),
         "Hosts": [
             f"{address} {host}"
             for host, _, address in (line.partition("=") for line in service.get("extra_hosts", []))
@@ -323,6 +325,10 @@ def _container(project: Project, service: Mapping[str, Any], own: Mapping[str, s
     }
     found |= {name: service[key] for key, name in _AS_THEY_ARE.items() if service.get(key)}
     found |= _durations(service, {"stop_grace_period": "StopGracePeriod"})
+    if service["entrypoint"] in ([], [""]):
+        # Nodes of release 0.1.0 do not know [""], so it is only used for the image's own command.
+        found |= {"Command": service["command"] or [""], "Args": None}
+        found["Labels"][NO_ENTRYPOINT_LABEL] = "true"
     if "init" in service:
         found["Init"] = service["init"]
     found = {key: value for key, value in found.items() if value not in (None, [], {})}

@@ -9,10 +9,10 @@ from typing import Any, Final
 from cli.swarmctl.compose.document import Way
 from cli.swarmctl.compose.faults import Fault, FaultyFileError, Findings, key_text, within_budget
 from cli.swarmctl.compose.labels import NAMESPACE
-from cli.swarmctl.compose.mounts import with_inherited_volumes
-from cli.swarmctl.compose.project import Project
+from cli.swarmctl.compose.mounts import local_binds, with_inherited_volumes
+from cli.swarmctl.compose.project import Project, mode_of
 from cli.swarmctl.compose.service_spec import Placed, service_spec
-from cli.swarmctl.compose.support import unsupported
+from cli.swarmctl.compose.support import BRIDGE_OPTIONS, unsupported
 from common.depends_on import LABEL as DEPENDS_ON
 from common.depends_on import Condition, Dependency, label_value
 from common.errors import InvalidInputError
@@ -102,6 +102,11 @@ def stack_of(project: Project, placed: Placed) -> Stack:
         except (ValueError, InvalidInputError) as error:
             findings.fault(Fault(project.place(way), key_text(way), str(error)))
             continue
+        if placed.node_id and not placed.everything and mode_of(service).startswith("global"):
+            for path in local_binds(project, service):
+                message = f"this global service runs only on this node, because it mounts {path}"
+                hint = "use a config, or an absolute path that every node has"
+                findings.warn(Fault(project.place(way), key_text(way), message, hint))
         spec["Labels"] |= {IMAGE_LABEL: service["image"]}
         if found := tuple(_dependencies(project, service)):
             dependencies[full] = found
@@ -152,7 +157,7 @@ def _network(network: Json, own: Mapping[str, str]) -> Json:
         "Options": {
             key: value
             for key, value in network.get("driver_opts", {}).items()
-            if not key.startswith("com.docker.network.bridge.")
+            if not key.startswith(BRIDGE_OPTIONS)
         },
         "Internal": network.get("internal", False),
         "Attachable": network.get("attachable", False),

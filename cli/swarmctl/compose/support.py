@@ -1,11 +1,12 @@
-"""Keys of a service that a swarm cannot honour: which are refused, and which are warned of (docs/stacks.md)."""
+"""Keys that a swarm cannot honour: which are refused, and which are warned of (docs/stacks.md)."""
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from typing import Any, Final, NamedTuple
 
 from cli.swarmctl.compose.document import Way
+from cli.swarmctl.compose.faults import Fault, key_text
 from cli.swarmctl.compose.mounts import OF_CONTAINER
-from cli.swarmctl.compose.project import COMPLETED, Project, is_job, is_scheduled
+from cli.swarmctl.compose.project import COMPLETED, Project, is_job, is_scheduled, mode_of
 
 
 class Refusal(NamedTuple):
@@ -43,6 +44,7 @@ WARNED: Final[Mapping[str, str]] = {
     "cpu_percent": "it is for Windows",
     "cpu_rt_period": "services have no real-time scheduling",
     "cpu_rt_runtime": "services have no real-time scheduling",
+    "develop": "there is no compose watch",
     "mac_address": "tasks get theirs from the network",
     "oom_kill_disable": "it would stop the whole node when memory is short",
     "pull_refresh_after": "use pull_policy: always",
@@ -50,61 +52,196 @@ WARNED: Final[Mapping[str, str]] = {
 }
 """Without them it works all the same."""
 
-SILENT: Final = frozenset(
-    {"attach", "build", "container_name", "develop", "expose", "label_file", "links", "profiles"}
+_BUILD_WARNED: Final = ("cache_to", "entitlements", "isolation", "privileged", "provenance", "sbom")
+BRIDGE_OPTIONS: Final = "com.docker.network.bridge."
+
+
+class Finding(NamedTuple):
+    """A key that is not honoured."""
+
+    way: Way
+    reason: str
+    instead: str = ""
+    is_refused: bool = False
+
+
+Json = Mapping[str, Any]
+_PULL_POLICIES: Final = ("always", "never", "missing", "daily", "build")
+_SHARED: Final = ("service:", "container:")
+_SHARED_NETWORK: Final = Refusal(
+    "tasks cannot share a network namespace, even on one host: each restart or update creates a new one",
+    "put both on one network and use the service's name instead of localhost, or run the file with docker compose",
 )
-"""What has done its work when the files are read, or has none in a swarm."""
 
 
-def unsupported(project: Project) -> Iterator[tuple[Way, str, str, bool]]:
-    """What of a project is not honoured: where, why, what to do instead, and whether it is refused."""
+def unsupported(project: Project) -> Iterator[Finding]:
+    """What of a project is refused or has no effect."""
     for name, service in project.services.items():
-        for key in service:
-            way: Way = ("services", name, key)
-            if key in REFUSED:
-                yield way, REFUSED[key].reason, REFUSED[key].instead, True
-            elif key in WARNED:
-                yield way, f"has no effect: {WARNED[key]}", "", False
-        yield from _unsupported_values(project, name, service)
-        yield from _unsupported_for_jobs(project, name, service)
+        for found in (
+            *_of_keys(service),
+            *_of_sharing(project, service),
+            *_of_jobs(project, name, service),
+            *_of_networks(service),
+            *_of_mounts(project, service),
+            *_of_resources(service),
+            *_of_image(service),
+        ):
+            yield found._replace(way=("services", name, *found.way))
+    for name, network in project.networks.items():
+        for found in _of_network(network):
+            yield found._replace(way=("networks", name, *found.way))
+    for name, secret in project.secrets.items():
+        if "driver_opts" in secret:
+            yield _no_effect(("secrets", name, "driver_opts"), "there are no secret drivers")
 
 
-def _unsupported_for_jobs(
-    project: Project, name: str, service: Mapping[str, Any]
-) -> Iterator[tuple[Way, str, str, bool]]:
-    way: Way = ("services", name, "deploy")
-    for config in ("update_config", "rollback_config"):
-        if is_job(service) and config in service["deploy"]:
-            yield (*way, config), "has no effect: jobs have no rolling updates", "", False
-    if is_scheduled(service) and name in project.migrations:
+def build_warnings(project: Project, names: Iterable[str]) -> Iterator[Fault]:
+    """About the build sections of these services."""
+    for name in names:
+        for found in _of_build(project.services[name]["build"]):
+            way = ("services", name, *found.way)
+            yield Fault(project.place(way), key_text(way), found.reason, found.instead)
+
+
+def _no_effect(way: Way, reason: str, instead: str = "") -> Finding:
+    return Finding(way, f"has no effect: {reason}", instead)
+
+
+def _of_keys(service: Json) -> Iterator[Finding]:
+    for key in service:
+        if key in REFUSED:
+            yield Finding((key,), *REFUSED[key], is_refused=True)
+        elif key in WARNED:
+            yield _no_effect((key,), WARNED[key])
+    deploy = service.get("deploy", {})
+    if mode_of(service).startswith("global"):
+        reason = "a global service has one task on each node"
+        if "replicas" in deploy or "scale" in service:
+            yield _no_effect(("scale",) if "scale" in service else ("deploy", "replicas"), reason)
+    if "restart" in service and "restart_policy" in deploy:
+        yield _no_effect(("restart",), "deploy.restart_policy replaces it")
+
+
+def _of_sharing(project: Project, service: Json) -> Iterator[Finding]:
+    if service.get("network_mode", "").startswith(_SHARED):
+        yield Finding(("network_mode",), *_SHARED_NETWORK, is_refused=True)
+    for key in ("pid", "ipc", "uts"):
+        if service.get(key, "").startswith(_SHARED):
+            yield Finding(
+                (key,), "tasks may run on different nodes", "leave it out", is_refused=True
+            )
+    for position, text in enumerate(service.get("volumes_from", [])):
+        if reason := _not_inherited(project, text):
+            instead = "name the volume in both services"
+            yield Finding(("volumes_from", position), reason, instead, is_refused=True)
+
+
+def _of_jobs(project: Project, name: str, service: Json) -> Iterator[Finding]:
+    deploy, is_migration = service.get("deploy", {}), name in project.migrations
+    for key in ("update_config", "rollback_config"):
+        if is_job(service) and key in deploy:
+            yield _no_effect(("deploy", key), "jobs have no rolling updates")
+    if is_scheduled(service) and is_migration:
         reason = "a deploy does not run a scheduled job, so no service can wait for its completion"
-        yield (*way, "labels"), reason, "remove the schedule or the depends_on", True
-    replicas = service.get("deploy", {}).get("replicas", service.get("scale", 1))
-    if name in project.migrations and replicas > 1 and not is_job(service):
-        key = ("services", name, "scale") if "scale" in service else (*way, "replicas")
-        yield key, f"this migration runs {replicas} times at once", "set it to 1", False
+        instead = "remove the schedule or the depends_on"
+        yield Finding(("deploy", "labels"), reason, instead, is_refused=True)
+    replicas = deploy.get("replicas", service.get("scale", 1))
+    if is_migration and replicas > 1 and mode_of(service) == "replicated":
+        way = ("scale",) if "scale" in service else ("deploy", "replicas")
+        yield Finding(way, f"this migration runs {replicas} times at once", "set it to 1")
     for other, given in service.get("depends_on", {}).items():
         if given["condition"] == COMPLETED and not given["required"] and other in project.services:
             reason = f"{name} does not wait for {other}, and also starts if it fails"
-            place = ("services", name, "depends_on", other, "required")
-            yield place, reason, "remove required: false", False
+            yield Finding(("depends_on", other, "required"), reason, "remove required: false")
 
 
-def _unsupported_values(
-    project: Project, name: str, service: Mapping[str, Any]
-) -> Iterator[tuple[Way, str, str, bool]]:
-    way: Way = ("services", name)
-    for key in ("network_mode", "pid", "ipc", "uts", "cgroup"):
-        if str(service.get(key, "")).startswith(("service:", "container:")):
-            instead = "let both be on one network" if key == "network_mode" else "leave it out"
-            yield (*way, key), "tasks may run on different nodes", instead, True
-    for position, text in enumerate(service.get("volumes_from", [])):
-        if reason := _not_inherited(project, text):
-            yield (*way, "volumes_from", position), reason, "name the volume in both services", True
+def _of_networks(service: Json) -> Iterator[Finding]:
     for network, end in (service.get("networks") or {}).items():
-        for key in set(end or {}) - {"aliases", "driver_opts"}:
-            place: Way = (*way, "networks", network, key)
-            yield place, "has no effect: tasks get their places from the network", "", False
+        for key in sorted(set(end or {}) - {"aliases", "driver_opts"}):
+            yield _no_effect(("networks", network, key), "tasks get their places from the network")
+    if service.get("network_mode") == "host" and service.get("ports"):
+        yield _no_effect(("ports",), "the service listens on the host's own network")
+    if "network_mode" in service and "container_name" in service:
+        yield _no_effect(("container_name",), "it is a network alias, and network_mode has none")
+
+
+def _of_mounts(project: Project, service: Json) -> Iterator[Finding]:
+    for position, mount in enumerate(service.get("volumes", [])):
+        way: Way = ("volumes", position)
+        for kind in ("bind", "volume", "tmpfs", "image"):
+            if mount.get(kind) and kind != mount["type"]:
+                yield _no_effect((*way, kind), f"the type of this mount is {mount['type']}")
+        if "selinux" in mount.get("bind", {}):
+            yield _no_effect((*way, "bind", "selinux"), "files get no SELinux labels")
+        is_external = project.volumes.get(mount.get("source"), {}).get("external")
+        if is_external and "labels" in mount.get("volume", {}):
+            yield _no_effect((*way, "volume", "labels"), "the volume is external")
+
+
+def _of_resources(service: Json) -> Iterator[Finding]:
+    resources = service.get("deploy", {}).get("resources", {})
+    reservations, reserved = (
+        resources.get("reservations", {}),
+        ("deploy", "resources", "reservations"),
+    )
+    if "cpu_quota" in service and ("cpus" in service or "cpus" in resources.get("limits", {})):
+        yield _no_effect(("cpu_quota",), "cpus replaces it")
+    if "cpu_period" in service and "cpu_quota" not in service:
+        yield _no_effect(("cpu_period",), "it needs cpu_quota")
+    if "pids" in reservations:
+        yield _no_effect((*reserved, "pids"), "processes cannot be reserved")
+    requests: list[tuple[Way, Json]] = [
+        *((("gpus", at), one) for at, one in enumerate(service.get("gpus", []))),
+        *(
+            ((*reserved, "devices", at), one)
+            for at, one in enumerate(reservations.get("devices", []))
+        ),
+    ]
+    for way, _ in requests[:-1]:
+        yield _no_effect(way, "only the last request for GPUs counts")
+    for way, request in requests[-1:]:
+        reason = "every request is for GPUs, as the node's CDI files describe them"
+        if request.get("driver", "nvidia") not in ("nvidia", "cdi"):
+            yield _no_effect((*way, "driver"), reason)
+        if set(request.get("capabilities", ())) - {"gpu"}:
+            yield _no_effect((*way, "capabilities"), reason)
+        if request.get("options"):
+            yield _no_effect((*way, "options"), reason)
+
+
+def _of_image(service: Json) -> Iterator[Finding]:
+    if service["command"] == [] and not service["entrypoint"]:
+        reason = "as with docker compose, an empty command means that of the image"
+        yield _no_effect(("command",), reason, "to run the entrypoint alone, set entrypoint")
+    policy, build = service.get("pull_policy", "missing"), service.get("build", {})
+    if policy not in _PULL_POLICIES or (policy == "build" and not build):
+        yield _no_effect(
+            ("pull_policy",), "use always, missing, never, or build with a build section"
+        )
+    yield from _of_build(build)
+
+
+def _of_build(build: Json) -> Iterator[Finding]:
+    for key in _BUILD_WARNED:
+        if build.get(key):
+            yield _no_effect(("build", key), "the builder does not support it")
+    for position, secret in enumerate(build.get("secrets", [])):
+        for key in sorted(secret.keys() & {"uid", "gid", "mode"}):
+            way = ("build", "secrets", position, key)
+            yield _no_effect(way, "the Dockerfile's RUN --mount sets it")
+
+
+def _of_network(network: Json) -> Iterator[Finding]:
+    if network.get("enable_ipv4") is False:
+        yield _no_effect(("enable_ipv4",), "networks of a swarm always have IPv4")
+    ipam = network.get("ipam", {})
+    if ipam.get("options"):
+        yield _no_effect(("ipam", "options"), "the default IPAM driver has no options")
+    if ipam.get("driver", "default") != "default" and not ipam.get("config"):
+        yield _no_effect(("ipam", "driver"), "there is only the default IPAM driver")
+    for option in network.get("driver_opts", {}):
+        if option.startswith(BRIDGE_OPTIONS):
+            yield _no_effect(("driver_opts", option), "the network is an overlay, not a bridge")
 
 
 def _not_inherited(project: Project, text: str) -> str:

@@ -240,6 +240,15 @@ def test_following_ends_with_the_lines_that_the_stream_has_not_delivered(api, cl
     assert capsys.readouterr().out.split() == ["0", "1", "2", "3"]
 
 
+def test_a_service_with_attach_false_is_not_shown(api, client, capsys):
+    for name in ("db", "api"):
+        api.answer(
+            f"GET /services/{name}/logs", frame(b"2026-01-01T00:00:00Z a=b %s\n" % name.encode())
+        )
+    show_logs(client, {"db": "db", "api": "api"}, Asked(prefix=False, muted={"db"}))
+    assert capsys.readouterr().out == "api\n"
+
+
 def test_ctrl_c_removes_a_job_although_it_has_an_anonymous_volume(api, client):
     volumes = [{"Labels": {"com.docker.swarm.service.name": name}} for name in ("db", "job")]
     api.answer("GET /volumes", {"Volumes": volumes})

@@ -6,6 +6,7 @@ from typing import Any
 import pytest
 
 from cli.swarmctl.compose.faults import FaultyFileError
+from cli.swarmctl.compose.mounts import with_deployed_binds
 from cli.swarmctl.compose.service_spec import Placed
 from cli.swarmctl.compose.stack import stack_of
 from cli.swarmctl.compose.support import REFUSED, WARNED
@@ -44,6 +45,9 @@ def test_the_least_service_has_dockers_names_and_labels(folder: Folder) -> None:
 
 CONTAINER: dict[str, dict[str, Any]] = {
     "entrypoint: [/a]\ncommand: b c": {"Command": ["/a"], "Args": ["b", "c"]},
+    "entrypoint: []\ncommand: b c": {"Command": ["b", "c"]},
+    "entrypoint: ''\ncommand: b c": {"Command": ["b", "c"]},
+    "entrypoint: ''": {"Command": [""]},
     "environment: {B: 2, A: 1, C: }": {"Env": ["A=1", "B=2", "C"]},
     "extra_hosts: ['a:10.0.0.1']": {"Hosts": ["10.0.0.1 a"]},
     "dns: 10.0.0.1\ndns_search: a.example": {
@@ -215,6 +219,39 @@ def test_files_of_this_machine_keep_a_service_here(folder: Folder) -> None:
     assert absolute["Placement"] == {}
 
 
+BINDS = {
+    "'/a:/a'": (False, True),
+    "{type: bind, source: /a, target: /a}": (False, False),
+    "{type: bind, source: /a, target: /a, bind: {create_host_path: true}}": (True, True),
+    "{type: bind, source: /a, target: /a, bind: {create_host_path: false}}": (False, False),
+}
+
+
+@pytest.mark.parametrize("bind", BINDS)
+def test_which_missing_sources_stack_deploy_and_compose_up_create(
+    folder: Folder, bind: str
+) -> None:
+    specs = [
+        spec_of(folder, f"volumes: [{bind}]", placed=Placed(everything=up)) for up in (False, True)
+    ]
+    assert tuple("CreateMountpoint" in str(spec) for spec in specs) == BINDS[bind]
+
+
+def test_a_bind_that_is_deployed_and_exists_replaces_no_task(folder: Folder) -> None:
+    lines = f"volumes: ['{folder.path}/a:/a']"
+    deployed, spec = spec_of(folder, lines), spec_of(folder, lines, placed=Placed(everything=True))
+    assert with_deployed_binds(spec, deployed) == spec
+    (folder.path / "a").mkdir()
+    assert with_deployed_binds(spec, deployed)["TaskTemplate"] == deployed["TaskTemplate"]
+
+
+def test_a_global_service_with_a_relative_bind_is_warned_of(folder: Folder) -> None:
+    project = folder.load(SERVICE + "    deploy: {mode: global}\n    volumes: ['./a:/a']\n")
+    (warning,) = stack_of(project, Placed(node_id="n1")).warnings
+    assert warning.message.startswith("this global service runs only on this node")
+    assert stack_of(project, Placed(node_id="n1", everything=True)).warnings == ()
+
+
 def test_dependencies_become_a_label(folder: Folder) -> None:
     lines = "depends_on:\n  db: {condition: service_healthy, restart: true}\n"
     lines += "  gone: {condition: service_started, required: false}"
@@ -257,7 +294,7 @@ configs: {page: {content: "a $$b", labels: {x: "1"}}}
 
 REFUSED_LINES = {
     "ports: ['localhost:80:80']": "invalid IP address 'localhost' (write 127.0.0.1)",
-    "network_mode: 'service:db'": "tasks may run on different nodes",
+    "network_mode: 'service:db'": "cannot share a network namespace, even on one host",
     "volumes_from: ['container:other']": "tasks may run on different nodes than that container",
     "post_start: [{command: a}]": "services have no hooks",
     "restart: sometimes": "'sometimes' is none of no, always, on-failure, unless-stopped",
