@@ -192,6 +192,7 @@ def _container(model: Task) -> ContainerSpec:
 
 
 def _with_command(container: ContainerSpec, command: Command) -> ContainerSpec:
+    args: tuple[str, ...]
     if command.entrypoint is None and command.args and NO_ENTRYPOINT_LABEL in container.labels:
         program, args = command.args, ()
     elif command.entrypoint is None:

@@ -21,6 +21,8 @@ from worker.network.attachment import Attachment, Join
 IMAGE = ResolvedImage(id="sha256:1", layers=("/l",), entrypoint=("/entry",), cmd=("serve", "-f"))
 
 ARGV = {
+    "the image's command without its entrypoint": (ContainerSpec(command=("",)), ("serve", "-f")),
+    "arguments without an entrypoint": (ContainerSpec(command=("",), args=("ls",)), ("ls",)),
     "the image's entrypoint and command": (ContainerSpec(), ("/entry", "serve", "-f")),
     "other arguments for the image's entrypoint": (ContainerSpec(args=("x",)), ("/entry", "x")),
     "another command, without the image's arguments": (ContainerSpec(command=("/b",)), ("/b",)),
