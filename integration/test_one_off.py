@@ -246,6 +246,34 @@ def test_no_command_and_no_task_runs_a_build_whose_migration_has_failed(
     assert log.read_text().splitlines() == expected
 
 
+WRAPPED = """
+name: bare
+x-service: &service
+  build:
+    dockerfile_inline: |
+      FROM hello:1
+      ENTRYPOINT ["false"]
+      CMD ["touch", "/out/image"]
+  healthcheck: {disable: true}
+  deploy: {mode: replicated-job}
+  volumes: ["%s:/out"]
+services:
+  image: {<<: *service, entrypoint: ""}
+  file: {<<: *service, entrypoint: [], command: touch /out/file}
+"""
+
+
+def test_an_empty_entrypoint_removes_the_images_and_up_creates_a_bind_source(
+    cluster: Cluster, tmp_path: Path
+) -> None:
+    file, out = tmp_path / "compose.yaml", tmp_path / "missing" / "out"
+    manager, compose = cluster["m1"], ("compose", "-f", str(file))
+    file.write_text(WRAPPED % out)
+    manager.ctl(*compose, "up", "--detach")
+    manager.ctl(*compose, "run", "file", "mkdir", "/out/run", text="")
+    assert sorted(one.name for one in out.iterdir()) == ["file", "image", "run"]
+
+
 TAGGED = """
 name: wiki
 x-service: &service

@@ -171,7 +171,8 @@ class StackCheck:
 
     async def check(self, request: web.Request) -> web.Response:
         """Takes a line for each write: its kind, a space, and the JSON body of its request."""
-        stack, errors = request.match_info["name"], []
+        stack = request.match_info["name"]
+        errors: list[dict[str, object]] = []
         check_stack_name(stack)
         dry_run = _DryRun(state_of(self._node), self._engine, stack)
         has_all_references, position = True, 0

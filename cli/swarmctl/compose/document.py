@@ -23,7 +23,7 @@ VALUES_MAX: Final = 50_000
 DEPTH_MAX: Final = 64
 _SLOW_PARSER_CHARACTERS_MAX: Final = 512 * 1024
 _NULL_TAG: Final = "tag:yaml.org,2002:null"
-_SURROGATE: Final = re.compile("[\ud800-\udfff]")
+_NO_CHARACTER: Final = re.compile("[\0\ud800-\udfff]")
 _MERGE_KEY: Final = "<<"
 _YAML_TAGS: Final = "tag:yaml.org,2002:"
 _TOO_MANY: Final = (
@@ -127,7 +127,7 @@ def _roots(loader: Any, text: str, file: str) -> list[yaml.Node]:  # noqa: ANN40
         depth += isinstance(event, yaml.CollectionStartEvent)
         depth -= isinstance(event, yaml.CollectionEndEvent)
         if count > 2 * VALUES_MAX or depth > DEPTH_MAX + 1:  # keys are nodes, too
-            place = Place(file, event.start_mark.line + 1)
+            place = Place(file, event.start_mark.line + 1 if event.start_mark else 0)
             raise _error(place, _TOO_DEEP if depth > DEPTH_MAX else _TOO_MANY)
     return list(yaml.compose_all(text, loader))
 
@@ -216,8 +216,8 @@ class _Reader:
     def _scalar(self, node: yaml.ScalarNode) -> Value:
         if node.tag == _NULL_TAG:
             return None
-        if not node.value.isascii() and _SURROGATE.search(node.value):
-            raise _error(self._place(node), "invalid Unicode escape")
+        if _NO_CHARACTER.search(node.value):
+            raise _error(self._place(node), "an escape stands for NUL, or for no Unicode character")
         return Scalar.of(node.value, self._place(node), is_plain=not node.style)
 
     def _items(self, node: yaml.SequenceNode, way: Way) -> Items:

@@ -278,7 +278,7 @@ class _Loading:
         given = include.get("project_directory")
         inner = paths[0].parent if given is None else directory / given
         env_files = [directory / file for file in include.get("env_file", []) if file]
-        if not env_files and inner != directory and (inner / ".env").is_file():
+        if not env_files and inner != directory and os.path.isfile(inner / ".env"):  # noqa: PTH113 - false for an invalid name, too
             env_files = [inner / ".env"]
         known = read_env_files(env_files, variables, self.findings.budget)
         other = self.files(paths, inner, known, including)

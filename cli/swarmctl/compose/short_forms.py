@@ -18,6 +18,8 @@ _PORT: Final = re.compile(r"(\d{1,9})(?:-(\d{1,9}))?", re.ASCII)
 _VALUES_PER_PORT: Final = 4
 _PROTOCOLS: Final = ("tcp", "udp", "sctp")
 _DAYS: Final = re.compile(r"(\d+(?:\.\d+)?)(w|d)", re.ASCII)
+_AMOUNT_CHARACTERS_MAX: Final = 64
+"""Of a size or a duration; their patterns are slow on long runs of digits."""
 _HOURS: Final = {"d": 24, "w": 7 * 24}
 _PROPAGATIONS: Final = ("private", "rprivate", "shared", "rshared", "slave", "rslave")
 _CONSISTENCIES: Final = ("consistent", "cached", "delegated")
@@ -30,12 +32,16 @@ def size(text: Scalar, _at: Spot) -> str:
     """``64m`` as bytes, in a text as compose has it."""
     if text.strip() == "-1":
         return "-1"
+    if len(text) > _AMOUNT_CHARACTERS_MAX:
+        raise ValueError
     return str(arguments.size(text.strip()))
 
 
 def duration(text: Scalar, _at: Spot) -> str:
     """``90s`` as Go prints it: ``1m30s``; days and weeks are taken, too."""
     written = text.strip()
+    if len(written) > _AMOUNT_CHARACTERS_MAX:
+        raise ValueError
     if written.isascii() and written.isdigit() and written != "0":
         raise ValueError(f"invalid duration {written!r}: the unit is missing, write {written}s")
     hours = _DAYS.sub(lambda match: f"{float(match[1]) * _HOURS[match[2]]:g}h", written)
@@ -192,8 +198,8 @@ def volume(text: Scalar | Items, at: Spot) -> Json:
 
 def with_paths(mount: dict[str, Any], at: Spot) -> dict[str, Any]:
     """A mount whose paths are whole: the source of a bind from the folder of its file."""
-    found = {**mount, "target": posixpath.normpath(mount.get("target", ""))}
-    if mount.get("type") == "bind" and "source" in mount:
+    found = {**mount, "target": posixpath.normpath(mount.get("target") or "")}
+    if mount.get("type") == "bind" and mount.get("source") is not None:
         found["source"] = absolute(mount["source"], at)
         if not mount["source"].startswith("/"):
             at.reading.findings.local_paths.add(found["source"])

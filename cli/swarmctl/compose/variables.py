@@ -34,6 +34,8 @@ def interpolate(
     Raises:
         TemplateError: the text is malformed, or a variable is missing that it requires.
     """
+    if len(text) > TEXT_CHARACTERS_MAX:
+        raise TemplateError(f"it has more than {TEXT_CHARACTERS_MAX} characters")
     return _Template(text, variables, unset).fill()
 
 

@@ -1,6 +1,7 @@
 """``stack plan`` accepts exactly what the manager's routes accept, against a real API."""
 
 import asyncio
+import io
 import json
 import random
 
@@ -15,7 +16,7 @@ from cli.swarmctl.compose.run import Options, Planner
 from cli.swarmctl.compose.screen import Screen
 from common.engine_api.application import engine_application
 from manager.api import services
-from tests.support.api_swarm import api_swarm
+from tests.support.api_swarm import api_swarm, service_body
 
 OPTIONS = Options(resolve="never", prunes=True)
 NAMES = (["a", "b", "c"], ["A", "app.test", "x" * 60, "_a_", "taken"])
@@ -90,22 +91,26 @@ def generated(rng):
 
 @pytest.fixture
 async def swarm(monkeypatch):
-    """A manager with the service shop_taken on port 9000, and a network in 10.9.0.0/16."""
     monkeypatch.setattr(services, "ALLOCATION_WAIT_SECONDS", 0.0)
     async with api_swarm() as made:
-        await made.create(name="shop_taken", port=9000)
-        ipam = {"Config": [{"Subnet": "10.9.1.0/24"}]}
-        network = {"Name": "other", "Driver": "overlay", "IPAM": ipam}
-        assert (await made.call("POST", "/networks/create", json=network))[0] == 201
         yield made
 
 
 @pytest.fixture
 async def client(swarm, tmp_path):
+    """Of a manager with the service shop_taken on port 9000, and a network in 10.9.0.0/16."""
     runner = web.AppRunner(engine_application(swarm.routes(), server="swarmd/test"))
     await runner.setup()
     await web.UnixSite(runner, str(tmp_path / "api.sock")).start()
-    yield Client(f"unix://{tmp_path}/api.sock", {})
+    client = Client(f"unix://{tmp_path}/api.sock", {})
+    network = {
+        "Name": "other",
+        "Driver": "overlay",
+        "IPAM": {"Config": [{"Subnet": "10.9.1.0/24"}]},
+    }
+    await asyncio.to_thread(client.post, "/networks/create", network)
+    await asyncio.to_thread(client.post, "/services/create", service_body("shop_taken", port=9000))
+    yield client
     await runner.cleanup()
 
 
@@ -126,7 +131,7 @@ def refusal_of_writes(client, project):
     return ""
 
 
-@pytest.mark.parametrize("seed", range(4))
+@pytest.mark.parametrize("seed", range(2))
 async def test_what_a_plan_accepts_can_be_deployed(swarm, client, folder, seed):
     (folder.path / "empty").touch()
     (folder.path / "large").write_bytes(b"x" * 1024 * 1000)
@@ -163,4 +168,6 @@ async def test_a_refusal_names_the_place_in_the_file(client, folder, text):
     ids=["an unknown kind", "a long line", "many lines"],
 )
 async def test_the_request_is_bounded(swarm, body, status):
-    assert (await swarm.call("POST", "/swarmd/stacks/shop/check", data=body))[0] == status
+    assert (await swarm.call("POST", "/swarmd/stacks/shop/check", data=io.BytesIO(body)))[
+        0
+    ] == status

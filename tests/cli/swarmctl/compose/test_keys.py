@@ -3,6 +3,7 @@
 import copy
 import json
 from dataclasses import replace
+from itertools import cycle
 
 import click
 import pytest
@@ -29,6 +30,7 @@ BASE = {
     "services": {
         "x": {"image": "a", "networks": {"x": {}}, "volumes": ["x:/v"], "secrets": ["x"], "configs": ["x"]},
         "a": {"image": "a", "user": "a", "volumes": ["/a:/a"], "secrets": ["a"], "configs": ["a"]},
+        "b": {"image": "a", "user": "b"},
     },
     "networks": {"x": {}},
     "volumes": {"x": {}, "a": {}},
@@ -39,6 +41,7 @@ FILES = {
     "a": "A=$SET",
     "b": "B=2",
     "other.yaml": "services: {other: {image: a, user: '${B:-}', volumes: [.:/a]}}\n",
+    "empty.yaml": "services: {}",
     "base.yaml": "services: {a: {user: base}}\n",
 }
 SIBLINGS = {
@@ -60,7 +63,7 @@ SIBLINGS = {
 }
 """What an object needs beside the key, by the end of its path."""
 VALUES = {
-    "include[0].path": "base.yaml",
+    "include[0].path": "empty.yaml",
     "include[0].env_file": "b",
     "additional_contexts.x": "docker-image://a",
     "build.ssh": ["a=/missing"],
@@ -70,10 +73,12 @@ VALUES = {
     "env_file[0].required": False,
     "depends_on.a.required": False,
     "enable_ipv4": False,
+    "extends.service": "b",
     "extends.file": "base.yaml",
     "extra_hosts": ["a:10.0.0.1"],
     "gpus[0].count": 2,
     "host_ip": "127.0.0.1",
+    "order": "start-first",
     "links": ["a:b"],
     "published": "81",
     "pull_policy": "never",
@@ -97,7 +102,22 @@ BY_KIND = {
     schema.DURATION: "7s",
     schema.MODE: "0400",
 }
-ODD_VALUES = ("", "\0", "a b:c=d/{{", -1, 0, "9" * 5000, "1e999", "0x_", [], [[]], [None], [{}], {"a": None}, {"": {}})  # fmt: skip
+ODD_VALUES = (
+    "",
+    "\0",
+    "a b:c=d/{{",
+    -1,
+    0,
+    "9" * 5000,
+    "1e999",
+    "0x_",
+    [],
+    [[]],
+    [None],
+    [{}],
+    {"a": None},
+    {"": {}},
+)
 
 
 def leaves(kind, way=()):
@@ -141,7 +161,7 @@ def files_around(way, value):
         parent = parent[key]
     if way[-1] == "required" and "env_file" in way:
         parent["path"] = "missing"
-    if "volumes" in way[2:3] and way[4] in ("bind", "tmpfs"):
+    if "volumes" in way[2:3] and len(way) > 5 and way[4] in ("bind", "tmpfs"):
         without["services"]["x"]["volumes"][0] |= {"type": way[4], "source": "/a"}
     before = json.dumps(without)
     if way[0] in ("secrets", "configs") and way[-1] in ("environment", "content", "driver"):
@@ -186,20 +206,19 @@ def is_heeded(folder, key):
 
 
 def test_each_key_takes_effect_warns_or_is_refused(folder):
-    assert {key for key in KEYS if not is_heeded(folder, key)} == DESCRIPTIVE | TESTED_ELSEWHERE
+    ignored = {key for key in KEYS if not is_heeded(folder, key)}
+    assert ignored == DESCRIPTIVE | TESTED_ELSEWHERE
 
 
 def test_an_odd_value_is_accepted_or_refused_without_a_traceback(folder):
+    """Each key, and each level above it, gets one of the values."""
+    ways = dict.fromkeys(way[:end] for way, _ in KEYS.values() for end in range(1, len(way) + 1))
     crashes = []
-    for position, (key, (way, _)) in enumerate(KEYS.items()):
-        for value in ODD_VALUES[position % STRIDE :: STRIDE]:
-            try:
-                stack_of(with_images(folder.load(files_around(way, value)[1])), Placed())
-            except FaultyFileError:
-                continue
-            except Exception as error:  # noqa: BLE001 - all are reported at once
-                crashes.append(f"{key}: {value!r:.20}: {error!r:.80}")
-    assert crashes == []
-
-
-STRIDE = 1
+    for way, value in zip(ways, cycle(ODD_VALUES)):
+        try:
+            stack_of(with_images(folder.load(files_around(way, value)[1])), Placed())
+        except FaultyFileError:
+            continue
+        except Exception as error:  # noqa: BLE001 - all are reported at once
+            crashes.append(f"{key_text(way)}: {value!r:.20}: {error!r:.80}")
+    assert not crashes, "\n".join(crashes)

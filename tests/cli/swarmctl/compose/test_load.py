@@ -107,7 +107,7 @@ NO_YAML = {
     "services:\n\tweb:\n": "1.yaml:2: indented with a tab: YAML wants spaces",
     "a: [b\n": "1.yaml:2: expected ',' or ']', but got '<stream end>'",
     "- a\n": "1.yaml:1: must be a mapping",
-    "a: &a [*a]\n": "too many values",
+    "a: &a [*a]\n": "an alias refers to itself",
     "a: !env X\n": "1.yaml:1: a: unknown tag !env (use !reset or !override)",
     "```yaml\na: b\n```\n": "1.yaml:1: found character '`' that cannot start any token (leave out the lines with ```)",
     "a:\n  b:\N{NO-BREAK SPACE}c\n  d: e\n": "(there is a no-break space: type a plain one)",

@@ -182,7 +182,7 @@ def test_without_releases_a_deploy_works_and_atomic_is_refused(api, shop, run, a
     for code, _, err in (shop.deploy("--atomic"), run("stack", "rollback", "shop")):
         assert (code, "upgrade swarmd on all managers" in err) == (1, True)
     assert shop.deploy("--detach")[:2] == (0, "Nothing changes in the stack shop.\n")
-    assert [one.path for one in api.requests if one.method == "POST"] == ["/services/create"]
+    assert [one.path for one in api.requests if one.method == "POST"][1:] == ["/services/create"]
 
 
 def test_the_history_shows_outcome_revisions_and_reason(api, run):

@@ -15,6 +15,7 @@ from common.model.service import ServiceSpec
 from tests.cli.swarmctl.compose.conftest import SERVICE, Folder
 
 OWN = {"com.docker.stack.namespace": "shop"}
+NO_ENTRYPOINT = OWN | {"swarmctl.no-entrypoint": "true"}
 DB = "  db: {image: 'db:1'}\n"
 
 
@@ -45,9 +46,9 @@ def test_the_least_service_has_dockers_names_and_labels(folder: Folder) -> None:
 
 CONTAINER: dict[str, dict[str, Any]] = {
     "entrypoint: [/a]\ncommand: b c": {"Command": ["/a"], "Args": ["b", "c"]},
-    "entrypoint: []\ncommand: b c": {"Command": ["b", "c"]},
-    "entrypoint: ''\ncommand: b c": {"Command": ["b", "c"]},
-    "entrypoint: ''": {"Command": [""]},
+    "entrypoint: []\ncommand: b c": {"Command": ["b", "c"], "Labels": NO_ENTRYPOINT},
+    "entrypoint: ''\ncommand: b c": {"Command": ["b", "c"], "Labels": NO_ENTRYPOINT},
+    "entrypoint: ''": {"Command": [""], "Labels": NO_ENTRYPOINT},
     "environment: {B: 2, A: 1, C: }": {"Env": ["A=1", "B=2", "C"]},
     "extra_hosts: ['a:10.0.0.1']": {"Hosts": ["10.0.0.1 a"]},
     "dns: 10.0.0.1\ndns_search: a.example": {

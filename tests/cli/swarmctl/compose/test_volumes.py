@@ -147,7 +147,8 @@ def test_a_large_swarm_is_not_queried_node_by_node(api, client, monkeypatch):
     assert Counter(one.path for one in api.requests)["/volumes"] == 4
 
 
-def test_the_plan_warns_about_an_external_volume(client, run, tmp_path):
+def test_the_plan_warns_about_an_external_volume(api, client, run, tmp_path):
+    api.answer("POST /swarmd/stacks/shop/check", {"Errors": []})
     file = tmp_path / "compose.yaml"
     file.write_text(
         "services: {db: {image: a, volumes: ['data:/d']}}\nvolumes: {data: {external: true}}"
