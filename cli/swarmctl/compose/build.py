@@ -102,6 +102,19 @@ def build_images(
     return ids
 
 
+def check_builds(client: Client, project: Project, names: Iterable[str]) -> None:
+    """For a plan: refuses a build that a deploy would need, and could not start.
+
+    Raises:
+        click.ClickException: its context, a secret or a further context is not available.
+    """
+    for name in names:
+        if is_due(client, project, name, When.MISSING):
+            context = build_of(project, name).context
+            if context.startswith("/") and not os.path.exists(context):  # noqa: PTH110 - never raises
+                raise click.ClickException(f"services.{name}.build: context {context} not found")
+
+
 def is_due(client: Client, project: Project, name: str, when: When) -> bool:
     """Whether the image of a service must be built although the newest build of any node would do."""
     if when is When.NEVER:

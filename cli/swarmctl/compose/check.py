@@ -3,7 +3,7 @@
 import copy
 import io
 import json
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from http import HTTPStatus
 from typing import Final
 
@@ -36,6 +36,8 @@ def check_plan(
     steps = list(_in_deploy_order(stack, plan))
     if not steps:
         return True
+    if faults := list(_unknown_log_drivers(client, project, steps)):
+        raise FaultyFileError(faults)
     body = io.BytesIO("".join(_line(step, present) for step in steps).encode())
     try:
         path = f"/swarmd/stacks/{stack.name}/check"
@@ -49,6 +51,20 @@ def check_plan(
             _fault(project, steps[one["Line"] - 1], one["Message"], one["Hint"]) for one in errors
         )
     return True
+
+
+def _unknown_log_drivers(
+    client: Client, project: Project, steps: Sequence[Step]
+) -> Iterator[Fault]:
+    """The manager accepts any name, but every node would reject the tasks. Only some nodes may have journald."""
+    known: list[str] = []
+    for step in steps:
+        if name := step.spec.get("TaskTemplate", {}).get("LogDriver", {}).get("Name"):
+            known = known or sorted({*client.get("/info")["Plugins"]["Log"], "journald"})
+            if name not in known:
+                yield _fault(
+                    project, step, f"there is no log driver {name}", f"use {', '.join(known)}"
+                )
 
 
 def _in_deploy_order(stack: Stack, plan: Plan) -> Iterator[Step]:

@@ -135,6 +135,8 @@ class Planner:
         project = build.with_images(project)
         stack_of(project, Placed())  # errors are reported before anything is built
         is_shared = self.has_releases and not options.all_here
+        if when is build.When.NEVER and is_shared:
+            build.check_builds(client, project, local)
         names = named if when is build.When.ALWAYS else local
         if (
             when is build.When.MISSING

@@ -13,6 +13,7 @@ from cli.swarmctl.compose.build import (
     build_images,
     build_of,
     built_here,
+    check_builds,
     with_images,
 )
 from cli.swarmctl.compose.service_spec import Placed
@@ -105,6 +106,13 @@ def test_what_is_built_already_is_not_built_again(folder: Folder) -> None:
         "web": "sha256:1",
         "api": "",
     }
+
+
+def test_a_plan_refuses_a_missing_context_of_a_build_that_is_due(folder: Folder) -> None:
+    project = folder.load("services: {web: {build: gone}, api: {build: gone, pull_policy: build}}")
+    check_builds(Node(), project, ["web"])
+    with pytest.raises(click.ClickException, match=r"services.api.build: context .* not found"):
+        check_builds(Node(), project, ["api"])
 
 
 @pytest.mark.parametrize("everything", [True, False])
