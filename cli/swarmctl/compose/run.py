@@ -118,6 +118,7 @@ class Planner:
         features = (swarm.get("Cluster") or {}).get("SwarmdFeatures") or ()
         placed = Placed(
             node_id=swarm.get("NodeID", "") if is_here else "",
+            is_only_node=swarm.get("Nodes") == 1,
             everything=options.all_here,
             built=built,
             keeps_anonymous_volumes=options.all_here and _VOLUMES_FEATURE in features,

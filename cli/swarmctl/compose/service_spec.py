@@ -32,6 +32,7 @@ class Placed:
 
     node_id: str = ""
     """That node; empty: files of this machine are not there."""
+    is_only_node: bool = False
     everything: bool = False
     """All services, as with ``docker compose``; images that the node has are not looked for elsewhere."""
     built: Mapping[str, str] = field(default_factory=dict)

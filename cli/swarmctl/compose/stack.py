@@ -90,6 +90,7 @@ def stack_of(project: Project, placed: Placed) -> Stack:
         section: _payloads(project, section, own, findings) for section in ("secrets", "configs")
     }
     services, dependencies = {}, {}
+    leaves_out_nodes = placed.node_id and not (placed.everything or placed.is_only_node)
     for name, service in project.services.items():
         full = f"{project.name}_{name}"
         way: Way = ("services", name)
@@ -102,7 +103,7 @@ def stack_of(project: Project, placed: Placed) -> Stack:
         except (ValueError, InvalidInputError) as error:
             findings.fault(Fault(project.place(way), key_text(way), str(error)))
             continue
-        if placed.node_id and not placed.everything and mode_of(service).startswith("global"):
+        if leaves_out_nodes and mode_of(service).startswith("global"):
             for path in local_binds(project, service):
                 message = f"this global service runs only on this node, because it mounts {path}"
                 hint = "use a config, or an absolute path that every node has"
