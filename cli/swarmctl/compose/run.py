@@ -6,18 +6,29 @@ from typing import Final
 import click
 
 from cli.swarmctl.client import ApiError, CannotConnectError, Client
-from cli.swarmctl.compose.cluster import Cluster
+from cli.swarmctl.compose.check import check_plan
+from cli.swarmctl.compose.cluster import Cluster, in_stack
 from cli.swarmctl.compose.deploy import Deployment
+from cli.swarmctl.compose.faults import Fault
 from cli.swarmctl.compose.files import show_warnings
-from cli.swarmctl.compose.plan import Plan, plan
-from cli.swarmctl.compose.project import Project
+from cli.swarmctl.compose.local_tags import (
+    LocalTags,
+    container_labels,
+    not_rolled_back,
+    with_container_label,
+)
+from cli.swarmctl.compose.mounts import with_deployed_binds
+from cli.swarmctl.compose.plan import Plan, Present, plan
+from cli.swarmctl.compose.project import Project, is_always_restarted, is_scheduled
 from cli.swarmctl.compose.release import Release, stack_record, unsupported
 from cli.swarmctl.compose.screen import Screen
 from cli.swarmctl.compose.service_spec import Placed
 from cli.swarmctl.compose.stack import Json, Stack, stack_of
 from cli.swarmctl.compose.watch import follow_rollback, stopped_services
 from cli.swarmctl.failover import Failover
+from cli.swarmctl.output.job_text import job_kind
 from common.errors import SwarmdError
+from common.labels.table import MIGRATION
 from common.stopwatch import Stopwatch
 from common.task_image import BUILT_IMAGE
 
@@ -26,6 +37,10 @@ LOCAL_HOSTS: Final = "unix://"
 _VOLUMES_FEATURE, _JOBS_FEATURE = "volumes", "jobs"
 """As in ``common.features``; that module is slow to load."""
 _ELSEWHERE: Final = "these folders must be on every node, for swarmd is on another machine: {}"
+_STILL_MIGRATION: Final = (
+    "stays a migration, although no service waits for it",
+    f"to confirm that, set {MIGRATION.name} to true in deploy.labels; for a server, set restart: always",
+)
 
 _INTERRUPTED: Final = """
 Updates that have started continue in the background; services that waited for others were not deployed.
@@ -80,9 +95,14 @@ class Planner:
             raise unsupported("--atomic" if options.is_atomic else "--message")
         self._built: dict[str, str] = {}
         """By service: the id of its image if this command has built it, else ""."""
-        self._stack = self._stack_of(project)
+        self._tags = LocalTags(client, project.name, all_here=options.all_here)
+        self._present = Present()
+        self.is_validated = False
+        """Whether the manager has validated the first plan; one of release 0.1.0 cannot."""
+        self._project, self._placed = self._prepared(project)
+        self._stack = stack_of(self._project, self._placed)
 
-    def _stack_of(self, project: Project) -> Stack:
+    def _prepared(self, project: Project) -> tuple[Project, Placed]:
         client, options = self._client, self.options
         if project.local_paths and not client.host.startswith(LOCAL_HOSTS):
             show_warnings([_ELSEWHERE.format(", ".join(sorted(project.local_paths)))])
@@ -91,19 +111,20 @@ class Planner:
         if any("build" in service for service in project.services.values()):
             project, built = self._build(project)
         is_here = options.all_here or bool(project.local_paths)
-        has_migrations = any(map(project.is_awaited, project.services))
+        has_migrations = bool(project.migrations)
         info = self.failover.call(lambda: client.get("/info")) if is_here or has_migrations else {}
         swarm = info.get("Swarm", {})
         # Until a feature is enabled, the swarm may have a manager that refuses its labels.
         features = (swarm.get("Cluster") or {}).get("SwarmdFeatures") or ()
         placed = Placed(
             node_id=swarm.get("NodeID", "") if is_here else "",
+            is_only_node=swarm.get("Nodes") == 1,
             everything=options.all_here,
             built=built,
             keeps_anonymous_volumes=options.all_here and _VOLUMES_FEATURE in features,
             has_jobs=_JOBS_FEATURE in features,
         )
-        return stack_of(project, placed)
+        return project, placed
 
     def _build(self, project: Project) -> tuple[Project, dict[str, str]]:
         """The project with the names of its images, and the ids of those that come from no registry."""
@@ -115,6 +136,8 @@ class Planner:
         project = build.with_images(project)
         stack_of(project, Placed())  # errors are reported before anything is built
         is_shared = self.has_releases and not options.all_here
+        if when is build.When.NEVER and is_shared:
+            build.check_builds(client, project, local)
         names = named if when is build.When.ALWAYS else local
         if (
             when is build.When.MISSING
@@ -136,23 +159,59 @@ class Planner:
     def _plan(self) -> tuple[Stack, Plan]:
         stack, cluster, options = self._stack, self.cluster, self.options
         present = cluster.present(stack)
+        stack, self._present = self._wanted(present), present
         if record := stack_record(self._client, stack.name, self.failover):
             in_use, earlier = frozenset(record["InUse"]), frozenset(record["KeptForRollback"])
             present = replace(present, in_use=in_use, kept_for_rollback=earlier)
         if options.all_here:
             present = replace(present, stopped=stopped_services(self._client, stack.name))
         specs = dict(stack.services)
-        for name, image_id in self._built.items():
-            specs[name] = _with_build(specs[name], image_id, present.services.get(name))
+        for name in specs.keys() & present.services.keys() if options.all_here else ():
+            specs[name] = with_deployed_binds(specs[name], present.services[name]["Spec"])
+        for name in self._built.keys() & specs.keys():
+            specs[name] = _with_build(specs[name], self._built[name], present.services.get(name))
         stack = replace(stack, services=specs)
         specs = cluster.with_digests(stack, present.services, options.resolve, self._built)
+        unbuilt = {
+            name: spec for name, spec in specs.items() if BUILT_IMAGE not in container_labels(spec)
+        }
+        specs |= self._tags.labelled(unbuilt, present.services)
         stack = replace(stack, services=specs)
         return stack, plan(stack, present, cluster.has_content, prunes=options.prunes)
 
+    def _wanted(self, present: Present) -> Stack:
+        """The stack, in which deployed migrations stay migrations: as servers they would run in an endless loop."""
+        project = self._project
+        kept = {
+            name
+            for name, service in project.services.items()
+            if job_kind(present.services.get(f"{project.name}_{name}", {})) == "migration"
+            and name not in project.migrations
+            and MIGRATION.name not in service.get("deploy", {}).get("labels", {})
+            and not (is_always_restarted(service) or is_scheduled(service))
+        }
+        if not kept:
+            return self._stack
+        warnings = (
+            Fault(project.place(("services", name)), f"services.{name}", *_STILL_MIGRATION)
+            for name in sorted(kept)
+        )
+        project = replace(
+            project, migrations=project.migrations | kept, warnings=(*project.warnings, *warnings)
+        )
+        return stack_of(project, replace(self._placed, has_jobs=True))
+
     def checked_plan(self) -> tuple[Stack, Plan]:
-        """The first plan; prints the warnings about it."""
+        """The first plan, validated by the manager; prints the warnings about it.
+
+        Raises:
+            FaultyFileError: the manager would refuse a step.
+        """
         stack, found = self.plan()
-        show_warnings([*stack.warnings, *found.warnings])
+        show_warnings([*stack.warnings, *found.warnings, *self._tags.warnings])
+        self.is_validated = self.failover.call(
+            lambda: check_plan(self._client, self._project, stack, found, self._present)
+        )
         if external := stack.external["volumes"]:
             from cli.swarmctl.compose import volumes  # noqa: PLC0415 - rarely needed
 
@@ -162,16 +221,8 @@ class Planner:
 
 def _with_build(spec: Json, image_id: str, found: Json | None) -> Json:
     """The spec with the label of a new build. Without one the label stays: this node's image may be an older build."""
-    before = found["Spec"]["TaskTemplate"]["ContainerSpec"].get("Labels") or {} if found else {}
-    task = spec["TaskTemplate"]
-    labels = {
-        **task["ContainerSpec"].get("Labels", {}),
-        BUILT_IMAGE: image_id or before.get(BUILT_IMAGE),
-    }
-    if labels[BUILT_IMAGE] is None:
-        del labels[BUILT_IMAGE]
-    container = {**task["ContainerSpec"], "Labels": labels}
-    return {**spec, "TaskTemplate": {**task, "ContainerSpec": container}}
+    before = container_labels(found["Spec"]).get(BUILT_IMAGE, "") if found else ""
+    return with_container_label(spec, BUILT_IMAGE, image_id or before)
 
 
 def deploy(client: Client, planner: Planner, waiting: Waiting) -> None:
@@ -273,6 +324,7 @@ def roll_back(client: Client, name: str, to: int, waiting: Waiting) -> None:
     failover, screen = Failover(Stopwatch()), Screen(is_quiet=waiting.is_quiet)
     if stack_record(client, name, failover) is None:
         raise unsupported("stack rollback")
+    before = failover.call(lambda: client.get("/services", **in_stack(name)))
     release = Release.start(client, failover, name, "rollback", to=str(to))
     target = f"release {release.state['Previous']}"
     screen.say(f"Rolling back stack {name} to {target}")
@@ -288,4 +340,6 @@ def roll_back(client: Client, name: str, to: int, waiting: Waiting) -> None:
         screen.close()
     if reason:
         raise click.ClickException(f"the rollback to {target} did not converge: {reason}")
+    if lines := failover.call(lambda: not_rolled_back(client, name, before)):
+        raise click.ClickException("\n".join([f"the rollback to {target} is incomplete", *lines]))
     screen.say(f"The stack {name} was rolled back to {target}.")

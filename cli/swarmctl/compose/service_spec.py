@@ -6,13 +6,15 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Final
 
-from cli.swarmctl.compose.mounts import mounts_of, volumes_of
+from cli.swarmctl.compose.budget import Budget
+from cli.swarmctl.compose.mounts import local_binds, mounts_of
 from cli.swarmctl.compose.project import Project, is_job, mode_of
 from cli.swarmctl.flags import arguments
 from common.file_targets import SECRETS_DIRECTORY
 from common.host_ports import EVERYWHERE4, EVERYWHERE6, port_text
 from common.image_reference import parse_reference
 from common.labels import table
+from common.model.container_spec import NO_ENTRYPOINT_LABEL
 from common.numbers import nanoseconds
 from common.service_labels import PULL
 from common.task_image import BUILT_IMAGE
@@ -30,6 +32,7 @@ class Placed:
 
     node_id: str = ""
     """That node; empty: files of this machine are not there."""
+    is_only_node: bool = False
     everything: bool = False
     """All services, as with ``docker compose``; images that the node has are not looked for elsewhere."""
     built: Mapping[str, str] = field(default_factory=dict)
@@ -57,7 +60,9 @@ def service_spec(project: Project, name: str, own: Mapping[str, str], placed: Pl
     deploy = service.get("deploy", {})
     parse_reference(service["image"])
     task: Json = {
-        "ContainerSpec": _container(project, service, {**own, **_image_label(name, placed)}),
+        "ContainerSpec": _container(
+            project, service, {**own, **_image_label(name, placed)}, placed
+        ),
         "Resources": _resources(service, deploy),
         "Placement": _placement(project, service, deploy, placed),
         "Networks": _networks(project, name),
@@ -83,7 +88,7 @@ def service_spec(project: Project, name: str, own: Mapping[str, str], placed: Pl
         spec["Labels"].setdefault(PULL, pull)
     if placed.keeps_anonymous_volumes:
         spec["Labels"].setdefault(table.VOLUME_KEEP_ANONYMOUS.name, "true")
-    if placed.has_jobs and project.is_awaited(name):
+    if placed.has_jobs and name in project.migrations:
         spec["Labels"].setdefault(table.MIGRATION.name, "true")
     for key, name_ in (("update_config", "UpdateConfig"), ("rollback_config", "RollbackConfig")):
         if key in deploy and not is_job(service):
@@ -136,7 +141,7 @@ def _restart_policy(project: Project, name: str, placed: Placed) -> Json:
         policy = {title: given[key] for key, title in names.items() if key in given}
         return policy | _durations(given, {"delay": "Delay", "window": "Window"})
     word, _, attempts = str(service.get("restart", "")).partition(":")
-    is_awaited = project.is_awaited(name)
+    is_awaited = name in project.migrations
     if not word and placed.has_jobs and (is_awaited or placed.everything):
         word = "no"
     match word:
@@ -165,8 +170,8 @@ def _resources(service: Mapping[str, Any], deploy: Mapping[str, Any]) -> Json:
     for key, name in (("cpus", "cpus"), ("mem_limit", "memory"), ("pids_limit", "pids")):
         if key in service:
             limits.setdefault(name, service[key])
-    if "cpu_quota" in service:
-        limits.setdefault("cpus", service["cpu_quota"] / service.get("cpu_period", 100_000))
+    if service.get("cpu_quota", 0) > 0:
+        limits.setdefault("cpus", service["cpu_quota"] / (service.get("cpu_period") or 100_000))
     if "mem_reservation" in service:
         reservations.setdefault("memory", service["mem_reservation"])
     found: Json = {"Limits": _amounts(limits), "Reservations": _amounts(reservations)}
@@ -200,10 +205,7 @@ def _placement(
 ) -> Json:
     given = deploy.get("placement", {})
     constraints = list(given.get("constraints", []))
-    sources = {
-        mount.get("source") for mount in volumes_of(project, service) if mount["type"] == "bind"
-    }
-    if placed.node_id and (placed.everything or sources & project.local_paths):
+    if placed.node_id and (placed.everything or local_binds(project, service)):
         constraints.append(f"node.id=={placed.node_id}")
     placement: Json = {
         "Constraints": constraints,
@@ -262,8 +264,10 @@ def _networks(project: Project, name: str) -> list[Json]:
     if "network_mode" in service:
         return [{"Target": service["network_mode"]}]
     found = []
+    others = list(dict.fromkeys(_other_names(project, name)))
+    Budget().spend(len(others) * len(service["networks"]))
     for key, end in service["networks"].items():
-        aliases = [*(end or {}).get("aliases", []), *_other_names(project, name), name]
+        aliases = [*(end or {}).get("aliases", []), *others, name]
         attachment: Json = {
             "Target": project.networks[key]["name"],
             "Aliases": list(dict.fromkeys(aliases)),
@@ -278,17 +282,15 @@ def _other_names(project: Project, name: str) -> Iterator[str]:
     """By what else containers look for a service on one host: its container's name, and the aliases of links."""
     if "container_name" in project.services[name]:
         yield project.services[name]["container_name"]
-    for other in project.services.values():
-        for link in other.get("links", []):
-            target, _, alias = link.partition(":")
-            if target == name and alias:
-                yield alias
+    yield from project.link_aliases.get(name, ())
 
 
 # ---------------------------------------------------------------------------------------- container
 
 
-def _container(project: Project, service: Mapping[str, Any], own: Mapping[str, str]) -> Json:
+def _container(
+    project: Project, service: Mapping[str, Any], own: Mapping[str, str], placed: Placed
+) -> Json:
     environment = service.get("environment", {})
     found: Json = {
         "Image": service["image"],
@@ -298,7 +300,7 @@ def _container(project: Project, service: Mapping[str, Any], own: Mapping[str, s
         "Env": [
             key if value is None else f"{key}={value}" for key, value in sorted(environment.items())
         ],
-        "Mounts": mounts_of(project, service, own),
+        "Mounts": mounts_of(project, service, own, is_here=placed.everything),
         "Hosts": [
             f"{address} {host}"
             for host, _, address in (line.partition("=") for line in service.get("extra_hosts", []))
@@ -318,12 +320,16 @@ def _container(project: Project, service: Mapping[str, Any], own: Mapping[str, s
             ulimit(key, value) for key, value in sorted(service.get("ulimits", {}).items())
         ],
         "Healthcheck": _healthcheck(service.get("healthcheck", {})),
-        "Privileges": _privileges(service.get("security_opt", [])),
+        "Privileges": _privileges(service.get("security_opt", []), project.directory),
         "Secrets": [_file(project, "secrets", item) for item in service.get("secrets", [])],
         "Configs": [_file(project, "configs", item) for item in service.get("configs", [])],
     }
     found |= {name: service[key] for key, name in _AS_THEY_ARE.items() if service.get(key)}
     found |= _durations(service, {"stop_grace_period": "StopGracePeriod"})
+    if service["entrypoint"] in ([], [""]):
+        # Nodes of release 0.1.0 do not know [""], so it is only used for the image's own command.
+        found |= {"Command": service["command"] or [""], "Args": None}
+        found["Labels"][NO_ENTRYPOINT_LABEL] = "true"
     if "init" in service:
         found["Init"] = service["init"]
     found = {key: value for key, value in found.items() if value not in (None, [], {})}
@@ -416,7 +422,7 @@ def _file(project: Project, section: str, item: Mapping[str, Any]) -> Json:
     return {f"{noun}Name": getattr(project, section)[item["source"]]["name"], "File": file}
 
 
-def _privileges(options: list[str]) -> Json:
+def _privileges(options: list[str], directory: Path) -> Json:
     """What ``security_opt`` says, where services have it."""
     found: Json = {}
     for option in options:
@@ -427,7 +433,7 @@ def _privileges(options: list[str]) -> Json:
             case "seccomp", "unconfined":
                 found["Seccomp"] = {"Mode": "unconfined"}
             case "seccomp", _:
-                found["Seccomp"] = {"Mode": "custom", "Profile": _profile(value)}
+                found["Seccomp"] = {"Mode": "custom", "Profile": _profile(directory / value)}
             case "apparmor", _ if _apparmor_name(option):
                 pass  # a label says it
             case "apparmor", "unconfined":
@@ -445,10 +451,16 @@ def _apparmor_name(option: str) -> str:
     return name if key == "apparmor" and name != "unconfined" else ""
 
 
-def _profile(file: str) -> str:
+def _profile(file: Path) -> str:
     import base64  # noqa: PLC0415 - rarely needed
 
-    with Path(file).open("rb") as opened:
-        profile = opened.read(_PROFILE_BYTES_MAX)
-    json.loads(profile)
+    try:
+        with file.open("rb") as opened:
+            profile = opened.read(_PROFILE_BYTES_MAX)
+        json.loads(profile)
+    except (OSError, ValueError, RecursionError) as error:
+        reason = getattr(error, "strerror", None) or error
+        raise ValueError(
+            f"security_opt: cannot read the seccomp profile {file}: {reason}"
+        ) from None
     return base64.b64encode(profile).decode()

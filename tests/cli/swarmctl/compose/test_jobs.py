@@ -52,6 +52,21 @@ def test_a_schedule_makes_a_job_whose_update_config_is_dropped_with_a_warning(fo
     assert "jobs have no rolling updates" in str(stack.warnings[0])
 
 
+@pytest.mark.parametrize(
+    ("lines", "required", "expected"),
+    [
+        ("", "true", []),
+        ("", "false", ["api does not wait for web, and also starts if it fails"]),
+        ("deploy: {replicas: 3}", "true", ["this migration runs 3 times at once"]),
+        ("scale: 2", "true", ["this migration runs 2 times at once"]),
+    ],
+)
+def test_warnings_about_migrations(folder, lines, required, expected):
+    api = AWAITED.replace("{condition", f"{{required: {required}, condition")
+    stack = stack_of(folder.load(f"services:\n  web: {{image: a, {lines}}}\n{api}"), STACK)
+    assert [one.message for one in stack.warnings] == expected
+
+
 def test_waiting_for_the_completion_of_a_scheduled_job_is_refused(folder):
     with pytest.raises(FaultyFileError, match="a deploy does not run a scheduled job"):
         spec_of(folder, f"deploy: {{{SCHEDULE}}}", AWAITED)
@@ -161,6 +176,32 @@ def test_a_job_is_not_run_twice_after_a_lost_response(api, client, folder):
     assert {one.path for one in api.requests if one.method == "POST"} == {"/services/create"}
 
 
+NO_LONGER_AWAITED = {
+    "": ("none", "true"),
+    "restart: on-failure": ("on-failure", "true"),
+    "restart: always": ("any", None),
+    "deploy: {restart_policy: {condition: any}}": ("any", None),
+    "deploy: {labels: {swarmd.migration: 'false'}}": (None, "false"),
+}
+
+
+@pytest.mark.parametrize("keys", NO_LONGER_AWAITED)
+def test_a_deployed_migration_stays_one_unless_the_file_says_otherwise(api, client, folder, keys):
+    api.answer("GET /services", [service("shop_web", "migration")])
+    project = folder.load(f"services: {{web: {{image: a, {keys}}}}}")
+    stack, plan = Planner(client, project, Options(resolve="never")).plan()
+    spec = plan.specs["shop_web"]
+    condition = spec["TaskTemplate"].get("RestartPolicy", {}).get("Condition")
+    label = spec["Labels"].get("swarmd.migration")
+    assert (condition, label) == NO_LONGER_AWAITED[keys]
+    assert any("stays a migration" in str(one) for one in stack.warnings) == (label == "true")
+
+
+def test_a_service_of_an_inactive_profile_makes_a_migration_too(folder):
+    spec = spec_of(folder, "", AWAITED.replace("image: a", "image: a, profiles: [x]"), STACK)
+    assert spec["Labels"]["swarmd.migration"] == "true"
+
+
 # ----------------------------------------------------------------------------------------- compose up
 
 STATES = {
@@ -197,6 +238,15 @@ def test_following_ends_with_the_lines_that_the_stream_has_not_delivered(api, cl
     show_logs(client, {"seed": "s"}, Asked(follow=True, prefix=False))
     has_ended.set()
     assert capsys.readouterr().out.split() == ["0", "1", "2", "3"]
+
+
+def test_a_service_with_attach_false_is_not_shown(api, client, capsys):
+    for name in ("db", "api"):
+        api.answer(
+            f"GET /services/{name}/logs", frame(b"2026-01-01T00:00:00Z a=b %s\n" % name.encode())
+        )
+    show_logs(client, {"db": "db", "api": "api"}, Asked(prefix=False, muted={"db"}))
+    assert capsys.readouterr().out == "api\n"
 
 
 def test_ctrl_c_removes_a_job_although_it_has_an_anonymous_volume(api, client):
