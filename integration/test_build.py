@@ -3,6 +3,7 @@
 import asyncio
 import gzip
 import hashlib
+import json
 import os
 import random
 import sys
@@ -15,7 +16,8 @@ from aiohttp import web
 
 from common.errors import SwarmdError
 from integration.build_world import BUSYBOX, BuildNode, Seen, build_node
-from tests.support.archives import entry, file, tar
+from tests.support.archives import chunks, entry, file, tar
+from worker.build.context.contexts import Contexts
 from worker.build.interfaces import BuildFailedError, BuildOptions, NoSecrets, PruneOptions
 from worker.runtime.bundle import CgroupLimits, IdMapping
 from worker.runtime.userns_remap import Remap
@@ -96,6 +98,27 @@ COPIES = {
     ),
     "with its time": ("COPY a.txt dir /l/", "stat -c %Y /l/a.txt", "1000000000"),
     "below a link of the stage": ("COPY a.txt /lib/", "cat /usr/lib/a.txt", "A"),
+    "through dangling links": (
+        "RUN ln -s ../n/two /one; ln -s /n/f /f; ln -s n/w /w\nCOPY a.txt /one/in/\nCOPY b.txt /f\nWORKDIR /w",
+        "cat /n/two/in/a.txt /n/f; pwd -P",
+        "AB/n/w",
+    ),
+    "to an empty target": ("WORKDIR /w\nCOPY b.txt $UNSET", "cat /w/b.txt", "B"),
+    "without what is excluded below the source": (
+        "COPY --exclude=*.sh dir /d",
+        "find /d -type f",
+        "/d/in/c.txt",
+    ),
+    "an archive that swaps a file and a directory": (
+        "RUN mkdir -p /data/dir/in\nADD swap.tar /",
+        "cat /data/old/new /data/dir",
+        "ND",
+    ),
+    "a mount without a target, and no command": (
+        "WORKDIR /w\nRUN []\nRUN --mount=type=bind cp a.txt /a",
+        "cat /a",
+        "A",
+    ),
     "over a file": ("COPY a.txt /data/old", "cat /data/old", "A"),
     "text": ("COPY <<one <<two /t/\n1\none\n$HOME\ntwo", "cat /t/one /t/two", "1"),
     "variables": ("ARG f=a\nENV g=txt\nCOPY ${f}.$g /v", "cat /v", "A"),
@@ -105,6 +128,7 @@ COPIES = {
 
 async def test_copies_by_the_rules_of_dockerfiles(node: BuildNode) -> None:
     node.write({"a.txt": "A", "b.txt": "B", "dir/in/c.txt": "C", "dir/run.sh": "#!/bin/sh"})
+    node.write({"swap.tar": tar(file("data/old/new", b"N"), file("data/dir", b"D"))})
     (node.context.root / "dir/run.sh").chmod(0o700)
     os.utime(node.context.root / "a.txt", (1e9, 1e9))
     (node.context.root / "to_a").symlink_to("a.txt")
@@ -133,6 +157,14 @@ REFUSED = {
     "what a link outside of the context leads to": ("COPY leak /x", '"/leak": not found'),
     "a file in place of a directory": ("COPY leak2 /data/old/x", "cannot copy to non-directory"),
     "a user that is not there": ("COPY --chown=nobody leak2 /x", "unable to find user nobody"),
+    "a directory in place of a file": ("COPY tree /", "cannot copy to non-directory"),
+    "a loop of links": ("RUN ln -s l /l\nCOPY leak2 /l/", "too many levels of symbolic links"),
+    "the stage itself": ("FROM box:1 AS a\nCOPY --from=a /x /x", "circular dependency"),
+    "a later stage": (
+        "FROM box:1 AS a\nCOPY --from=b /x /x\nFROM a AS b",
+        "needs to be defined before",
+    ),
+    "a mount on the root": ("RUN --mount=type=bind true", 'invalid mount target "/"'),
     "all rights": ("RUN --security=insecure true", "--security=insecure is not allowed"),
     "a command that fails": ("RUN exit 3", "exit code: 3"),
     "a program that is not there": ('RUN ["/nothing"]', "no such file"),
@@ -142,7 +174,7 @@ REFUSED = {
 
 async def test_says_why_a_build_fails_and_leaves_nothing(node: BuildNode) -> None:
     (node.context.root / "leak").symlink_to("/etc/hostname")
-    node.write({"leak2": "x"})
+    node.write({"leak2": "x", "tree/data/old/x": "x"})
     for name, (line, why) in REFUSED.items():
         with pytest.raises(SwarmdError) as raised:
             await node.build(f"FROM box:1\n{line}\n")
@@ -197,6 +229,72 @@ RUN --mount=type=secret,id=none ls /run/secrets 2>/dev/null || echo none
     assert len(node.images.inspect(built.id).config.diff_ids) == 1  # the mounts have left nothing
     _, seen = await node.build(text, secrets=Secrets(), is_cached=False)
     assert b"33\n1\n1\n" in seen.out
+
+
+async def test_caches_with_different_owners_are_different_caches(node: BuildNode) -> None:
+    step = "RUN --mount=type=cache,target=/c,uid={} stat -c %u /c; ls /c; touch /c/mark\n"
+    _, seen = await node.build(f"FROM box:1\n{step.format(33)}{step.format(44)}{step.format(33)}")
+    assert seen.out.split() == [b"33", b"44", b"33", b"mark"]
+
+
+PLATFORMS = {
+    ("FROM scratch", "linux/arm64"): "linux/arm64",
+    ("FROM scratch", "linux/arm"): "linux/arm/v7",
+    ("FROM --platform=linux/s390x scratch", ""): "linux/s390x",
+    ("FROM --platform=linux/arm/v6 scratch AS a\nFROM a", ""): "linux/arm/v6",
+    ("FROM files", "linux/riscv64"): "linux/riscv64",
+    ("FROM --platform=$BUILDPLATFORM box:1", "linux/s390x"): "linux/s390x",
+}
+
+
+async def test_the_image_has_the_platform_that_was_asked_for(node: BuildNode) -> None:
+    found = {}
+    for text, platform in PLATFORMS:
+        built, seen = await node.build(text, platform=platform, contexts={"files": node.context})
+        config = json.loads(built.config)
+        parts = (config.get(name) for name in ("os", "architecture", "variant"))
+        found[text, platform] = "/".join(filter(None, parts))
+        assert bool(seen.warnings) == ("box" in text)
+    assert found == PLATFORMS
+
+
+async def test_classic_clients_get_the_rules_of_the_classic_builder(node: BuildNode) -> None:
+    text = "FROM box:1\nVOLUME /run\nRUN test -d /run && echo there || echo missing\n"
+    assert (await node.build(text, is_classic=True))[1].out == b"there\n"
+    assert (await node.build(text))[1].out == b"missing\n"
+    with pytest.raises(SwarmdError, match="No image was generated"):
+        await node.build("FROM scratch\n", is_classic=True)
+
+
+async def test_the_event_loop_runs_between_the_steps_of_a_long_dockerfile(node: BuildNode) -> None:
+    stages = "".join(f"FROM s{n} AS s{n + 1}\nENV K{n + 1}=${{K{n}}}x\n" for n in range(300))
+    text = "FROM box:1 AS s0\n" + "".join(f"ENV A{n}=v\n" for n in range(3000)) + stages
+    seen = Seen()
+    options = BuildOptions(dockerfile_text=text)
+    async with asyncio.TaskGroup() as group:
+        building = group.create_task(node.builder.build(options, node.context, NoSecrets(), seen))
+        most = before = 0
+        while not building.done():
+            await asyncio.sleep(0)
+            most, before = max(most, len(seen.done) - before), len(seen.done)
+    assert most < 50
+    env = node.images.inspect(building.result().id).config.env
+    assert (len(env), env[-1]) == (3301, "K300=" + "x" * 300)
+
+
+async def test_kept_contexts_count_towards_the_cache(node: BuildNode) -> None:
+    contexts = Contexts(node.images, node.builder.kept_contexts)
+
+    async def send() -> list[tuple[str, int]]:
+        async with contexts.sent(chunks(tar(file("large", bytes(50_000))), 65536)):
+            pass
+        return [(one.type, one.size_bytes) for one in await node.builder.cache()]
+
+    assert await send() == [("source.local", 50_000)]
+    assert (await node.builder.prune(PruneOptions()))[1] == 50_000
+    assert await node.builder.cache() == []
+    node.cache_bytes_max = 10_000
+    assert await send() == []
 
 
 async def test_follows_variables_users_and_heredocs(node: BuildNode) -> None:

@@ -1,5 +1,6 @@
 """``docker cp``, ``diff`` and ``export`` with real containers, also with one that wants to lead us astray."""
 
+import asyncio
 import json
 import os
 import tempfile
@@ -237,6 +238,19 @@ async def test_an_image_is_made_of_what_changed(world: Lab) -> None:
         again, "ls /data; stat -c '%a %u' /a/b/s; readlink /a/b/l; test -e /etc/group || echo gone"
     )
     assert said == ["new", "4750 0", "s", "gone"]
+
+
+async def test_the_changes_of_a_container_that_exits_meanwhile_are_read(world: Lab) -> None:
+    ran = await world.run("exits", "echo x > /made; exec sleep 600")
+    await world.say(ran, "until test -e /made; do :; done")
+
+    async def read() -> bytes:
+        async with world.engine.files.layer(ran) as reading:
+            return b"".join([piece async for piece in reading.pieces])
+
+    layer, _ = await asyncio.gather(read(), world.engine.kill(ran, "KILL"))
+
+    assert "made" in unpacked(layer)
 
 
 async def test_a_directory_of_a_volume_is_nowhere_else(world: Lab) -> None:

@@ -9,7 +9,8 @@ from common.engine_api.http import flag, json_response, read_json
 from common.errors import InvalidInputError
 from common.image_reference import Reference, parse_reference
 from worker.api.render.container import shown_healthcheck
-from worker.build.changes import settings_after
+from worker.build.changes import committed_settings
+from worker.build.threads import in_dockerfile_thread
 from worker.containers.engine import LocalEngine
 from worker.containers.record import Container
 from worker.images.commit import check_settings, merged_settings
@@ -31,12 +32,13 @@ class Commits:
         body = check_settings(await read_json(request))
         container = self._engine.find(request.query.get("container", ""))
         name = _name(request.query.get("repo", ""), request.query.get("tag", ""))
-        wanted = settings_after(request.query.getall("changes", []), body)
         image = self._images.inspect(container.image_id)
         base = settings_of_container(container, image.config)
+        changes = request.query.getall("changes", [])
+        settings = await in_dockerfile_thread(lambda: committed_settings(base, body, changes))
         commit = Commit(
             parent_id=container.image_id,
-            settings=merged_settings(wanted, base),
+            settings=settings,
             name=name,
             author=_text(request, "author"),
             comment=_text(request, "comment"),

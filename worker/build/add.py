@@ -7,7 +7,8 @@ import posixpath
 import re
 import stat
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
+from itertools import groupby
 from pathlib import Path
 from typing import Final
 from urllib.parse import unquote, urlsplit
@@ -45,6 +46,8 @@ class Part:
     """Of the layers of a stage or an image."""
     checksum: str = ""
     """Of the file at the address ``paths``, which is not downloaded yet: the cache may have the step."""
+    is_archive: bool = False
+    """The files are those of an archive."""
 
 
 def is_remote(path: str) -> bool:
@@ -113,20 +116,27 @@ class Additions:
             InvalidInputError: an archive is damaged, dangerous or too large.
         """
 
-        def look(root: int) -> list[tuple[Source, bool]]:
-            found = find_sources(root, part.paths, parents=False)
-            return [
-                (one, not one.is_directory and (must or _is_archive(root, one))) for one in found
-            ]
+        def look(root: int) -> list[Source | Part]:
+            """The archives, and a part for each run of other files between them."""
+            found: list[Source | Part] = []
+            for is_archive, run in groupby(
+                find_sources(root, part.paths, parents=False),
+                lambda one: not one.is_directory and (must or _is_archive(root, one)),
+            ):
+                if is_archive:
+                    found += run
+                else:
+                    names = tuple(_escaped(os.fsdecode(one.path)) for one in run)
+                    found.append(replace(part, paths=names))
+            return found
 
         sources = await in_build_thread(lambda _: with_tree(part.lower, look, place=place))
-        if not any(is_archive for _, is_archive in sources):
+        if not any(isinstance(source, Source) for source in sources):
             return [part]
         parts = []
-        for number, (source, is_archive) in enumerate(sources):
-            if not is_archive:
-                name = _escaped(os.fsdecode(source.path))
-                parts.append(Part(lower=part.lower, paths=(name,), keeps_owners=part.keeps_owners))
+        for number, source in enumerate(sources):
+            if isinstance(source, Part):
+                parts.append(source)
                 continue
             root = os.open(part.lower[0], os.O_PATH | os.O_DIRECTORY | os.O_CLOEXEC)
             try:
@@ -139,7 +149,7 @@ class Additions:
                 files = await self._unpacked(Path(f"/proc/self/fd/{held}"), target)
             finally:
                 os.close(held)
-            parts.append(Part(lower=(str(files),), paths=("",), keeps_owners=True))
+            parts.append(Part(lower=(str(files),), paths=("",), keeps_owners=True, is_archive=True))
         return parts
 
     async def _unpacked(self, archive: Path, place: Path) -> Path:

@@ -41,6 +41,10 @@ class BaseImage:
     settings: Mapping[str, Any]
     raw: Mapping[str, Any]
 
+    def platform(self, default: Platform) -> Platform:
+        """The platform that its config names; one without an architecture has the default."""
+        return _platform(self.raw, default)
+
 
 SCRATCH_IMAGE: Final = BaseImage(
     tree=EMPTY, settings={"Env": [f"PATH={DEFAULT_PATH}"], "WorkingDir": "/"}, raw={}
@@ -71,7 +75,10 @@ class BaseImages:
         wanted = platform or own_platform()
         is_id = id_prefix(text) is not None and not self._store.has_name(text)
         found = self._stored(text)
-        if found is None or (not is_id and (options.pulls or not _runs(found, wanted))):
+        if found is None or (
+            not is_id
+            and (options.pulls or fits(wanted, _platform(found.config.raw, wanted)) is None)
+        ):
             name = parse_reference(text)
             credentials = options.credentials.get(name.domain) or await secrets.credentials(
                 name.domain
@@ -107,11 +114,11 @@ class BaseImages:
         )
 
 
-def _runs(image: Image, wanted: Platform) -> bool:
-    raw = image.config.raw
-    offered = Platform(
-        os=str(raw.get("os") or wanted.os),
-        architecture=str(raw.get("architecture") or wanted.architecture),
+def _platform(raw: Mapping[str, Any], default: Platform) -> Platform:
+    if not raw.get("architecture"):
+        return default
+    return Platform(
+        os=str(raw.get("os") or default.os),
+        architecture=str(raw["architecture"]),
         variant=str(raw.get("variant") or ""),
     )
-    return fits(wanted, offered) is not None

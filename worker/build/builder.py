@@ -14,12 +14,13 @@ from common.clock import Clock
 from common.errors import InvalidInputError, SystemFailureError
 from common.ids import IdSource
 from common.model.network import Network
-from common.oci import parse_platform
 from worker.build.add import Additions
 from worker.build.base_images import BaseImages, Puller
 from worker.build.cache import BuildCache
 from worker.build.cache_mounts import CacheMounts
+from worker.build.context.kept import KeptFiles
 from worker.build.copy import FileCopies
+from worker.build.dockerfile.instructions import Dockerfile
 from worker.build.dockerfile.parser import parse_dockerfile
 from worker.build.interfaces import (
     BuildOptions,
@@ -31,12 +32,12 @@ from worker.build.interfaces import (
     PruneOptions,
 )
 from worker.build.layers import Layers
-from worker.build.plan import plan
+from worker.build.plan import Plan, plan, platform_of
 from worker.build.pruning import prunable, surplus
 from worker.build.run import CommandRunner
 from worker.build.run_mounts import RunMounts
 from worker.build.solve import Build, Machinery
-from worker.build.threads import in_build_thread
+from worker.build.threads import in_build_thread, in_dockerfile_thread
 from worker.containers.assembly import Assembler, EngineBackends
 from worker.containers.published_ports import NoHostPorts
 from worker.images.manifest import own_platform
@@ -88,6 +89,10 @@ class ImageBuilder:
         assembler = Assembler(str(self._root), str(paths.exec_root), backends)
         layers = Layers(images, cache, assembler, clock, new_id)
         self._mounts = CacheMounts(self._root, clock)
+        self.kept_contexts = KeptFiles(clock, self._shrink_contexts)
+        """The unpacked contexts of the last builds, which count towards the cache."""
+        self._total_bytes = 0
+        """Of steps and cache mounts, after the last build."""
         self._place = self._root / "read"
         cores = len(os.sched_getaffinity(0))
         self._machinery = Machinery(
@@ -121,6 +126,7 @@ class ImageBuilder:
     def _open(self) -> None:
         try:
             remove_tree(str(self._root / "containers"))  # steps of builds that a crash has ended
+            remove_tree(str(self._root / "contexts"))  # release 0.1.0 kept synced contexts there
             for place in (self._root / "containers", self._place):
                 place.mkdir(parents=True, exist_ok=True, mode=0o710)
             self._mounts.open()
@@ -134,15 +140,18 @@ class ImageBuilder:
         if options.squash:
             raise InvalidInputError("squash is only supported with experimental mode")
         text = await self._text(options, context)
-        dockerfile = parse_dockerfile(text)
-        for warning in dockerfile.warnings:
-            progress.warned(f"{warning.rule}: {warning.message}", warning.line)
         own = own_platform()
-        wanted = parse_platform(options.platform, own) if options.platform else own
+        wanted = platform_of(options.platform, own)
+
+        def read() -> tuple[Dockerfile, Plan]:
+            dockerfile = parse_dockerfile(text)
+            return dockerfile, plan(dockerfile, options, own, wanted)
+
+        dockerfile, planned = await in_dockerfile_thread(read)
         build = Build(
             machinery=self._machinery,
             dockerfile=dockerfile,
-            plan=plan(dockerfile, options, own, wanted),
+            plan=planned,
             options=options,
             context=context,
             secrets=secrets,
@@ -167,7 +176,13 @@ class ImageBuilder:
 
     async def cache(self) -> Sequence[CacheRecord]:
         """The entries of the build cache, as ``worker.build.interfaces.Builder`` says."""
-        return [*self._cache.listed(self._image_layers()), *await self._mounts.listed()]
+        return await self._listed(measured_within_seconds=0.0)
+
+    async def _listed(self, *, measured_within_seconds: float) -> list[CacheRecord]:
+        mounts = await self._mounts.listed(measured_within_seconds=measured_within_seconds)
+        layers = self._image_layers()
+        steps = await in_dockerfile_thread(lambda: self._cache.listed(layers))
+        return [*steps, *mounts, *self.kept_contexts.listed()]
 
     async def prune(self, options: PruneOptions) -> tuple[Sequence[str], int]:
         """Removes entries of the cache, as ``worker.build.interfaces.Builder`` says."""
@@ -176,21 +191,30 @@ class ImageBuilder:
 
     async def _shrink(self) -> None:
         """Removes the oldest entries of a cache that has become too large."""
-        mounts = await self._mounts.listed(measured_within_seconds=MEASURED_SECONDS)
-        records = [*self._cache.listed(self._image_layers()), *mounts]
+        records = await self._listed(measured_within_seconds=MEASURED_SECONDS)
+        self._total_bytes = sum(
+            one.size_bytes for one in records if one.type != "source.local" and not one.is_shared
+        )
         going = surplus(records, bytes_max=self._size_max(), now=self._clock.now())
         if going:
             log.info("the build cache is full: %d of its oldest entries go", len(going))
             await self._remove(going)
+
+    async def _shrink_contexts(self) -> None:
+        """A context is still in use when its build shrinks the cache, and a failed build shrinks nothing."""
+        contexts = sum(one.size_bytes for one in self.kept_contexts.listed())
+        if self._total_bytes + contexts > self._size_max():
+            await self._shrink()
 
     async def _remove(self, going: Sequence[CacheRecord]) -> int:
         """Gives the bytes freed."""
         ids = {one.id for one in going}
         self._cache.remove(ids)
         await self._mounts.remove(ids)
+        await self.kept_contexts.remove(ids)
         await in_build_thread(lambda _: self._cache.save())
-        mounts = sum(one.size_bytes for one in going if one.type != "regular")
-        return mounts + await self._images.sweep()
+        others = sum(one.size_bytes for one in going if one.type != "regular")
+        return others + await self._images.sweep()
 
     def _image_layers(self) -> frozenset[str]:
         return frozenset(layer for image in self._images.all() for layer in image.stored.layers)

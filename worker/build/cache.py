@@ -169,10 +169,6 @@ class BuildCache:
             if not self._in_use[record]:
                 del self._in_use[record]
 
-    @property
-    def _keys_in_use(self) -> set[str]:
-        return {record.key for record in self._in_use}
-
     def save(self, flushed_at: float | None = None) -> None:
         """Writes what has changed. Blocks: call it in a thread.
 
@@ -196,21 +192,28 @@ class BuildCache:
 
     def remove(self, ids: Collection[str]) -> None:
         """Forgets records by their ids; the image store's next sweep removes their layers."""
-        for key in [key for key in self._records if key[:ID_LENGTH] in ids]:
+        for key in [key for key in list(self._records) if key[:ID_LENGTH] in ids]:
             del self._records[key]
             self._changed.add(key)
 
     def listed(self, image_layers: Collection[str]) -> Sequence[CacheRecord]:
-        """All records, for the API. A layer that several have counts once."""
+        """All records, for the API. A layer that several have counts once. May be called in a thread."""
         seen = set[str]()
+        in_use = {record.key for record in list(self._in_use)}
         found = []
-        for record in self._records.values():
-            found.append(self._shown(record, image_layers, is_first=record.diff_id not in seen))
+        for record in list(self._records.values()):
+            is_first = record.diff_id not in seen
+            found.append(self._shown(record, image_layers, in_use, is_first=is_first))
             seen.add(record.diff_id)
         return found
 
     def _shown(
-        self, record: Record, image_layers: Collection[str], *, is_first: bool
+        self,
+        record: Record,
+        image_layers: Collection[str],
+        in_use: Collection[str],
+        *,
+        is_first: bool,
     ) -> CacheRecord:
         return CacheRecord(
             id=record.key[:ID_LENGTH],
@@ -220,7 +223,7 @@ class BuildCache:
             created_at=record.created_at,
             last_used_at=record.last_used_at,
             use_count=record.use_count,
-            in_use=record.key in self._keys_in_use,
+            in_use=record.key in in_use,
             is_shared=record.diff_id in image_layers,
             parents=(record.parent[:ID_LENGTH],) if record.parent in self._records else (),
         )

@@ -43,17 +43,19 @@ class CacheMounts:
 
     @asynccontextmanager
     async def mounted(
-        self, options: Mapping[str, str], target: str, first: Sequence[str]
+        self, options: Mapping[str, str], target: str, first: Sequence[str], first_key: str
     ) -> AsyncIterator[Path]:
         """The directory of a cache for one command: with ``sharing=locked`` for it alone.
 
-        ``first`` are the layers whose files a new one begins with.
+        ``first`` are the layers whose files a new one begins with, and ``first_key`` identifies them. As with BuildKit,
+        a cache that would begin with other files, another owner or another mode is another cache.
 
         Raises:
             SystemFailureError: the disk failed.
         """
         name = options.get("id") or target
-        key = key_of(name, options.get("from", ""), options.get("source", ""))[:32]
+        start = [f"{one}={options[one]}" for one in ("uid", "gid", "mode") if options.get(one)]
+        key = key_of(name, first_key, options.get("source", ""), *start)[:32]
         sharing = options.get("sharing", "shared")
         if sharing == "locked":
             async with self._locks.one(key), self._used(key, name, options, first) as place:

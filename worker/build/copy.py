@@ -28,10 +28,12 @@ from worker.build.selection import (
     find_sources,
 )
 from worker.build.stage_state import MakeDirectory
-from worker.build.threads import Check, in_build_thread
+from worker.build.threads import Check, in_build_thread, in_dockerfile_thread
 from worker.build.trees import Tree, with_tree, with_writable_tree
 
 CONTENTS_MAX: Final = 4096
+FEW_PATHS: Final = 16
+"""Sources that are quicker to sort out than to hand to a thread."""
 NOTHING: Final = "nothing"
 """The digest where wildcards match no file."""
 ROOT_OWNER: Final = (0, 0)
@@ -57,6 +59,7 @@ class PreparedCopy:
 
     copy: Copy
     parts: tuple[Part, ...]
+    excluded: Excluded
     key: str
 
 
@@ -80,7 +83,7 @@ class FileCopies:
             SwarmdError: the files cannot be had.
         """
         parts = await self._parts(copy, sources, one, step)
-        excluded = _exclusion(copy.exclude)
+        excluded = await _exclusion(copy.exclude)
 
         def digest(part: Part, check: Check) -> str:
             def look(root: int) -> str:
@@ -106,13 +109,14 @@ class FileCopies:
             if content == NOTHING:
                 words = " ".join(part.paths)
                 sources.progress.warned(f"{words} matches no file", copy.source.first_line)
-            digests.append(content)
+            digests.append(f"archive {content}" if part.is_archive else content)
         flags = [copy.target, copy.chown, copy.chmod, copy.parents, copy.exclude, copy.unpack]
         names = [part.paths for part in parts if part.checksum]
-        texts = [[each.name, each.text] for each in copy.heredocs]
+        texts = [[each.name, key_of(each.text)] for each in copy.heredocs]
         return PreparedCopy(
             copy=copy,
             parts=tuple(parts),
+            excluded=excluded,
             key=key_of(*digests, json.dumps([flags, texts, names])),
         )
 
@@ -125,8 +129,10 @@ class FileCopies:
         if copy.checksum:
             check_checksum(copy.checksum, copy.paths)
             return [Part(paths=copy.paths, checksum=copy.checksum)]
-        remote = [path for path in copy.paths if copy.is_add and is_remote(path)]
-        local = [path for path in copy.paths if path not in remote]
+        if len(copy.paths) > FEW_PATHS:
+            local, wanted, remote = await in_dockerfile_thread(lambda: _sorted_out(copy))
+        else:
+            local, wanted, remote = _sorted_out(copy)
         parts = []
         if local:
             found = await sources.files_of(copy.from_, one, step)
@@ -136,7 +142,6 @@ class FileCopies:
                 paths = tuple(local)
                 parts.append(Part(lower=lower, paths=paths, keeps_owners=True, diff_ids=diff_ids))
             else:
-                wanted = [posixpath.normpath(f"/{path}").lstrip("/") or "." for path in local]
                 directory = str(await found.directory(wanted))
                 parts.append(Part(lower=(directory,), paths=tuple(local)))
                 if copy.is_add and copy.unpack is not False:
@@ -154,7 +159,6 @@ class FileCopies:
         """Copies into the stage's files."""
         copy = source.copy
         change_mode = mode_change(copy.chmod) if copy.chmod else None
-        excluded = _exclusion(copy.exclude)
 
         async def make(_step_id: str, place: Path) -> Iterable[str]:
             parts: list[Part] = []
@@ -177,15 +181,16 @@ class FileCopies:
                         is_directory=len(copy.paths) + len(copy.heredocs) > 1,
                         owner=wanted or ROOT_OWNER,
                         change_mode=change_mode,
-                        excluded=excluded,
+                        excluded=source.excluded,
                     )
                     for part in parts:
                         owner = None if part.keeps_owners and not wanted else rules.owner
-                        copier = Copier(target_root, replace(rules, owner=owner), check)
+                        own = replace(rules, owner=owner, replaces=part.is_archive)
+                        copier = Copier(target_root, own, check)
                         with_tree(part.lower, partial(_copy, copier, copy, part), place=self._place)
                     copier = Copier(target_root, rules, check)
                     for one in copy.heredocs:
-                        copier.write(one.name, one.text.encode())
+                        copier.write(one.name, one.text.encode(errors="surrogateescape"))
 
                 with_writable_tree(self._layers.paths(tree), into, place=place)
 
@@ -195,20 +200,24 @@ class FileCopies:
         return make
 
     def make_directory(self, operation: MakeDirectory, tree: Tree) -> Make:
-        """Makes a working directory where it is missing, of the stage's user."""
-        path = os.fsencode(operation.path)
+        """Creates directories where they are missing, owned by the operation's user."""
 
         async def make(_step_id: str, place: Path) -> Iterable[str]:
             def work(check: Check) -> None:
                 lower = self._layers.paths(tree)
-                found = LowerLayers(lower).find(path.strip(b"/")) if path.strip(b"/") else None
-                if path == b"/" or (found is not None and stat.S_ISDIR(found.st_mode)):
+                paths = (os.fsencode(path).strip(b"/") for path in operation.paths)
+                missing = [path for path in paths if not _is_directory(LowerLayers(lower), path)]
+                if not missing:
                     return
 
                 def into(root: int) -> None:
                     owner = find_owner(root, operation.user) if operation.user else ROOT_OWNER
-                    rules = CopyRules(target=operation.path, is_directory=True, owner=owner)
-                    os.close(Copier(root, rules, check).directory(path.strip(b"/")))
+                    copier = Copier(
+                        root, CopyRules(target="/", is_directory=True, owner=owner), check
+                    )
+                    for path in missing:
+                        check()
+                        os.close(copier.directory(path))
 
                 with_writable_tree(lower, into, place=place)
 
@@ -222,5 +231,21 @@ def _copy(copier: Copier, copy: Copy, part: Part, root: int) -> None:
     copier.copy(root, find_sources(root, part.paths, parents=copy.parents))
 
 
-def _exclusion(patterns: Sequence[str]) -> Excluded:
-    return IgnoreRules(patterns).ignores if patterns else lambda _: False
+def _is_directory(lower: LowerLayers, path: bytes) -> bool:
+    found = lower.find(path) if path else None
+    return not path or (found is not None and stat.S_ISDIR(found.st_mode))
+
+
+def _sorted_out(copy: Copy) -> tuple[list[str], list[str], list[str]]:
+    """The local sources, the same as a context names them, and the addresses."""
+    local: list[str] = []
+    remote: list[str] = []
+    for path in copy.paths:
+        (remote if copy.is_add and is_remote(path) else local).append(path)
+    return local, [posixpath.normpath(f"/{path}").lstrip("/") or "." for path in local], remote
+
+
+async def _exclusion(patterns: Sequence[str]) -> Excluded:
+    if not patterns:
+        return lambda _: False
+    return (await in_dockerfile_thread(lambda: IgnoreRules(patterns))).ignores

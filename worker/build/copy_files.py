@@ -14,9 +14,10 @@ from pathlib import Path
 from typing import Final
 
 from common.errors import InvalidInputError
-from worker.build.selection import Excluded, Item, Source, items_of, open_item
+from worker.build.selection import Excluded, Item, Source, attributes_of, items_of, open_item
 from worker.containerfs.resolve import read_text
-from worker.kernel.fs.paths import open_in_root
+from worker.kernel.fs.directory_trees import remove_tree_beneath
+from worker.kernel.fs.paths import NO_LINKS, open_in_root
 from worker.runtime.init.users import resolve_user
 from worker.shim.errors import Refusal
 
@@ -25,6 +26,9 @@ _NEW: Final = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_NOFOLLOW | os.O_CLOEXE
 _COPY_BYTES: Final = 128 * 1024
 _LINKS_MAX: Final = 100_000
 """Files with several names that are remembered; further ones are copied once per name."""
+_SYMLINKS_MAX: Final = 40
+"""On the way to one file, as the kernel has it."""
+_MODE_CHARACTERS_MAX: Final = 256
 _PERMISSIONS: Final = 0o777
 _MODE_MAX: Final = 0o7777
 _MODE_CLAUSE: Final = re.compile(r"([ugoa]*)((?:[-+=][rwxXst]*)+)")
@@ -45,9 +49,12 @@ def mode_change(text: str) -> ChangeMode:
     if re.fullmatch(r"[0-7]{1,5}", text) and int(text, 8) <= _MODE_MAX:
         wanted = int(text, 8)
         return lambda _mode, _is_directory: wanted
-    clauses = [_MODE_CLAUSE.fullmatch(part) for part in text.split(",")]
-    if not text or None in clauses:
-        raise InvalidInputError(f"invalid chmod parameter: {text!r}", hint="as 755 or u=rwX,go=rX")
+    clauses = [_MODE_CLAUSE.fullmatch(part) for part in text[:_MODE_CHARACTERS_MAX].split(",")]
+    if not 0 < len(text) <= _MODE_CHARACTERS_MAX or None in clauses:
+        raise InvalidInputError(
+            f"invalid chmod parameter: {text[:_MODE_CHARACTERS_MAX]!r}",
+            hint="as 755 or u=rwX,go=rX",
+        )
     changes = [
         (clause[1] or "a", change[1], change[2])
         for clause in clauses
@@ -93,6 +100,52 @@ def find_owner(root: int, text: str) -> tuple[int, int]:
     return user.uid, user.uid if text.isdigit() else user.gid
 
 
+def resolve(root: int, path: bytes) -> bytes:
+    """The path without symbolic links, with the tree as root; it need not exist, and neither need a link's target.
+
+    Raises:
+        InvalidInputError: the links form a loop.
+    """
+    done: list[bytes] = []
+    waiting, links = path.split(b"/")[::-1], 0
+    while waiting:
+        name = waiting.pop()
+        if name in (b"", b".", b".."):
+            done = done[:-1] if name == b".." else done
+            continue
+        target = _link_target(root, b"/".join(done), name)
+        if target is None:
+            done.append(name)
+            continue
+        links += 1
+        if links > _SYMLINKS_MAX:
+            raise InvalidInputError(f"too many levels of symbolic links: /{os.fsdecode(path)}")
+        done = [] if target.startswith(b"/") else done
+        waiting += target.split(b"/")[::-1]
+    return b"/".join(done)
+
+
+def _link_target(root: int, above: bytes, name: bytes) -> bytes | None:
+    try:
+        parent = open_in_root(root, above, _DIRECTORY, refuse=NO_LINKS)
+        try:
+            return os.readlink(name, dir_fd=parent)
+        finally:
+            os.close(parent)
+    except OSError as error:
+        if error.errno not in (errno.ENOENT, errno.ENOTDIR, errno.EINVAL):
+            raise
+        return None
+
+
+def remove_entry(directory: int, name: bytes) -> None:
+    """Removes a file, a link or a directory tree."""
+    try:
+        os.unlink(name, dir_fd=directory)
+    except IsADirectoryError:
+        remove_tree_beneath(directory, name)
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class CopyRules:
     """How files are copied."""
@@ -105,6 +158,8 @@ class CopyRules:
     """None leaves those of the source."""
     change_mode: ChangeMode | None = None
     excluded: Excluded = lambda _: False
+    replaces: bool = False
+    """Below the target a directory may take the place of a file, and the reverse, as when tar extracts."""
 
 
 class Copier:
@@ -115,7 +170,7 @@ class Copier:
         self._links: dict[tuple[int, int], bytes] = {}
         self._directories: dict[bytes, int] = {}
         """Those that were made, with their times, which are set at the end."""
-        self._target = os.fsencode(rules.target.strip("/"))
+        self._target = resolve(root, os.fsencode(rules.target))
 
     def copy(self, source_root: int, sources: Sequence[Source]) -> None:
         """Copies files and directories.
@@ -187,29 +242,35 @@ class Copier:
         Raises:
             InvalidInputError: a file is in its place.
         """
-        try:
+        with suppress(FileNotFoundError, NotADirectoryError):
             return open_in_root(self._root, path, _DIRECTORY)
+        current = os.dup(self._root)
+        try:
+            for name in filter(None, resolve(self._root, path).split(b"/")):
+                with suppress(FileExistsError):
+                    os.mkdir(name, 0o755, dir_fd=current)
+                    if self._rules.owner:
+                        os.chown(name, *self._rules.owner, dir_fd=current)
+                above, current = current, os.open(name, _DIRECTORY | os.O_NOFOLLOW, dir_fd=current)
+                os.close(above)
+            return os.dup(current)
         except NotADirectoryError:
             raise InvalidInputError(f"cannot copy to non-directory: /{os.fsdecode(path)}") from None
-        except FileNotFoundError:
-            above, _, name = path.rpartition(b"/")
-            if not path:
-                raise
-        parent = self.directory(above)
-        try:
-            os.mkdir(name, 0o755, dir_fd=parent)
-            if self._rules.owner:
-                os.chown(name, *self._rules.owner, dir_fd=parent)
-        except FileExistsError:  # a link that leads nowhere
-            raise InvalidInputError(f"cannot copy to non-directory: /{os.fsdecode(path)}") from None
         finally:
-            os.close(parent)
-        return open_in_root(self._root, path, _DIRECTORY)
+            os.close(current)
 
     def _make_directory(self, path: bytes, item: Item) -> None:
         """A new directory is like its source; one that is there stays as it is."""
         if self._is_directory(path):
             return
+        if self._rules.replaces and path != self._target:
+            above, _, name = path.rpartition(b"/")
+            parent = self.directory(above)
+            try:
+                with suppress(FileNotFoundError):
+                    os.unlink(name, dir_fd=parent)
+            finally:
+                os.close(parent)
         made = self.directory(path)
         try:
             held, found = Path(f"/proc/self/fd/{made}"), item.status
@@ -232,9 +293,11 @@ class Copier:
             try:
                 os.unlink(name, dir_fd=directory)
             except IsADirectoryError:
-                raise InvalidInputError(
-                    f"cannot overwrite directory with file: /{os.fsdecode(path)}"
-                ) from None
+                if not self._rules.replaces:
+                    raise InvalidInputError(
+                        f"cannot overwrite directory with file: /{os.fsdecode(path)}"
+                    ) from None
+                remove_tree_beneath(directory, name)
             self._make_new(directory, name, item, path)
 
     def _make_new(self, directory: int, name: bytes, item: Item, path: bytes) -> None:
@@ -337,15 +400,8 @@ def _copy_content(source: int, new: int, size: int) -> None:
 
 
 def _copy_attributes(source: int | str, new: int | str) -> None:
-    try:
-        names = os.listxattr(source)
-    except OSError as error:
-        if error.errno == errno.ENOTSUP:
-            return
-        raise
-    for name in names:
-        if name == "security.capability" or name.startswith("user."):
-            os.setxattr(new, name, os.getxattr(source, name))
+    for name, value in attributes_of(source):
+        os.setxattr(new, name, value)
 
 
 def _join(above: bytes, name: bytes) -> bytes:

@@ -6,14 +6,18 @@ from dataclasses import dataclass
 from typing import Any, Final
 
 from common.engine_json import rfc3339
+from common.errors import InvalidInputError
 from common.oci import Descriptor, Platform
 from worker.build.cache import Record
+from worker.images.limits import DEFAULT_LIMITS
 
 COMMENT: Final = "buildkit.dockerfile.v0"
 """By which programs that read images know how to read ``created_by``."""
 
 
 STEPS: Final = "swarmd.build.steps"
+ENTRIES_MAX: Final = 100_000
+"""Of all lists and objects in the settings: labels, ports, volumes, variables, arguments."""
 
 
 def steps_of(config: Mapping[str, Any], layers: Mapping[str, Descriptor]) -> dict[str, Record]:
@@ -66,6 +70,9 @@ def image_config(  # noqa: PLR0913 - one value each
     """The config; ``base`` is that of the image that it stands on, {} without one.
 
     It names its steps by their keys, for ``--cache-from``.
+
+    Raises:
+        InvalidInputError: it is larger than a node accepts from an archive or a registry.
     """
     known = base.get("history")
     below = (base.get("rootfs") or {}).get("diff_ids") or ()
@@ -82,20 +89,46 @@ def image_config(  # noqa: PLR0913 - one value each
             line["empty_layer"] = True
         entries.append(line)
     config: dict[str, Any] = {
-        "architecture": base.get("architecture") or platform.architecture,
+        "architecture": platform.architecture,
         "config": settings,
         "created": _time(created_at),
         "history": entries,
-        "os": base.get("os") or platform.os,
+        "os": platform.os,
         "rootfs": {"type": "layers", "diff_ids": list(diff_ids)},
     }
     if steps:
         config[STEPS] = [[step.key, step.diff_id, step.created_at] for step in steps]
-    if variant := base.get("variant") or platform.variant:
-        config["variant"] = variant
+    if platform.variant:
+        config["variant"] = platform.variant
     if author := author or base.get("author") or "":
         config["author"] = author
-    return json.dumps(config).encode()
+    return encoded(config)
+
+
+def check_entries(settings: Mapping[str, Any]) -> None:
+    """Raises InvalidInputError: the settings have more than ``ENTRIES_MAX`` entries."""
+    if sum(len(one) for one in settings.values() if isinstance(one, list | dict)) > ENTRIES_MAX:
+        raise InvalidInputError(
+            f"the image config has more than {ENTRIES_MAX} labels, ports, volumes and arguments"
+        )
+
+
+def encoded(config: object) -> bytes:
+    """Encodes a config, or a part of one, as JSON: piece by piece, so that other threads can run meanwhile.
+
+    Raises:
+        InvalidInputError: it is too large.
+    """
+    pieces, size = [], 0
+    for piece in json.JSONEncoder().iterencode(config):
+        size += len(piece)
+        if size > DEFAULT_LIMITS.json_bytes:
+            raise InvalidInputError(
+                f"the image config is larger than {DEFAULT_LIMITS.json_bytes} bytes",
+                hint="it holds the variables, labels and text of all instructions: move long ones into files",
+            )
+        pieces.append(piece)
+    return "".join(pieces).encode()
 
 
 def _time(moment: float) -> str:

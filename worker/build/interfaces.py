@@ -126,6 +126,8 @@ class BuildOptions:
     security_options: tuple[str, ...] = ()
     credentials: Mapping[str, Credentials] = field(default_factory=dict)
     """By registry, as of ``X-Registry-Config``; that of the hub is "docker.io"."""
+    is_classic: bool = False
+    """As with Docker's classic builder, VOLUME creates its directory for RUN, and an empty image is refused."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

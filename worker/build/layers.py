@@ -45,7 +45,7 @@ class StepResult:
     record: Record
     is_cached: bool
     left_out: tuple[str, ...] = ()
-    """Device nodes that it has made: no image holds any."""
+    """A sentence for each file that it has made and that no image can hold."""
 
 
 class Layers:

@@ -1,16 +1,37 @@
 """Decides which stages a target needs, and what they stand on. Pure."""
 
+from bisect import bisect_left
 from collections.abc import Iterator, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Final
 
 from common.errors import InvalidInputError
-from common.oci import Platform
+from common.oci import Platform, parse_platform
 from worker.build.dockerfile.instructions import Copy, Dockerfile, Run, Stage
-from worker.build.dockerfile.words import expand
+from worker.build.dockerfile.words import Budget, expand
 from worker.build.interfaces import BuildOptions
 
 SCRATCH: Final = "scratch"
+_NUMBER_DIGITS_MAX: Final = 9
+
+
+class StageNames:
+    """Finds the stages of a Dockerfile by name or number."""
+
+    def __init__(self, dockerfile: Dockerfile) -> None:
+        self._count = len(dockerfile.stages)
+        self._numbers: dict[str, list[int]] = {}
+        for number, stage in enumerate(dockerfile.stages):
+            self._numbers.setdefault(stage.name, []).append(number)
+
+    def find(self, name: str, *, before: int | None = None) -> int | None:
+        """The stage's number, among all or those before one; of several with a name the last."""
+        end = self._count if before is None else before
+        numbers = self._numbers.get(name.lower(), [])
+        if place := bisect_left(numbers, end):
+            return numbers[place - 1]
+        is_number = name.isdecimal() and len(name) <= _NUMBER_DIGITS_MAX
+        return int(name) if is_number and int(name) < end else None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -40,6 +61,11 @@ class Plan:
     target: int
     global_args: Mapping[str, str]
     """What ARG has said before the first FROM, and the platforms."""
+    names: StageNames
+    platform: Platform
+    """The target platform."""
+    budget: Budget
+    """What the stages may still expand to."""
 
 
 def plan(dockerfile: Dockerfile, options: BuildOptions, own: Platform, wanted: Platform) -> Plan:
@@ -50,10 +76,14 @@ def plan(dockerfile: Dockerfile, options: BuildOptions, own: Platform, wanted: P
     """
     if not dockerfile.stages:
         raise InvalidInputError("the Dockerfile has no FROM instruction")
-    target = _target(dockerfile, options.target)
+    names, budget = StageNames(dockerfile), Budget()
+    target = _target(dockerfile, names, options.target)
     fixed = platform_args(own, wanted, dockerfile.stages[target].name or options.target)
-    known = _global_args(dockerfile, options, fixed)
-    plans = [_stage_plan(dockerfile, number, known, options) for number in range(target + 1)]
+    known = _global_args(dockerfile, options, fixed, budget)
+    plans = [
+        _stage_plan(dockerfile, number, known, options, names, budget)
+        for number in range(target + 1)
+    ]
     needed, waiting = set[int](), [target]
     while waiting:
         number = waiting.pop()
@@ -64,13 +94,16 @@ def plan(dockerfile: Dockerfile, options: BuildOptions, own: Platform, wanted: P
         stages=tuple(one for one in plans if one.number in needed),
         target=target,
         global_args=known,
+        names=names,
+        platform=wanted,
+        budget=budget,
     )
 
 
-def _target(dockerfile: Dockerfile, wanted: str) -> int:
+def _target(dockerfile: Dockerfile, stages: StageNames, wanted: str) -> int:
     if not wanted:
         return len(dockerfile.stages) - 1
-    number = find_stage(dockerfile, wanted, before=len(dockerfile.stages))
+    number = stages.find(wanted)
     if number is None:
         names = ", ".join(stage.name for stage in dockerfile.stages if stage.name)
         raise InvalidInputError(
@@ -80,12 +113,27 @@ def _target(dockerfile: Dockerfile, wanted: str) -> int:
     return number
 
 
-def find_stage(dockerfile: Dockerfile, name: str, *, before: int) -> int | None:
-    """The stage by a name or number, among those before one; of several with a name the last."""
-    for number in reversed(range(before)):
-        if dockerfile.stages[number].name == name.lower():
-            return number
-    return int(name) if name.isdecimal() and int(name) < before else None
+def platform_of(text: str, default: Platform) -> Platform:
+    """The platform of a ``--platform``, with the variant that containerd's normal form has; "" is the default.
+
+    Raises:
+        InvalidInputError: it is malformed.
+    """
+    if not text:
+        return default
+    found = parse_platform(text, default)
+    variant = f"v{found.variant}" if found.variant.isdecimal() else found.variant
+    match found.architecture, variant:
+        case "arm64", "v8":
+            return replace(found, variant="")
+        case "amd64", "v1":
+            return replace(found, variant="")
+        case ("arm", "") | ("armhf", _):
+            return replace(found, architecture="arm", variant="v7")
+        case "armel", _:
+            return replace(found, architecture="arm", variant="v6")
+        case _:
+            return replace(found, variant=variant)
 
 
 def platform_args(own: Platform, wanted: Platform, target: str) -> dict[str, str]:
@@ -102,7 +150,7 @@ def platform_args(own: Platform, wanted: Platform, target: str) -> dict[str, str
 
 
 def _global_args(
-    dockerfile: Dockerfile, options: BuildOptions, fixed: Mapping[str, str]
+    dockerfile: Dockerfile, options: BuildOptions, fixed: Mapping[str, str], budget: Budget
 ) -> dict[str, str]:
     known = {name: options.args.get(name) or value for name, value in fixed.items()}
     for arg in dockerfile.global_args:
@@ -111,35 +159,39 @@ def _global_args(
             if given is not None:
                 known[name] = given
             elif default is not None:
-                known[name] = expand(default, known, escape=dockerfile.escape)
+                known[name] = expand(default, known, escape=dockerfile.escape, budget=budget)
     return known
 
 
 def _stage_plan(
-    dockerfile: Dockerfile, number: int, known: Mapping[str, str], options: BuildOptions
+    dockerfile: Dockerfile,
+    number: int,
+    known: Mapping[str, str],
+    options: BuildOptions,
+    names: StageNames,
+    budget: Budget,
 ) -> StagePlan:
     stage = dockerfile.stages[number]
-    image = expand(stage.image, known, escape=dockerfile.escape)
+    image = expand(stage.image, known, escape=dockerfile.escape, budget=budget)
     if not image:
         raise InvalidInputError(
             f"dockerfile parse error on line {stage.source.first_line}: "
             f"base name ({stage.image}) should not be blank"
         )
-    parent = None if image in options.contexts else find_stage(dockerfile, image, before=number)
+    parent = None if image in options.contexts else names.find(image, before=number)
     if image.isdecimal():
         parent = None  # FROM takes names only
     needs = {
         found
         for name in sources_of(stage)
-        if name not in options.contexts
-        and (found := find_stage(dockerfile, name, before=number)) is not None
+        if name not in options.contexts and (found := names.find(name, before=number)) is not None
     }
     return StagePlan(
         number=number,
         stage=stage,
         image="" if parent is not None else image,
         parent=-1 if parent is None else parent,
-        platform=expand(stage.platform, known, escape=dockerfile.escape),
+        platform=expand(stage.platform, known, escape=dockerfile.escape, budget=budget),
         needs=frozenset(needs | ({parent} if parent is not None else set())),
     )
 

@@ -37,6 +37,9 @@ RUNTIMES_OWN: Final = (
 """What the runtime mounts in every container."""
 _TMPFS_FLAGS: Final = 2 | 4
 """No set-user-id programs, no devices; but programs."""
+_TRUE: Final = ("true", "t", "1", "")
+_ID_END: Final = 2**32 - 1
+_MODE_MAX: Final = 0o7777
 _UNITS: Final = {"": 1, "b": 1, "k": 1024, "m": 1024**2, "g": 1024**3, "t": 1024**4}
 
 
@@ -92,7 +95,7 @@ class RunMounts:
         files, said = {}, []
         for place, mount in enumerate(command.mounts):
             options = dict(mount.options)
-            _check(mount.type, options)
+            _check(mount.type, options, command.directory)
             said.append([mount.type, sorted(options.items())])
             if mount.type == "bind" or (mount.type == "cache" and options.get("from")):
                 files[place] = await self._files(options, build, one)
@@ -163,7 +166,7 @@ class RunMounts:
             for number, mount in enumerate(prepared.mounts):
                 options = dict(mount.options)
                 files = prepared.files.get(number)
-                target = posixpath.join(command.directory, options.get("target", ""))
+                target = _target(options, command.directory)
                 match mount.type:
                     case "bind":
                         assert files is not None  # noqa: S101 - every bind has some
@@ -171,7 +174,12 @@ class RunMounts:
                         mounts.append(_bind(target, options, files, await _scratch(scratch)))
                     case "cache":
                         source = await stack.enter_async_context(
-                            self._caches.mounted(options, target, files.lower if files else ())
+                            self._caches.mounted(
+                                options,
+                                target,
+                                files.lower if files else (),
+                                files.key if files else "",
+                            )
                         )
                         mounts.append(
                             BundleMount(
@@ -192,7 +200,8 @@ class RunMounts:
                     case "secret":
                         await _add_secret(options, build.secrets, command.directory, mounts, env)
                     case _:
-                        await _add_agent(options, build.secrets, number, mounts, env)
+                        path = target if options.get("target") else f"{SSH_AGENT}.{number}"
+                        await _add_agent(options, build.secrets, path, mounts, env)
             yield CommandMounts(mounts=tuple(mounts), env=env)
 
 
@@ -212,7 +221,7 @@ def _bind(
     layers = RootFs(
         lower=files.lower, upper=str(scratch / "upper"), work=str(scratch / "work"), merged=""
     )
-    is_writable = options.get("readonly") == "false"
+    is_writable = "readonly" in options and not _is_set(options, "readonly")
     return BundleMount(
         target=target, layers=layers, subpath=_inside(options), read_only=not is_writable
     )
@@ -250,7 +259,7 @@ async def _add_secret(
 async def _add_agent(
     options: Mapping[str, str],
     secrets: ClientSecrets,
-    number: int,
+    target: str,
     mounts: list[BundleMount],
     env: dict[str, str],
 ) -> None:
@@ -260,19 +269,32 @@ async def _add_agent(
         if _is_set(options, "required"):
             raise InvalidInputError(f"ssh agent {agent_id}: not forwarded", hint="--ssh default")
         return
-    target = options.get("target") or f"{SSH_AGENT}.{number}"
     mounts.append(BundleMount(target=target, source=str(socket)))
     env.setdefault("SSH_AUTH_SOCK", target)
 
 
-def _check(kind: str, options: Mapping[str, str]) -> None:
+def _target(options: Mapping[str, str], directory: str) -> str:
+    """Relative to the working directory, which is the default."""
+    return "/" + posixpath.normpath(
+        posixpath.join("/", directory, options.get("target", ""))
+    ).lstrip("/")
+
+
+def _check(kind: str, options: Mapping[str, str], directory: str) -> None:
     if kind not in ("bind", "cache", "tmpfs", "secret", "ssh"):
         raise InvalidInputError(f"unsupported mount type {kind!r}")
-    if kind in ("bind", "cache", "tmpfs") and not options.get("target"):
-        raise InvalidInputError(f"--mount=type={kind} has no target")
+    if kind in ("bind", "cache", "tmpfs") and _target(options, directory) == "/":
+        raise InvalidInputError('invalid mount target "/"', hint="set target=, or a WORKDIR")
+    if kind == "secret" and not any(options.get(name) for name in ("id", "source", "target")):
+        raise InvalidInputError("invalid secret mount. one of source, target required")
+    for name in ("readonly", "required"):
+        if options.get(name, "").lower() not in (*_TRUE, "false", "f", "0"):
+            raise InvalidInputError(f"invalid value for {name}: {options[name]}")
     if options.get("sharing", "shared") not in ("shared", "private", "locked"):
         raise InvalidInputError(f"unsupported sharing value {options['sharing']!r}")
-    _rights(options, 0)
+    rights = _rights(options, 0)
+    if not all(0 <= number < _ID_END for number in rights.values()) or rights["mode"] > _MODE_MAX:
+        raise InvalidInputError("--mount: uid, gid or mode is out of range")
     _size(options.get("size", "0"))
 
 
@@ -296,7 +318,7 @@ def _size(text: str) -> int:
 
 
 def _is_set(options: Mapping[str, str], name: str) -> bool:
-    return options.get(name, "false").lower() in ("true", "1", "")
+    return options.get(name, "false").lower() in _TRUE
 
 
 def _inside(options: Mapping[str, str]) -> str:

@@ -4,6 +4,7 @@ Paths are resolved with the source as root (openat2): neither ``..`` nor a link 
 is copied no link is followed.
 """
 
+import errno
 import hashlib
 import os
 import posixpath
@@ -16,6 +17,7 @@ from functools import lru_cache
 from typing import Final
 
 from common.errors import InvalidInputError, NotFoundError
+from worker.build.dockerfile.wildcards import STAR, Wildcards
 from worker.kernel.fs.directory_trees import GONE, walk
 from worker.kernel.fs.paths import open_in_root
 
@@ -24,6 +26,7 @@ MATCHES_MAX: Final = 100_000
 LARGE_BYTES: Final = 64 * 1024
 """Smaller files are read as fast as they are looked up."""
 DIGESTS_MAX: Final = 20_000
+PATTERN_CHARACTERS_MAX: Final = 4095
 PIVOT: Final = "/./"
 """``--parents`` keeps the directories behind it."""
 _WILD: Final = re.compile(r"[*?\[\\]")
@@ -32,7 +35,7 @@ _READ: Final = os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_NOCTTY | os.O_
 _READ_BYTES: Final = 256 * 1024
 
 Excluded = Callable[[str], bool]
-"""Whether ``--exclude`` leaves out a path, which is relative to the source's root."""
+"""Whether ``--exclude`` leaves out a path, which is relative to the copied directory or to the source's root."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -68,6 +71,8 @@ def find_sources(root: int, patterns: Sequence[str], *, parents: bool) -> list[S
     """
     found = []
     for pattern in patterns:
+        if len(pattern) > PATTERN_CHARACTERS_MAX:
+            raise InvalidInputError(f"a path has more than {PATTERN_CHARACTERS_MAX} characters")
         cut = _pivot(pattern) if parents else 0
         clean = posixpath.normpath(f"/{pattern}").lstrip("/")
         is_wild = _WILD.search(clean) is not None
@@ -79,6 +84,8 @@ def find_sources(root: int, patterns: Sequence[str], *, parents: bool) -> list[S
                 raise NotFoundError(
                     f'"/{clean}": not found', hint="is it left out by .dockerignore?"
                 )
+        if len(found) > MATCHES_MAX:
+            raise InvalidInputError(f"the sources match more than {MATCHES_MAX} files")
     return found
 
 
@@ -122,7 +129,7 @@ def _next(root: int, directories: list[str], part: str) -> Iterator[str]:
         else:
             matcher = _matcher(part)
             for name in _names(root, directory):
-                if matcher.fullmatch(name):
+                if matcher.matches(name):
                     yield posixpath.join(directory, name)
 
 
@@ -160,7 +167,7 @@ def _all_below(root: int, directory: str) -> Iterator[str]:
 
 
 @lru_cache(maxsize=256)
-def _matcher(pattern: str) -> re.Pattern[str]:
+def _matcher(pattern: str) -> Wildcards:
     """A pattern of Go's ``filepath.Match``, of one part of a path.
 
     Raises:
@@ -171,7 +178,7 @@ def _matcher(pattern: str) -> re.Pattern[str]:
         char = pattern[at]
         at += 1
         if char == "*":
-            parts.append(".*")
+            parts.append(STAR)
         elif char == "?":
             parts.append(".")
         elif char == "\\" and at < len(pattern):
@@ -187,7 +194,7 @@ def _matcher(pattern: str) -> re.Pattern[str]:
         else:
             parts.append(re.escape(char))
     try:
-        return re.compile("".join(parts), re.DOTALL)
+        return Wildcards(parts)
     except re.error as error:
         raise InvalidInputError(f"syntax error in pattern {pattern!r}: {error}") from None
 
@@ -205,18 +212,22 @@ def items_of(root: int, source: Source, excluded: Excluded) -> Iterator[Item]:
         finally:
             os.close(link)
         return
+
+    def is_excluded(path: bytes) -> bool:
+        whole = _join(source.path, path)
+        return excluded(os.fsdecode(whole)) or (whole != path and excluded(os.fsdecode(path)))
+
     top = open_in_root(root, source.path, _PATH | os.O_DIRECTORY)
     try:
         for path, directory, names in walk(top):
-            inside = _join(source.path, path)
-            if path and excluded(os.fsdecode(inside)):
+            if path and is_excluded(path):
                 names.clear()
                 continue
             at = _join(source.name, path)
             yield Item(path=at, directory=directory, name=b"", status=os.fstat(directory))
             for name in names:
                 status = os.stat(name, dir_fd=directory, follow_symlinks=False)
-                if stat.S_ISDIR(status.st_mode) or excluded(os.fsdecode(_join(inside, name))):
+                if stat.S_ISDIR(status.st_mode) or is_excluded(_join(path, name)):
                     continue
                 yield Item(path=_join(at, name), directory=directory, name=name, status=status)
     finally:
@@ -228,6 +239,18 @@ def open_item(item: Item) -> int:
     if item.name:
         return os.open(item.name, _READ, dir_fd=item.directory)
     return os.open(f"/proc/self/fd/{item.directory}", _READ & ~os.O_NOFOLLOW)
+
+
+def attributes_of(file: int | str) -> list[tuple[str, bytes]]:
+    """The extended attributes that are copied with a file."""
+    try:
+        names = os.listxattr(file)
+    except OSError as error:
+        if error.errno == errno.ENOTSUP:
+            return []
+        raise
+    kept = (name for name in names if name == "security.capability" or name.startswith("user."))
+    return [(name, os.getxattr(file, name)) for name in sorted(kept)] if names else []
 
 
 def _join(above: bytes, name: bytes) -> bytes:
@@ -244,7 +267,7 @@ class FileDigests:
         self._known: OrderedDict[tuple[int, ...], bytes] = OrderedDict()
 
     def of(self, item: Item) -> bytes:
-        """The digest of a regular file's content."""
+        """The digest of a regular file's content, with its extended attributes."""
         found = item.status
         if found.st_size < LARGE_BYTES:
             return _digest(item)
@@ -264,7 +287,8 @@ def _digest(item: Item) -> bytes:
         while len(data) == _READ_BYTES:
             data = os.read(file, _READ_BYTES)
             result.update(data)
-        return result.digest()
+        attributes = attributes_of(file)
+        return result.digest() + (repr(attributes).encode() if attributes else b"")
     finally:
         os.close(file)
 

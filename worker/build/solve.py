@@ -1,8 +1,8 @@
 """Builds the stages that a target needs, side by side, and makes the image of the last."""
 
 import asyncio
-import json
-from collections.abc import AsyncIterator, Mapping, Sequence
+from collections import Counter
+from collections.abc import AsyncIterator, Callable, Iterator, Mapping, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
 from dataclasses import dataclass, field, replace
 from pathlib import Path
@@ -10,13 +10,13 @@ from typing import Any, Final
 
 from common.aio.gather import first_error
 from common.errors import InvalidInputError, NotFoundError, SwarmdError
-from common.oci import Platform, digest_of, parse_platform
+from common.oci import Platform, digest_of, fits
 from worker.build.base_images import SCRATCH_IMAGE, BaseImage, BaseImages
 from worker.build.cache import BuildCache, Record, key_of
 from worker.build.copy import FileCopies
-from worker.build.dockerfile.instructions import Copy, Dockerfile, Instruction, Source
-from worker.build.dockerfile.parser import parse_dockerfile
-from worker.build.image_config import HistoryEntry, image_config, steps_of
+from worker.build.dockerfile.instructions import Copy, Dockerfile, Instruction, Run, Source
+from worker.build.dockerfile.parser import parse_trigger
+from worker.build.image_config import HistoryEntry, check_entries, encoded, image_config, steps_of
 from worker.build.interfaces import (
     BuildFailedError,
     BuildOptions,
@@ -27,7 +27,7 @@ from worker.build.interfaces import (
     Step,
 )
 from worker.build.layers import Layers, Make, StepResult, StepWork
-from worker.build.plan import SCRATCH, Plan, StagePlan, find_stage
+from worker.build.plan import SCRATCH, Plan, StagePlan, platform_of
 from worker.build.run_mounts import RunMounts
 from worker.build.stage_state import (
     PROXIES,
@@ -38,7 +38,7 @@ from worker.build.stage_state import (
     StageState,
     Work,
 )
-from worker.build.threads import in_build_thread
+from worker.build.threads import in_build_thread, in_dockerfile_thread
 from worker.build.trees import Tree
 from worker.images.progress import Message
 from worker.images.spool import in_thread
@@ -47,6 +47,18 @@ from worker.kernel.fs.directory_trees import remove_tree
 
 EPOCH: Final = "SOURCE_DATE_EPOCH"
 SHORT_KEY_LENGTH: Final = 12
+STAGES_MAX: Final = 32
+"""Stages of one build that are under way at a time. They start in the order of the file, and need earlier ones only."""
+BATCH_STEPS: Final = 128
+BATCH_SECONDS: Final = 0.005
+"""Instructions are evaluated in a thread, ahead of their steps: this many, or for this long."""
+SHOWN_CHARACTERS_MAX: Final = 8192
+"""Of an instruction in progress messages and cache records."""
+WARNINGS_MAX: Final = 200
+_TRIGGER_COST: Final = 1024
+"""What an ONBUILD instruction takes from the budget, besides its text."""
+
+Evaluated = tuple[Step, Work | InvalidInputError]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -68,20 +80,23 @@ class BuiltStage:
     """A stage that is done."""
 
     tree: Tree
-    settings: Mapping[str, Any]
+    platform: Platform
     raw: Mapping[str, Any]
     """The config of the image at its bottom."""
-    history: tuple[HistoryEntry, ...] = ()
+    config: StageState | Mapping[str, Any]
+    """The settings of an image, or the state after a stage's last instruction."""
+    done: "_Done | None" = None
     author: str = ""
-    steps: tuple[Record, ...] = ()
 
 
 @dataclass(slots=True)
 class _Done:
     """What a stage has done so far."""
 
-    history: list[HistoryEntry]
-    steps: list[Record]
+    below: "_Done | None"
+    """Of the stage that it is built on."""
+    history: list[HistoryEntry] = field(default_factory=list)
+    steps: list[Record] = field(default_factory=list)
 
 
 @dataclass(slots=True)
@@ -101,6 +116,9 @@ class Build:
     _steps: dict[tuple[int, int], Step] = field(default_factory=dict)
     _imported: dict[str, Record] = field(default_factory=dict)
     _used_args: set[str] = field(default_factory=set)
+    _warnings: set[str] = field(default_factory=set)
+    _children: Counter[int] = field(default_factory=Counter)
+    """How many stages are built on a stage."""
     _held: AsyncExitStack = field(default_factory=AsyncExitStack)
     _group: asyncio.TaskGroup = field(default_factory=asyncio.TaskGroup)
 
@@ -110,32 +128,40 @@ class Build:
         Raises:
             SwarmdError: a step failed, or cannot be.
         """
-        self._announce()
+        for warning in self.dockerfile.warnings[:WARNINGS_MAX]:
+            self.progress.warned(f"{warning.rule}: {warning.message}", warning.line)
+        await in_dockerfile_thread(self._name_steps)
+        self.progress.planned(list(self._steps.values()))
+        await asyncio.sleep(0)
+        window = asyncio.Semaphore(STAGES_MAX)
         try:
             async with self._held:
                 async with self._group:
                     for name in self.options.cache_from:
                         await self._import(name)
                     for one in self.plan.stages:
-                        self._stages[one.number] = self._group.create_task(self._stage(one))
+                        await window.acquire()
+                        task = self._stages[one.number] = self._group.create_task(self._stage(one))
+                        task.add_done_callback(lambda _: window.release())
                 return await self._finish(self._stages[self.plan.target].result())
         except BaseExceptionGroup as errors:
             raise first_error(errors) from None
 
-    def _announce(self) -> None:
+    def _name_steps(self) -> None:
         """Names all steps, as far as they are known: base images may bring more."""
+        self._children.update(one.parent for one in self.plan.stages)
         listed: list[tuple[tuple[int, int], StagePlan, Source, str]] = []
         for one in self.plan.stages:
             sources = [one.stage.source, *(each.source for each in one.stage.instructions)]
             listed += [
-                ((one.number, place), one, source, source.text)
+                ((one.number, place), one, source, _shown(source.text))
                 for place, source in enumerate(sources)
             ]
         sizes = {one.number: len(one.stage.instructions) + 1 for one in self.plan.stages}
         for number, (key, one, source, text) in enumerate(listed, 1):
             before = (key[0], key[1] - 1) if key[1] else (one.parent, sizes.get(one.parent, 0) - 1)
             needs = [self._steps[before].id] if before in self._steps else []
-            label = "" if len(self.plan.stages) == 1 else f"{one.name} "
+            label = "" if len(self.plan.stages) == 1 else f"{_shown(one.name)} "
             self._steps[key] = Step(
                 id=digest_of(f"{key} {text}".encode()),
                 name=f"[{label}{key[1] + 1}/{sizes[one.number]}] {text}",
@@ -147,12 +173,19 @@ class Build:
                 first_line=source.first_line,
                 last_line=source.last_line,
             )
-        self.progress.planned(list(self._steps.values()))
+
+    def _warn(self, message: str, line: int) -> None:
+        """Reports a warning once."""
+        if message not in self._warnings and len(self._warnings) < WARNINGS_MAX:
+            self._warnings.add(message)
+            self.progress.warned(message, line)
 
     async def _import(self, name: str) -> None:
         """Takes the steps of an image of ``--cache-from``; without one the build goes on."""
         try:
-            found = await self._find_image(name, self.own, next(iter(self._steps.values())))
+            found = await self._find_image(
+                name, self.plan.platform, next(iter(self._steps.values()))
+            )
         except SwarmdError as error:
             self.progress.warned(f"no cache from {name}: {error.message}")
             return
@@ -166,70 +199,107 @@ class Build:
         async with self._reported(step):
             base = await self._base(one, step)
             self.progress.ended(step, image_id=base.tree.key[:SHORT_KEY_LENGTH])
-        state = StageState(
-            base.settings, self.plan.global_args, self.options.args, self.dockerfile.escape
-        )
-        done = _Done(history=list(base.history), steps=list(base.steps))
-        tree = base.tree
-        for text in state.take_triggers():
-            for instruction in _trigger(text):
-                shown = replace(
-                    step, id=digest_of(f"{step.id} {text}".encode()), instruction=text, name=text
-                )
-                tree = await self._step(shown, state, instruction, tree, done, one)
-        for place, instruction in enumerate(one.stage.instructions, 1):
-            step = self._steps[one.number, place]
-            tree = await self._step(step, state, instruction, tree, done, one)
+        done, tree = _Done(below=base.done), base.tree
+        state: StageState | None = None
+
+        def evaluate() -> Iterator[Evaluated]:
+            nonlocal state
+            try:
+                state = self._state_on(base, one)
+                triggers = state.begin_stage()
+            except InvalidInputError as error:
+                yield step, error
+                return
+            yield from self._evaluate(one, state, triggers)
+
+        evaluated, has_more = evaluate(), True
+        while has_more:
+            batch, has_more = await in_dockerfile_thread(
+                lambda: _batch(evaluated, self.machinery.cache.now)
+            )
+            for shown, work in batch:
+                tree = await self._step(shown, work, tree, done, one)
+        assert state is not None  # noqa: S101 - its step has raised the error otherwise
         self._used_args |= state.used_args
-        return BuiltStage(
-            tree=tree,
-            settings=state.settings,
-            raw=base.raw,
-            history=tuple(done.history),
-            steps=tuple(done.steps),
-            author=state.author or base.author,
+        return replace(base, tree=tree, config=state, done=done, author=state.author or base.author)
+
+    def _state_on(self, base: BuiltStage, one: StagePlan) -> StageState:
+        """The only stage on another takes over its state, so that a chain of stages copies nothing."""
+        config = base.config
+        if isinstance(config, StageState) and self._children[one.parent] == 1:
+            return config
+        return StageState(
+            _settings(base),
+            self.plan.global_args,
+            self.options.args,
+            self.dockerfile.escape,
+            self.plan.budget,
         )
 
+    def _evaluate(
+        self, one: StagePlan, state: StageState, triggers: Sequence[str]
+    ) -> Iterator[Evaluated]:
+        """Applies the instructions to the config. An error is the last item: the steps before it still run."""
+        first = step = self._steps[one.number, 0]
+        instructions: Sequence[Instruction] = one.stage.instructions
+        runs = (place for place, each in enumerate(instructions, 1) if isinstance(each, Run))
+        last_run = max(runs, default=0)
+        try:
+            for text in triggers:
+                shown = _shown(text)
+                step_id = digest_of(f"{first.id} {shown}".encode())
+                step = replace(first, id=step_id, instruction=shown, name=shown)
+                self.plan.budget.spend(_TRIGGER_COST + len(text))
+                yield step, state.follow(parse_trigger(text))
+            for place, instruction in enumerate(instructions, 1):
+                step = self._steps[one.number, place]
+                work = state.follow(instruction)
+                if work.volumes and self.options.is_classic and place < last_run:
+                    work = replace(work, operation=MakeDirectory(paths=work.volumes, user=""))
+                yield replace(step, instruction=_shown(work.shown)), work
+        except InvalidInputError as error:
+            yield step, error
+
     async def _base(self, one: StagePlan, step: Step) -> BuiltStage:
+        wanted = platform_of(one.platform, self.own) if one.platform else self.plan.platform
         if one.parent >= 0:
             parent = await self._stages[one.parent]
             self.progress.started(step)
+            if one.platform and fits(wanted, parent.platform) is None:
+                message = (
+                    f"--platform={wanted} has no effect on a stage built for {parent.platform}"
+                )
+                self._warn(message, step.first_line)
             return parent
         if not isinstance(self.options.contexts.get(one.image, ""), str):
-            return await self._files_as_base(one, step)
+            return await self._files_as_base(one, step, wanted)
         self.progress.started(step)
-        if one.image == SCRATCH:
-            image = SCRATCH_IMAGE
-        else:
-            wanted = one.platform or self.options.platform
-            platform = parse_platform(wanted, self.own) if wanted else self.own
-            image = await self._image(one.image, platform, step)
-        return BuiltStage(tree=image.tree, settings=image.settings, raw=image.raw)
+        is_scratch = one.image == SCRATCH
+        image = SCRATCH_IMAGE if is_scratch else await self._image(one.image, wanted, step)
+        platform = image.platform(wanted)
+        if fits(wanted, platform) is None:
+            message = f"base image {one.image} has the platform {platform}, expected {wanted}"
+            self._warn(f"InvalidBaseImagePlatform: {message}", step.first_line)
+        return BuiltStage(tree=image.tree, platform=platform, raw=image.raw, config=image.settings)
 
-    async def _files_as_base(self, one: StagePlan, step: Step) -> BuiltStage:
+    async def _files_as_base(self, one: StagePlan, step: Step, platform: Platform) -> BuiltStage:
         """``FROM`` a named context of files: they are the first layer."""
         text = f"COPY --from={one.image} . /"
         copy = Copy(source=one.stage.source, paths=(".",), target="/", from_=one.image)
         operation = CopyFiles(copy=copy)
-        work = Work(
-            source=one.stage.source,
-            shown=text,
-            created_by=f"{text} # buildkit",
-            operation=operation,
-        )
-        result = await self._do(step, work, operation, SCRATCH_IMAGE.tree, one)
+        result = await self._do(step, text, operation, SCRATCH_IMAGE.tree, one)
         record = result.record
         entry = HistoryEntry(
-            created_by=work.created_by,
+            created_by=f"{text} # buildkit",
             created_at=record.created_at if self.epoch is None else None,
             has_layer=bool(record.diff_id),
         )
         return BuiltStage(
             tree=result.tree,
-            settings=SCRATCH_IMAGE.settings,
+            platform=platform,
             raw={},
-            history=(entry,),
-            steps=(record,),
+            config=SCRATCH_IMAGE.settings,
+            done=_Done(below=None, history=[entry], steps=[record]),
         )
 
     async def _image(self, name: str, platform: Platform, step: Step) -> BaseImage:
@@ -269,23 +339,27 @@ class Build:
     async def _step(
         self,
         step: Step,
-        state: StageState,
-        instruction: Instruction,
+        work: Work | InvalidInputError,
         tree: Tree,
         done: _Done,
         one: StagePlan,
     ) -> Tree:
         async with self._reported(step):
-            work = state.follow(instruction)
-            step = replace(step, instruction=work.shown)
+            if isinstance(work, InvalidInputError):
+                raise work
+            for warning in work.warnings:
+                self._warn(warning, step.first_line)
+            await asyncio.sleep(
+                0
+            )  # neither a change of the config nor a cached step waits for anything
             if work.operation is None:
                 self.progress.started(step)
                 self.progress.ended(step, image_id=tree.key[:SHORT_KEY_LENGTH])
                 done.history.append(HistoryEntry(created_by=work.created_by))
                 return tree
-            result = await self._do(step, work, work.operation, tree, one)
-            for path in result.left_out:
-                self.progress.warned(f"{path} is a device, which no image holds", step.first_line)
+            result = await self._do(step, step.instruction, work.operation, tree, one)
+            for reason in result.left_out[:WARNINGS_MAX]:
+                self._warn(reason, step.first_line)
             record = result.record
             done.steps.append(record)
             has_layer = bool(record.diff_id)
@@ -312,7 +386,7 @@ class Build:
             raise
 
     async def _do(
-        self, step: Step, work: Work, operation: Operation, tree: Tree, one: StagePlan
+        self, step: Step, description: str, operation: Operation, tree: Tree, one: StagePlan
     ) -> StepResult:
         key, make = await self._prepared(step, operation, tree, one)
         uncached = self.options.uncached_stages & {one.stage.name, str(one.number)}
@@ -322,7 +396,7 @@ class Build:
                 tree,
                 StepWork(
                     key=key,
-                    description=work.shown,
+                    description=description,
                     make=make,
                     imported=self._imported.get(key),
                     epoch=self.epoch,
@@ -340,12 +414,12 @@ class Build:
             case RunCommand():
                 mounts = await machinery.mounts.prepared(operation, self, one)
                 run = machinery.mounts.command(operation, mounts, self, tree, step)
-                return key_of("run", tree.key, _run_key(operation), mounts.key), run
+                return key_of("run", tree.key, operation.identity, mounts.key), run
             case CopyFiles():
                 source = await machinery.copies.prepared(operation.copy, self, one, step)
                 return key_of("copy", tree.key, source.key), machinery.copies.copy(source, tree)
             case MakeDirectory():
-                key = key_of("mkdir", tree.key, operation.path, operation.user)
+                key = key_of("mkdir", tree.key, *operation.paths, operation.user)
                 return key, machinery.copies.make_directory(operation, tree)
 
     def _hold(self, record: Record) -> None:
@@ -373,15 +447,36 @@ class Build:
         named = self.options.contexts.get(name)
         if named is not None and not isinstance(named, str):
             return named
-        number = None if named else find_stage(self.dockerfile, name, before=one.number)
+        number = None if named else self._stage_before(name, one)
         if number is not None:
             return (await self._stages[number]).tree
         try:
-            return (await self._image(name, self.own, step or self._steps[one.number, 0])).tree
+            shown = step or self._steps[one.number, 0]
+            return (await self._image(name, self.plan.platform, shown)).tree
         except NotFoundError as error:
             raise NotFoundError(
                 f"{name} is neither an earlier stage nor an image: {error.message}"
             ) from error
+
+    def _stage_before(self, name: str, one: StagePlan) -> int | None:
+        """The stage that ``from`` names; None if no stage has this name.
+
+        Raises:
+            InvalidInputError: the stage is not built before this one.
+        """
+        number = self.plan.names.find(name, before=one.number)
+        if number is None and self.plan.names.find(name, before=one.number + 1) is not None:
+            raise InvalidInputError(f"circular dependency detected on stage: {one.name}")
+        if number is None and self.plan.names.find(name) is not None:
+            raise InvalidInputError(
+                f'cannot copy from stage "{name}", it needs to be defined before current stage "{one.name}"'
+            )
+        if number is not None and number not in self._stages:
+            raise InvalidInputError(
+                f"stage {name} is not built: only a variable or an ONBUILD instruction names it",
+                hint="name it in a --from of the Dockerfile",
+            )
+        return number
 
     async def scratch(self) -> Path:
         """A new directory that is there until the build has ended."""
@@ -392,30 +487,15 @@ class Build:
     # ------------------------------------------------------------------------------- the image
 
     async def _finish(self, stage: BuiltStage) -> BuiltImage:
-        unused = [
-            name
-            for name, value in self.options.args.items()
-            if value is not None and name not in self._used_args and name not in self._known_args
-        ]
-        if unused:
-            self.progress.warned(
-                f"[Warning] One or more build-args {sorted(unused)} were not consumed"
-            )
-        settings = dict(stage.settings)
-        if self.options.labels:
-            settings["Labels"] = {**(settings.get("Labels") or {}), **self.options.labels}
+        if self.options.is_classic and not stage.raw and not any(_flat(stage.done)):
+            raise InvalidInputError("No image was generated. Is your Dockerfile empty?")
+        platform = self._platform(stage)
         layers = stage.tree.layers
-        moment = self._moment(stage, settings) if self.epoch is None else float(self.epoch)
-        config = image_config(
-            stage.raw,
-            settings=settings,
-            history=stage.history,
-            diff_ids=[layer.diff_id for layer in layers],
-            platform=self.own,
-            author=stage.author,
-            created_at=moment,
-            steps=stage.steps if self.epoch is None else (),
+        config, unused = await in_dockerfile_thread(
+            lambda: (self._config(stage, platform), self._unused_args())
         )
+        if unused:
+            self.progress.warned(f"[Warning] One or more build-args {unused} were not consumed")
         blobs = [layer.blob for layer in layers if layer.blob]
         images, cache = self.machinery.images, self.machinery.cache
         is_new, before = not images.has(digest_of(config)), cache.now()
@@ -429,15 +509,46 @@ class Build:
             config=config,
         )
 
-    @property
-    def _known_args(self) -> frozenset[str]:
-        named = {name for arg in self.dockerfile.global_args for name, _ in arg.names}
-        return frozenset({*named, *self.plan.global_args, EPOCH, "BUILDKIT_INLINE_CACHE"}) | PROXIES
+    def _platform(self, stage: BuiltStage) -> Platform:
+        """As with BuildKit, the build's ``--platform`` overrides that of the last stage."""
+        wanted, found = self.plan.platform, stage.platform
+        if not self.options.platform:
+            return found
+        if (wanted.os, wanted.architecture) == (found.os, found.architecture):
+            return wanted if wanted.variant else found
+        self._warn(f"the image is labelled {wanted}, but its base is for {found}", 0)
+        return wanted
 
-    def _moment(self, stage: BuiltStage, settings: Mapping[str, Any]) -> float:
+    def _unused_args(self) -> list[str]:
+        named = {name for arg in self.dockerfile.global_args for name, _ in arg.names}
+        known = {*named, *self.plan.global_args, *PROXIES, EPOCH, "BUILDKIT_INLINE_CACHE"}
+        given = {name for name, value in self.options.args.items() if value is not None}
+        return sorted(given - known - self._used_args)
+
+    def _config(self, stage: BuiltStage, platform: Platform) -> bytes:
+        settings = dict(_settings(stage))
+        if self.options.labels:
+            settings["Labels"] = {**(settings.get("Labels") or {}), **self.options.labels}
+        check_entries(settings)
+        history, steps = _flat(stage.done)
+        epoch = self.epoch
+        return image_config(
+            stage.raw,
+            settings=settings,
+            history=history,
+            diff_ids=[layer.diff_id for layer in stage.tree.layers],
+            platform=platform,
+            author=stage.author,
+            created_at=self._moment(stage, settings, history) if epoch is None else float(epoch),
+            steps=steps if epoch is None else (),
+        )
+
+    def _moment(
+        self, stage: BuiltStage, settings: Mapping[str, Any], history: Sequence[HistoryEntry]
+    ) -> float:
         """When this very image was first made: an unchanged build gives the same image once more."""
         cache = self.machinery.cache
-        said = json.dumps([settings, [entry.created_by for entry in stage.history], stage.author])
+        said = encoded([settings, [entry.created_by for entry in history], stage.author])
         key = key_of("image", stage.tree.key, *(one.diff_id for one in stage.tree.layers), said)
         record = cache.find(key) if self.options.is_cached else None
         if record is None:
@@ -453,19 +564,34 @@ class Build:
         return record.created_at
 
 
-def _trigger(text: str) -> Sequence[Instruction]:
-    """An instruction of ONBUILD; a file of its own but for its FROM."""
-    return parse_dockerfile(f"FROM {SCRATCH}\n{text}".encode()).stages[0].instructions
+def _settings(stage: BuiltStage) -> Mapping[str, Any]:
+    return stage.config.settings if isinstance(stage.config, StageState) else stage.config
 
 
-def _run_key(command: RunCommand) -> str:
-    return json.dumps(
-        [
-            command.argv,
-            sorted(command.env.items()),
-            command.user,
-            command.directory,
-            command.network,
-            [[name, text.decode()] for name, text in command.scripts],
-        ]
-    )
+def _flat(done: _Done | None) -> tuple[list[HistoryEntry], list[Record]]:
+    """The history and the steps of a stage and of those below it, the oldest first."""
+    chain = []
+    while done is not None:
+        chain.append(done)
+        done = done.below
+    chain.reverse()
+    history = [entry for one in chain for entry in one.history]
+    return history, [step for one in chain for step in one.steps]
+
+
+def _batch(
+    evaluated: Iterator[Evaluated], now: Callable[[], float]
+) -> tuple[list[Evaluated], bool]:
+    """The next instructions, and whether more may follow."""
+    until, batch = now() + BATCH_SECONDS, []
+    for item in evaluated:
+        batch.append(item)
+        if len(batch) >= BATCH_STEPS or now() > until:
+            return batch, True
+    return batch, False
+
+
+def _shown(text: str) -> str:
+    """An instruction for display: of bounded length, and valid Unicode."""
+    short = text if len(text) <= SHOWN_CHARACTERS_MAX else f"{text[:SHOWN_CHARACTERS_MAX]}…"
+    return short.encode(errors="replace").decode()

@@ -15,10 +15,19 @@ Check = Callable[[], None]
 """Raises when the work is not wanted any more."""
 
 _THREADS: Final = ThreadPoolExecutor(max(2, len(os.sched_getaffinity(0))), "build")
+_DOCKERFILE_THREAD: Final = ThreadPoolExecutor(1, "dockerfile")
 
 
 class AbandonedError(Exception):
     """The build was cancelled. Nobody sees it."""
+
+
+async def in_dockerfile_thread(work: Callable[[], T]) -> T:
+    """Does pure work whose CPU time depends on a Dockerfile.
+
+    All builds share one thread: more would only compete with the event loop for Python's global lock.
+    """
+    return await asyncio.get_running_loop().run_in_executor(_DOCKERFILE_THREAD, work)
 
 
 async def in_build_thread(work: Callable[[Check], T]) -> T:

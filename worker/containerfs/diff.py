@@ -8,14 +8,14 @@ import errno
 import json
 import os
 import stat
-import tarfile
 from collections.abc import Iterator
 from contextlib import suppress
 from dataclasses import dataclass
 from enum import IntEnum
 
 from common.errors import SystemFailureError
-from worker.containerfs.pack import Packer, Write
+from worker.containerfs.layer import LayerRules, pack_layer
+from worker.containerfs.pack import Write
 from worker.kernel.fs.directory_trees import open_beneath, walk
 
 _OPAQUE = "trusted.overlay.opaque"
@@ -41,14 +41,10 @@ class Change:
     kind: Kind
     path: bytes
     """Below the root."""
-    hides_below: bool = False
-    """A directory that hides what the layers below have in it."""
-    is_hidden: bool = False
-    """It is deleted by that: its directory says so already."""
 
 
-def changes(upper: int, lower: int) -> Iterator[tuple[Change, int, bytes]]:
-    """Yields every change, directories before their content, with a descriptor of the directory and the name in it.
+def changes(upper: int, lower: int) -> Iterator[Change]:
+    """Yields every change, directories before their content.
 
     What the runtime itself puts into every container (``/proc``, ``/etc/hosts``, …) is none.
 
@@ -65,7 +61,7 @@ def changes(upper: int, lower: int) -> Iterator[tuple[Change, int, bytes]]:
                 if change is None or _holds_only_ours(directory, below, name, whole):
                     names.remove(name)
                     continue
-                yield change, directory, name
+                yield change
             if path and below >= 0 and _has(directory, _OPAQUE):
                 yield from _hidden(directory, below, path)
         finally:
@@ -83,7 +79,6 @@ def _change(
         return Change(kind=Kind.DELETED, path=path)
     if before is None and _is_ours(directory, name, path, found):
         return None
-    hides = False
     if stat.S_ISDIR(found.st_mode):
         held = open_beneath(directory, name, _DIRECTORY)
         try:
@@ -92,18 +87,17 @@ def _change(
                     f"{os.fsdecode(path)!r} was renamed in a way that this kernel keeps for itself",
                     hint="turn the overlay module's redirect_dir off",
                 )
-            hides = before is not None and _has(held, _OPAQUE)
         finally:
             os.close(held)
     kind = Kind.ADDED if before is None else Kind.MODIFIED
-    return Change(kind=kind, path=path, hides_below=hides)
+    return Change(kind=kind, path=path)
 
 
-def _hidden(directory: int, below: int, path: bytes) -> Iterator[tuple[Change, int, bytes]]:
+def _hidden(directory: int, below: int, path: bytes) -> Iterator[Change]:
     with os.scandir(directory) as there, os.scandir(below) as before:
         gone = {os.fsencode(one.name) for one in before} - {os.fsencode(one.name) for one in there}
     for name in sorted(gone):
-        yield Change(kind=Kind.DELETED, path=path + b"/" + name, is_hidden=True), directory, name
+        yield Change(kind=Kind.DELETED, path=path + b"/" + name)
 
 
 def _is_ours(directory: int, name: bytes, path: bytes, found: os.stat_result) -> bool:
@@ -190,7 +184,7 @@ def _has(descriptor: int, attribute: str) -> bool:
 def write_changes(upper: int, lower: int, write: Write) -> None:
     """Writes the changes as a JSON list of ``FilesystemChange``."""
     start = b"["
-    for change, _, _ in changes(upper, lower):
+    for change in changes(upper, lower):
         path = "/" + change.path.decode("utf-8", "replace")
         write(start + json.dumps({"Path": path, "Kind": int(change.kind)}).encode())
         start = b","
@@ -199,32 +193,37 @@ def write_changes(upper: int, lower: int, write: Write) -> None:
 
 def write_layer(upper: int, lower: int, write: Write) -> None:
     """Writes the changes as a layer's archive, with whiteouts (``.wh.name``, ``.wh..wh..opq``) for deleted files."""
-    packer = Packer(write)
-    for change, directory, name in changes(upper, lower):
-        above, _, last = change.path.rpartition(b"/")
-        if change.kind is Kind.DELETED:
-            if not change.is_hidden:
-                _mark(packer, above, b".wh." + last)
-            continue
-        found = _stat(directory, name)
-        if found is None:
-            continue
-        if stat.S_ISDIR(found.st_mode):
-            held = open_beneath(directory, name, _DIRECTORY)
-            try:
-                packer.directory(change.path, held, os.fstat(held))
-            finally:
-                os.close(held)
-            if change.hides_below:
-                _mark(packer, change.path, b".wh..wh..opq")
-        elif stat.S_ISCHR(found.st_mode) or stat.S_ISBLK(found.st_mode):
-            raise SystemFailureError(
-                f"/{os.fsdecode(change.path)} is a device, which no image holds"
-            )
-        else:
-            packer.below(directory, name, change.path)
-    packer.finish()
+
+    def leave_out(_directory: int, _name: bytes, reason: str) -> None:
+        if reason:
+            raise SystemFailureError(reason, hint="remove it from the container")
+
+    rules = LayerRules(
+        exists_below=lambda path: _exists_below(lower, path),
+        leave_out=leave_out,
+        skipped=frozenset(_mount_points(upper, lower)),
+        is_changing=True,
+    )
+    pack_layer(upper, write, rules)
 
 
-def _mark(packer: Packer, above: bytes, name: bytes) -> None:
-    packer.entry(tarfile.TarInfo(os.fsdecode(above + b"/" + name if above else name)))
+def _exists_below(lower: int, path: bytes) -> bool:
+    below = _open_below(lower, path)
+    if below >= 0:
+        os.close(below)
+    return below >= 0
+
+
+def _mount_points(upper: int, lower: int) -> Iterator[bytes]:
+    """The paths that are in the writable layer only because the runtime mounts something there."""
+    for path in (*_MADE_BY_US, _THEIR_DIRECTORY, *_WRITTEN_BY_US):
+        above, _, name = path.rpartition(b"/")
+        directory, below = _open_below(upper, above), _open_below(lower, above)
+        try:
+            change = _change(directory, name, path, _stat(below, name))
+            if change is None or _holds_only_ours(directory, below, name, path):
+                yield path
+        finally:
+            for held in (directory, below):
+                if held >= 0:
+                    os.close(held)

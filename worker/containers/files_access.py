@@ -104,8 +104,10 @@ class ContainerFiles:
             NotFoundError: there is no such container.
             SystemFailureError: it holds what no image can; raised while it is read.
         """
+        live = self._registry.known(container_id)
         async with self._reading(container_id, Work.LAYER) as found:
             yield found
+        self._registry.check_here(live)  # a removal may have deleted files before they were read
 
     @asynccontextmanager
     async def standing_still(self, container_id: str) -> AsyncIterator[None]:
@@ -220,10 +222,11 @@ class ContainerFiles:
         container = live.container
         paths = self._assembler.paths(container.id)
         is_whole = work in (Work.EXPORT, Work.CHANGES, Work.LAYER)
+        reads_layers = work in (Work.CHANGES, Work.LAYER)  # whether the container runs or not
         return TreeOrder(
             work=work,
             container=container.id,
-            pid=container.pid if live.has_process else 0,
+            pid=container.pid if live.has_process and not reads_layers else 0,
             lower=self._images.resolve(container.image_id).layers,
             upper=paths.file("upper"),
             overlay_work=paths.file("work"),

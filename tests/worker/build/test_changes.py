@@ -5,7 +5,7 @@ from typing import Any
 import pytest
 
 from common.errors import InvalidInputError
-from worker.build.changes import settings_after
+from worker.build.changes import committed_settings, settings_after
 
 SECOND = 10**9
 GOOD: dict[str, tuple[list[str], dict[str, Any]]] = {
@@ -24,6 +24,8 @@ GOOD: dict[str, tuple[list[str], dict[str, Any]]] = {
         ["WORKDIR /a", "WORKDIR b/../c"],
         {"WorkingDir": "/a/c"},
     ),
+    "a continued line": (["ENV A=1 \\\n B=$A"], {"Env": ["A=1", "B="]}),
+    "a variable of an earlier change": (["ENV A=1", "USER $A"], {"Env": ["A=1"], "User": "1"}),
     "a user": (["USER web:web"], {"User": "web:web"}),
     "volumes": (['VOLUME ["/a b"]', "VOLUME /c /d"], {"Volumes": {"/a b": {}, "/c": {}, "/d": {}}}),
     "a stop signal": (["STOPSIGNAL SIGINT"], {"StopSignal": "SIGINT"}),
@@ -55,6 +57,7 @@ def test_sets(name: str) -> None:
 
 BAD = {
     "RUN make": "run is not a valid change command",
+    "STOPSIGNAL SOON": "invalid signal: SOON",
     "ENV A": "ENV must have two arguments",
     "ENV A='": "a single quote has no end",
     "EXPOSE 0": "invalid containerPort: 0",
@@ -70,3 +73,20 @@ BAD = {
 def test_refuses(change: str) -> None:
     with pytest.raises(InvalidInputError, match=BAD[change]):
         settings_after([change])
+
+
+CONTAINER = {"Env": ["PATH=/bin"], "WorkingDir": "/app", "Entrypoint": ["e"], "Cmd": ["c"]}
+COMMITS: dict[str, dict[str, Any]] = {
+    "ENV PATH=/usr/bin:$PATH": {"Env": ["PATH=/usr/bin:/bin"]},
+    "LABEL path=${PATH}": {"Labels": {"path": "/bin"}},
+    "WORKDIR logs": {"WorkingDir": "/app/logs"},
+    'ENTRYPOINT ["other"]': {"Entrypoint": ["other"], "Cmd": None},
+    "ENTRYPOINT []": {"Entrypoint": []},
+    "CMD []": {"Cmd": []},
+}
+
+
+@pytest.mark.parametrize("change", COMMITS)
+def test_a_commit_changes_the_settings_of_the_container(change: str) -> None:
+    expected = {k: v for k, v in {**CONTAINER, **COMMITS[change]}.items() if v is not None}
+    assert committed_settings(CONTAINER, {}, [change]) == expected

@@ -42,9 +42,10 @@ def test_says_what_has_made_each_layer() -> None:
 
 def test_goes_on_from_the_history_of_the_base() -> None:
     base = {"history": [{"created_by": "base"}], "architecture": "arm64", "author": "someone"}
-    config = made(base)
+    config = made(base | {"variant": "v8"}, platform=Platform(architecture="arm64"))
     assert [line["created_by"] for line in config["history"]] == ["base", "RUN a", "CMD a"]
     assert (config["architecture"], config["author"]) == ("arm64", "someone")
+    assert "variant" not in config
 
 
 def test_a_base_without_a_history_gets_a_line_for_each_layer() -> None:

@@ -101,3 +101,21 @@ def test_changes_rights(case: tuple[str, int, bool]) -> None:
 def test_refuses_rights_that_are_none(text: str) -> None:
     with pytest.raises(InvalidInputError, match="invalid chmod parameter"):
         mode_change(text)
+
+
+def test_a_pattern_with_many_stars_does_not_backtrack(root: int, tmp_path: Path) -> None:
+    (tmp_path / ("a" * 200)).touch()
+    assert find_sources(root, ["*a" * 30 + "b"], parents=False) == []
+
+
+def test_an_extended_attribute_is_part_of_the_digest(root: int, tmp_path: Path) -> None:
+    def digest() -> str:
+        sources = find_sources(root, ["a.txt"], parents=False)
+        return digest_of_sources(root, sources, lambda _: False, FileDigests(), with_owners=True)
+
+    before = digest()
+    try:
+        os.setxattr(tmp_path / "a.txt", "user.mark", b"1")
+    except OSError:
+        pytest.skip("this file system has no extended attributes")
+    assert digest() != before

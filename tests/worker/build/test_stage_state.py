@@ -5,8 +5,15 @@ from typing import Any
 import pytest
 
 from common.errors import InvalidInputError
-from worker.build.dockerfile.parser import parse_dockerfile
-from worker.build.stage_state import CopyFiles, MakeDirectory, RunCommand, StageState, Work
+from worker.build.dockerfile.parser import parse_dockerfile, parse_trigger
+from worker.build.stage_state import (
+    DEFAULT_PATH,
+    CopyFiles,
+    MakeDirectory,
+    RunCommand,
+    StageState,
+    Work,
+)
 
 BASE = {"Env": ["PATH=/bin", "A=base"], "Cmd": ["old"], "Labels": {"x": "1"}, "WorkingDir": "/base"}
 
@@ -30,6 +37,7 @@ CONFIGS = {
     "the shell form takes the shell": ('SHELL ["/s", "-x"]\nCMD a b', {"Cmd": ["/s", "-x", "a b"]}),
     "WORKDIR is relative to the last one": ("WORKDIR a\nWORKDIR ../b", {"WorkingDir": "/base/b"}),
     "EXPOSE takes a range": ("ENV p=8-9\nEXPOSE $p 5/udp", {"ExposedPorts": {"8/tcp": {}, "9/tcp": {}, "5/udp": {}}}),
+    "EXPOSE takes a protocol in capitals": ("EXPOSE 5678/UDP", {"ExposedPorts": {"5678/udp": {}}}),
     "VOLUME": ("VOLUME /a /b", {"Volumes": {"/a": {}, "/b": {}}}),
     "ONBUILD waits": ("ONBUILD RUN a", {"OnBuild": ["RUN a"]}),
     "HEALTHCHECK": (
@@ -80,6 +88,8 @@ TARGETS = {
     "..": "/",
     "/a/../../b": "/b",
     "$A": "/base/base",
+    "$UNSET": "/base/",
+    '""': "/base/",
 }
 
 
@@ -99,9 +109,30 @@ def test_expands_heredocs_unless_their_name_is_quoted() -> None:
 
 def test_a_working_directory_belongs_to_the_user() -> None:
     operation = followed("USER web\nWORKDIR /w")[1][1].operation
-    assert operation == MakeDirectory(path="/w", user="web")
+    assert operation == MakeDirectory(paths=("/w",), user="web")
 
 
 def test_refuses_all_rights_and_names_the_line() -> None:
     with pytest.raises(InvalidInputError, match="line 3: RUN --security=insecure is not allowed"):
         followed("ENV a=b\nRUN --security=insecure a")
+
+
+def test_a_stage_has_a_path_and_none_of_the_arguments_below_it() -> None:
+    state, _ = followed("ARG a=1", base={"Env": ["B=2"]})
+    state.begin_stage()
+    state.follow(parse_trigger("LABEL a=$a"))
+    assert state.settings == {"Env": ["B=2", f"PATH={DEFAULT_PATH}"], "Labels": {"a": ""}}
+
+
+WARNINGS = {
+    "RUN": "RUN has no command",
+    "RUN []": "RUN has no command",
+    "COPY --link a b": "--link has no effect",
+    "RUN --mount=type=ssh,uid=5 a": "uid, gid and mode of an ssh mount have no effect",
+}
+
+
+@pytest.mark.parametrize("text", WARNINGS)
+def test_warns_of_what_has_no_effect(text: str) -> None:
+    (warning,) = followed(text)[1][0].warnings
+    assert warning.startswith(WARNINGS[text])

@@ -53,7 +53,7 @@ def test_instructions_change_what_the_request_brings() -> None:
     given = check_settings({"Env": ["A=1", "BARE"], "Cmd": ["x"]})
 
     assert settings_after(["ENV A=2", "CMD y"], given) == {
-        "Env": ["A=2", "BARE="],
+        "Env": ["A=2", "BARE"],
         "Cmd": ["/bin/sh", "-c", "y"],
     }
 

@@ -17,11 +17,13 @@ from pathlib import Path
 from typing import Final
 
 from common.aio.gather import run_alongside
+from common.clock import SystemClock
 from common.errors import SystemFailureError
 from worker.build.context.download import Downloaded, download
 from worker.build.context.files import DOCKERFILE, TEXT_BYTES_MAX, Files, Prepared, take_named
 from worker.build.context.git import git_archive, git_source
 from worker.build.context.kept import KeptFiles
+from worker.build.context.synced import SyncedFiles
 from worker.images.blobs import digest_of_file
 from worker.images.compression import MAGIC_BYTES, is_compressed
 from worker.images.content_store import Workspace
@@ -39,19 +41,33 @@ _TAR_MAGIC_AT: Final = 257
 class Contexts:
     """Prepares the files of builds."""
 
-    def __init__(self, images: ImageStore, *, spared_bytes: int = FREE_BYTES_MIN) -> None:
+    def __init__(
+        self,
+        images: ImageStore,
+        kept: KeptFiles | None = None,
+        *,
+        spared_bytes: int = FREE_BYTES_MIN,
+    ) -> None:
         """``spared_bytes`` of the disk stay free."""
         self._images, self._spared_bytes = images, spared_bytes
         self._unpackers = asyncio.Semaphore(unpackers_max())
-        self._kept = KeptFiles()
+        self._kept = kept or KeptFiles(SystemClock())
 
     def free_bytes(self) -> int:
         """How much room the disk has."""
         return self._images.content.blobs.free_bytes()
 
-    async def forget(self) -> None:
-        """Removes what is kept of earlier builds."""
-        await self._kept.shrink(0, 0)
+    @asynccontextmanager
+    async def synced(self) -> AsyncIterator[SyncedFiles]:
+        """An empty directory for the files that a BuildKit client sends; removed when the build ends.
+
+        Raises:
+            SystemFailureError: the disk failed, or is nearly full.
+        """
+        async with self._place() as place:
+            root = place / "files"
+            await in_thread(root.mkdir)
+            yield SyncedFiles(root)
 
     @asynccontextmanager
     async def sent(

@@ -1,33 +1,31 @@
-"""A build's files that are kept between builds: a client sends only those that have changed.
+"""The files that a BuildKit client sends for one build, in as many transfers as the build asks for.
 
 ```
- what the client lists ─▶ apply: vanished ones deleted, directories and links made ─▶ names of files that are missing
+ what the client lists ─▶ apply: directories and links made ─▶ names of the files that are not here yet
  their contents        ─▶ write, a piece at a time
-                       ─▶ finish: hard links, times, and the list for the next time
+                       ─▶ finish: hard links, modes and times
 ```
+
+Nothing is kept for the next build. The client lists sizes and times but no digests, and names its directory by the
+last part of the path alone, so an earlier copy of a file could be another project's, or outdated. Within a build a
+file stays as it first came: a step may have its digest already.
 
 The client may list and send anything. Nothing it names leads out of the directory, nor through a link.
 """
 
 import os
 import posixpath
-import shutil
 import stat
-from collections.abc import Iterable, Mapping, Sequence
-from contextlib import suppress
-from dataclasses import dataclass, field
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-from common.codec import decode, encode
-from common.errors import InvalidInputError, SwarmdError
-from common.files import replace_durably
+from common.errors import InvalidInputError
 from worker.kernel.fs.paths import NO_LINKS, open_in_root
 
 FILES_MAX: Final = 1_000_000
 PATH_BYTES_MAX: Final = 4095
-_FILES: Final = "files"
-_LIST: Final = "list"
 _NEW_FILE: Final = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_NOFOLLOW | os.O_CLOEXEC
 _DIRECTORY: Final = os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC
 
@@ -44,51 +42,41 @@ class FileEntry:
     """Of a symbolic link as written; of a hard link a path that was listed before."""
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class _Stored:
-    entries: Mapping[str, FileEntry] = field(default_factory=dict)
-
-
 class SyncedFiles:
     """The directory. Its methods block: call them in a thread, and never two at a time."""
 
-    def __init__(self, place: Path) -> None:
-        """``place`` is this tree's alone; the files are in its ``root``."""
-        self._place, self.root = place, place / _FILES
+    def __init__(self, root: Path) -> None:
+        """``root`` is an empty directory."""
+        self.root = root
         self._here: dict[str, FileEntry] = {}
         self._wanted: dict[str, FileEntry] = {}
-
-    def open(self) -> None:
-        """Reads which files are here; without a list, after a crash, there are none."""
-        try:
-            stored = decode(_Stored, (self._place / _LIST).read_bytes())
-        except (FileNotFoundError, SwarmdError):
-            shutil.rmtree(self._place, ignore_errors=True)
-            self.root.mkdir(parents=True)
-            stored = _Stored()
-        self._here = dict(stored.entries)
+        """What the current transfer adds, and the directories that it adds to."""
 
     def apply(self, listed: Sequence[tuple[str, FileEntry]]) -> Sequence[str]:
-        """Makes the directory as listed, but for the contents of the files that it names.
+        """Adds what is listed, but for the contents of files; returns the paths of those.
 
         Raises:
-            InvalidInputError: paths that cannot be.
+            InvalidInputError: paths that cannot be, or too many.
         """
-        wanted = check_entries(listed)
-        (self._place / _LIST).unlink(missing_ok=True)
-        for path in sorted(self._here, reverse=True):  # what is in a directory before it
-            if not _stays(self._here[path], wanted.get(path)):
-                self._remove(path)
-                del self._here[path]
-        self._wanted = wanted
-        missing = []
-        for path, entry in wanted.items():
-            if path in self._here or _is_hard_link(entry):
+        self._wanted = {}
+        missing: list[str] = []
+        for path, entry in check_entries(listed).items():
+            here = self._here.get(path)
+            if here is not None:
+                if stat.S_IFMT(here.mode) != stat.S_IFMT(entry.mode):
+                    raise InvalidInputError(
+                        f"{path[:200]!r} of the build context has changed during the build"
+                    )
+                if stat.S_ISDIR(here.mode):
+                    self._wanted[path] = here
                 continue
-            if stat.S_ISREG(entry.mode):
-                missing.append(path)
-            else:
+            if len(self._here) + len(missing) >= FILES_MAX:
+                raise InvalidInputError(f"the build context has more than {FILES_MAX} files")
+            self._wanted[path] = entry
+            if not stat.S_ISREG(entry.mode):
                 self._make(path, entry)
+            elif not _is_hard_link(entry):
+                missing.append(path)
         return missing
 
     def write(self, pieces: Iterable[tuple[str, Sequence[bytes]]]) -> None:
@@ -109,15 +97,12 @@ class SyncedFiles:
             self._here[path] = self._wanted[path]
 
     def finish(self) -> None:
-        """Makes hard links, sets modes and times, and writes the list."""
+        """Makes hard links, and sets modes and times."""
         for path, entry in self._wanted.items():
             if _is_hard_link(entry):
                 self._link(path, entry.target)
                 self._here[path] = entry
-        for path in sorted(
-            self._wanted, reverse=True
-        ):  # a directory's time changes with what is in it
-            entry = self._wanted[path]
+        for path, entry in self._wanted.items():
             parent, name = self._parent(path)
             try:
                 if not stat.S_ISLNK(entry.mode):
@@ -126,7 +111,6 @@ class SyncedFiles:
                 os.utime(name, ns=times, dir_fd=parent, follow_symlinks=False)
             finally:
                 os.close(parent)
-        replace_durably(self._place / _LIST, encode(_Stored(entries=self._wanted)))
 
     def _parent(self, path: str) -> tuple[int, str]:
         """The directory above a path, open, and the path's last name."""
@@ -152,33 +136,14 @@ class SyncedFiles:
         parent, name = self._parent(path)
         source, source_name = self._parent(target)
         try:
-            with suppress(FileNotFoundError):
-                os.unlink(name, dir_fd=parent)
             os.link(source_name, name, src_dir_fd=source, dst_dir_fd=parent, follow_symlinks=False)
         finally:
             os.close(parent)
             os.close(source)
 
-    def _remove(self, path: str) -> None:
-        parent, name = self._parent(path)
-        try:
-            if stat.S_ISDIR(self._here[path].mode):
-                os.rmdir(name, dir_fd=parent)
-            else:
-                os.unlink(name, dir_fd=parent)
-        finally:
-            os.close(parent)
-
 
 def _is_hard_link(entry: FileEntry) -> bool:
     return stat.S_ISREG(entry.mode) and bool(entry.target)
-
-
-def _stays(here: FileEntry, wanted: FileEntry | None) -> bool:
-    """Whether a file is as it was. Of a directory only that it is one counts: the rest is set in the end."""
-    if wanted is None or _is_hard_link(here) or _is_hard_link(wanted):
-        return False
-    return here == wanted or (stat.S_ISDIR(here.mode) and stat.S_ISDIR(wanted.mode))
 
 
 def check_entries(listed: Sequence[tuple[str, FileEntry]]) -> dict[str, FileEntry]:

@@ -6,7 +6,8 @@ A fault is told in BuildKit's words, with its line, and the nearest known name w
 import csv
 import difflib
 import re
-from collections.abc import Callable, Collection, Iterable, Mapping
+from collections import Counter
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass, replace
 from typing import Any, Final
 
@@ -26,6 +27,7 @@ from worker.build.dockerfile.instructions import (
 )
 from worker.build.dockerfile.statements import (
     Statement,
+    Statements,
     fault,
     is_heredoc,
     read_statements,
@@ -33,7 +35,11 @@ from worker.build.dockerfile.statements import (
     string_array,
 )
 
-INSTRUCTIONS_MAX: Final = 10_000
+SOURCES_MAX: Final = 10_000
+"""Of one COPY or ADD."""
+FLAGS_MAX: Final = 1000
+"""Of one instruction."""
+_REPEATED_FLAGS: Final = ("mount", "exclude")
 _STAGE_NAME: Final = re.compile(r"[a-z][a-z0-9_.-]*")
 _BLANK: Final = re.compile("[\t\v\f\r ]+")
 _ALIASES: Final = {"src": "source", "dst": "target", "destination": "target", "ro": "readonly"}
@@ -125,17 +131,15 @@ def parse_dockerfile(data: bytes) -> Dockerfile:
         InvalidInputError: "dockerfile parse error on line 2: unknown instruction: RUNN (did you mean RUN?)".
     """
     statements = read_statements(data)
-    if len(statements.all) > INSTRUCTIONS_MAX:
-        raise InvalidInputError(f"the Dockerfile has more than {INSTRUCTIONS_MAX} instructions")
     args: list[Arg] = []
-    stages: list[Stage] = []
+    stages: list[tuple[Stage, list[Instruction]]] = []
     for statement in statements.all:
         if statement.keyword == "FROM":
-            stages.append(_stage(_given(statement, statements.escape, ("platform",))))
+            stages.append((_stage(_given(statement, statements.escape, ("platform",))), []))
             continue
         instruction = _instruction(statement, statements.escape)
         if stages:
-            stages[-1] = replace(stages[-1], instructions=(*stages[-1].instructions, instruction))
+            stages[-1][1].append(instruction)
         elif isinstance(instruction, Arg):
             args.append(instruction)
         else:
@@ -144,13 +148,36 @@ def parse_dockerfile(data: bytes) -> Dockerfile:
         raise InvalidInputError("dockerfile contains no stages to build", hint="begin it with FROM")
     return Dockerfile(
         global_args=tuple(args),
-        stages=tuple(stages),
+        stages=tuple(replace(stage, instructions=tuple(below)) for stage, below in stages),
         escape=statements.escape,
-        warnings=tuple(
-            LintWarning(rule="NoEmptyContinuation", message="Empty continuation line", line=line)
-            for line in statements.empty_continued_lines
-        ),
+        warnings=tuple(_warnings(statements)),
     )
+
+
+def _warnings(statements: Statements) -> Iterator[LintWarning]:
+    for line in statements.empty_continued_lines:
+        yield LintWarning(rule="NoEmptyContinuation", message="Empty continuation line", line=line)
+    if "error=true" in statements.check.replace(" ", ""):
+        message = "check=error=true has no effect: build checks are not run"
+        yield LintWarning(rule="UnsupportedDirective", message=message, line=1)
+    for statement in statements.all:
+        names = Counter(flag.removeprefix("--").partition("=")[0] for flag in statement.flags)
+        for name, count in names.items():
+            if count > 1 and name not in _REPEATED_FLAGS:
+                message = f"--{name} is given {count} times: the last one counts"
+                yield LintWarning(
+                    rule="DuplicateFlag", message=message, line=statement.source.first_line
+                )
+
+
+def parse_instructions(text: str) -> Iterator[Instruction]:
+    """Parses instructions that belong to no stage, such as the changes of ``docker commit``.
+
+    Raises:
+        InvalidInputError: one is malformed.
+    """
+    statements = read_statements(text.encode("utf-8", "surrogateescape"))
+    return (_instruction(statement, statements.escape) for statement in statements.all)
 
 
 def parse_trigger(text: str) -> Instruction:
@@ -166,6 +193,8 @@ def parse_trigger(text: str) -> Instruction:
 
 
 def _given(statement: Statement, escape: str, flags: Collection[str]) -> _Given:
+    if len(statement.flags) > FLAGS_MAX:
+        raise fault(statement.source.first_line, f"more than {FLAGS_MAX} flags")
     found: dict[str, tuple[str, ...]] = {}
     for flag in statement.flags:
         name, _, value = flag.removeprefix("--").partition("=")
@@ -179,7 +208,7 @@ def _given(statement: Statement, escape: str, flags: Collection[str]) -> _Given:
 
 
 def _meant(word: str, known: Iterable[str]) -> str:
-    near = difflib.get_close_matches(word, list(known), n=1)
+    near = difflib.get_close_matches(word[:100], list(known), n=1)
     return f" (did you mean {near[0]}?)" if near else ""
 
 
@@ -248,12 +277,9 @@ def _pairs(given: _Given) -> tuple[tuple[str, str], ...]:
 
 
 def _run(given: _Given) -> of.Run:
-    command = given.command()
-    if not command.words:
-        raise given.fault("RUN requires at least one argument")
     return of.Run(
         source=given.source,
-        command=command,
+        command=given.command(),
         mounts=tuple(_mount(given, text) for text in given.flags.get("mount", ())),
         network=_choice(given, "network", ("default", "none", "host")),
         security=_choice(given, "security", ("sandbox", "insecure")),
@@ -278,7 +304,7 @@ def _mount(given: _Given, text: str) -> RunMount:
         name, sign, value = field.partition("=")
         name = name.strip().lower()
         if name in _WRITABLE:
-            name, value = "readonly", "false" if value in ("", "true", "1") else "true"
+            name, value = "readonly", _opposite(given, name, value)
         elif not sign and name in ("ro", "readonly", "required"):
             value = "true"
         elif not sign:
@@ -294,6 +320,12 @@ def _mount(given: _Given, text: str) -> RunMount:
     return RunMount(type=kind, options=tuple(options.items()))
 
 
+def _opposite(given: _Given, name: str, value: str) -> str:
+    if value.lower() not in ("", "true", "t", "1", "false", "f", "0"):
+        raise given.fault(f"invalid value for {name}: {value}")
+    return "true" if value.lower() in ("false", "f", "0") else "false"
+
+
 def _copy(given: _Given) -> Copy:
     is_add, words = given.statement.keyword == "ADD", given.words()
     if len(words) < 2:  # noqa: PLR2004 - from and to
@@ -302,6 +334,8 @@ def _copy(given: _Given) -> Copy:
             + (", but only one was provided. Destination could not be determined" if words else "")
         )
     *paths, target = words
+    if len(paths) > SOURCES_MAX:
+        raise given.fault(f"{given.statement.keyword} has more than {SOURCES_MAX} sources")
     unpack = given.is_set("unpack") if "unpack" in given.flags else None
     return Copy(
         source=given.source,

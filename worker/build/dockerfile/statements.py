@@ -8,17 +8,25 @@ import json
 import re
 from collections.abc import Iterator
 from dataclasses import dataclass
+from itertools import islice
 from typing import Final
 
 from common.errors import InvalidInputError
 from worker.build.dockerfile.instructions import Heredoc, Source
 from worker.build.dockerfile.words import BLANKS
 
-BYTES_MAX: Final = 2 * 1024 * 1024
+BYTES_MAX: Final = 4 * 1024 * 1024
 """Of a Dockerfile."""
+INSTRUCTIONS_MAX: Final = 10_000
+INSTRUCTION_CHARACTERS_MAX: Final = 1024 * 1024
+"""Of one instruction with its continued lines, without its here-documents."""
+EMPTY_LINES_MAX: Final = 100
+"""Empty continuation lines that get a warning."""
 _BLANK: Final = "[\t\v\f\r ]"
-_DIRECTIVE: Final = re.compile(r"[ \t]*#\s*([a-zA-Z][a-zA-Z0-9]*)\s*=\s*(.+?)\s*")
+_DIRECTIVE: Final = re.compile(r"[ \t]*#\s*([a-zA-Z][a-zA-Z0-9]*)\s*=(.+)")
 _SPACES: Final = re.compile(f"[{BLANKS}]")
+_DIRECTIVE_CHARACTERS_MAX: Final = 4096
+_SPACE_RUN: Final = re.compile(r"\s*")
 _DIRECTIVES: Final = ("syntax", "escape", "check")
 _COMMENT: Final = re.compile(r"\s*#")
 _HEREDOC: Final = re.compile(r"\d*<<(-?)([^<]+)", re.DOTALL)
@@ -49,6 +57,8 @@ class Statements:
     """What continues lines and escapes characters: a backslash, or a backtick by ``# escape=``."""
     empty_continued_lines: tuple[int, ...]
     """Where a continued line is followed by an empty one, which Docker has deprecated."""
+    check: str = ""
+    """The value of ``# check=``."""
 
 
 def fault(line: int, message: str, *, hint: str | None = None) -> InvalidInputError:
@@ -84,66 +94,83 @@ def _text(data: bytes) -> str:
 
 class _Reader:
     def __init__(self, text: str) -> None:
-        self._lines = text.split("\n")
-        if not self._lines[-1]:
-            self._lines.pop()
-        self._at = 0
-        """Lines that were read."""
-        self._escape = self._read_directives()
-        mark = re.escape(self._escape)
-        self._continued = re.compile(rf"(?:^|(?<!{mark})){mark}[ \t]*$")
+        self._text = text
+        self._offset = self._at = 0
+        """Characters and lines that were read."""
+        self._directives = self._read_directives()
+        self._offset = self._at = 0
+        self._escape = self._directives.get("escape", "\\")
         self._empty: list[int] = []
 
-    def _read_directives(self) -> str:
+    @property
+    def _has_more(self) -> bool:
+        return self._offset < len(self._text)
+
+    def _read_directives(self) -> dict[str, str]:
         """``# syntax=``, ``# escape=`` and ``# check=`` stand above everything else."""
         found: dict[str, str] = {}
-        for number, line in enumerate(self._lines, start=1):
-            match = _DIRECTIVE.fullmatch(line)
+        while self._has_more:
+            match = _DIRECTIVE.fullmatch(self._next_line()[:_DIRECTIVE_CHARACTERS_MAX])
             name = match[1].lower() if match else ""
             if match is None or name not in _DIRECTIVES:
                 break
             if name in found:
-                raise fault(number, f"only one {name} parser directive can be used")
-            found[name] = match[2]
+                raise fault(self._at, f"only one {name} parser directive can be used")
+            found[name] = match[2].strip()
         escape = found.get("escape", "\\")
         if escape not in ("\\", "`"):
             raise InvalidInputError(f"invalid escape token '{escape}' does not match ` or \\")
-        return escape
+        return found
 
     def read(self) -> Statements:
-        statements = tuple(self._statements())
+        statements = tuple(islice(self._statements(), INSTRUCTIONS_MAX + 1))
+        if len(statements) > INSTRUCTIONS_MAX:
+            raise InvalidInputError(f"the Dockerfile has more than {INSTRUCTIONS_MAX} instructions")
         if not statements:
             raise InvalidInputError("file with no instructions")
         return Statements(
-            all=statements, escape=self._escape, empty_continued_lines=tuple(self._empty)
+            all=statements,
+            escape=self._escape,
+            empty_continued_lines=tuple(self._empty),
+            check=self._directives.get("check", ""),
         )
 
     def _statements(self) -> Iterator[Statement]:
-        while self._at < len(self._lines):
+        while self._has_more:
             first = self._at + 1
             line = self._next_line().lstrip()
             if not line or line.startswith("#"):
                 continue
             text = self._joined(line)
+            if len(text) > INSTRUCTION_CHARACTERS_MAX:
+                raise fault(
+                    first,
+                    f"the instruction has more than {INSTRUCTION_CHARACTERS_MAX} characters",
+                    hint="move its text into a file",
+                )
             if text.strip():
                 yield self._statement(text, first)
 
     def _next_line(self) -> str:
-        self._at += 1
-        return self._lines[self._at - 1].removesuffix("\r")
+        start, end = self._offset, self._text.find("\n", self._offset)
+        if end < 0:
+            end = len(self._text)
+        self._offset, self._at = end + 1, self._at + 1
+        return self._text[start:end].removesuffix("\r")
 
     def _joined(self, line: str) -> str:
         """The line with those that continue it; comments and empty lines between them do not count."""
-        parts = []
-        while match := self._continued.search(line):
-            parts.append(line[: match.start()])
+        parts, mark = [], self._escape
+        while (bare := line.rstrip(" \t")).endswith(mark) and not bare.endswith(mark * 2):
+            parts.append(bare[:-1])
             line = ""
-            while not line and self._at < len(self._lines):
+            while not line and self._has_more:
                 line = self._next_line()
                 if _COMMENT.match(line):
                     line = ""
                 elif not line.strip():
-                    self._empty.append(self._at)
+                    if len(self._empty) < EMPTY_LINES_MAX:
+                        self._empty.append(self._at)
                     line = ""
         return "".join([*parts, line])
 
@@ -163,6 +190,8 @@ class _Reader:
         )
 
     def _heredocs(self, text: str, first: int) -> Iterator[Heredoc]:
+        if "<<" not in text:
+            return
         words, is_whole = split_words(text)
         for word in (
             words if is_whole else ()
@@ -174,7 +203,7 @@ class _Reader:
                 yield Heredoc(name=name, text="".join(lines), is_expanded=name == match[2])
 
     def _lines_until(self, name: str, first: int, *, strips_tabs: bool) -> Iterator[str]:
-        while self._at < len(self._lines):
+        while self._has_more:
             line = self._next_line()
             if strips_tabs:
                 line = line.lstrip("\t")
@@ -211,10 +240,10 @@ def split_words(text: str, escape: str = "\\") -> tuple[list[str], bool]:
 
     An escape that nothing follows is left out.
     """
-    words: list[str] = []
-    is_inside, mark = False, re.escape(escape)
+    spans: list[list[int]] = []
+    is_inside, is_whole, mark = False, True, re.escape(escape)
     token = re.compile(
-        rf"""(?P<blank>[{BLANKS}]+)|{mark}.?|'[^']*'|"(?:{mark}.|[^"{mark}])*"|[^{BLANKS}'"{mark}]+|(?P<open>.+)""",
+        rf"""(?P<blank>[{BLANKS}]+)|{mark}.?|'[^']*'|"[^"{mark}]*(?:{mark}.[^"{mark}]*)*"|[^{BLANKS}'"{mark}]+|(?P<open>.+)""",
         re.DOTALL,
     )
     for match in token.finditer(text):
@@ -223,31 +252,35 @@ def split_words(text: str, escape: str = "\\") -> tuple[list[str], bool]:
         elif match[0] == escape:
             break
         elif is_inside:
-            words[-1] += match[0]
+            spans[-1][1] = match.end()
         else:
-            words.append(match[0])
+            spans.append([match.start(), match.end()])
             is_inside = True
-        if match["open"]:
-            return words, False
-    return words, True
+        is_whole = not match["open"]
+    return [text[start:end] for start, end in spans], is_whole
 
 
 def _flags(text: str) -> tuple[tuple[str, ...], str]:
     """Leading words that begin with ``--``, without quotes, and the rest; ``--`` alone ends them."""
     flags = []
-    text = text.lstrip()
-    while text.startswith("--"):
-        flag, size = _unquoted(text)
-        text = text[size:].lstrip()
+    at = _after_spaces(text, 0)
+    while text.startswith("--", at):
+        flag, end = _unquoted(text, at)
+        at = _after_spaces(text, end)
         if flag == "--":
             break
         flags.append(flag)
-    return tuple(flags), text
+    return tuple(flags), text[at:]
 
 
-def _unquoted(text: str) -> tuple[str, int]:
-    """The first word, without its quotes and backslashes, and how much of the text it takes."""
-    quote, at, found = "", 0, []
+def _after_spaces(text: str, at: int) -> int:
+    match = _SPACE_RUN.match(text, at)
+    return match.end() if match else at
+
+
+def _unquoted(text: str, at: int) -> tuple[str, int]:
+    """The word at a position, without its quotes and backslashes, and where it ends."""
+    quote, found = "", []
     while at < len(text) and (quote or not _SPACES.match(text, at)):
         char = text[at]
         if char == "\\":

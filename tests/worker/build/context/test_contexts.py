@@ -26,7 +26,7 @@ from tests.support.archives import chunks, directory, entry, file, hardlink, sym
 from tests.support.fake_clock import FakeClock
 from worker.build.context.contexts import Contexts
 from worker.build.context.git import GitSource, git_source
-from worker.build.context.kept import DIRECTORIES_MAX
+from worker.build.context.kept import DIRECTORIES_MAX, KeptFiles
 from worker.images.content_store import ContentStore
 from worker.images.limits import Limits
 from worker.images.store import ImageStore
@@ -97,7 +97,8 @@ async def test_an_endless_archive_is_cut_off(images, tmp_path):
 
 
 async def test_the_same_archive_is_unpacked_once(images, tmp_path):
-    contexts, data = Contexts(images), tar(file("Dockerfile"), file("a"))
+    kept = KeptFiles(FakeClock())
+    contexts, data = Contexts(images, kept), tar(file("Dockerfile"), file("a"))
     roots = []
     for archive in (data, data, tar(file("Dockerfile"), file("b"))):
         async with contexts.sent(chunks(archive)) as found:
@@ -105,17 +106,18 @@ async def test_the_same_archive_is_unpacked_once(images, tmp_path):
 
     assert roots[0] == roots[1] != roots[2]
     assert len(leftovers(tmp_path)) == 2
-    await contexts.forget()
+    await kept.remove([one.id for one in kept.listed()])
     assert leftovers(tmp_path) == []
 
 
 async def test_only_the_last_files_are_kept_and_those_in_use(images, tmp_path):
-    contexts = Contexts(images)
+    kept = KeptFiles(FakeClock())
+    contexts = Contexts(images, kept)
     async with contexts.sent(chunks(tar(file("first")))) as first:
         for number in range(DIRECTORIES_MAX + 2):
             async with contexts.sent(chunks(tar(file(f"{number}")))):
                 pass
-        await contexts.forget()
+        await kept.remove([one.id for one in kept.listed()])
         assert await first.files.read("first") is not None
     assert len(leftovers(tmp_path)) == 1
 

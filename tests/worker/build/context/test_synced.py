@@ -1,4 +1,4 @@
-"""Files that are kept between builds, and a client that lists and sends what it likes."""
+"""The files of one build, from a client that lists and sends what it likes."""
 
 import stat
 
@@ -24,53 +24,48 @@ def a_link(target):
     return FileEntry(mode=LINK, modified_ns=1, target=target)
 
 
-def synchronized(place, listed, content=b"x"):
+def synchronized(tree, listed, content=b"x"):
     """Gives the names of the files that had to be sent."""
-    tree = SyncedFiles(place)
-    tree.open()
     missing = tree.apply(listed)
     tree.write([(path, [content]) for path in missing])
     tree.finish()
     return missing
 
 
+@pytest.fixture
+def tree(tmp_path):
+    return SyncedFiles(tmp_path)
+
+
 def seen(place):
     found = {}
-    for path in (place / "files").rglob("*"):
+    for path in place.rglob("*"):
         what = path.lstat()
         text = str(path.readlink()) if path.is_symlink() else ""
-        found[str(path.relative_to(place / "files"))] = (what.st_mode, what.st_mtime_ns, text)
+        found[str(path.relative_to(place))] = (what.st_mode, what.st_mtime_ns, text)
     return found
 
 
-def test_only_files_that_have_changed_are_sent(tmp_path):
-    listed = [
-        ("a", a_file()),
-        ("d", a_directory()),
-        ("d/b", a_file()),
-        ("d/l", a_link("../../etc")),
-    ]
-    assert synchronized(tmp_path / "t", listed) == ["a", "d/b"]
-    assert synchronized(tmp_path / "t", listed) == []
-    listed[2] = ("d/b", a_file(at=2))
-    assert synchronized(tmp_path / "t", listed, b"new") == ["d/b"]
-    assert (tmp_path / "t/files/d/b").read_bytes() == b"new"
+def test_a_later_transfer_adds_files_and_leaves_those_that_a_step_may_have_read(tree):
+    listed = [("a", a_file()), ("d", a_directory()), ("d/l", a_link("../../etc"))]
+    assert synchronized(tree, listed) == ["a"]
+    later = [("a", a_file(at=2)), ("d", a_directory()), ("d/b", a_file())]
+    assert synchronized(tree, later, b"new") == ["d/b"]
+    assert [(tree.root / name).read_bytes() for name in ("a", "d/b")] == [b"x", b"new"]
+    assert (tree.root / "d/l").is_symlink()
 
 
-def test_after_a_crash_all_are_sent_again(tmp_path):
-    listed = [("a", a_file())]
-    synchronized(tmp_path / "t", listed)
-    interrupted = SyncedFiles(tmp_path / "t")
-    interrupted.open()
-    interrupted.apply([("a", a_file(at=2))])
-    assert synchronized(tmp_path / "t", listed) == ["a"]
+def test_a_link_does_not_become_a_directory_in_a_later_transfer(tree):
+    synchronized(tree, [("d", a_link("/etc"))])
+    with pytest.raises(InvalidInputError, match="has changed during the build"):
+        tree.apply([("d", a_directory()), ("d/passwd", a_file())])
 
 
-def test_hard_links(tmp_path):
+def test_hard_links(tree):
     listed = [("a", a_file()), ("b", a_file(target="a"))]
-    assert synchronized(tmp_path / "t", listed) == ["a"]
-    assert (tmp_path / "t/files/a").samefile(tmp_path / "t/files/b")
-    assert synchronized(tmp_path / "t", listed) == []
+    assert synchronized(tree, listed) == ["a"]
+    assert (tree.root / "a").samefile(tree.root / "b")
+    assert synchronized(tree, listed) == []
 
 
 HOSTILE = {
@@ -89,18 +84,16 @@ HOSTILE = {
 
 
 @pytest.mark.parametrize("name", HOSTILE)
-def test_paths_that_lead_elsewhere_are_refused(tmp_path, name):
-    tree = SyncedFiles(tmp_path / "t")
-    tree.open()
+def test_paths_that_lead_elsewhere_are_refused(tree, name):
     with pytest.raises(InvalidInputError, match="build context"):
         tree.apply(HOSTILE[name])
-    assert seen(tmp_path / "t") == {}
+    assert seen(tree.root) == {}
 
 
-def test_devices_are_left_out(tmp_path):
+def test_devices_are_left_out(tree):
     device = FileEntry(mode=stat.S_IFBLK | 0o666)
-    synchronized(tmp_path / "t", [("disk", device), ("a", a_file())])
-    assert list(seen(tmp_path / "t")) == ["a"]
+    synchronized(tree, [("disk", device), ("a", a_file())])
+    assert list(seen(tree.root)) == ["a"]
 
 
 NAMES = st.lists(st.sampled_from(["a", "b", "c"]), min_size=1, max_size=3).map("/".join)
@@ -122,11 +115,11 @@ def trees(draw):
     return list(found.items())
 
 
-@given(st.lists(trees(), min_size=1, max_size=4))
+@given(trees(), st.integers(0, 8))
 @settings(suppress_health_check=[HealthCheck.function_scoped_fixture])
-def test_whatever_was_there_before_it_becomes_what_is_listed(tmp_path_factory, listings):
-    place = tmp_path_factory.mktemp("kept") / "t"
-    for listed in listings:
-        synchronized(place, listed)
-        expected = {path: (entry.mode, entry.modified_ns, entry.target) for path, entry in listed}
-        assert expected == seen(place)
+def test_it_becomes_what_is_listed_in_one_transfer_or_two(tmp_path_factory, listed, first):
+    tree = SyncedFiles(tmp_path_factory.mktemp("synced"))
+    synchronized(tree, listed[:first])
+    synchronized(tree, listed)
+    expected = {path: (entry.mode, entry.modified_ns, entry.target) for path, entry in listed}
+    assert expected == seen(tree.root)

@@ -105,7 +105,6 @@ FAULTS = {
     "ENV a=1 b": 'on line 2: Syntax error - can\'t find = in "b". Must be of the form: name=value',
     "LABEL =1": "on line 2: LABEL names can not be blank",
     "ARG": "on line 2: ARG requires at least one argument",
-    "RUN": "on line 2: RUN requires at least one argument",
     "RUN --mount=type=cach,target=/x a": 'on line 2: unsupported mount type "cach" (did you mean cache?)',
     "RUN --mount=type=ssh,taget=/x a": "on line 2: unexpected key 'taget' for mount type ssh (did you mean target?)",
     "RUN --mount=x a": "on line 2: invalid field 'x' must be a key=value pair",
@@ -138,7 +137,7 @@ HEADS = {
     b"# escape=x\nFROM a": "invalid escape token 'x' does not match ` or \\",
     b"# escape=`\n# escape=`\nFROM a": "dockerfile parse error on line 2: only one escape parser directive can be used",
     b"\x7fELF\0\0": "the Dockerfile is not a text file: it has NUL characters",
-    b"x" * 2097153: "the Dockerfile is larger than 2097152 bytes",
+    b"x" * 4194305: "the Dockerfile is larger than 4194304 bytes",
 }
 
 
@@ -171,3 +170,14 @@ def test_a_trigger_is_one_instruction():
     assert parse_trigger("RUN a").command.words[0] == "a"
     with pytest.raises(InvalidInputError, match="not one instruction"):
         parse_trigger("RUN a\nRUN b")
+
+
+WARNINGS = {
+    "FROM x\nCOPY --chown=1 --chown=2 a b": "--chown is given 2 times: the last one counts",
+    "# check=error=true\nFROM x": "check=error=true has no effect: build checks are not run",
+}
+
+
+@pytest.mark.parametrize("text", WARNINGS)
+def test_warns_of_what_has_no_effect(text):
+    assert [one.message for one in parse_dockerfile(text.encode()).warnings] == [WARNINGS[text]]
