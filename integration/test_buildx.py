@@ -84,12 +84,12 @@ def test_builds_and_runs(docker: Client, files: Path) -> None:
     assert docker("run", "--rm", "web:1").stdout.split() == ["Dockerfile", "notes", "page.html"]
     again = docker("build", "-t", "web:2", str(files)).stderr
     assert again.count("CACHED") == 2
-    (files / "page.html").write_text("changed\n")
-    third = docker("build", "-t", "web:3", str(files)).stderr
-    assert re.search(r"transferring context: 8B", third)
+    before = (files / "page.html").stat()
+    (files / "page.html").write_text("other\n")  # of the same size and time
+    os.utime(files / "page.html", ns=(before.st_atime_ns, before.st_mtime_ns))
+    docker("build", "-t", "web:3", str(files))
     assert (
-        docker("run", "--rm", "web:3", "/bin/busybox", "cat", "/srv/page.html").stdout
-        == "changed\n"
+        docker("run", "--rm", "web:3", "/bin/busybox", "cat", "/srv/page.html").stdout == "other\n"
     )
 
 

@@ -358,7 +358,7 @@ class WorkerNode:
                     network=self._network,
                     volumes=self._volumes,
                     builder=self.builder,
-                    build_contexts=self._options.data_root / "build" / "contexts",
+                    build_contexts=self.builder.kept_contexts,
                 ),
                 self._clock,
                 self._events,

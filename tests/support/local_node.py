@@ -23,6 +23,7 @@ from tests.support.fake_registries import FakeRegistries, transfers
 from worker.api import NodeParts, routes
 from worker.api.interfaces import ApiDependencies as Around
 from worker.api.networks import OwnNetworks
+from worker.build.context.kept import KeptFiles
 from worker.containers.assembly import EngineBackends
 from worker.containers.engine import EngineDependencies, LocalEngine
 from worker.containers.record import ContainerConfig
@@ -150,7 +151,7 @@ async def local_node(tmp_path: Path) -> AsyncIterator[Node]:
             network=network,
             volumes=volumes,
             builder=builder,
-            build_contexts=root / "build",
+            build_contexts=KeptFiles(clock),
         )
         table = routes(parts, clock, events, handlers)
         async with api_client(table) as client:

@@ -16,7 +16,6 @@ from common.errors import ConflictError, InvalidInputError, SwarmdError
 from common.events import EventLog
 from worker.api.build_progress import SHORT, ClassicText, StepEvents, build_failure
 from worker.api.build_session import BuildSessions
-from worker.api.buildkit.client_context import KeptContexts
 from worker.api.parse.build import REGISTRY_CONFIG_HEADER, BuildRequest, build_request
 from worker.api.progress import ProgressLines, respond_with_lines
 from worker.build.context.contexts import Contexts
@@ -31,7 +30,6 @@ from worker.build.interfaces import (
     PruneOptions,
 )
 from worker.images.progress import ProgressCallback
-from worker.images.spool import in_thread
 
 PRUNE_FILTERS = (
     "description",
@@ -57,12 +55,10 @@ class Builds:
         self,
         builder: Builder,
         contexts: Contexts,
-        synced: KeptContexts,
         clock: Clock,
         events: EventLog,
     ) -> None:
-        """``synced`` is pruned with the cache."""
-        self._builder, self._contexts, self._synced = builder, contexts, synced
+        self._builder, self._contexts = builder, contexts
         self._clock, self._events = clock, events
         self._running: dict[str, asyncio.Timeout] = {}
         self.sessions = BuildSessions()
@@ -104,6 +100,7 @@ class Builds:
                 wanted.options,
                 dockerfile=found.dockerfile,
                 dockerfile_text=found.text,
+                is_classic=not wanted.wants_steps,
                 contexts={**wanted.options.contexts, **found.named},
             )
             yield found.files, options
@@ -183,8 +180,6 @@ class Builds:
                 ids=ids if wanted.values.keys() - {"until", "unused-for"} else frozenset(),
             )
             removed, freed = await self._builder.prune(options)
-        await self._contexts.forget()
-        await in_thread(self._synced.clear)
         self._events.tell("builder", "prune", "", {"reclaimed": str(freed)})
         return json_response({"CachesDeleted": list(removed) or None, "SpaceReclaimed": freed})
 

@@ -1,7 +1,6 @@
 """The routes of the local half of the Engine API."""
 
 from dataclasses import dataclass
-from pathlib import Path
 
 from aiohttp import web
 
@@ -10,7 +9,6 @@ from common.events import EventLog
 from worker.api.archive import Archive
 from worker.api.attach import Attach
 from worker.api.build import Builds
-from worker.api.buildkit.client_context import KeptContexts
 from worker.api.buildkit.endpoints import BuildKitEndpoints
 from worker.api.commit import Commits
 from worker.api.containers import Containers
@@ -25,6 +23,7 @@ from worker.api.transfers import Transfers
 from worker.api.volume_archives import VolumeArchives
 from worker.api.volumes import Volumes
 from worker.build.context.contexts import Contexts
+from worker.build.context.kept import KeptFiles
 from worker.build.interfaces import Builder
 from worker.containers.engine import LocalEngine
 from worker.images.store import ImageStore
@@ -40,8 +39,8 @@ class NodeParts:
     network: NodeNetworks
     volumes: LocalVolumes
     builder: Builder
-    build_contexts: Path
-    """A directory of the builder's, for files that clients have sent."""
+    build_contexts: KeptFiles
+    """The builder's, for files that clients have sent."""
 
 
 def routes(
@@ -60,10 +59,9 @@ def routes(
     volume_archives = VolumeArchives(volumes, engine, clock)
     pruning = Pruning(images, clock)
     system_df = SystemDf(engine, images, volumes, parts.builder, clock)
-    contexts = Contexts(images)
-    kept = KeptContexts(parts.build_contexts)
-    builds = Builds(parts.builder, contexts, kept, clock, events)
-    buildkit = BuildKitEndpoints(parts.builder, contexts, kept, clock)
+    contexts = Contexts(images, parts.build_contexts)
+    builds = Builds(parts.builder, contexts, clock, events)
+    buildkit = BuildKitEndpoints(parts.builder, contexts, clock)
     return [
         web.post("/build", builds.build),
         web.post("/build/cancel", builds.cancel),

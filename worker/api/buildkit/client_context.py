@@ -3,64 +3,19 @@
 import asyncio
 import hashlib
 import posixpath
-import shutil
-from collections.abc import AsyncIterator, Sequence
-from contextlib import asynccontextmanager
+from collections.abc import Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from common.dockerignore import dockerignore_patterns
 from worker.build.context.synced import SyncedFiles
 from worker.build.interfaces import Progress, Step
-from worker.images.spool import in_thread
 
 if TYPE_CHECKING:
     from worker.api.buildkit.session import Session  # loads gRPC
 
-CONTEXTS_MAX: Final = 16
-"""Directories that are kept for the next build; of more, those go that were used the longest time ago."""
 _DOCKERFILE: Final = "Dockerfile"
 _IGNORE: Final = ".dockerignore"
-
-
-class KeptContexts:
-    """The directories, one for each that a client has built from; two builds at a time do not share one."""
-
-    def __init__(self, place: Path) -> None:
-        self._place = place
-        self._used: set[Path] = set()
-
-    @asynccontextmanager
-    async def tree(self, key: str) -> AsyncIterator[SyncedFiles]:
-        """The directory of a key, with what the last build has left there."""
-        name = hashlib.sha256(key.encode()).hexdigest()
-        place = next(
-            path
-            for number in range(len(self._used) + 1)
-            if (path := self._place / f"{name}-{number}") not in self._used
-        )
-        self._used.add(place)
-        try:
-            await in_thread(self._make_room)
-            tree = SyncedFiles(place)
-            await in_thread(tree.open)
-            yield tree
-        finally:
-            self._used.discard(place)
-
-    def _make_room(self) -> None:
-        self._place.mkdir(parents=True, exist_ok=True, mode=0o700)
-        kept = [path for path in self._place.iterdir() if path not in self._used]
-        kept.sort(key=lambda path: path.stat().st_mtime_ns, reverse=True)
-        for path in kept[CONTEXTS_MAX:]:
-            shutil.rmtree(path, ignore_errors=True)
-
-    def clear(self) -> None:
-        """Removes all that no build uses."""
-        if self._place.exists():
-            for path in self._place.iterdir():
-                if path not in self._used:
-                    shutil.rmtree(path, ignore_errors=True)
 
 
 class ClientContext:
@@ -101,20 +56,20 @@ class ClientContext:
         async with self._asking:
             wanted = {posixpath.normpath(path.lstrip("/") or ".") for path in paths}
             if not wanted <= self._wanted and "." not in self._wanted:
+                await self._synchronize(wanted - self._wanted)
                 self._wanted |= wanted
-                await self._synchronize()
         return self._tree.root
 
-    async def _synchronize(self) -> None:
+    async def _synchronize(self, wanted: set[str]) -> None:
         step = _internal(f"load {self._directory}")
         self._progress.started(step)
         if self._excludes is None:
             self._excludes = await self._ignored()
-        is_all = "." in self._wanted
+        is_all = "." in wanted
         sent = await self._session.synchronize(
             self._directory,
             self._tree,
-            paths=() if is_all else sorted(self._wanted),
+            paths=() if is_all else sorted(wanted),
             excludes=self._excludes,
         )
         self._progress.transferred(step, "transferring context:", sent, sent)

@@ -27,7 +27,7 @@ from common.clock import Clock
 from common.errors import InvalidInputError, NotImplementedHereError, SwarmdError, UnavailableError
 from common.version import VERSION
 from worker.api.buildkit import messages_pb2 as pb
-from worker.api.buildkit.client_context import ClientContext, KeptContexts
+from worker.api.buildkit.client_context import ClientContext
 from worker.api.buildkit.connection import serve
 from worker.api.buildkit.errors import FailureDetails, failure
 from worker.api.buildkit.options import FrontendOptions, frontend_options
@@ -74,10 +74,8 @@ class _Solve:
 class BuildKit:
     """Handlers of ``POST /grpc`` and ``POST /session``."""
 
-    def __init__(
-        self, builder: Builder, contexts: Contexts, kept: KeptContexts, clock: Clock
-    ) -> None:
-        self._builder, self._contexts, self._kept, self._clock = builder, contexts, kept, clock
+    def __init__(self, builder: Builder, contexts: Contexts, clock: Clock) -> None:
+        self._builder, self._contexts, self._clock = builder, contexts, clock
         self.sessions = Sessions()
         self._solves: dict[str, _Solve] = {}
         self._changed = asyncio.Condition()
@@ -145,8 +143,6 @@ class BuildKit:
             unused_for_seconds=asked.keep_nanoseconds / 1e9,
         )
         removed, _ = await self._builder.prune(options)
-        if asked.all:
-            await asyncio.to_thread(self._kept.clear)
         for record_id in removed:
             if record_id in records:
                 yield _record(records[record_id])
@@ -243,9 +239,7 @@ class BuildKit:
         """The build's files, and its options with the Dockerfile's name or text and the named contexts."""
         named: dict[str, Context | str] = dict(options.build.contexts)
         for name, directory in options.directories.items():
-            tree = await stack.enter_async_context(
-                self._kept.tree(f"{session.shared_key} {directory}")
-            )
+            tree = await stack.enter_async_context(self._contexts.synced())
             named[name] = ClientContext(session, directory, "", tree, status)
         build = replace(options.build, contexts=named)
         if options.remote:
@@ -260,9 +254,7 @@ class BuildKit:
             return found.files, replace(
                 build, dockerfile=found.dockerfile, dockerfile_text=found.text
             )
-        tree = await stack.enter_async_context(
-            self._kept.tree(f"{session.shared_key} {options.directory}")
-        )
+        tree = await stack.enter_async_context(self._contexts.synced())
         return ClientContext(session, options.directory, options.dockerfiles, tree, status), build
 
 

@@ -7,7 +7,6 @@ from typing import TYPE_CHECKING
 from aiohttp import web
 
 from common.clock import Clock
-from worker.api.buildkit.client_context import KeptContexts
 from worker.build.context.contexts import Contexts
 from worker.build.interfaces import Builder
 
@@ -18,10 +17,8 @@ if TYPE_CHECKING:
 class BuildKitEndpoints:
     """Passes requests to one ``BuildKit``, which is created on first use."""
 
-    def __init__(
-        self, builder: Builder, contexts: Contexts, kept: KeptContexts, clock: Clock
-    ) -> None:
-        self._arguments = (builder, contexts, kept, clock)
+    def __init__(self, builder: Builder, contexts: Contexts, clock: Clock) -> None:
+        self._arguments = (builder, contexts, clock)
         self._buildkit: BuildKit | None = None
 
     async def grpc(self, request: web.Request) -> web.StreamResponse:

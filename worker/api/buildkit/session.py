@@ -56,7 +56,6 @@ _DEFAULT_AGENT: Final = "default"
 _LENGTH: Final = 4
 _FORWARD_AGENT: Final = "/moby.sshforward.v1.SSH/ForwardAgent"
 _ID_HEADER: Final = "X-Docker-Expose-Session-Uuid"
-_KEY_HEADER: Final = "X-Docker-Expose-Session-Sharedkey"
 _METHOD_HEADER: Final = "X-Docker-Expose-Session-Grpc-Method"
 _PULL: Final = "/moby.upload.v1.Upload/Pull"
 _DIFF_COPY: Final = "/moby.filesync.v1.FileSync/DiffCopy"
@@ -84,11 +83,9 @@ Answer = TypeVar("Answer", bound=Message)
 class Session:
     """A connected client."""
 
-    def __init__(self, channel: Channel, methods: frozenset[str], shared_key: str) -> None:
+    def __init__(self, channel: Channel, methods: frozenset[str]) -> None:
         self._channel, self._methods = channel, methods
         self._agents = SshAgents(self._ask_agent)
-        self.shared_key = shared_key
-        """The same for builds of the same directory of the same client."""
 
     # ------------------------------------------------------------------------------------ files
 
@@ -103,10 +100,13 @@ class Session:
         """
         async with self._diff_copy(directory, paths, excludes) as call:
             listed = await _listed(call)
-            entries = [(one.path, _entry(one)) for one in listed]
-            missing = await in_thread(lambda: tree.apply(entries))
-            numbers = {one.path: number for number, one in enumerate(listed)}
-            transfer = _Transfer(call, {numbers[path]: path for path in missing})
+
+            def apply() -> _Transfer:
+                missing = tree.apply([(one.path, _entry(one)) for one in listed])
+                numbers = {one.path: number for number, one in enumerate(listed)}
+                return _Transfer(call, {numbers[path]: path for path in missing})
+
+            transfer = await in_thread(apply)
             async for pieces in transfer.pieces():
                 await in_thread(lambda held=pieces: tree.write(held))
             await in_thread(tree.finish)
@@ -338,7 +338,6 @@ class Sessions:
         session = Session(
             channel,
             frozenset(request.headers.getall(_METHOD_HEADER, [])),
-            request.headers.get(_KEY_HEADER, ""),
         )
         self._open[session_id] = session
         try:
