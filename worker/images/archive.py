@@ -127,6 +127,8 @@ class Meter:
         self._hash = hashlib.sha256() if hashed else None
         self._position = self._header_bytes = 0
         self._last = b""
+        self.is_at_end = False
+        """Whether a read has reached the end of the source."""
 
     def begin_entry(self) -> None:
         """Resets the limit for headers, at the start of an entry."""
@@ -152,7 +154,7 @@ class Meter:
             raise BadArchiveError(f"the archive holds more than {self._bytes_max} bytes")
         if self._hash is not None:
             self._hash.update(data)
-        self._last = data
+        self._last, self.is_at_end = data, len(data) < size
         return data
 
     def copy_to(self, file: int, content: "Content") -> None:
@@ -177,6 +179,21 @@ class Meter:
             size -= len(chunk)
             while chunk:
                 chunk = chunk[os.write(file, chunk) :]
+
+    def skip_padding(self, start: int, end: int) -> bool:
+        """Moves past the padding after a file's content; False if the archive ends within it.
+
+        Raises:
+            BadArchiveError: it ends within the content.
+        """
+        if self._position < start:
+            self.seek(start - 1)
+            if not self._read(1):
+                raise BadArchiveError("invalid archive: unexpected end of data")
+        self._read(end - self._position)
+        if self._position < end:
+            self._last = b""
+        return self._position == end
 
     def tell(self) -> int:
         """How much was read."""
@@ -225,27 +242,30 @@ class _Header(tarfile.TarInfo):
         if buf[257:265] == _GNU_MAGIC and buf[345]:
             times = bytes(buf[345:500]).partition(b"\0")[0].decode(encoding, errors)
             found.name = found.name.removeprefix(f"{times}/")
+        if found.type == tarfile.XGLTYPE:  # Go's reader applies it to no entry: skip it
+            found.type = _VOLUME_LABEL
+        elif found.isdir() and buf[156] == 0:  # a long name may replace this one: see _next
+            found.type, found.name = tarfile.AREGTYPE, f"{found.name}/"
         return found
+
+    def _apply_pax_info(self, pax_headers: dict[str, str], encoding: str, errors: str) -> None:
+        """An empty record leaves the header's field as it is."""
+        records = {key: value for key, value in pax_headers.items() if value or "." in key}
+        super()._apply_pax_info(records, encoding, errors)  # type: ignore[misc]  # private in tarfile
 
 
 def entries(meter: Meter, *, entries_max: int) -> Iterator[tarfile.TarInfo]:
     """Yields the entries of a tar archive in order, in constant memory.
 
     What only GNU tar knows comes as what it means: the directories of an incremental archive, and no volume labels.
+    As for Go's reader, an archive may be empty or end with its last file's content: see ``Meter.check_end``.
 
     Raises:
         BadArchiveError: damaged, or more than ``entries_max``.
     """
     with bad_archive():
-        archive = tarfile.TarFile(
-            fileobj=cast("IO[bytes]", meter),
-            mode="r",
-            tarinfo=_Header,
-            encoding="utf-8",
-            errors="surrogateescape",
-        )
-        count = 0
-        while (member := _next(archive, meter)) is not None:
+        archive, count = _open(meter), 0
+        while archive is not None and (member := _next(archive, meter)) is not None:
             archive.members = []  # type: ignore[attr-defined]  # tarfile would keep every header
             count += 1
             if count > entries_max:
@@ -257,6 +277,32 @@ def entries(meter: Meter, *, entries_max: int) -> Iterator[tarfile.TarInfo]:
             if member.type == _DUMPED_DIRECTORY:
                 member.type, member.name = tarfile.DIRTYPE, member.name.rstrip("/")
             yield member
+            end = member.offset_data + _stored_bytes(member)
+            is_padded = member.isreg() and 0 < archive.offset - end < _BLOCK
+            if is_padded and not meter.skip_padding(end, archive.offset):
+                return
+
+
+def _open(meter: Meter) -> tarfile.TarFile | None:
+    """None for an archive of zero bytes."""
+    try:
+        return tarfile.TarFile(
+            fileobj=cast("IO[bytes]", meter),
+            mode="r",
+            tarinfo=_Header,
+            encoding="utf-8",
+            errors="surrogateescape",
+        )
+    except tarfile.ReadError:
+        if meter.tell() or not meter.is_at_end:
+            raise
+        return None
+
+
+def _stored_bytes(member: tarfile.TarInfo) -> int:
+    if not member.issparse():
+        return member.size
+    return sum(size for _, size in cast("list[tuple[int, int]]", member.sparse))
 
 
 def _next(archive: tarfile.TarFile, meter: Meter) -> tarfile.TarInfo | None:
@@ -265,6 +311,13 @@ def _next(archive: tarfile.TarFile, meter: Meter) -> tarfile.TarInfo | None:
     if member is not None and {"size", "GNU.sparse.realsize"} <= member.pax_headers.keys():
         # A sparse file with 8 GiB of data or more: tarfile confuses its two sizes.
         member.size = int(member.pax_headers["GNU.sparse.realsize"])
-        stored = sum(size for _, size in cast("list[tuple[int, int]]", member.sparse or ()))
+        stored = _stored_bytes(member)
         archive.offset = member.offset_data + stored + -stored % _BLOCK
+    if (
+        member is not None
+        and member.type == tarfile.AREGTYPE
+        and member.pax_headers.get("path", member.name).endswith("/")
+    ):  # old tars mark a directory only by its name
+        member.type, member.name = tarfile.DIRTYPE, member.name.rstrip("/")
+        archive.offset = member.offset_data
     return member

@@ -26,6 +26,8 @@ GZIP_LEVEL: Final = 1
 """A tenth larger than gzip's usual level, and ten times as fast."""
 XZ_MEMORY_BYTES_MAX: Final = 256 * 1024 * 1024
 """xz's highest level needs 65 MiB; a file may ask for 4 GiB."""
+ZSTD_WINDOW_BYTES_MAX: Final = 512 * 1024 * 1024
+"""As in containerd; the library's default refuses ``zstd --long=28``."""
 DECOMPRESSION_ERRORS: Final[tuple[type[Exception], ...]] = (
     EOFError,
     lzma.LZMAError,
@@ -61,13 +63,14 @@ def gzip_compressor() -> Any:  # noqa: ANN401 - two libraries with one interface
 
 def load_decompressors() -> None:
     """Loads the modules of all decompressors in advance."""
-    for opener in _OPENERS.values():
+    for opener in set(_OPENERS.values()):
         opener(io.BytesIO()).close()
 
 
 def _open_zstd(source: IO[bytes]) -> IO[bytes]:
     """Several frames one after the other are one content, as parallel and seekable compressors write them."""
-    reader = zstandard.ZstdDecompressor().stream_reader(source, read_across_frames=True)
+    decompressor = zstandard.ZstdDecompressor(max_window_size=ZSTD_WINDOW_BYTES_MAX)
+    reader = decompressor.stream_reader(source, read_across_frames=True)
     return cast("IO[bytes]", reader)
 
 
@@ -109,9 +112,13 @@ _ZSTD_MAGICS: Final = (
     b"\x28\xb5\x2f\xfd",
     *(bytes((n, 0x2A, 0x4D, 0x18)) for n in range(0x50, 0x60)),
 )
+_BZIP2_MAGICS: Final = tuple(
+    b"BZh%d%s" % (level, block) for level in range(1, 10) for block in (b"1A", b"\x17r")
+)
+"""With the start of the first block: a plain tar may start with a file named "BZh"."""
 _OPENERS: Final[dict[bytes, _Opener]] = {
     b"\x1f\x8b": lambda source: cast("IO[bytes]", _gzip_file(fileobj=source, mode="rb")),
-    b"BZh": lambda source: cast("IO[bytes]", bz2.BZ2File(source, "rb")),
+    **dict.fromkeys(_BZIP2_MAGICS, lambda source: cast("IO[bytes]", bz2.BZ2File(source, "rb"))),
     b"\xfd7zXZ\x00": _open_xz,
     **dict.fromkeys(_ZSTD_MAGICS, _open_zstd),
 }

@@ -4,11 +4,12 @@ The index is the truth. Layers and configs come before it and go after it, so th
 the old state or the new one, and some garbage that the next start removes.
 """
 
+import hashlib
 import itertools
 import logging
 import stat
 import tempfile
-from collections.abc import Callable, Collection, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import partial
@@ -22,9 +23,10 @@ from common.oci import ImageManifest, digest_of, parse_manifest
 from worker.images.archive import BadArchiveError
 from worker.images.blobs import Blobs, digest_of_file
 from worker.images.config import ImageConfig
+from worker.images.inheritance import write_inherited
 from worker.images.pending_tags import PendingTag
 from worker.images.spool import in_thread
-from worker.images.unpack import mark_opaque
+from worker.images.unpack import LIST_BYTES_MAX, mark_opaque
 from worker.images.unpacker.process import LayerFile, UnpackedLayer, Unpackers
 from worker.kernel.fs.directory_trees import remove_tree
 from worker.kernel.fs.paths import sync_filesystem
@@ -68,6 +70,10 @@ log = logging.getLogger("swarmd.images")
 _SHA256 = "sha256:"
 _FILES = "fs"
 _SIZE = "size"
+_IMPLICIT = "implicit"
+"""A layer's implicit directories, separated by NUL. Layers that release 0.1.0 unpacked lack this file."""
+_INHERITED = "inherited"
+"""Holds one directory for each chain of layers that ends with this one: see ``worker.images.inheritance``."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -86,6 +92,8 @@ class StoredImage:
     """The image of the container that it was committed from."""
     is_local: bool = False
     """It came from another node of the swarm, and no registry has it."""
+    is_removed: bool = False
+    """It was removed by force, and is kept only for its stopped containers."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -186,7 +194,12 @@ class Workspace:
         (self._seen / name).rename(place / _FILES)
         if not stat.S_ISDIR((place / _FILES).lstat().st_mode):
             raise SystemFailureError("an unpacker gives something else than a directory")
-        mark_opaque(str(place / _FILES), found.opaque)
+        for kind in ("opaque", _IMPLICIT):
+            listed = (self._seen / f"{name}.{kind}").rename(place / kind).lstat()
+            if not stat.S_ISREG(listed.st_mode) or listed.st_size > LIST_BYTES_MAX:
+                raise SystemFailureError("an unpacker returned an invalid list of directories")
+        mark_opaque(str(place / _FILES), _paths_in(place / "opaque"))
+        (place / "opaque").unlink()
         (place / _SIZE).write_text(str(found.size_bytes))
         return place
 
@@ -207,6 +220,8 @@ class ContentStore:
         self._tmp, self._index = self._root / "tmp", self._root / "index"
         self.blobs = Blobs(self._root)
         self._manifests: dict[str, ImageManifest] = {}
+        self._inherited: dict[str, tuple[Path, bool]] = {}
+        """By chain id: the layer of inherited directories, and whether it has any."""
 
     def open(self, now: float, kept: frozenset[str] = frozenset()) -> Index:
         """Creates missing directories, removes leftovers of a crash, and reads the index.
@@ -226,6 +241,9 @@ class ContentStore:
             log.error("image lost a layer or its config and is forgotten", extra={"image": lost})
         index = index.only(whole)
         self.blobs.open(self.needed_blobs(index) | kept, now)
+        self._inherited = {
+            path.name: (path, any(path.iterdir())) for path in self._layers.glob(f"*/{_INHERITED}/*")
+        }
         self.sweep(index, kept)
         return index
 
@@ -288,6 +306,40 @@ class ContentStore:
         """Whether a layer is stored."""
         return (self._layers / _hex(diff_id)).is_dir()
 
+    def has_current_layer(self, diff_id: str) -> bool:
+        """Whether a layer is stored with its list of implicit directories; if not, a new image unpacks it again."""
+        return (self._layers / _hex(diff_id) / _IMPLICIT).exists()
+
+    def lower_directories(self, diff_ids: Sequence[str]) -> tuple[str, ...]:
+        """The directories that overlayfs needs for a chain of layers, topmost first. It does not block."""
+        paths = [self.layer_path(diff_id) for diff_id in diff_ids]
+        chains = [*enumerate(_chain_ids(diff_ids), 1)] if self._inherited else []
+        for count, chain_id in reversed(chains):
+            if known := self._inherited.get(chain_id):
+                paths[count:count] = [str(known[0])] if known[1] else []
+                break
+        distinct = dict.fromkeys(reversed(paths))  # a layer that comes twice counts at the top
+        return tuple(distinct) or (str(self.empty_layer),)
+
+    def _inherit(self, diff_ids: Sequence[str], workspace: Workspace) -> None:
+        """Creates the layer of inherited directories, above the last layer that has implicit ones."""
+        lists = [self._layers / _hex(diff_id) / _IMPLICIT for diff_id in diff_ids]
+        while lists and not (lists[-1].exists() and lists[-1].stat().st_size):
+            lists.pop()
+        if len(lists) <= 1 or not all(path.exists() for path in lists[1:]):
+            return
+        chain = diff_ids[: len(lists)]
+        *_, chain_id = _chain_ids(chain)
+        if chain_id not in self._inherited:
+            made, place = workspace.path / _INHERITED, lists[-1].with_name(_INHERITED) / chain_id
+            made.mkdir()
+            made.chmod(0o755)
+            layers = [self.layer_path(diff_id) for diff_id in chain]
+            write_inherited(layers, lambda index: _paths_in(lists[index]), made)
+            place.parent.mkdir(exist_ok=True)
+            made.rename(place)
+            self._inherited[chain_id] = place, any(place.iterdir())
+
     def layer_path(self, diff_id: str) -> str:
         """The directory of a layer's files."""
         return str(self._layers / _hex(diff_id) / _FILES)
@@ -312,6 +364,8 @@ class ContentStore:
         except OSError:
             if not self.has_layer(diff_id):  # else another archive brought it, perhaps just now
                 raise
+            if not self.has_current_layer(diff_id):
+                (place / _IMPLICIT).rename(self._layers / _hex(diff_id) / _IMPLICIT)
 
     def adopt_files(self, diff_id: str, files: Path, size_bytes: int) -> None:
         """Moves a directory of files into the store as a layer; removes it if the layer is there already."""
@@ -319,6 +373,7 @@ class ContentStore:
         place.mkdir()
         files.rename(place / _FILES)
         (place / _SIZE).write_text(str(size_bytes))
+        (place / _IMPLICIT).touch()
         self.adopt_layer(diff_id, place)
         remove_tree(str(place))  # it is still there if another had brought the layer
 
@@ -330,6 +385,7 @@ class ContentStore:
             self.blobs.add(digest, place)
         for image_id, image in images.items():
             assert image_id == digest_of(image.config_json)  # noqa: S101 - our own mistake
+            self._inherit(image.config.diff_ids, workspace)
             if image.manifest:
                 self.blobs.write(image.manifest)
             if not self.config_path(image_id).exists():
@@ -355,6 +411,7 @@ class ContentStore:
         freed = sum(self.blobs.size(digest) or 0 for digest in found.blobs)
         for image_id in found.configs:
             self.config_path(image_id).unlink(missing_ok=True)
+        self._sweep_inherited(index, arriving)
         for diff_id in found.layers:
             with suppress(FileNotFoundError):  # a crash left a part of it
                 freed += self.layer_size(diff_id)
@@ -363,6 +420,36 @@ class ContentStore:
             remove_tree(str(trash))
         self.blobs.remove(found.blobs)
         return freed
+
+    def _sweep_inherited(self, index: Index, arriving: frozenset[str]) -> None:
+        unused = dict(self._inherited)
+        for image in index.images.values() if unused else ():
+            for chain_id in _chain_ids(image.layers):
+                unused.pop(chain_id, None)
+        for chain_id, (path, _) in unused.items():
+            if _SHA256 + path.parents[1].name not in arriving:  # else a build may have it mounted
+                del self._inherited[chain_id]
+                trash = self.new_directory()
+                path.rename(trash / _INHERITED)
+                remove_tree(str(trash))
+
+
+def _chain_ids(diff_ids: Iterable[str]) -> Iterator[str]:
+    """For each layer, an id of it together with all layers below it."""
+    chain = hashlib.sha256()
+    for diff_id in diff_ids:
+        chain.update(diff_id.encode())
+        yield chain.hexdigest()
+
+
+def _paths_in(file: Path) -> Iterator[bytes]:
+    """The paths in a list that an unpacker wrote."""
+    data, start = file.read_bytes(), 0
+    while start < len(data):
+        end = data.find(b"\0", start)
+        end = len(data) if end < 0 else end
+        yield data[start:end]
+        start = end + 1
 
 
 def _hex(digest: str) -> str:

@@ -9,12 +9,12 @@ from worker.images.limits import DEFAULT_LIMITS
 
 PATH_BYTES_MAX = 4095
 NAME_BYTES_MAX = 255
-ID_MAX = 2**32 - 2
-"""The largest user or group id."""
+ID_MAX = 2**32 - 1
+"""The largest user or group id in an archive. To chown it means "unchanged", so the file stays root's."""
 _WHITEOUT = b".wh."
 _OPAQUE = b".wh..wh..opq"
 _XATTR = "SCHILY.xattr."
-_TIME_MAX_SECONDS = 2**33
+_TIME_MAX_SECONDS = 2**63 // 10**9
 
 
 class Kind(Enum):
@@ -27,6 +27,8 @@ class Kind(Enum):
     FIFO = "fifo"
     WHITEOUT = "whiteout"
     OPAQUE = "opaque directory"
+    DEVICE = "device node"
+    """Left out: containers have their own /dev, and may use no other devices."""
     NOTHING = "nothing"
     """An entry that says nothing about the file system: its root's twin, a leftover of aufs."""
 
@@ -50,22 +52,26 @@ class Entry:
 def entry_of(member: tarfile.TarInfo, *, is_layer: bool = True) -> Entry:
     """Validates an entry of a tar archive: a layer's, or of a build's files.
 
-    In the latter ``.wh.`` has no meaning, and symbolic links may lead anywhere: nothing follows them.
+    In the latter ``.wh.`` has no meaning, and a name must not lead out. In a layer ``..`` stops at the root.
 
     Raises:
-        BadArchiveError: it names a path outside the layer, or cannot be.
+        BadArchiveError: the entry is invalid.
     """
-    path = safe_path(member.name)
+    path = safe_path(member.name, stops_at_root=is_layer)
     parent, _, name = path.rpartition(b"/")
     if is_layer and name.startswith(_WHITEOUT):
         return _whiteout(parent, name)
+    if not path and not member.isdir():
+        if is_layer:
+            return Entry(kind=Kind.NOTHING)
+        raise BadArchiveError(f"invalid archive: {member.name!r} is not a file's name")
+    if is_layer and member.ischr() and not (member.devmajor or member.devminor):
+        return Entry(kind=Kind.WHITEOUT, path=path)  # as overlayfs stores it
     kind, target = _kind(member), b""
     if kind is Kind.HARDLINK:
-        target = safe_path(member.linkname)
+        target = safe_path(member.linkname, stops_at_root=is_layer)
     elif kind is Kind.SYMLINK:
-        target = _symlink_target(parent, member, may_lead_out=not is_layer)
-    if not path and kind is not Kind.DIRECTORY:
-        raise BadArchiveError(f"invalid archive: {member.name!r} is not a file's name")
+        target = _symlink_target(member)
     if not (0 <= member.uid <= ID_MAX and 0 <= member.gid <= ID_MAX):
         raise BadArchiveError(
             f"invalid archive: {member.name!r} has owner {member.uid}:{member.gid}"
@@ -76,8 +82,8 @@ def entry_of(member: tarfile.TarInfo, *, is_layer: bool = True) -> Entry:
         target=target,
         content=_content(member) if kind is Kind.FILE else Content(),
         mode=member.mode & 0o7777,
-        uid=member.uid,
-        gid=member.gid,
+        uid=member.uid % ID_MAX,
+        gid=member.gid % ID_MAX,
         modified_ns=_modified_ns(member.mtime),
         xattrs=_xattrs(member),
     )
@@ -87,16 +93,20 @@ def _content(member: tarfile.TarInfo) -> Content:
     return content_of(member, sparse_bytes_max=DEFAULT_LIMITS.sparse_file_bytes)
 
 
-def safe_path(name: str) -> bytes:
-    """The entry's name as a path relative to the root, without ``.``; a leading ``/`` is removed.
+def safe_path(name: str, *, stops_at_root: bool = False) -> bytes:
+    """The entry's name as a path relative to the root, without ``.`` and ``..``; a leading ``/`` is removed.
 
     Raises:
-        BadArchiveError: with ``..``, or too long.
+        BadArchiveError: too long, or it leads above the root and ``stops_at_root`` is not set.
     """
-    raw = name.encode("utf-8", "surrogateescape")
-    parts = [part for part in raw.split(b"/") if part not in (b"", b".")]
-    if b".." in parts:
-        raise BadArchiveError(f"invalid archive: {name!r} leads out of the image")
+    parts: list[bytes] = []
+    for part in name.encode("utf-8", "surrogateescape").split(b"/"):
+        if part == b"..":
+            if not parts and not stops_at_root:
+                raise BadArchiveError(f"invalid archive: {name!r} leads out of the image")
+            del parts[-1:]
+        elif part not in (b"", b"."):
+            parts.append(part)
     path = b"/".join(parts)
     if len(path) > PATH_BYTES_MAX or b"\0" in path or any(len(p) > NAME_BYTES_MAX for p in parts):
         raise BadArchiveError(f"invalid archive: the path {name[:80]!r}… is too long or malformed")
@@ -115,8 +125,8 @@ def _whiteout(parent: bytes, name: bytes) -> Entry:
 
 
 def _kind(member: tarfile.TarInfo) -> Kind:
-    if member.ischr() or member.isblk():  # containers have a /dev of their own, and no others
-        return Kind.NOTHING
+    if member.ischr() or member.isblk():
+        return Kind.DEVICE
     tests = (
         (member.isreg, Kind.FILE),
         (member.isdir, Kind.DIRECTORY),
@@ -130,34 +140,27 @@ def _kind(member: tarfile.TarInfo) -> Kind:
     raise BadArchiveError(f"invalid archive: {member.name!r} is of unknown type {member.type!r}")
 
 
-def _symlink_target(parent: bytes, member: tarfile.TarInfo, *, may_lead_out: bool) -> bytes:
+def _symlink_target(member: tarfile.TarInfo) -> bytes:
+    """Any target is safe: links are only ever resolved within the root of a layer or a container."""
     target = member.linkname.encode("utf-8", "surrogateescape")
     if not target or len(target) > PATH_BYTES_MAX or b"\0" in target:
         raise BadArchiveError(f"invalid archive: {member.name!r} is a link to nowhere")
-    if may_lead_out or target.startswith(b"/"):
-        return target  # in a container it starts at the container's own root
-    depth = parent.count(b"/") + 1 if parent else 0
-    for part in target.split(b"/"):
-        depth += {b"..": -1, b".": 0, b"": 0}.get(part, 1)
-        if depth < 0:
-            raise BadArchiveError(
-                f"invalid archive: the link {member.name!r} leads out of the image"
-            )
     return target
 
 
 def _modified_ns(seconds: float) -> int:
-    if not -_TIME_MAX_SECONDS < seconds < _TIME_MAX_SECONDS:  # false for NaN as well
-        raise BadArchiveError(f"invalid archive: a modification time of {seconds}")
-    return int(seconds * 1e9)
+    """A time before 1970 or after 2262 becomes 1970, as in containerd."""
+    return int(seconds * 1e9) if 0 <= seconds <= _TIME_MAX_SECONDS else 0
+
+
+def is_kept_xattr(name: str) -> bool:
+    """Whether a layer may set an extended attribute. Never ``trusted.*``: overlayfs acts on those."""
+    return name == "security.capability" or name.startswith("user.")
 
 
 def _xattrs(member: tarfile.TarInfo) -> tuple[tuple[str, bytes], ...]:
-    found = []
-    for key, value in member.pax_headers.items():
-        name = key.removeprefix(_XATTR)
-        if name.startswith("trusted."):
-            raise BadArchiveError(f"invalid archive: {member.name!r} sets the attribute {name}")
-        if key.startswith(_XATTR) and (name == "security.capability" or name.startswith("user.")):
-            found.append((name, value.encode("utf-8", "surrogateescape")))
-    return tuple(found)
+    return tuple(
+        (name, value.encode("utf-8", "surrogateescape"))
+        for key, value in member.pax_headers.items()
+        if key.startswith(_XATTR) and is_kept_xattr(name := key.removeprefix(_XATTR))
+    )

@@ -325,7 +325,8 @@ class Puller:
 
     def _has_layer(self, blob: Descriptor, diff_id: str) -> bool:
         """Whether a blob is unpacked. A config may name any layer: only what was found in the blob counts."""
-        return self._diff_ids.get(blob.digest) == diff_id and self._store.content.has_layer(diff_id)
+        is_known = self._diff_ids.get(blob.digest) == diff_id
+        return is_known and self._store.content.has_current_layer(diff_id)
 
     def _has_blob(self, blob: Descriptor) -> bool:
         """Whether a blob is complete, in the store or as a verified download."""
@@ -363,6 +364,8 @@ class Puller:
     ) -> SwarmdError | None:
         if blob.size:
             await growth.beyond(0)
+        elif not self._has_blob(blob):
+            await in_thread(self._blobs.partial(blob.digest).touch)
         whole, partial = self._blobs.path(blob.digest), self._blobs.partial(blob.digest)
         path = partial if partial.exists() else whole
         layer = LayerFile(path=path, size=blob.size, growth=growth)

@@ -201,11 +201,9 @@ class ImageStore:
         """
         stored = self._lookup.find(reference)
         config = self._configs[stored.id]
-        distinct = dict.fromkeys(reversed(stored.layers))  # one that comes twice counts at the top
-        layers = tuple(map(self.content.layer_path, distinct))
         return ResolvedImage(
             id=stored.id,
-            layers=layers or (str(self.content.empty_layer),),
+            layers=self.content.lower_directories(stored.layers),
             entrypoint=config.entrypoint,
             cmd=config.cmd,
             env=config.env,
@@ -506,7 +504,7 @@ class ImageStore:
                 yield {
                     key: blob
                     for key, blob in found.items()  # one may have been removed in between
-                    if self.content.has_layer(key)
+                    if self.content.has_current_layer(key)
                     and self.content.blobs.size(blob.digest) == blob.size
                 }
 

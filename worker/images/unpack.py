@@ -1,26 +1,27 @@
 """Extracts a layer into a directory for overlayfs; no entry can write outside of it."""
 
 import errno
-import json
 import os
 import shutil
 import stat
 from collections import OrderedDict
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from dataclasses import dataclass
 from typing import IO
 
 from worker.images.archive import BadArchiveError, Meter, bad_archive, entries
 from worker.images.compression import plain
-from worker.images.entry import Entry, Kind, entry_of
+from worker.images.entry import PATH_BYTES_MAX, Entry, Kind, entry_of
 from worker.images.limits import Limits
-from worker.kernel.fs.paths import open_in_root
+from worker.kernel.fs.paths import NO_LINKS, open_in_root
 
 OPEN_DIRECTORIES_MAX = 64
-OPAQUE_BYTES_MAX = 16 * 1024 * 1024
-"""Of the paths of a layer's opaque directories in JSON, as swarmd is told of them."""
-_OPAQUE_XATTR = "trusted.overlay.opaque"
+LIST_BYTES_MAX = 32 * 1024 * 1024
+"""Of the paths of a layer's opaque directories, and of its implicit ones."""
+LINKS_MAX = 255
+"""Symbolic links that are followed in one path."""
+OPAQUE_XATTR = "trusted.overlay.opaque"
 _ARCHIVES_FAULT = frozenset(
     {errno.ENOENT, errno.EEXIST, errno.ENOTDIR, errno.EISDIR, errno.ELOOP, errno.ENAMETOOLONG}
 )
@@ -38,8 +39,10 @@ class Unpacked:
     """Digest of the uncompressed tar."""
     size_bytes: int
     """Of its regular files, without their holes."""
-    opaque: tuple[str, ...] = ()
+    opaque: tuple[bytes, ...] = ()
     """Directories that hide what the layers below have in them: see ``mark_opaque``."""
+    implicit: tuple[bytes, ...] = ()
+    """Parent directories without an entry of their own, sorted: see ``worker.images.inheritance``."""
 
 
 def unpack(
@@ -74,13 +77,16 @@ def _unpack(
         layer.finish()
     finally:
         layer.close()
-    meter.check_end(marked=marked_end)
+    meter.check_end(marked=marked_end and meter.tell() > 0)
     return Unpacked(
-        diff_id=meter.finish(), size_bytes=size, opaque=tuple(map(os.fsdecode, layer.opaque))
+        diff_id=meter.finish(),
+        size_bytes=size,
+        opaque=tuple(layer.opaque),
+        implicit=tuple(layer.implicit) if is_layer else (),
     )
 
 
-def mark_opaque(directory: str, paths: Iterable[str]) -> None:
+def mark_opaque(directory: str, paths: Iterable[bytes]) -> None:
     """Sets the attribute by which overlayfs knows opaque directories of a layer; only a privileged process can.
 
     Raises:
@@ -89,14 +95,49 @@ def mark_opaque(directory: str, paths: Iterable[str]) -> None:
     root = os.open(directory, _DIRECTORY | os.O_CLOEXEC)
     try:
         for path in paths:
-            with suppress(FileNotFoundError, NotADirectoryError):  # replaced later in the layer
-                held = open_in_root(root, os.fsencode(path), os.O_RDONLY | os.O_DIRECTORY)
+            if (held := _still_directory(root, path)) is not None:
                 try:
-                    os.setxattr(held, _OPAQUE_XATTR, b"y")
+                    os.setxattr(held, OPAQUE_XATTR, b"y")
                 finally:
                     os.close(held)
     finally:
         os.close(root)
+
+
+def _still_directory(root: int, path: bytes) -> int | None:
+    """Opens a directory; None if a later entry of the layer has replaced it or a parent."""
+    try:
+        return open_in_root(root, path, os.O_RDONLY | os.O_DIRECTORY, refuse=NO_LINKS)
+    except OSError as error:
+        if error.errno not in (errno.ENOENT, errno.ENOTDIR, errno.ELOOP):
+            raise
+        return None
+
+
+class _Paths:
+    """A set of paths of bounded size, which iterates in sorted order."""
+
+    def __init__(self, what: str) -> None:
+        self._what, self._bytes = what, 0
+        self._paths: set[bytes] = set()
+
+    def add(self, path: bytes) -> None:
+        self.discard(path)
+        self._bytes += len(path) + 1
+        if self._bytes > LIST_BYTES_MAX:
+            raise BadArchiveError(f"the layer has too many {self._what}")
+        self._paths.add(path)
+
+    def discard(self, path: bytes) -> None:
+        if path in self._paths:
+            self._paths.remove(path)
+            self._bytes -= len(path) + 1
+
+    def __contains__(self, path: bytes) -> bool:
+        return path in self._paths
+
+    def __iter__(self) -> Iterator[bytes]:
+        return iter(sorted(self._paths))
 
 
 class _Layer:
@@ -108,16 +149,14 @@ class _Layer:
     def __init__(self, directory: str, *, directories_max: int) -> None:
         self._directories_max, self._unnamed = directories_max, 0
         self._root = os.open(directory, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
-        self._open: OrderedDict[bytes, int] = OrderedDict()
+        self._open: OrderedDict[bytes, tuple[int, bytes]] = OrderedDict()
+        """Descriptor and real path of directories, by their path in the archive."""
         self._modified: dict[bytes, int] = {}
-        self.opaque: dict[bytes, None] = {}
-        self._opaque_bytes = 0
-
-    def _is_opaque(self, path: bytes) -> None:
-        self._opaque_bytes += len(json.dumps(os.fsdecode(path)))
-        if self._opaque_bytes > OPAQUE_BYTES_MAX:
-            raise BadArchiveError("the layer has too many opaque directories")
-        self.opaque[path] = None
+        self._has_setgid = False
+        """Whether a new file may get its directory's group."""
+        self._devices = _Paths("device nodes")
+        self.opaque = _Paths("opaque directories")
+        self.implicit = _Paths("directories without entries")
 
     def make(self, entry: Entry, data: Meter) -> None:
         """Makes one entry; ``data`` stands at a file's content."""
@@ -137,14 +176,18 @@ class _Layer:
             case Kind.NOTHING:
                 pass
             case Kind.OPAQUE:
-                self._directory(entry.path)
-                self._is_opaque(entry.path)
+                self.opaque.add(self._opened(entry.path)[1])
+            case Kind.DEVICE:
+                self._leave_out(entry.path)
+            case Kind.HARDLINK if entry.target in self._devices:
+                self._leave_out(entry.path)
             case Kind.DIRECTORY:
                 self._make_directory(entry)
             case Kind.WHITEOUT:
                 with suppress(FileExistsError):  # the same layer has the file: it counts
                     os.mknod(name, stat.S_IFCHR, 0, dir_fd=self._directory(parent_path))
             case _:
+                self._devices.discard(entry.path)
                 try:
                     self._make_file(entry, self._directory(parent_path), name, data)
                 except FileExistsError:
@@ -152,34 +195,48 @@ class _Layer:
                     self._forget()
                     self._make_file(entry, self._directory(parent_path), name, data)
 
+    def _leave_out(self, path: bytes) -> None:
+        """A device node still replaces an earlier entry, and hard links may refer to it."""
+        parent_path, _, name = path.rpartition(b"/")
+        parent = self._directory(parent_path)
+        with suppress(FileNotFoundError):
+            self._clear(parent, name)
+            self._forget()
+        self._devices.add(path)
+
     def _make_file(self, entry: Entry, parent: int, name: bytes, data: Meter) -> None:
         match entry.kind:
             case Kind.FILE:
-                _write_file(parent, name, entry, data)
+                _write_file(parent, name, entry, data, sets_owner=self._has_setgid)
                 return
             case Kind.HARDLINK:
                 self._link(entry.target, parent, name)
+                _update_linked(parent, name, entry)
                 return
             case Kind.SYMLINK:
                 os.symlink(entry.target, name, dir_fd=parent)
             case _:
                 os.mkfifo(name, entry.mode, dir_fd=parent)
         os.chown(name, entry.uid, entry.gid, dir_fd=parent, follow_symlinks=False)
+        times = entry.modified_ns, entry.modified_ns
+        os.utime(name, ns=times, dir_fd=parent, follow_symlinks=False)
 
     def _make_directory(self, entry: Entry) -> None:
         parent_path, _, name = entry.path.rpartition(b"/")
         if name:
             self._add_directory(parent_path, name)
-        parent = self._directory(parent_path)
+        parent, real_parent = self._opened(parent_path)
         made = os.open(name or b".", os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW, dir_fd=parent)
         try:
             os.fchown(made, entry.uid, entry.gid)
             os.fchmod(made, entry.mode)
-            for key, value in entry.xattrs:
-                os.setxattr(made, key, value)
+            _set_xattrs(made, entry)
         finally:
             os.close(made)
-        self._modified[entry.path] = entry.modified_ns
+        path = _joined(real_parent, name)
+        self._has_setgid |= bool(entry.mode & stat.S_ISGID)
+        self._modified[path] = entry.modified_ns
+        self.implicit.discard(path)
 
     def _add_directory(self, parent_path: bytes, name: bytes) -> None:
         parent = self._directory(parent_path)
@@ -191,10 +248,10 @@ class _Layer:
                 return
             self._clear(parent, name)
             self._forget()
-            parent = self._directory(parent_path)
+            parent, real_parent = self._opened(parent_path)
             os.mkdir(name, 0o700, dir_fd=parent)
             if stat.S_ISCHR(found.st_mode):  # the layer first hid what was there below
-                self._is_opaque(parent_path + b"/" + name if parent_path else name)
+                self.opaque.add(_joined(real_parent, name))
 
     def _link(self, target: bytes, parent: int, name: bytes) -> None:
         target_parent, _, target_name = target.rpartition(b"/")
@@ -223,40 +280,82 @@ class _Layer:
             os.unlink(name, dir_fd=parent)
 
     def _directory(self, path: bytes) -> int:
-        """A descriptor of a directory of the layer, made when it is missing; kept open for the next entries."""
+        return self._opened(path)[0]
+
+    def _opened(self, path: bytes) -> tuple[int, bytes]:
+        """Descriptor and real path of a directory, created if it is missing; kept open for the next entries."""
         known = self._open.get(path)
         if known is not None:
             self._open.move_to_end(path)
             return known
         if len(self._open) >= OPEN_DIRECTORIES_MAX:
-            os.close(self._open.popitem(last=False)[1])
-        opened = self._open[path] = self._open_directory(path)
+            os.close(self._open.popitem(last=False)[1][0])
+        try:
+            opened = self._open_real(path), path
+        except OSError as error:
+            if error.errno not in (errno.ENOENT, errno.ELOOP):
+                raise
+            parts = self._resolve(path)
+            opened = self._create(parts), b"/".join(parts)
+        self._open[path] = opened
         return opened
 
-    def _open_directory(self, path: bytes) -> int:
-        with suppress(FileNotFoundError):
-            return open_in_root(self._root, path, _DIRECTORY)
+    def _open_real(self, path: bytes) -> int:
+        return open_in_root(self._root, path, _DIRECTORY, refuse=NO_LINKS)
+
+    def _resolve(self, path: bytes) -> list[bytes]:
+        """The parts of a path after following the layer's links, also dangling ones; ``..`` stops at the root."""
+        real: list[bytes] = []
+        left = path.split(b"/")[::-1]
+        links, length = 0, len(path)
+        while left:
+            part = left.pop()
+            if part in (b"", b"."):
+                continue
+            if part == b"..":
+                del real[-1:]
+            elif target := self._link_target(b"/".join((*real, part))):
+                links, length = links + 1, length + len(target)
+                if links > LINKS_MAX or length > 2 * PATH_BYTES_MAX:
+                    raise OSError(errno.ELOOP, os.strerror(errno.ELOOP))
+                if target.startswith(b"/"):
+                    real.clear()
+                left += reversed(target.split(b"/"))
+            else:
+                real.append(part)
+        return real
+
+    def _link_target(self, path: bytes) -> bytes:
+        """Empty if it is no link. The path's parents are known not to be links."""
+        try:
+            return os.readlink(path, dir_fd=self._root)
+        except OSError as error:
+            if error.errno not in (errno.EINVAL, errno.ENOENT):
+                raise
+            return b""
+
+    def _create(self, parts: list[bytes]) -> int:
+        """Opens a directory by its real path, and creates what is missing of it."""
         done = b""
-        for part in path.split(b"/"):
-            above = open_in_root(self._root, done, _DIRECTORY)
+        for part in parts:
+            above, done = self._open_real(done), _joined(done, part)
             try:
                 with suppress(FileExistsError):
                     os.mkdir(part, 0o755, dir_fd=above)
                     self._unnamed += 1
+                    self.implicit.add(done)
             finally:
                 os.close(above)
             if self._unnamed > self._directories_max:
                 raise BadArchiveError(
                     f"the layer has more than {self._directories_max} directories without entries"
                 )
-            done = done + b"/" + part if done else part
-        return open_in_root(self._root, path, _DIRECTORY)
+        return self._open_real(done)
 
     def finish(self) -> None:
         """Gives directories their times, now that nothing more is made in them."""
         for path, modified_ns in self._modified.items():
-            with suppress(FileNotFoundError, NotADirectoryError):  # replaced later in the layer
-                held = open_in_root(self._root, path, os.O_RDONLY | os.O_DIRECTORY)
+            if (held := _still_directory(self._root, path)) is not None:
                 try:
                     os.utime(held, ns=(modified_ns, modified_ns))
                 finally:
@@ -264,7 +363,7 @@ class _Layer:
 
     def _forget(self) -> None:
         while self._open:
-            os.close(self._open.popitem()[1])
+            os.close(self._open.popitem()[1][0])
 
     def close(self) -> None:
         """Closes every descriptor."""
@@ -272,17 +371,47 @@ class _Layer:
         os.close(self._root)
 
 
-def _write_file(parent: int, name: bytes, entry: Entry, data: Meter) -> None:
+def _joined(parent: bytes, name: bytes) -> bytes:
+    return parent + b"/" + name if parent else name
+
+
+def _set_xattrs(file: int, entry: Entry) -> None:
+    for key, value in entry.xattrs:
+        try:
+            os.setxattr(file, key, value)
+        except OSError as error:
+            if error.errno != errno.ENOTSUP or not key.startswith("user."):
+                raise
+
+
+def _update_linked(parent: int, name: bytes, entry: Entry) -> None:
+    """The entry of a hard link sets owner and mode of the file, as in containerd and Docker."""
+    found = os.stat(name, dir_fd=parent, follow_symlinks=False)
+    is_same_owner = (found.st_uid, found.st_gid) == (entry.uid, entry.gid)
+    if not stat.S_ISREG(found.st_mode) or (
+        is_same_owner and stat.S_IMODE(found.st_mode) == entry.mode and not entry.xattrs
+    ):
+        return
+    file = os.open(name, os.O_RDONLY | os.O_NOFOLLOW | os.O_CLOEXEC, dir_fd=parent)
+    try:
+        if not is_same_owner:
+            os.fchown(file, entry.uid, entry.gid)
+        os.fchmod(file, entry.mode)
+        _set_xattrs(file, entry)
+    finally:
+        os.close(file)
+
+
+def _write_file(parent: int, name: bytes, entry: Entry, data: Meter, *, sets_owner: bool) -> None:
     """A new file is root's and has the mode that it is opened with: most need no more calls."""
     file = os.open(name, _NEW_FILE, entry.mode & _PERMISSIONS, dir_fd=parent)
     try:
         data.copy_to(file, entry.content)
-        if entry.uid or entry.gid:
+        if entry.uid or entry.gid or sets_owner:
             os.fchown(file, entry.uid, entry.gid)
         if entry.mode & ~_PERMISSIONS:  # after the owner, whose change takes them away
             os.fchmod(file, entry.mode)
-        for key, value in entry.xattrs:
-            os.setxattr(file, key, value)
+        _set_xattrs(file, entry)
         os.utime(file, ns=(entry.modified_ns, entry.modified_ns))
     finally:
         os.close(file)

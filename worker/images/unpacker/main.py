@@ -5,7 +5,7 @@ capabilities, whose root is the directory that it extracts into. What it reads i
 
 Standard input is a socket of messages. An order is a message with a descriptor; while the file of an order still grows,
 messages of eight bytes say how much of it is there. Standard output has lines of JSON: how far it has come, then the
-result.
+result. Lists of directories may be long, so they go to the files ``TARGET.opaque`` and ``TARGET.implicit``.
 """
 
 import array
@@ -205,7 +205,9 @@ def _unpacked(order: dict[str, Any], source: PartialFile) -> dict[str, Any]:
         is_layer=order["is_layer"],
     )
     source.finish()
-    result = {"diff_id": found.diff_id, "size": found.size_bytes, "opaque": found.opaque}
+    for kind, paths in (("opaque", found.opaque), ("implicit", found.implicit)):
+        Path(f"{order['target']}.{kind}").write_bytes(b"\0".join(paths))
+    result: dict[str, Any] = {"diff_id": found.diff_id, "size": found.size_bytes}
     if order["blob"]:
         made = make_blob(source, order["blob"])
         result |= {"blob": made.digest, "blob_size": made.size}

@@ -18,8 +18,8 @@ from common.error_lines import error_of, error_of_text
 from common.errors import SystemFailureError
 from worker.images.limits import Limits
 
-RESULT_BYTES_MAX: Final = 64 * 1024 * 1024
-"""Of one answer, which names all opaque directories."""
+RESULT_BYTES_MAX: Final = 16 * 1024 * 1024
+"""Of one answer: an error may quote a name of the archive."""
 _PROGRAM: Final = Path(__file__).with_name("main.py")
 _FLAGS: Final = ("-E", "-P", "-X", "utf8")
 _ERROR_BYTES_MAX: Final = 64 * 1024
@@ -72,7 +72,6 @@ class UnpackedLayer:
     diff_id: str
     size_bytes: int
     """Of its regular files."""
-    opaque: tuple[str, ...] = ()
     blob: str = ""
     """Digest of the file that was made for registries, where one was wanted."""
     blob_size: int = 0
@@ -146,7 +145,6 @@ class Unpacker:
                 return UnpackedLayer(
                     diff_id=answer["diff_id"],
                     size_bytes=answer["size"],
-                    opaque=tuple(answer["opaque"]),
                     blob=answer.get("blob", ""),
                     blob_size=answer.get("blob_size", 0),
                 )
