@@ -65,8 +65,7 @@ class Layers:
 
     def paths(self, tree: Tree) -> Sequence[str]:
         """The directories of a tree's layers, topmost first; one that comes twice counts at the top alone."""
-        found = [self._images.content.layer_path(layer.diff_id) for layer in reversed(tree.layers)]
-        return list(dict.fromkeys(found)) or [str(self._images.content.empty_layer)]
+        return self._images.content.lower_directories([layer.diff_id for layer in tree.layers])
 
     async def step(
         self,
