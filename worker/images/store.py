@@ -461,6 +461,7 @@ class ImageStore:
                 await self.publish(workspace, {image_id: new}, wanted)
         elif wanted:  # another node may have set these tags since
             await self._note_tags(wanted, self.index.images[image_id].manifest)
+        self.tell("create", image_id, image_id)
         for name in names:
             self.tell("tag", image_id, name.tagged().familiar)
         await self._share(names)
