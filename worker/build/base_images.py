@@ -1,5 +1,6 @@
 """Finds the images that a build starts from or copies from, and pulls those that are not here."""
 
+import json
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from typing import Any, Final, Protocol
@@ -9,7 +10,7 @@ from common.image_reference import Reference, id_prefix, parse_reference
 from common.oci import Platform, fits
 from common.registry_auth import ANONYMOUS, Credentials
 from worker.build.cache import key_of
-from worker.build.interfaces import BuildOptions, ClientSecrets
+from worker.build.interfaces import BuildOptions, BuiltImage, ClientSecrets
 from worker.build.stage_state import DEFAULT_PATH
 from worker.build.trees import EMPTY, Layer, Tree
 from worker.images.manifest import own_platform
@@ -68,6 +69,11 @@ class BaseImages:
             NotFoundError: there is none, neither here nor in its registry.
             SwarmdError: the registry cannot be reached, or refuses.
         """
+        if text in options.inputs:
+            raw = json.loads(options.inputs[text].config)
+            return BaseImage(tree=tree_of(options.inputs[text]), settings=raw["config"], raw=raw)
+        if text == "scratch":
+            return SCRATCH_IMAGE
         wanted = platform or own_platform()
         is_id = id_prefix(text) is not None and not self._store.has_name(text)
         found = self._stored(text)
@@ -105,6 +111,12 @@ class BaseImages:
             settings=image.config.settings,
             raw=image.config.raw,
         )
+
+
+def tree_of(built: BuiltImage) -> Tree:
+    """The files of a build's result, with the key that they have as a stored image."""
+    layers = tuple(Layer(diff_id=diff_id, blob=blob) for diff_id, blob in built.layers)
+    return Tree(key=key_of("layers", *(layer.diff_id for layer in layers)), layers=layers)
 
 
 def _runs(image: Image, wanted: Platform) -> bool:

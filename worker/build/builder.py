@@ -16,13 +16,15 @@ from common.ids import IdSource
 from common.model.network import Network
 from common.oci import parse_platform
 from worker.build.add import Additions
-from worker.build.base_images import BaseImages, Puller
+from worker.build.base_images import BaseImages, Puller, tree_of
 from worker.build.cache import BuildCache
 from worker.build.cache_mounts import CacheMounts
 from worker.build.copy import FileCopies
 from worker.build.dockerfile.parser import parse_dockerfile
+from worker.build.export import MergedLayers
 from worker.build.interfaces import (
     BuildOptions,
+    BuiltFiles,
     BuiltImage,
     CacheRecord,
     ClientSecrets,
@@ -31,6 +33,7 @@ from worker.build.interfaces import (
     PruneOptions,
 )
 from worker.build.layers import Layers
+from worker.build.named_contexts import NamedContexts
 from worker.build.plan import plan
 from worker.build.pruning import prunable, surplus
 from worker.build.run import CommandRunner
@@ -133,6 +136,7 @@ class ImageBuilder:
         """Builds an image, as ``worker.build.interfaces.Builder`` says."""
         if options.squash:
             raise InvalidInputError("squash is only supported with experimental mode")
+        options = replace(options, contexts=NamedContexts(options.contexts))
         text = await self._text(options, context)
         dockerfile = parse_dockerfile(text)
         for warning in dockerfile.warnings:
@@ -153,6 +157,10 @@ class ImageBuilder:
             built = await run_isolated(build.run())
         await self._shrink()
         return built
+
+    def files(self, built: BuiltImage) -> BuiltFiles:
+        """The files of a result, as ``worker.build.interfaces.Builder`` says."""
+        return MergedLayers(self._machinery.layers.paths(tree_of(built)), self._place)
 
     @staticmethod
     async def _text(options: BuildOptions, context: Context) -> bytes:

@@ -8,7 +8,8 @@
 ```
 """
 
-from collections.abc import Mapping, Sequence
+from collections.abc import AsyncIterator, Mapping, Sequence
+from contextlib import AbstractAsyncContextManager, AsyncExitStack
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Protocol
@@ -16,6 +17,7 @@ from typing import Protocol
 from common.errors import SwarmdError
 from common.image_reference import Reference
 from common.model.container_spec import Ulimit
+from common.oci import Descriptor
 from common.registry_auth import Credentials
 from worker.runtime.bundle import CgroupLimits
 
@@ -126,6 +128,12 @@ class BuildOptions:
     security_options: tuple[str, ...] = ()
     credentials: Mapping[str, Credentials] = field(default_factory=dict)
     """By registry, as of ``X-Registry-Config``; that of the hub is "docker.io"."""
+    inputs: Mapping[str, "BuiltImage"] = field(default_factory=dict)
+    """Results of other builds, by the ids that ``contexts`` has for them."""
+    stores_image: bool = True
+    """False: the result is not added to the node's images."""
+    holds: AsyncExitStack | None = None
+    """Keeps the result's layers until the caller closes it."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -193,6 +201,20 @@ class BuiltImage:
     """"sha256:…" of its config."""
     manifest_digest: str
     config: bytes = field(repr=False)
+    layers: tuple[tuple[str, Descriptor | None], ...] = ()
+    """Diff ids and blobs, lowest first."""
+
+
+class BuiltFiles(Protocol):
+    """The file system of a build's result."""
+
+    def archive(self) -> AbstractAsyncContextManager[AsyncIterator[bytes]]:
+        """As a tar archive."""
+        ...
+
+    def root(self) -> AbstractAsyncContextManager[int]:
+        """As a descriptor of a read-only directory."""
+        ...
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -238,6 +260,10 @@ class Builder(Protocol):
             BuildFailedError: a step failed; it has its exit code.
             SwarmdError: an image cannot be had, the disk is full, …
         """
+        ...
+
+    def files(self, built: BuiltImage) -> BuiltFiles:
+        """The files of a result whose layers ``BuildOptions.holds`` keeps."""
         ...
 
     async def cache(self) -> Sequence[CacheRecord]:

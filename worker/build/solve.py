@@ -419,7 +419,12 @@ class Build:
         blobs = [layer.blob for layer in layers if layer.blob]
         images, cache = self.machinery.images, self.machinery.cache
         is_new, before = not images.has(digest_of(config)), cache.now()
-        manifest = await images.add_built(config, blobs, self.options.names)
+        if self.options.holds is not None:
+            digests = [*(layer.diff_id for layer in layers), *(blob.digest for blob in blobs)]
+            await self.options.holds.enter_async_context(images.arrival(digests))
+        manifest = b""
+        if self.options.stores_image:
+            manifest = await images.add_built(config, blobs, self.options.names)
         for warning in images.tag_warnings(self.options.names):
             self.progress.warned(warning)
         await in_build_thread(lambda _: cache.save(before if is_new else None))
@@ -427,6 +432,7 @@ class Build:
             id=digest_of(config),
             manifest_digest=digest_of(manifest) if manifest else "",
             config=config,
+            layers=tuple((layer.diff_id, layer.blob) for layer in layers),
         )
 
     @property
