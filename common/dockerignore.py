@@ -1,23 +1,28 @@
 """``.dockerignore``: which files of a build's context are left out, by Docker's patterns. Pure.
 
-The last pattern that fits a file or a directory above it decides. ``**`` stands for any directories, ``*`` and ``?``
-for characters of one name, ``!`` for an exception.
+The last pattern that matches a file or a directory above it decides. ``**`` stands for any directories, ``*`` and
+``?`` for characters of one name, ``!`` for an exception. swarmctl and the node both use this module, and BuildKit's
+clients get ``IgnoreRules.patterns``.
 """
 
 import codecs
 import posixpath
 import re
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
+from itertools import accumulate
 from typing import Final
 
 from common.errors import InvalidInputError
 
+IGNORE_FILE: Final = ".dockerignore"
+"""In the context's root. With a Dockerfile's name before it, it takes precedence for that Dockerfile."""
 PATTERNS_MAX: Final = 10_000
 PATTERN_CHARACTERS_MAX: Final = 4096
 _GLUED_MAX: Final = 2
 """How many ``**`` of a pattern may follow something else than ``/``: each costs a search for every character."""
-_TOKEN: Final = re.compile(r"\*\*+/?|\*|\?|\[\^?\]?(?:\\.|[^\]\\])*\]|\\?.", re.DOTALL)
+_TOKEN: Final = re.compile(r"\*\*/?|\*|\?|\[\^?\]?(?:\\.|[^\]\\])*\]|\\?.", re.DOTALL)
+_SPECIAL: Final = re.compile(r"[*?\[\]\\]")
 
 
 class IgnoreRules:
@@ -25,25 +30,72 @@ class IgnoreRules:
 
     def __init__(self, patterns: Iterable[str]) -> None:
         """Raises InvalidInputError: a pattern that cannot be; names it."""
-        self._rules = [_Rule.parse(pattern) for pattern in patterns]
-        if len(self._rules) > PATTERNS_MAX:
+        texts = list(patterns)
+        if len(texts) > PATTERNS_MAX:
             raise InvalidInputError(f".dockerignore has more than {PATTERNS_MAX} patterns")
-        self._rules.reverse()  # the last one that fits decides
+        self._rules = [rule for text in texts if (rule := _Rule.parse(text))]
         self._exceptions = [rule for rule in self._rules if rule.is_exception]
 
     def __bool__(self) -> bool:
         return bool(self._rules)
 
+    @property
+    def patterns(self) -> list[str]:
+        """The patterns in the normal form that Docker's matcher expects: clean paths without a leading slash."""
+        return [rule.text for rule in self._rules]
+
     def ignores(self, path: str) -> bool:
         """Whether a file or directory is left out: a path relative to the context's root, "src/main.c"."""
-        for rule in self._rules:
-            if rule.fits(path):
-                return not rule.is_exception
-        return False
+        matching = self._matching(path)
+        exceptions = sum(rule.is_exception for rule in matching)
+        if exceptions in (0, len(matching)):
+            return exceptions < len(matching)
+        return _is_ignored_from_the_root(matching, path)
 
     def ignores_all_below(self, directory: str) -> bool:
         """Whether nothing below a directory that is left out can be an exception."""
         return not any(rule.may_fit_below(directory) for rule in self._exceptions)
+
+    def exceptions_to_open(self, kept: Iterable[str]) -> list[str]:
+        """Additional patterns without which BuildKit's clients send some of these paths as empty files.
+
+        With ``a``, ``!a/b``, ``a`` they list ``a/b``, but check it by the last matching pattern when they open it.
+        ``kept`` is in the order of a walk.
+        """
+        found: list[str] = []
+        for path in kept if self._exceptions else ():
+            if found and _is_at_or_below(path, found[-1]):
+                continue
+            matching = self._matching(path)
+            if matching and not matching[-1].is_exception and not self.ignores(path):
+                found.append(path)
+        return ["!" + _SPECIAL.sub(r"\\\g<0>", path) for path in found]
+
+    def _matching(self, path: str) -> list["_Rule"]:
+        return [rule for rule in self._rules if rule.at_or_below.fullmatch(path)]
+
+
+def _is_ignored_from_the_root(rules: Sequence["_Rule"], path: str) -> bool:
+    """Decides one directory at a time, as Docker's clients do.
+
+    A pattern counts for a directory's content only if it changed the decision about that directory: with ``**/*.log``
+    and ``!src``, ``src/a.log`` stays excluded.
+    """
+    is_ignored = False
+    inherited: set[int] = set()
+    for prefix in _prefixes(path):
+        is_ignored = False
+        for number, rule in enumerate(rules):
+            if number in inherited or (
+                rule.is_exception == is_ignored and re.fullmatch(rule.expression, prefix, re.DOTALL)
+            ):
+                inherited.add(number)
+                is_ignored = not rule.is_exception
+    return is_ignored
+
+
+def _prefixes(path: str) -> Iterator[str]:
+    return accumulate(path.split("/"), lambda above, name: f"{above}/{name}")
 
 
 def parse_dockerignore(data: bytes) -> IgnoreRules:
@@ -52,28 +104,28 @@ def parse_dockerignore(data: bytes) -> IgnoreRules:
     Raises:
         InvalidInputError: a pattern that cannot be; names it.
     """
-    return IgnoreRules(dockerignore_patterns(data))
-
-
-def dockerignore_patterns(data: bytes) -> list[str]:
-    """The patterns as written, without comments."""
     if data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):
         text = data.decode("utf-16", "replace")
     else:
         text = data.removeprefix(codecs.BOM_UTF8).decode("utf-8", "surrogateescape")
     lines = text.split("\n")
-    return [line.strip() for line in lines if line.strip() and not line.startswith("#")]
+    return IgnoreRules(line.strip() for line in lines if line.strip() and not line.startswith("#"))
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class _Rule:
+    text: str
     is_exception: bool
-    pattern: re.Pattern[str]
+    expression: str
+    """Matches the paths that the pattern names."""
+    at_or_below: re.Pattern[str]
+    """Matches these, and all below them."""
     fixed: str
     """Directories above everything that fits: the beginning without wildcards."""
 
     @classmethod
-    def parse(cls, text: str) -> "_Rule":
+    def parse(cls, text: str) -> "_Rule | None":
+        """None: it names the root, which no pattern excludes."""
         is_exception = text.startswith("!")
         name = text[is_exception:].strip()
         if not name:
@@ -82,24 +134,26 @@ class _Rule:
             raise InvalidInputError(
                 f"a pattern in .dockerignore is longer than {PATTERN_CHARACTERS_MAX} characters"
             )
-        clean = posixpath.normpath(name).lstrip("/")
+        clean = posixpath.normpath(name).lstrip("/").strip()
+        if clean in ("", "."):
+            return None
+        if clean.startswith("!") and not is_exception:
+            clean = f"\\{clean}"
         try:
-            expression = _expression(clean) if clean not in ("", ".") else "(?!)"
-            pattern = re.compile(f"(?:{expression})(?:/.*)?", re.DOTALL)
+            expression = _expression(clean)
+            at_or_below = re.compile(f"(?:{expression})(?:/.*)?", re.DOTALL)
         except (ValueError, re.error) as error:
             raise InvalidInputError(
                 f"invalid pattern in .dockerignore: {text!r}: {error}"
             ) from error
-        fixed = re.split(r"[*?\[\\]", clean, maxsplit=1)[0]
+        fixed = _SPECIAL.split(clean, maxsplit=1)[0]
         return cls(
+            text="!" * is_exception + clean,
             is_exception=is_exception,
-            pattern=pattern,
+            expression=expression,
+            at_or_below=at_or_below,
             fixed=clean if fixed == clean else fixed.rpartition("/")[0],
         )
-
-    def fits(self, path: str) -> bool:
-        """Whether it names the file, or a directory above it."""
-        return self.pattern.fullmatch(path) is not None
 
     def may_fit_below(self, directory: str) -> bool:
         return f"{self.fixed}/".startswith(f"{directory}/") or _is_at_or_below(
@@ -117,6 +171,8 @@ def _expression(pattern: str) -> str:
     Once a piece between two wildcards has been found, it stays where it is: a later place could not help. Python has no
     such groups that work in all its releases, but a lookahead is one.
     """
+    if pattern.startswith("**") and pattern[2:3] != "/" and not _SPECIAL.search(pattern, 2):
+        return f".*{re.escape(pattern[2:])}"  # Docker takes "**.log" as a suffix
     chunks: list[list[str]] = [[]]
     glued = 0
     tokens = _TOKEN.findall(pattern)

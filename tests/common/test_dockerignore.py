@@ -52,6 +52,12 @@ CASES = {
         "./docs/../src//build",
         [name for name in FILES if not name.startswith("src/build")],
     ),
+    "a suffix": ("**.md", [name for name in FILES if not name.endswith(".md")]),
+    "an exception with a leading slash": ("*\n!/a.txt\n! ./temp1", ["a.txt", "temp1"]),
+    "an exception for a directory that was not excluded changes nothing": (
+        "**/*.md\n!docs",
+        [name for name in FILES if not name.endswith(".md")],
+    ),
     "the root itself does not count": (".\n/", FILES),
     "a star that is meant": ("\\*.md", FILES),
     "as Windows saves it": (
@@ -90,6 +96,17 @@ def test_a_directory_may_be_skipped_unless_an_exception_is_below():
     assert not rules.ignores_all_below("docs/api")
     assert rules.ignores_all_below("docs/other")
     assert not IgnoreRules(["*", "!**/x"]).ignores_all_below("docs")
+
+
+def test_clients_get_the_patterns_in_normal_form():
+    rules = parse_dockerignore(b"\xef\xbb\xbf/.env\r\n# note\r\n! /app/\r\n./a/../b//c\n/\n")
+    assert rules.patterns == [".env", "!app", "b/c"]
+
+
+def test_exceptions_for_files_that_clients_list_and_do_not_open():
+    rules = IgnoreRules(["a", "!a/b*", "a"])
+    assert rules.exceptions_to_open(["a", "a/b[1]", "a/b[1]/c", "d"]) == [r"!a/b\[1\]"]
+    assert IgnoreRules(["a", "!a/b"]).exceptions_to_open(["a", "a/b"]) == []
 
 
 def test_patterns_that_fit_in_many_ways_take_no_time():

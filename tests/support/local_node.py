@@ -51,6 +51,9 @@ class NodeNetwork:
             builtin("none", "null"),
         ]
 
+    def host_address(self) -> str:
+        return "10.88.0.1"
+
     def networks(self) -> Sequence[Network]:
         return self.all
 

@@ -5,6 +5,7 @@ import os
 from collections.abc import AsyncIterator, Callable, Iterator, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
 from dataclasses import replace
+from functools import partial
 
 from aiohttp import web
 
@@ -15,9 +16,10 @@ from common.engine_json import rfc3339
 from common.errors import ConflictError, InvalidInputError, SwarmdError
 from common.events import EventLog
 from worker.api.build_progress import SHORT, ClassicText, StepEvents, build_failure
-from worker.api.build_session import BuildSessions
+from worker.api.build_session import BuildSessions, ClientSession
 from worker.api.buildkit.client_context import KeptContexts
-from worker.api.parse.build import REGISTRY_CONFIG_HEADER, BuildRequest, build_request
+from worker.api.buildkit.endpoints import BuildKitEndpoints
+from worker.api.parse.build import BUILDKIT, REGISTRY_CONFIG_HEADER, BuildRequest, build_request
 from worker.api.progress import ProgressLines, respond_with_lines
 from worker.build.context.contexts import Contexts
 from worker.build.interfaces import (
@@ -25,7 +27,6 @@ from worker.build.interfaces import (
     BuildOptions,
     BuiltImage,
     CacheRecord,
-    ClientSecrets,
     Context,
     NoSecrets,
     PruneOptions,
@@ -58,31 +59,34 @@ class Builds:
         builder: Builder,
         contexts: Contexts,
         synced: KeptContexts,
+        buildkit: BuildKitEndpoints,
         clock: Clock,
         events: EventLog,
     ) -> None:
         """``synced`` is pruned with the cache."""
         self._builder, self._contexts, self._synced = builder, contexts, synced
-        self._clock, self._events = clock, events
+        self._buildkit, self._clock, self._events = buildkit, clock, events
         self._running: dict[str, asyncio.Timeout] = {}
         self.sessions = BuildSessions()
 
     async def build(self, request: web.Request) -> web.StreamResponse:
         """``POST /build``. The build ends with its client."""
-        wanted = build_request(
-            request.query,
-            request.headers.get(REGISTRY_CONFIG_HEADER, ""),
-            cpus=os.cpu_count() or 1,
-        )
+        header = request.headers.get(REGISTRY_CONFIG_HEADER, "")
+        parse = partial(build_request, request.query, header, cpus=os.cpu_count() or 1)
+        if request.query.get("version") == BUILDKIT:
+            builds = await self._buildkit.engine_builds()
+            return await builds.build(request, parse, self._cancellable)
+        wanted = parse()
         async with AsyncExitStack() as stack:
-            secrets: ClientSecrets = NoSecrets()
+            session: ClientSession | None = None
             if wanted.session:
-                secrets = await stack.enter_async_context(self.sessions.of(wanted.session))
+                session = await stack.enter_async_context(self.sessions.of(wanted.session))
             context, options = await stack.enter_async_context(self._files(request, wanted))
+            options = replace(options, holds=stack if wanted.files else None)
             lines = ProgressLines(self._clock)
 
             async def work(tell: ProgressCallback) -> None:
-                built = await self._build(wanted, options, context, secrets, lines)
+                built = await self._build(wanted, options, context, session, lines)
                 for message in _result(built, options, is_quiet=wanted.is_quiet):
                     tell(message)
 
@@ -113,18 +117,27 @@ class Builds:
         wanted: BuildRequest,
         options: BuildOptions,
         context: Context,
-        secrets: ClientSecrets,
+        session: ClientSession | None,
         lines: ProgressLines,
     ) -> BuiltImage:
         shown = ProgressLines(self._clock) if wanted.is_quiet else lines
         progress = _LINES[wanted.wants_steps](shown)
         try:
             async with self._cancellable(wanted.build_id):
-                return await self._builder.build(options, context, secrets, progress)
+                built = await self._builder.build(
+                    options, context, session or NoSecrets(), progress
+                )
+                if session is not None:
+                    for output in wanted.files:
+                        async with self._builder.files(built).archive() as pieces:
+                            await session.send_output(output.number, pieces)
         except SwarmdError:
             if wanted.is_quiet:
                 lines.tell_all(shown)
             raise
+        for warning in wanted.warnings:
+            progress.warned(warning)
+        return built
 
     @asynccontextmanager
     async def _cancellable(self, build_id: str) -> AsyncIterator[None]:
@@ -240,6 +253,9 @@ def render_cache_record(record: CacheRecord) -> dict[str, object]:
 def _result(
     built: BuiltImage, options: BuildOptions, *, is_quiet: bool
 ) -> Iterator[dict[str, object]]:
+    if not options.stores_image:
+        yield {"aux": {"Exported": True}}
+        return
     yield {"aux": {"ID": built.id}}
     if is_quiet:
         yield {"stream": f"{built.id}\n"}

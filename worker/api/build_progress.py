@@ -12,6 +12,7 @@ from dataclasses import dataclass, field
 from typing import Any, Final
 
 from common.errors import SwarmdError
+from common.oci import digest_of
 from worker.api.progress import ProgressLines
 from worker.build.interfaces import BuildFailedError, Step
 from worker.images.progress import Message, moved
@@ -192,6 +193,13 @@ class StepEvents:
 
     def _tell(self, **event: Any) -> None:  # noqa: ANN401 - JSON
         self._lines.tell({"build": event})
+
+
+def internal_step(name: str, key: str = "") -> Step:
+    """A step that is not in the Dockerfile; ``key`` tells apart steps of the same name."""
+    return Step(
+        id=digest_of(f"{name} {key}".encode()), name=name, instruction=name, number=0, count=0
+    )
 
 
 def build_failure(error: SwarmdError) -> Message:

@@ -5,6 +5,7 @@
           ◀── {"ask": "secret", "id": "token"} ──── ClientSession ◀── RUN --mount=type=secret
           ─── {"data": "base64"} ─────────────────▶
           ◀── {"ask": "ssh", "id": "default", "data": …} ◀── a unix socket ◀── RUN --mount=type=ssh
+          ◀── {"ask": "output", "id": "0", "data": …} ◀── a piece of the tar archive of --output
           ── POST /build?session=… ──▶
 ```
 
@@ -70,6 +71,17 @@ class ClientSession:
         if await self._ask(ask="agent", id=agent_id) is None:
             return None
         return await self._agents.socket(agent_id)
+
+    async def send_output(self, number: int, pieces: AsyncIterator[bytes]) -> None:
+        """Sends the tar archive for the output with this number; the client confirms each piece.
+
+        Raises:
+            UnavailableError: the client is gone, or cannot write it.
+        """
+        async for piece in pieces:
+            text = base64.b64encode(piece).decode()
+            if await self._ask(ask="output", id=str(number), data=text) is None:
+                raise UnavailableError("the client cannot write the output")
 
     async def _ask(self, **question: str) -> bytes | None:
         async with self._asking:

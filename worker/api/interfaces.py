@@ -34,6 +34,10 @@ class NodeNetworks(Protocol):
         """
         ...
 
+    def host_address(self) -> str:
+        """The address at which containers reach the node."""
+        ...
+
     def has_name(self, name: str) -> bool:
         """Whether one of these has this name."""
         ...

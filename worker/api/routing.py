@@ -62,8 +62,8 @@ def routes(
     system_df = SystemDf(engine, images, volumes, parts.builder, clock)
     contexts = Contexts(images)
     kept = KeptContexts(parts.build_contexts)
-    builds = Builds(parts.builder, contexts, kept, clock, events)
-    buildkit = BuildKitEndpoints(parts.builder, contexts, kept, clock)
+    buildkit = BuildKitEndpoints(parts.builder, contexts, kept, clock, network.host_address)
+    builds = Builds(parts.builder, contexts, kept, buildkit, clock, events)
     return [
         web.post("/build", builds.build),
         web.post("/build/cancel", builds.cancel),

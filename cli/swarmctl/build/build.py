@@ -15,6 +15,7 @@ from typing_extensions import override
 
 from cli.swarmctl.build.context import DOCKERFILE, OUTSIDE, LocalContext, local_context
 from cli.swarmctl.build.display import Display, Quiet, Step, Steps, excerpt
+from cli.swarmctl.build.outputs import Output, receiving
 from cli.swarmctl.build.secrets import BuildSecrets, SecretSession
 from cli.swarmctl.credentials.store import CredentialStore
 from common.engine_client.client import ApiError, Client
@@ -52,6 +53,8 @@ class Build:
     secrets: BuildSecrets = field(default_factory=BuildSecrets)
     directories: Mapping[str, Path] = field(default_factory=dict)
     """Named contexts that are directories (``--build-context``)."""
+    outputs: Sequence[Output] = ()
+    """Without any, the result is an image."""
 
 
 class BuildFailedError(click.ClickException):
@@ -69,7 +72,7 @@ class BuildFailedError(click.ClickException):
 
 
 def build_image(client: Client, build: Build, display: Display | None = None) -> str:
-    """Builds an image on a node; gives its id.
+    """Builds an image on a node; gives its id, or "" if the outputs are only files.
 
     Raises:
         BuildFailedError: a step failed, or the Dockerfile is wrong.
@@ -79,17 +82,13 @@ def build_image(client: Client, build: Build, display: Display | None = None) ->
     """
     display = display or Quiet()
     sent = _sent(build)
-    query: dict[str, str | Sequence[str]] = {"progress": "steps", **build.more, **sent.query}
-    for name, value in {"buildargs": build.args, "labels": build.labels}.items():
-        if value:
-            query[name] = json.dumps(value)
-    if build.tags:
-        query["t"] = list(build.tags)
-    if build.target:
-        query["target"] = build.target
+    query = _query(build, sent)
     with ExitStack() as stack:
-        if build.secrets:
-            query["session"] = stack.enter_context(SecretSession(client, build.secrets)).id
+        files = [stack.enter_context(receiving(one)) for one in build.outputs if one.destination]
+        session = None
+        if build.secrets or files:
+            session = stack.enter_context(SecretSession(client, build.secrets, files))
+            query["session"] = session.id
         stack.callback(display.close)
         try:
             chunks = _counted(sent.chunks, display.steps)
@@ -102,6 +101,8 @@ def build_image(client: Client, build: Build, display: Display | None = None) ->
             fault = Step(0, "", int(line[1]), int(line[1]))
             raise BuildFailedError(str(error), _place(fault, sent)) from None
         except _FailedError as failure:
+            if session is not None and session.output_error is not None:
+                raise session.output_error from None
             raise BuildFailedError(str(failure), _place(failure.step, sent)) from None
 
 
@@ -117,9 +118,27 @@ class _Sent:
     """Its text, as far as it is known."""
 
 
+def _query(build: Build, sent: _Sent) -> dict[str, str | Sequence[str]]:
+    query: dict[str, str | Sequence[str]] = {"progress": "steps", **build.more, **sent.query}
+    for name, value in {"buildargs": build.args, "labels": build.labels}.items():
+        if value:
+            query[name] = json.dumps(value)
+    if build.tags:
+        query["t"] = list(build.tags)
+    if build.target:
+        query["target"] = build.target
+    if kinds := ["tar" for one in build.outputs if one.destination]:
+        kinds += ["moby"] * (len(kinds) < len(build.outputs))
+        query["outputs"] = json.dumps([{"Type": kind} for kind in kinds])
+    return query
+
+
 def _sent(build: Build) -> _Sent:
     if build.directories and (build.context == STDIN or _ADDRESS.fullmatch(build.context)):
         raise click.UsageError("--build-context: a directory goes along with another one only")
+    is_inline = build.dockerfile_text is not None or build.dockerfile == STDIN
+    if is_inline and _ADDRESS.fullmatch(build.context):
+        raise click.UsageError("the Dockerfile of a remote context must be a file in that context")
     if build.context == STDIN:
         return _from_stdin(build)
     if _ADDRESS.fullmatch(build.context):
@@ -204,7 +223,7 @@ class _FailedError(Exception):
 
 def _followed(answers: Iterator[dict[str, Any]], display: Display) -> str:
     """Shows the build; gives the image's id."""
-    image_id = ""
+    result: dict[str, Any] = {}
     for message in answers:
         detail = message.get("errorDetail") or {}
         if detail or message.get("error"):
@@ -214,10 +233,10 @@ def _followed(answers: Iterator[dict[str, Any]], display: Display) -> str:
         if message.get("stream") and not display.steps.all and not isinstance(display, Quiet):
             click.echo(plain(str(message["stream"])), nl=False, err=True)  # of a dockerd
         display.show(message)
-        image_id = str((message.get("aux") or {}).get("ID") or image_id)
-    if not image_id:
+        result |= message.get("aux") or {}
+    if not result.get("ID") and not result.get("Exported"):
         raise _FailedError("swarmd ended the build without an image", None)
-    return image_id
+    return str(result.get("ID", ""))
 
 
 def _place(step: Step | None, sent: _Sent) -> str:

@@ -12,6 +12,7 @@ import click
 
 from cli.swarmctl.build.build import Build, build_image
 from cli.swarmctl.build.display import Display, PlainLines, Quiet, Screen
+from cli.swarmctl.build.outputs import STDOUT, parse_output
 from cli.swarmctl.build.secrets import build_secrets
 from cli.swarmctl.client import current_client
 from cli.swarmctl.credentials.store import authorized_if_possible
@@ -52,7 +53,6 @@ _NOT_YET: Final = {
     "--attest": "attestations",
     "--cache-to": "caches in other places",
     "--metadata-file": "files with a build's result; --iidfile has the image",
-    "--output": "other results than images",
     "--provenance": "attestations",
     "--sbom": "attestations",
     "--squash": "squashed images",
@@ -105,13 +105,19 @@ def command(
     The files of PATH are sent without what .dockerignore leaves out. URL is a git repository
     (#ref:directory), an archive or a Dockerfile; "-" reads an archive or a Dockerfile from STDIN.
     """
-    if given["push"] and not given["tag"]:
+    outputs = _read("--output", parse_output, given["output"])
+    tags = list(dict.fromkeys([*given["tag"], *(name for one in outputs for name in one.names)]))
+    pushes = given["push"] or any(one.pushes for one in outputs)
+    if pushes and not tags:
         raise click.UsageError("--push: the image has no name; give one by --tag")
+    if iidfile and not tags and outputs and all(one.destination for one in outputs):
+        raise click.UsageError("--iidfile: the outputs local and tar create no image")
     contexts = _read("--build-context", _named_context, given["build_context"])
     build = Build(
         context=context,
         dockerfile=dockerfile,
-        tags=given["tag"],
+        tags=tags,
+        outputs=outputs,
         args=_args(given["build_arg"], os.environ),
         labels=dict(_read("--label", arguments.label, given["label"])),
         target=given["target"],
@@ -121,15 +127,17 @@ def command(
     )
     is_quiet = given["quiet"] or progress == "quiet"
     image_id = build_image(current_client(), build, _display("quiet" if is_quiet else progress))
-    if given["push"]:
-        _push(given["tag"], out=None if is_quiet else sys.stderr)
+    if pushes:
+        _push(tags, out=None if is_quiet else sys.stderr)
     if iidfile is not None:
         iidfile.write_text(image_id)
+    if not image_id or any(one.destination == STDOUT for one in outputs):
+        return
     if given["quiet"]:
         click.echo(image_id)
         return
     click.echo(f"Built {image_id}")
-    for tag in given["tag"]:
+    for tag in tags:
         click.echo(f"Tagged {tag}")
 
 
@@ -144,6 +152,12 @@ command.params += [
         "",
         "a directory or an image by the name that FROM and COPY --from use",
         "NAME=DIRECTORY|docker-image://IMAGE",
+    ),
+    _several(
+        "output",
+        "o",
+        "write the result to a directory, a tar archive or a registry",
+        "type=local|tar,dest=PATH|type=registry",
     ),
     _several("no-cache-filter", "", "stages that are built without the cache", "STAGE"),
     _several(
@@ -216,13 +230,13 @@ class _Named(NamedTuple):
 def _named_context(text: str) -> _Named:
     name, _, value = text.partition("=")
     image = value.removeprefix("docker-image://")
-    if not name or "/" in name or not image:
+    if not name or not image or ("/" in name and image == value):
         raise ValueError(f"{text!r}: use NAME=DIRECTORY or NAME=docker-image://IMAGE")
     if image != value:
-        return _Named(name.lower(), image, None)
+        return _Named(name, image, None)
     if not Path(value).is_dir():
         raise ValueError(f"{text!r}: there is no directory {value}")
-    return _Named(name.lower(), "", Path(value))
+    return _Named(name, "", Path(value))
 
 
 def _args(given: Sequence[str], environment: Mapping[str, str]) -> dict[str, str | None]:

@@ -3,16 +3,15 @@
 import os
 import stat
 import tarfile
-from collections.abc import Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final
 
-from common.dockerignore import IgnoreRules, parse_dockerignore
+from common.dockerignore import IGNORE_FILE, IgnoreRules, parse_dockerignore
 from common.errors import InvalidInputError
 
 DOCKERFILE: Final = "Dockerfile"
-IGNORE_FILE: Final = ".dockerignore"
 OUTSIDE: Final = ".dockerfile.outside"
 """The name that a Dockerfile gets which is not among the files: builds read it and do not copy it."""
 NAMED: Final = ".swarmctl-contexts"
@@ -36,6 +35,8 @@ class LocalContext:
     """Its name in the archive."""
     dockerfile_text: bytes | None = None
     """Its text, where it is not among the files."""
+    has_own_rules: bool = False
+    """Whether ``rules`` are those beside the Dockerfile."""
     rules: IgnoreRules = field(default_factory=lambda: IgnoreRules(()))
     named: Mapping[str, Path] = field(default_factory=dict)
     """Further directories, by the names that ``COPY --from`` uses."""
@@ -49,37 +50,48 @@ class LocalContext:
         return _joined(self._entries())
 
     def _entries(self) -> Iterator[bytes]:
+        always = {self.dockerfile, IGNORE_FILE, f"{self.dockerfile}{IGNORE_FILE}"}
         if self.dockerfile_text is not None:
-            info = tarfile.TarInfo(self.dockerfile)
-            info.size = len(self.dockerfile_text)
-            yield info.tobuf(tarfile.PAX_FORMAT)
-            yield _padded(self.dockerfile_text)
+            yield from _text(self.dockerfile, self.dockerfile_text)
+            if self.has_own_rules:
+                patterns = "".join(f" {pattern}\n" for pattern in self.rules.patterns)
+                yield from _text(f"{self.dockerfile}{IGNORE_FILE}", os.fsencode(patterns))
         if self.root is not None:
-            yield from self._below(self.root, "")
-        for name, directory in self.named.items():
-            other = LocalContext(root=directory, dockerfile="", rules=_rules(directory, "", ""))
-            yield _header(f"{NAMED}/{name}/", directory.stat(), tarfile.DIRTYPE)
-            yield from other._below(directory, "", f"{NAMED}/{name}/")
+            for entry, name in _selected(self.root, "", self.rules, always):
+                yield from _packed(entry, name)
+        for context, directory in self.named.items():
+            yield _header(f"{NAMED}/{context}/", directory.stat(), tarfile.DIRTYPE)
+            for entry, name in _selected(directory, "", _rules(directory / IGNORE_FILE), ()):
+                yield from _packed(entry, f"{NAMED}/{context}/{name}")
         yield bytes(2 * _BLOCK)
 
-    def _below(self, directory: Path, above: str, prefix: str = "") -> Iterator[bytes]:
-        with os.scandir(directory) as listed:
-            found = sorted(listed, key=lambda entry: entry.name)
-        for entry in found:
-            name = above + entry.name
-            is_directory = entry.is_dir(follow_symlinks=False)
-            if self.rules and self._is_left_out(name):
-                if is_directory and not self.rules.ignores_all_below(name):
-                    yield from self._below(Path(entry.path), f"{name}/", prefix)
-                continue
-            yield from _packed(entry, prefix + name)
-            if is_directory:
-                yield from self._below(Path(entry.path), f"{name}/", prefix)
 
-    def _is_left_out(self, name: str) -> bool:
-        """The Dockerfile and ``.dockerignore`` are always sent: a build reads them, and copies none that is ignored."""
-        read = (self.dockerfile, IGNORE_FILE, f"{self.dockerfile}{IGNORE_FILE}")
-        return name not in read and self.rules.ignores(name)
+def _selected(
+    directory: Path, above: str, rules: IgnoreRules, always: Collection[str]
+) -> Iterator[tuple["os.DirEntry[str]", str]]:
+    """The entries to send, with their paths. An ignored directory is among them if something in it is.
+
+    ``always`` are sent even if they are ignored: the node reads them, and then removes them.
+    """
+    with os.scandir(directory) as listed:
+        found = sorted(listed, key=lambda entry: entry.name)
+    for entry in found:
+        name = above + entry.name
+        is_ignored = bool(rules) and name not in always and rules.ignores(name)
+        if not is_ignored:
+            yield entry, name
+        if not entry.is_dir(follow_symlinks=False):
+            continue
+        below = _selected(Path(entry.path), f"{name}/", rules, always)
+        if not is_ignored:
+            yield from below
+            continue
+        is_searched = not rules.ignores_all_below(name) or any(
+            one.startswith(f"{name}/") for one in always
+        )
+        if is_searched and (first := next(below, None)):
+            yield from ((entry, name), first)
+            yield from below
 
 
 def local_context(
@@ -99,7 +111,7 @@ def local_context(
     root = Path(directory)
     if not root.is_dir():
         raise InvalidInputError(f"unable to prepare context: path {directory!r} not found")
-    name = OUTSIDE
+    name, own = OUTSIDE, None
     if dockerfile_text is None:
         path = Path(dockerfile) if dockerfile else _default_dockerfile(root)
         if not path.is_file():
@@ -107,7 +119,9 @@ def local_context(
                 f"unable to prepare context: unable to evaluate symlinks in Dockerfile path: lstat {path}: "
                 "no such file or directory"
             )
-        found = _inside(root, path)
+        beside = Path(f"{path}{IGNORE_FILE}")
+        own = beside if beside.is_file() else None
+        found = None if path.is_symlink() else _inside(root, path)
         if found is None:
             dockerfile_text = path.read_bytes()
         else:
@@ -116,7 +130,8 @@ def local_context(
         root=root,
         dockerfile=name,
         dockerfile_text=dockerfile_text,
-        rules=_rules(root, dockerfile, name),
+        has_own_rules=own is not None,
+        rules=_rules(own or root / IGNORE_FILE),
     )
 
 
@@ -134,10 +149,7 @@ def _inside(root: Path, path: Path) -> str | None:
         return None
 
 
-def _rules(root: Path, dockerfile: str, name: str) -> IgnoreRules:
-    """Those beside the Dockerfile (``<name>.dockerignore``), else those of the directory."""
-    own = Path(f"{dockerfile or root / name}{IGNORE_FILE}")
-    path = own if own.is_file() else root / IGNORE_FILE
+def _rules(path: Path) -> IgnoreRules:
     return parse_dockerignore(path.read_bytes()) if path.is_file() else IgnoreRules(())
 
 
@@ -201,8 +213,11 @@ def _content(path: str, size: int) -> Iterator[bytes]:
     yield bytes(-size % _BLOCK)
 
 
-def _padded(data: bytes) -> bytes:
-    return data + bytes(-len(data) % _BLOCK)
+def _text(name: str, data: bytes) -> Iterator[bytes]:
+    info = tarfile.TarInfo(name)
+    info.size = len(data)
+    yield info.tobuf(tarfile.PAX_FORMAT)
+    yield data + bytes(-len(data) % _BLOCK)
 
 
 def _joined(parts: Iterator[bytes]) -> Iterator[bytes]:

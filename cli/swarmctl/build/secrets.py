@@ -3,6 +3,7 @@
 ```
  swarmd ── {"ask": "secret", "id": "token"} ──▶ SecretSession ── reads the file, or the variable
         ── {"ask": "ssh", "id": "default", "data": …} ──▶ ── asks the agent behind SSH_AUTH_SOCK
+        ── {"ask": "output", "id": "0", "data": …} ──▶ ── appends to the archive of an --output
 ```
 
 A secret leaves this machine when a step asks for it, and is in no archive, image or history.
@@ -14,11 +15,11 @@ import os
 import select
 import socket
 import threading
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 from types import TracebackType
-from typing import Any, Final, Self
+from typing import IO, Any, Final, Self
 
 from cli.swarmctl.flags.csv_fields import key_values
 from common.engine_client.client import Client
@@ -130,7 +131,12 @@ def _ask_agent(path: Path, message: bytes) -> bytes | None:
 class SecretSession:
     """Answers while a build runs. A context manager."""
 
-    def __init__(self, client: Client, given: BuildSecrets) -> None:
+    def __init__(
+        self, client: Client, given: BuildSecrets, outputs: Sequence[IO[bytes]] = ()
+    ) -> None:
+        self.output_error: OSError | None = None
+        """Why one of ``outputs`` could not be written."""
+        self._outputs = {str(number): file for number, file in enumerate(outputs)}
         self.id = os.urandom(16).hex()
         """The parameter ``session`` of the build."""
         self._given = given
@@ -179,7 +185,9 @@ class SecretSession:
 
     def _answer(self, line: bytes) -> None:
         try:
-            data = self._given.answer(json.loads(line))
+            question = json.loads(line)
+            is_output = question.get("ask") == "output"
+            data = self._write(question) if is_output else self._given.answer(question)
         except (OSError, ValueError):
             data = None  # the step says that the secret is not there
         text = None if data is None else base64.b64encode(data).decode()
@@ -187,3 +195,14 @@ class SecretSession:
         while left or self._stream.holds_unsent():
             select.select([], [self._stream], [])
             left = left[self._stream.send(left) :]
+
+    def _write(self, question: Mapping[str, Any]) -> bytes | None:
+        file = self._outputs.get(str(question.get("id")))
+        if file is None:
+            return None
+        try:
+            file.write(base64.b64decode(str(question.get("data"))))
+        except OSError as error:
+            self.output_error = error
+            return None
+        return b""

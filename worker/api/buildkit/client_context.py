@@ -4,14 +4,15 @@ import asyncio
 import hashlib
 import posixpath
 import shutil
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
-from common.dockerignore import dockerignore_patterns
+from common.dockerignore import IGNORE_FILE, IgnoreRules, parse_dockerignore
+from worker.api.build_progress import internal_step
 from worker.build.context.synced import SyncedFiles
-from worker.build.interfaces import Progress, Step
+from worker.build.interfaces import Progress
 from worker.images.spool import in_thread
 
 if TYPE_CHECKING:
@@ -20,7 +21,6 @@ if TYPE_CHECKING:
 CONTEXTS_MAX: Final = 16
 """Directories that are kept for the next build; of more, those go that were used the longest time ago."""
 _DOCKERFILE: Final = "Dockerfile"
-_IGNORE: Final = ".dockerignore"
 
 
 class KeptContexts:
@@ -78,8 +78,10 @@ class ClientContext:
         self._session, self._directory, self._dockerfiles = session, directory, dockerfiles
         self._tree, self._progress = tree, progress
         self._wanted: set[str] = set()
-        self._excludes: Sequence[str] | None = None
-        self._texts: dict[str, bytes] = {}
+        self._rules: IgnoreRules | None = None
+        self._own_ignore_file: bytes | None = None
+        """The one beside the Dockerfile."""
+        self._dockerfile_texts: dict[str, bytes | None] = {}
         self._asking = asyncio.Lock()
 
     async def read(self, path: str) -> bytes | None:
@@ -87,14 +89,16 @@ class ClientContext:
         if not self._dockerfiles:
             return None
         name = posixpath.normpath(path)
-        if name not in self._texts:
-            step = _internal(f"load build definition from {name}")
+        if name not in self._dockerfile_texts:
+            step = internal_step(f"[internal] load build definition from {name}")
             self._progress.started(step)
-            names = (name, f"{name}{_IGNORE}", *([name.lower()] if name == _DOCKERFILE else []))
-            self._texts |= await self._session.read(self._dockerfiles, names)
+            other = name.lower() if name == _DOCKERFILE else name
+            own = f"{name}{IGNORE_FILE}"
+            found = await self._session.read(self._dockerfiles, sorted({name, other, own}))
+            self._dockerfile_texts[name] = found.get(name, found.get(other))
+            self._own_ignore_file = self._ignore_file(own, found)
             self._progress.ended(step)
-        found = self._texts.get(name)
-        return self._texts.get(name.lower()) if found is None and name == _DOCKERFILE else found
+        return self._dockerfile_texts[name]
 
     async def directory(self, paths: Sequence[str]) -> Path:
         """A directory with these files."""
@@ -106,30 +110,27 @@ class ClientContext:
         return self._tree.root
 
     async def _synchronize(self) -> None:
-        step = _internal(f"load {self._directory}")
+        step = internal_step(f"[internal] load {self._directory}")
         self._progress.started(step)
-        if self._excludes is None:
-            self._excludes = await self._ignored()
+        if self._rules is None:
+            text = self._own_ignore_file
+            if text is None:
+                found = await self._session.read(self._directory, (IGNORE_FILE,))
+                text = self._ignore_file(IGNORE_FILE, found)
+            self._rules = await in_thread(parse_dockerignore, text or b"")
         is_all = "." in self._wanted
         sent = await self._session.synchronize(
             self._directory,
             self._tree,
             paths=() if is_all else sorted(self._wanted),
-            excludes=self._excludes,
+            rules=self._rules,
         )
         self._progress.transferred(step, "transferring context:", sent, sent)
         self._progress.ended(step)
 
-    async def _ignored(self) -> Sequence[str]:
-        own = [text for name, text in self._texts.items() if name.endswith(_IGNORE)]
-        if own:
-            return dockerignore_patterns(own[0])
-        found = await self._session.read(self._directory, (_IGNORE,))
-        return dockerignore_patterns(found.get(_IGNORE, b""))
-
-
-def _internal(what: str) -> Step:
-    """A step that stands in no Dockerfile."""
-    digest = hashlib.sha256(what.encode()).hexdigest()
-    name = f"[internal] {what}"
-    return Step(id=f"sha256:{digest}", name=name, instruction=what, number=0, count=0)
+    def _ignore_file(self, name: str, found: Mapping[str, bytes | None]) -> bytes | None:
+        if name in found and found[name] is None:
+            self._progress.warned(
+                f"{name} is not applied: it is neither a file nor a link to a file in its directory"
+            )
+        return found.get(name)

@@ -3,6 +3,7 @@
 ```
  POST /grpc     (Upgrade: h2c)   the client calls us     ▶ serve
  POST /session  (Upgrade: h2c)   we call the client      ▶ ClientChannel
+ Control/Session                 the same, inside a gRPC stream (Tunnel)
 ```
 
 grpclib speaks HTTP/2; this module hands it the transport that aiohttp has accepted.
@@ -17,11 +18,13 @@ from aiohttp import web
 from grpclib.client import Channel
 from grpclib.encoding.base import StatusDetailsCodecBase
 from grpclib.protocol import H2Protocol
-from grpclib.server import Server
+from grpclib.server import Server, Stream
 from typing_extensions import override
 
+from common.aio.gather import run_alongside
 from common.errors import InvalidInputError, UnavailableError
 from common.protocol.upgrade import HijackedResponse
+from worker.api.buildkit import messages_pb2 as pb
 
 PROTOCOL: Final = "h2c"
 _HEAD: Final = (
@@ -29,6 +32,8 @@ _HEAD: Final = (
     + PROTOCOL.encode()
     + b"\r\n\r\n"
 )
+TUNNEL_BUFFER_BYTES: Final = 1024 * 1024
+"""Unsent bytes from which on writers wait."""
 for name in ("hpack", "h2"):  # they log each header, and secrets may be among them
     logging.getLogger(name).setLevel(logging.WARNING)
 
@@ -84,6 +89,61 @@ class _Watched(asyncio.Protocol):
         self._lost(exc)
 
 
+class Tunnel(asyncio.Transport):
+    """A connection whose bytes travel as the messages of a gRPC stream. bake opens sessions this way."""
+
+    def __init__(self, stream: Stream[pb.Bytes, pb.Bytes]) -> None:
+        super().__init__()
+        self._stream = stream
+        self._protocol: H2Protocol | None = None
+        self._unsent, self._has_unsent = bytearray(), asyncio.Event()
+        self._is_closing = False
+
+    def begin(self, factory: Callable[[], H2Protocol]) -> H2Protocol:
+        """Gives the transport to grpclib."""
+        self._protocol = factory()
+        self._protocol.connection_made(self)
+        return self._protocol
+
+    async def until_gone(self) -> None:
+        """Moves bytes in both directions until the stream ends."""
+        protocol = cast("H2Protocol", self._protocol)
+        try:
+            async with run_alongside(self._send(protocol)):
+                while (message := await self._stream.recv_message()) and not self._is_closing:
+                    protocol.data_received(message.data)
+                    if len(self._unsent) > 16 * TUNNEL_BUFFER_BYTES:
+                        raise UnavailableError("the client does not read from its session")
+        finally:
+            self._is_closing = True
+            protocol.connection_lost(None)
+
+    async def _send(self, protocol: H2Protocol) -> None:
+        while await self._has_unsent.wait():
+            data = bytes(self._unsent[:TUNNEL_BUFFER_BYTES])
+            del self._unsent[:TUNNEL_BUFFER_BYTES]
+            if not self._unsent:
+                self._has_unsent.clear()
+            await self._stream.send_message(pb.Bytes(data=data))
+            if len(self._unsent) < TUNNEL_BUFFER_BYTES and not self._is_closing:
+                protocol.resume_writing()
+
+    @override
+    def write(self, data: bytes | bytearray | memoryview) -> None:
+        self._unsent += data
+        self._has_unsent.set()
+        if self._protocol is not None and len(self._unsent) >= TUNNEL_BUFFER_BYTES:
+            self._protocol.pause_writing()
+
+    @override
+    def is_closing(self) -> bool:
+        return self._is_closing
+
+    @override
+    def close(self) -> None:
+        self._is_closing = True
+
+
 async def serve(
     request: web.Request, services: Collection[object], details: StatusDetailsCodecBase
 ) -> web.StreamResponse:
@@ -97,10 +157,10 @@ async def serve(
 class ClientChannel(Channel):
     """A channel to a client that offers its services."""
 
-    def __init__(self, upgraded: Upgraded) -> None:
+    def __init__(self, connection: Upgraded | Tunnel) -> None:
         super().__init__("client", 0)
-        self._upgraded = upgraded
+        self._connection = connection
 
     @override
     async def _create_connection(self) -> H2Protocol:
-        return self._upgraded.begin(self._protocol_factory)
+        return self._connection.begin(self._protocol_factory)

@@ -4,6 +4,7 @@
  Control/Solve (ref, exporters, session) ──────────────── waits ───────────────▶ the image's digest
  LLBBridge/Solve (dockerfile.v0, options) ▶ a name for what will be built   ▲
  LLBBridge/Return (that name) ──────────────────────────────────────────────┘ the build begins
+ LLBBridge/Evaluate (that name) ── also begins it, for bake's dependent targets
  Control/Status (ref) ◀── vertexes, output
 ```
 
@@ -24,17 +25,27 @@ from grpclib.exceptions import GRPCError
 from grpclib.server import Stream
 
 from common.clock import Clock
-from common.errors import InvalidInputError, NotImplementedHereError, SwarmdError, UnavailableError
+from common.errors import (
+    ConflictError,
+    InvalidInputError,
+    NotImplementedHereError,
+    SwarmdError,
+    UnavailableError,
+)
 from common.version import VERSION
 from worker.api.buildkit import messages_pb2 as pb
-from worker.api.buildkit.client_context import ClientContext, KeptContexts
+from worker.api.buildkit.client_context import KeptContexts
 from worker.api.buildkit.connection import serve
+from worker.api.buildkit.engine_build import EngineBuilds
 from worker.api.buildkit.errors import FailureDetails, failure
 from worker.api.buildkit.options import FrontendOptions, frontend_options
-from worker.api.buildkit.session import ARRIVAL_SECONDS, Session, Sessions
+from worker.api.buildkit.session import ARRIVAL_SECONDS, Sessions
+from worker.api.buildkit.session_build import SessionBuilder
 from worker.api.buildkit.status import BuildStatus, time_of
+from worker.api.buildkit.targets import SharedResult, definition_of, ref_of
+from worker.api.parse.build_outputs import Exporter
 from worker.build.context.contexts import Contexts
-from worker.build.interfaces import Builder, BuildOptions, CacheRecord, Context, PruneOptions
+from worker.build.interfaces import Builder, CacheRecord, PruneOptions
 from worker.images.manifest import own_platform
 
 SOLVES_MAX: Final = 128
@@ -52,9 +63,21 @@ CAPABILITIES: Final = (
     "frontend.caps",
     "gateway.solve.metadata",
     "gateway.evaluate",
+    "reference.output",
 )
+LLB_CAPABILITIES: Final = ("exporter.multiple",)
+HOST_GATEWAY_LABEL: Final = "org.mobyproject.buildkit.worker.moby.host-gateway-ip"
+"""buildx replaces ``host-gateway`` in ``--add-host`` by its value."""
 _BUILD_HEADER: Final = "buildkit-controlapi-buildid"
-_UPLOADED: Final = "http://buildkit-session/"
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class _Frontend:
+    """Something that a client may want built."""
+
+    options: FrontendOptions
+    inputs: Mapping[str, SharedResult]
+    """By the names of the contexts that they are."""
 
 
 @dataclass(slots=True)
@@ -63,22 +86,42 @@ class _Solve:
 
     request: pb.SolveRequest
     status: BuildStatus
-    frontends: dict[str, pb.FrontendRequest] = field(default_factory=dict)
+    stack: AsyncExitStack
+    """Closed when it is answered."""
+    frontends: dict[str, _Frontend] = field(default_factory=dict)
     """By the names that the client knows their results by."""
-    returned: asyncio.Future[str] = field(
-        default_factory=lambda: asyncio.get_running_loop().create_future()
-    )
+    chosen: str | None = None
     """The name of the result that the client wants; "": none."""
+    is_chosen: asyncio.Event = field(default_factory=asyncio.Event)
+    has_returned: asyncio.Event = field(default_factory=asyncio.Event)
+    error: GRPCError | None = None
+    """The first one, of the build or of the client."""
+    result: SharedResult = field(default_factory=SharedResult)
+
+    def choose(self, name: str) -> None:
+        """Lets the build begin."""
+        if (name and name not in self.frontends) or self.chosen not in (None, name):
+            raise NotImplementedHereError("a build has one result here")
+        self.chosen = name
+        self.is_chosen.set()
 
 
 class BuildKit:
-    """Handlers of ``POST /grpc`` and ``POST /session``."""
+    """Handlers of ``POST /grpc``, ``POST /session`` and ``POST /build?version=2``."""
 
     def __init__(
-        self, builder: Builder, contexts: Contexts, kept: KeptContexts, clock: Clock
+        self,
+        builder: Builder,
+        contexts: Contexts,
+        kept: KeptContexts,
+        clock: Clock,
+        host_address: Callable[[], str],
     ) -> None:
-        self._builder, self._contexts, self._kept, self._clock = builder, contexts, kept, clock
+        self._builder, self._kept, self._clock = builder, kept, clock
+        self._host_address = host_address
+        self._session_builder = SessionBuilder(builder, contexts, kept)
         self.sessions = Sessions()
+        self.engine_builds = EngineBuilds(self._session_builder, self.sessions, clock)
         self._solves: dict[str, _Solve] = {}
         self._changed = asyncio.Condition()
 
@@ -98,6 +141,7 @@ class BuildKit:
             (f"{control}/DiskUsage", self._usage, pb.UsageRequest, pb.Usage),
             (f"{bridge}/Ping", self._ping, pb.Nothing, pb.Pong),
             (f"{bridge}/Solve", self._frontend, pb.FrontendRequest, pb.FrontendResponse),
+            (f"{bridge}/Evaluate", self._evaluate, pb.Named, pb.Nothing),
             (f"{bridge}/Return", self._return, pb.ReturnRequest, pb.Nothing),
             ("/grpc.health.v1.Health/Check", self._health, pb.Nothing, pb.Health),
         )
@@ -107,13 +151,25 @@ class BuildKit:
             (f"{control}/Status", self._status, pb.StatusRequest, pb.Status),
             (f"{control}/Prune", self._prune, pb.PruneRequest, pb.UsageRecord),
         )
-        return {
-            path: Handler(partial(_answer, method), Cardinality.UNARY_UNARY, asked, answer)
-            for path, method, asked, answer in answers
-        } | {
-            path: Handler(partial(_stream, method), Cardinality.UNARY_STREAM, asked, answer)
-            for path, method, asked, answer in streams
-        }
+        return (
+            {
+                path: Handler(partial(_answer, method), Cardinality.UNARY_UNARY, asked, answer)
+                for path, method, asked, answer in answers
+            }
+            | {
+                path: Handler(partial(_stream, method), Cardinality.UNARY_STREAM, asked, answer)
+                for path, method, asked, answer in streams
+            }
+            | {
+                f"{control}/Session": Handler(
+                    self._session, Cardinality.STREAM_STREAM, pb.Bytes, pb.Bytes
+                )
+            }
+        )
+
+    async def _session(self, stream: Stream[pb.Bytes, pb.Bytes]) -> None:
+        with _errors():
+            await self.sessions.serve_stream(stream)
 
     # -------------------------------------------------------------------------------- the worker
 
@@ -124,11 +180,14 @@ class BuildKit:
         return pb.Health(status=1)  # serving
 
     async def _workers(self, _: pb.Nothing, _build: str) -> pb.Workers:
-        return pb.Workers(workers=[_worker()])
+        return pb.Workers(workers=[_worker(self._host_address())])
 
     async def _ping(self, _: pb.Nothing, _build: str) -> pb.Pong:
-        known = [pb.Capability(id=name, enabled=True) for name in CAPABILITIES]
-        return pb.Pong(frontend=known, workers=[_worker()])
+        return pb.Pong(
+            frontend=[pb.Capability(id=name, enabled=True) for name in CAPABILITIES],
+            operations=[pb.Capability(id=name, enabled=True) for name in LLB_CAPABILITIES],
+            workers=[_worker(self._host_address())],
+        )
 
     # -------------------------------------------------------------------------------- the cache
 
@@ -157,23 +216,40 @@ class BuildKit:
         if not asked.ref or asked.ref in self._solves or len(self._solves) >= SOLVES_MAX:
             raise UnavailableError("a build has this ref already, or too many are under way")
         status = BuildStatus(self._clock, asked.options.get("filename", ""))
-        solve = self._solves[asked.ref] = _Solve(request=asked, status=status)
-        async with self._changed:
-            self._changed.notify_all()
-        try:
-            if asked.frontend:
-                wanted = pb.FrontendRequest(frontend=asked.frontend, options=asked.options)
-            elif asked.definition.operations:
-                _refuse_operations()
-            else:
-                name = await solve.returned
-                if not name:
-                    return pb.SolveResponse()
-                wanted = solve.frontends[name]
-            return await self._build(solve, wanted)
-        finally:
-            status.close()
-            del self._solves[asked.ref]
+        solve = self._solves[asked.ref] = _Solve(asked, status, AsyncExitStack())
+        async with solve.stack:
+            try:
+                await solve.stack.enter_async_context(solve.result.used())
+                async with self._changed:
+                    self._changed.notify_all()
+                return await self._run(solve)
+            finally:
+                solve.result.finish(None)
+                status.close()
+                del self._solves[asked.ref]
+
+    async def _run(self, solve: _Solve) -> pb.SolveResponse:
+        asked = solve.request
+        if asked.frontend:
+            wanted = pb.FrontendRequest(
+                frontend=asked.frontend, options=asked.options, inputs=asked.inputs
+            )
+            return await self._build(solve, await self._frontend_of(solve, wanted))
+        if asked.definition.operations:
+            _refuse_operations()
+        await solve.is_chosen.wait()
+        response = pb.SolveResponse()
+        if solve.chosen:
+            try:
+                with _errors():
+                    response = await self._build(solve, solve.frontends[solve.chosen])
+            except GRPCError as error:
+                solve.error = error
+                solve.result.finish(None)
+        await solve.has_returned.wait()
+        if solve.error is not None:
+            raise solve.error
+        return response
 
     async def _status(self, asked: pb.StatusRequest) -> AsyncIterator[pb.Status]:
         async for message in (await self._found(asked.ref)).status.messages():
@@ -185,10 +261,32 @@ class BuildKit:
             _refuse_operations()
         if len(solve.frontends) >= FRONTENDS_MAX:
             raise InvalidInputError(f"a build has more than {FRONTENDS_MAX} results")
-        _options(solve, asked)
+        wanted = await self._frontend_of(solve, asked)
         name = f"{len(solve.frontends) + 1}"
-        solve.frontends[name] = asked
-        return pb.FrontendResponse(result=pb.Result(ref=pb.Ref(id=name)))
+        solve.frontends[name] = wanted
+        ref = pb.Ref(id=name, definition=definition_of(build))
+        return pb.FrontendResponse(result=pb.Result(ref=ref))
+
+    async def _frontend_of(self, solve: _Solve, asked: pb.FrontendRequest) -> _Frontend:
+        options = _options(solve.request, asked)
+        refs = {key: ref_of(definition) for key, definition in asked.inputs.items()}
+        if refs.keys() != set(options.inputs.values()):
+            raise InvalidInputError("the inputs of the build do not match its named contexts")
+        inputs = {}
+        for name, key in options.inputs.items():
+            other = self._solves.get(refs[key])
+            if other is None or other is solve:
+                raise ConflictError(f"the build of the context {name} is not running")
+            inputs[name] = other.result
+            await solve.stack.enter_async_context(other.result.used())
+        return _Frontend(options=options, inputs=inputs)
+
+    async def _evaluate(self, asked: pb.Named, build: str) -> pb.Nothing:
+        solve = await self._found(build)
+        solve.choose(asked.id)
+        if await solve.result.wait() is None:
+            raise solve.error or ConflictError("the build was cancelled")
+        return pb.Nothing()
 
     async def _return(self, asked: pb.ReturnRequest, build: str) -> pb.Nothing:
         solve = await self._found(build)
@@ -198,17 +296,17 @@ class BuildKit:
             *asked.result.old_refs.refs.values(),
             *(ref.id for ref in asked.result.refs.refs.values()),
         } - {""}
-        if solve.returned.done():
+        if solve.has_returned.is_set():
             raise InvalidInputError("this build has its result already")
         if asked.error.code:
             status = (
                 Status(asked.error.code) if asked.error.code in _STATUS_CODES else Status.UNKNOWN
             )
-            solve.returned.set_exception(GRPCError(status, asked.error.message))
-        elif len(names) > 1 or not names <= solve.frontends.keys():
-            raise NotImplementedHereError("a build has one result here")
+            solve.error = solve.error or GRPCError(status, asked.error.message)
+            solve.is_chosen.set()
         else:
-            solve.returned.set_result("".join(names))
+            solve.choose(",".join(names))
+        solve.has_returned.set()
         return pb.Nothing()
 
     async def _found(self, ref: str) -> _Solve:
@@ -220,50 +318,27 @@ class BuildKit:
         except TimeoutError:
             raise UnavailableError("there is no build with this ref") from None
 
-    async def _build(self, solve: _Solve, asked: pb.FrontendRequest) -> pb.SolveResponse:
-        options = _options(solve, asked)
+    async def _build(self, solve: _Solve, wanted: _Frontend) -> pb.SolveResponse:
+        build = wanted.options.build
+        inputs = {name: await result.image(name) for name, result in wanted.inputs.items()}
+        build = replace(
+            build,
+            contexts={**build.contexts, **{name: one.id for name, one in inputs.items()}},
+            inputs={one.id: one for one in inputs.values()},
+            holds=solve.result.holds,
+        )
         session = await self.sessions.get(solve.request.session)
-        async with AsyncExitStack() as stack:
-            context, build = await self._files(stack, session, options, solve.status)
-            try:
-                built = await self._builder.build(build, context, session, solve.status)
-            except SwarmdError as error:
-                text = await context.read(build.dockerfile) or b""
-                raise failure(error, filename=build.dockerfile, text=text) from error
+        options = replace(wanted.options, build=build)
+        built = await self._session_builder.build(options, session, solve.status)
+        solve.result.finish(built)
+        if not build.stores_image:
+            return pb.SolveResponse()
         names = ",".join(str(name) for name in build.names)
         result = {
             "containerimage.digest": built.manifest_digest,
             "containerimage.config.digest": built.id,
         }
         return pb.SolveResponse(result=result | ({"image.name": names} if names else {}))
-
-    async def _files(
-        self, stack: AsyncExitStack, session: Session, options: FrontendOptions, status: BuildStatus
-    ) -> tuple[Context, BuildOptions]:
-        """The build's files, and its options with the Dockerfile's name or text and the named contexts."""
-        named: dict[str, Context | str] = dict(options.build.contexts)
-        for name, directory in options.directories.items():
-            tree = await stack.enter_async_context(
-                self._kept.tree(f"{session.shared_key} {directory}")
-            )
-            named[name] = ClientContext(session, directory, "", tree, status)
-        build = replace(options.build, contexts=named)
-        if options.remote:
-            address = options.remote + (f":{options.subdirectory}" if options.subdirectory else "")
-            found = await stack.enter_async_context(
-                self._contexts.sent(
-                    session.upload(options.remote.removeprefix(_UPLOADED)), build.dockerfile
-                )
-                if options.remote.startswith(_UPLOADED)
-                else self._contexts.remote(address, build.dockerfile)
-            )
-            return found.files, replace(
-                build, dockerfile=found.dockerfile, dockerfile_text=found.text
-            )
-        tree = await stack.enter_async_context(
-            self._kept.tree(f"{session.shared_key} {options.directory}")
-        )
-        return ClientContext(session, options.directory, options.dockerfiles, tree, status), build
 
 
 _STATUS_CODES: Final = frozenset(status.value for status in Status)
@@ -299,13 +374,24 @@ def _errors() -> Iterator[None]:
         raise failure(error) from error
 
 
-def _options(solve: _Solve, asked: pb.FrontendRequest) -> FrontendOptions:
-    exporters = [(one.type, one.attributes) for one in solve.request.exporters]
-    if asked.inputs:
-        raise NotImplementedHereError(
-            "a build cannot stand on the result of another", hint="build that one first"
-        )
-    return frontend_options(asked.frontend, asked.options, exporters=exporters)
+def _options(solve: pb.SolveRequest, asked: pb.FrontendRequest) -> FrontendOptions:
+    if solve.policy.rules:
+        raise NotImplementedHereError("source policies are not available")
+    exporters = _pairs(solve.exporters)
+    if not exporters and solve.old_exporter:  # buildx before 0.13
+        exporters = [(solve.old_exporter, solve.old_exporter_attributes)]
+    options = frontend_options(
+        asked.frontend,
+        asked.options,
+        exporters=exporters,
+        cache_imports=_pairs([*solve.cache.imports, *asked.cache_imports]),
+        cache_exports=_pairs(solve.cache.exports),
+    )
+    return replace(options, asks_for_policy=bool(solve.policy_session))
+
+
+def _pairs(exporters: Sequence[pb.Exporter]) -> list[Exporter]:
+    return [(one.type, one.attributes) for one in exporters]
 
 
 def _refuse_operations() -> NoReturn:
@@ -327,10 +413,15 @@ def _version() -> pb.Version:
     )
 
 
-def _worker() -> pb.Worker:
+def _worker(host_address: str) -> pb.Worker:
     own = own_platform()
     platform = pb.Platform(architecture=own.architecture, os=own.os, variant=own.variant)
-    return pb.Worker(id=WORKER, platforms=[platform], version=_version())
+    return pb.Worker(
+        id=WORKER,
+        labels={HOST_GATEWAY_LABEL: host_address},
+        platforms=[platform],
+        version=_version(),
+    )
 
 
 def _record(record: CacheRecord) -> pb.UsageRecord:

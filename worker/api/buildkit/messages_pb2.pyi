@@ -71,10 +71,45 @@ class Info(_message.Message):
     def __init__(self, version: _Optional[_Union[Version, _Mapping]] = ...) -> None: ...
 
 class Definition(_message.Message):
-    __slots__ = ("operations",)
+    __slots__ = ("operations", "metadata")
+    class MetadataEntry(_message.Message):
+        __slots__ = ("key", "value")
+        KEY_FIELD_NUMBER: _ClassVar[int]
+        VALUE_FIELD_NUMBER: _ClassVar[int]
+        key: str
+        value: Nothing
+        def __init__(self, key: _Optional[str] = ..., value: _Optional[_Union[Nothing, _Mapping]] = ...) -> None: ...
     OPERATIONS_FIELD_NUMBER: _ClassVar[int]
+    METADATA_FIELD_NUMBER: _ClassVar[int]
     operations: _containers.RepeatedScalarFieldContainer[bytes]
-    def __init__(self, operations: _Optional[_Iterable[bytes]] = ...) -> None: ...
+    metadata: _containers.MessageMap[str, Nothing]
+    def __init__(self, operations: _Optional[_Iterable[bytes]] = ..., metadata: _Optional[_Mapping[str, Nothing]] = ...) -> None: ...
+
+class Input(_message.Message):
+    __slots__ = ("digest",)
+    DIGEST_FIELD_NUMBER: _ClassVar[int]
+    digest: str
+    def __init__(self, digest: _Optional[str] = ...) -> None: ...
+
+class Source(_message.Message):
+    __slots__ = ("identifier",)
+    IDENTIFIER_FIELD_NUMBER: _ClassVar[int]
+    identifier: str
+    def __init__(self, identifier: _Optional[str] = ...) -> None: ...
+
+class Operation(_message.Message):
+    __slots__ = ("inputs", "source")
+    INPUTS_FIELD_NUMBER: _ClassVar[int]
+    SOURCE_FIELD_NUMBER: _ClassVar[int]
+    inputs: _containers.RepeatedCompositeFieldContainer[Input]
+    source: Source
+    def __init__(self, inputs: _Optional[_Iterable[_Union[Input, _Mapping]]] = ..., source: _Optional[_Union[Source, _Mapping]] = ...) -> None: ...
+
+class SourcePolicy(_message.Message):
+    __slots__ = ("rules",)
+    RULES_FIELD_NUMBER: _ClassVar[int]
+    rules: _containers.RepeatedScalarFieldContainer[bytes]
+    def __init__(self, rules: _Optional[_Iterable[bytes]] = ...) -> None: ...
 
 class Exporter(_message.Message):
     __slots__ = ("type", "attributes")
@@ -100,7 +135,14 @@ class CacheOptions(_message.Message):
     def __init__(self, exports: _Optional[_Iterable[_Union[Exporter, _Mapping]]] = ..., imports: _Optional[_Iterable[_Union[Exporter, _Mapping]]] = ...) -> None: ...
 
 class SolveRequest(_message.Message):
-    __slots__ = ("ref", "definition", "session", "frontend", "options", "cache", "entitlements", "inputs", "exporters")
+    __slots__ = ("ref", "definition", "old_exporter", "old_exporter_attributes", "session", "frontend", "options", "cache", "entitlements", "inputs", "policy", "exporters", "policy_session")
+    class OldExporterAttributesEntry(_message.Message):
+        __slots__ = ("key", "value")
+        KEY_FIELD_NUMBER: _ClassVar[int]
+        VALUE_FIELD_NUMBER: _ClassVar[int]
+        key: str
+        value: str
+        def __init__(self, key: _Optional[str] = ..., value: _Optional[str] = ...) -> None: ...
     class OptionsEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -117,23 +159,31 @@ class SolveRequest(_message.Message):
         def __init__(self, key: _Optional[str] = ..., value: _Optional[_Union[Definition, _Mapping]] = ...) -> None: ...
     REF_FIELD_NUMBER: _ClassVar[int]
     DEFINITION_FIELD_NUMBER: _ClassVar[int]
+    OLD_EXPORTER_FIELD_NUMBER: _ClassVar[int]
+    OLD_EXPORTER_ATTRIBUTES_FIELD_NUMBER: _ClassVar[int]
     SESSION_FIELD_NUMBER: _ClassVar[int]
     FRONTEND_FIELD_NUMBER: _ClassVar[int]
     OPTIONS_FIELD_NUMBER: _ClassVar[int]
     CACHE_FIELD_NUMBER: _ClassVar[int]
     ENTITLEMENTS_FIELD_NUMBER: _ClassVar[int]
     INPUTS_FIELD_NUMBER: _ClassVar[int]
+    POLICY_FIELD_NUMBER: _ClassVar[int]
     EXPORTERS_FIELD_NUMBER: _ClassVar[int]
+    POLICY_SESSION_FIELD_NUMBER: _ClassVar[int]
     ref: str
     definition: Definition
+    old_exporter: str
+    old_exporter_attributes: _containers.ScalarMap[str, str]
     session: str
     frontend: str
     options: _containers.ScalarMap[str, str]
     cache: CacheOptions
     entitlements: _containers.RepeatedScalarFieldContainer[str]
     inputs: _containers.MessageMap[str, Definition]
+    policy: SourcePolicy
     exporters: _containers.RepeatedCompositeFieldContainer[Exporter]
-    def __init__(self, ref: _Optional[str] = ..., definition: _Optional[_Union[Definition, _Mapping]] = ..., session: _Optional[str] = ..., frontend: _Optional[str] = ..., options: _Optional[_Mapping[str, str]] = ..., cache: _Optional[_Union[CacheOptions, _Mapping]] = ..., entitlements: _Optional[_Iterable[str]] = ..., inputs: _Optional[_Mapping[str, Definition]] = ..., exporters: _Optional[_Iterable[_Union[Exporter, _Mapping]]] = ...) -> None: ...
+    policy_session: str
+    def __init__(self, ref: _Optional[str] = ..., definition: _Optional[_Union[Definition, _Mapping]] = ..., old_exporter: _Optional[str] = ..., old_exporter_attributes: _Optional[_Mapping[str, str]] = ..., session: _Optional[str] = ..., frontend: _Optional[str] = ..., options: _Optional[_Mapping[str, str]] = ..., cache: _Optional[_Union[CacheOptions, _Mapping]] = ..., entitlements: _Optional[_Iterable[str]] = ..., inputs: _Optional[_Mapping[str, Definition]] = ..., policy: _Optional[_Union[SourcePolicy, _Mapping]] = ..., exporters: _Optional[_Iterable[_Union[Exporter, _Mapping]]] = ..., policy_session: _Optional[str] = ...) -> None: ...
 
 class SolveResponse(_message.Message):
     __slots__ = ("result",)
@@ -353,10 +403,12 @@ class FrontendRequest(_message.Message):
     def __init__(self, definition: _Optional[_Union[Definition, _Mapping]] = ..., frontend: _Optional[str] = ..., options: _Optional[_Mapping[str, str]] = ..., cache_imports: _Optional[_Iterable[_Union[Exporter, _Mapping]]] = ..., inputs: _Optional[_Mapping[str, Definition]] = ...) -> None: ...
 
 class Ref(_message.Message):
-    __slots__ = ("id",)
+    __slots__ = ("id", "definition")
     ID_FIELD_NUMBER: _ClassVar[int]
+    DEFINITION_FIELD_NUMBER: _ClassVar[int]
     id: str
-    def __init__(self, id: _Optional[str] = ...) -> None: ...
+    definition: Definition
+    def __init__(self, id: _Optional[str] = ..., definition: _Optional[_Union[Definition, _Mapping]] = ...) -> None: ...
 
 class Refs(_message.Message):
     __slots__ = ("refs",)

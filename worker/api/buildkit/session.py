@@ -14,7 +14,7 @@ pieces, several at a time.
 import asyncio
 import stat
 from collections import deque
-from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
+from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import asynccontextmanager, contextmanager
 from pathlib import Path
 from typing import Final, TypeVar
@@ -26,12 +26,16 @@ from grpclib.client import Channel, StreamStreamMethod, UnaryUnaryMethod
 from grpclib.client import Stream as Call
 from grpclib.const import Status
 from grpclib.exceptions import GRPCError, ProtocolError, StreamTerminatedError
+from grpclib.server import Stream
+from h2.exceptions import StreamClosedError
 
+from common.dockerignore import IgnoreRules
 from common.errors import InvalidInputError, NotFoundError, TooLargeError, UnavailableError
 from common.image_reference import DEFAULT_DOMAIN
 from common.registry_auth import Credentials
 from worker.api.buildkit import messages_pb2 as pb
-from worker.api.buildkit.connection import ClientChannel, Upgraded
+from worker.api.buildkit.connection import ClientChannel, Tunnel, Upgraded
+from worker.api.buildkit.listing import Listing, resolve, without_ignored
 from worker.api.ssh_agents import MESSAGE_BYTES_MAX, SshAgents
 from worker.build.context.synced import FILES_MAX, FileEntry, SyncedFiles
 from worker.images.spool import in_thread
@@ -60,6 +64,7 @@ _KEY_HEADER: Final = "X-Docker-Expose-Session-Sharedkey"
 _METHOD_HEADER: Final = "X-Docker-Expose-Session-Grpc-Method"
 _PULL: Final = "/moby.upload.v1.Upload/Pull"
 _DIFF_COPY: Final = "/moby.filesync.v1.FileSync/DiffCopy"
+_SEND: Final = "/moby.filesync.v1.FileSend/DiffCopy"
 _TYPES: Final = (
     (1 << 31, stat.S_IFDIR),
     (1 << 27, stat.S_IFLNK),
@@ -90,10 +95,15 @@ class Session:
         self.shared_key = shared_key
         """The same for builds of the same directory of the same client."""
 
+    @classmethod
+    def absent(cls) -> "Session":
+        """Stands in for a client without a session: it offers nothing, so its channel never connects."""
+        return cls(Channel(path="/nonexistent"), frozenset(), "")
+
     # ------------------------------------------------------------------------------------ files
 
     async def synchronize(
-        self, directory: str, tree: SyncedFiles, *, paths: Sequence[str], excludes: Sequence[str]
+        self, directory: str, tree: SyncedFiles, *, paths: Sequence[str], rules: IgnoreRules
     ) -> int:
         """Makes a tree like a directory of the client, as far as ``paths`` lead; gives the bytes that were sent.
 
@@ -101,46 +111,61 @@ class Session:
             InvalidInputError: the client sends nonsense, or too much.
             UnavailableError: the client is gone.
         """
-        async with self._diff_copy(directory, paths, excludes) as call:
+        async with self._diff_copy(directory, paths, rules.patterns) as call:
             listed = await _listed(call)
-            entries = [(one.path, _entry(one)) for one in listed]
-            missing = await in_thread(lambda: tree.apply(entries))
-            numbers = {one.path: number for number, one in enumerate(listed)}
-            transfer = _Transfer(call, {numbers[path]: path for path in missing})
-            async for pieces in transfer.pieces():
-                await in_thread(lambda held=pieces: tree.write(held))
-            await in_thread(tree.finish)
+            exceptions = await in_thread(rules.exceptions_to_open, (path for path, _ in listed))
+            if not exceptions:
+                return await _receive(call, listed, tree, rules)
             await _end(call)
-            return transfer.received
+        async with self._diff_copy(directory, paths, rules.patterns + exceptions) as call:
+            return await _receive(call, await _listed(call), tree, rules)
 
-    async def read(self, directory: str, names: Sequence[str]) -> dict[str, bytes]:
-        """Some small files of a directory of the client, as far as they are there.
+    async def read(self, directory: str, names: Sequence[str]) -> dict[str, bytes | None]:
+        """Those of some small files that a directory of the client has; None for a name that leads to no file.
 
         Raises:
             TooLargeError: one has more than ``TEXT_BYTES_MAX``.
             UnavailableError: the client is gone.
         """
         async with self._diff_copy(directory, names, ()) as call:
-            listed = await _listed(call)
-            wanted = {
-                number: one.path
-                for number, one in enumerate(listed)
-                if one.path in names and stat.S_ISREG(file_mode(one.mode))
-            }
-            for one in listed:
-                if one.path in wanted.values() and one.size > TEXT_BYTES_MAX:
-                    raise TooLargeError(f"{one.path!r} is larger than {TEXT_BYTES_MAX} bytes")
-            found = dict.fromkeys(wanted.values(), b"")
-            transfer = _Transfer(call, wanted)
-            async for pieces in transfer.pieces():
-                for path, contents in pieces:
-                    found[path] += b"".join(contents)
-                if transfer.received > len(names) * TEXT_BYTES_MAX:
-                    raise TooLargeError(
-                        f"a text of the build is larger than {TEXT_BYTES_MAX} bytes"
-                    )
+            entries = dict(await _listed(call))
+            paths = {name: resolve(name, entries) for name in names}
+            contents = {path: bytearray() for path in paths.values() if path}
+            wanted = {number: path for number, path in enumerate(entries) if path in contents}
+            async for pieces in _Transfer(call, wanted).pieces():
+                for path, parts in pieces:
+                    contents[path] += b"".join(parts)
+                    if len(contents[path]) > TEXT_BYTES_MAX:
+                        raise TooLargeError(f"{path!r} is larger than {TEXT_BYTES_MAX} bytes")
             await _end(call)
-            return found
+        return {
+            name: bytes(contents[path]) if path else None
+            for name, path in paths.items()
+            if path or name in entries
+        }
+
+    @asynccontextmanager
+    async def output(self, number: int, kind: type[Answer]) -> AsyncIterator[Call[Answer, Answer]]:
+        """A stream to the destination of an exporter. At its end the client has confirmed it.
+
+        Raises:
+            UnavailableError: the client is gone, or cannot write.
+        """
+        if _SEND not in self._methods:
+            raise InvalidInputError("the client has no destination for the output")
+        method = StreamStreamMethod(self._channel, _SEND, kind, kind)
+        metadata = [("buildkit-attachable-exporter-id", str(number))]
+        with _failures():
+            async with method.open(metadata=metadata) as call:
+                await call.send_request()
+                try:
+                    yield call
+                    await call.end()
+                except (StreamTerminatedError, StreamClosedError):
+                    await call.recv_initial_metadata()  # raises the client's error, if it sent one
+                    raise
+                while await call.recv_message() is not None:
+                    pass
 
     @asynccontextmanager
     async def _diff_copy(
@@ -158,6 +183,8 @@ class Session:
 
     async def upload(self, path: str) -> AsyncIterator[bytes]:
         """An archive that the client has read from its standard input."""
+        if _PULL not in self._methods:
+            raise InvalidInputError("the client offers no archive")
         method = StreamStreamMethod(self._channel, _PULL, pb.Bytes, pb.Bytes)
         with _failures():
             async with method.open(metadata=[("urlpath", f"/{path}")]) as call:
@@ -275,13 +302,28 @@ async def _packet(call: Call[pb.Packet, pb.Packet]) -> pb.Packet:
     return packet
 
 
-async def _listed(call: Call[pb.Packet, pb.Packet]) -> list[pb.Stat]:
-    found: list[pb.Stat] = []
+async def _listed(call: Call[pb.Packet, pb.Packet]) -> Listing:
+    found: list[tuple[str, FileEntry]] = []
     while (packet := await _packet(call)).HasField("stat"):
         if packet.type != pb.Packet.STAT or len(found) >= FILES_MAX:
             raise InvalidInputError(f"the build context has more than {FILES_MAX} files")
-        found.append(packet.stat)
+        found.append((packet.stat.path, _entry(packet.stat)))
     return found
+
+
+async def _receive(
+    call: Call[pb.Packet, pb.Packet], listed: Listing, tree: SyncedFiles, rules: IgnoreRules
+) -> int:
+    def missing() -> dict[int, str]:
+        numbers = {path: number for number, (path, _) in enumerate(listed)}
+        return {numbers[path]: path for path in tree.apply(without_ignored(listed, rules))}
+
+    transfer = _Transfer(call, await in_thread(missing))
+    async for pieces in transfer.pieces():
+        await in_thread(tree.write, pieces)
+    await in_thread(tree.finish)
+    await _end(call)
+    return transfer.received
 
 
 async def _end(call: Call[pb.Packet, pb.Packet]) -> None:
@@ -299,7 +341,7 @@ def _header(name: str, values: Sequence[str]) -> Iterator[tuple[str, str]]:
     """Metadata of a call; texts that are not ASCII are marked as encoded."""
     if not all(value.isascii() and value.isprintable() for value in values):
         yield f"{name}-encoded", "1"
-        values = [quote(value) for value in values]
+        values = [quote(value, errors="surrogateescape") for value in values]
     yield from ((name, value) for value in values)
 
 
@@ -314,7 +356,13 @@ def _failures() -> Iterator[None]:
         raise UnavailableError(
             f"the client refuses: {error.message or error.status.name}"
         ) from error
-    except (StreamTerminatedError, ProtocolError, OSError, TimeoutError) as error:
+    except (
+        StreamTerminatedError,
+        StreamClosedError,
+        ProtocolError,
+        OSError,
+        TimeoutError,
+    ) as error:
         raise UnavailableError("the client is gone, and its files and secrets with it") from error
 
 
@@ -327,24 +375,37 @@ class Sessions:
 
     async def serve(self, request: web.Request) -> web.StreamResponse:
         """``POST /session``: keeps the connection for the build that names its id."""
-        session_id = request.headers.get(_ID_HEADER, "")
+        upgraded = Upgraded(request)
+        async with self._opened(upgraded, lambda name: request.headers.getall(name, [])):
+            return await upgraded.until_gone()
+
+    async def serve_stream(self, stream: Stream[pb.Bytes, pb.Bytes]) -> None:
+        """``Control/Session``: the same inside a gRPC stream."""
+        tunnel, metadata = Tunnel(stream), stream.metadata
+
+        def header(name: str) -> Iterable[str]:
+            return map(str, metadata.getall(name.lower(), []) if metadata else ())
+
+        async with self._opened(tunnel, header):
+            await tunnel.until_gone()
+
+    @asynccontextmanager
+    async def _opened(
+        self, connection: Upgraded | Tunnel, header: Callable[[str], Iterable[str]]
+    ) -> AsyncIterator[None]:
+        session_id = "".join(header(_ID_HEADER))
         if not session_id or session_id in self._open:
             raise InvalidInputError(f"{_ID_HEADER} is missing, or another session has it")
         if len(self._open) >= SESSIONS_MAX:
             raise UnavailableError(f"there are {SESSIONS_MAX} builds already")
-        upgraded = Upgraded(request)
-        channel = ClientChannel(upgraded)
+        channel = ClientChannel(connection)
         await channel.__connect__()
-        session = Session(
-            channel,
-            frozenset(request.headers.getall(_METHOD_HEADER, [])),
-            request.headers.get(_KEY_HEADER, ""),
-        )
+        session = Session(channel, frozenset(header(_METHOD_HEADER)), "".join(header(_KEY_HEADER)))
         self._open[session_id] = session
         try:
             async with self._changed:
                 self._changed.notify_all()
-            return await upgraded.until_gone()
+            yield
         finally:
             del self._open[session_id]
             session.close()

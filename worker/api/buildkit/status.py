@@ -7,6 +7,7 @@ from collections.abc import AsyncIterator, Sequence
 from typing import Final
 
 from common.clock import Clock
+from worker.api.build_progress import internal_step
 from worker.api.buildkit import messages_pb2 as pb
 from worker.build.interfaces import Step
 
@@ -21,8 +22,9 @@ _CLIPPED: Final = b"\n[output clipped: the client reads too slowly]\n"
 class BuildStatus:
     """Implements ``worker.build.interfaces.Progress`` for one client, which reads ``messages``."""
 
-    def __init__(self, clock: Clock, dockerfile: str) -> None:
-        self._clock, self._dockerfile = clock, dockerfile
+    def __init__(self, clock: Clock, dockerfile: str, *, shows_warnings: bool = True) -> None:
+        """``shows_warnings``: whether the client knows warnings; the others get them as the output of a step."""
+        self._clock, self._dockerfile, self._shows_warnings = clock, dockerfile, shows_warnings
         self._started: dict[str, float] = {}
         self._names: dict[str, str] = {}
         """Of the steps that are shown."""
@@ -100,15 +102,23 @@ class BuildStatus:
         self._tell(pb.Status(vertexes=[self._vertex(step, is_over=True, error=reason)]))
 
     def warned(self, message: str, line: int = 0) -> None:
-        """A warning, which the client shows in the end."""
-        place = pb.Position(line=line)
-        warning = pb.VertexWarning(
-            level=1,
-            short=message.encode("utf-8", "replace"),
-            info=pb.SourceInfo(filename=self._dockerfile),
-            ranges=[pb.Range(start=place, end=place)] if line else [],
-        )
-        self._tell(pb.Status(warnings=[warning]))
+        """A warning. It has a step of its own, because bake shows no summary of warnings."""
+        step = internal_step("[internal] check the build")
+        self.started(step)
+        text = message.removeprefix("[Warning] ").encode("utf-8", "replace")
+        if self._shows_warnings:
+            place = pb.Position(line=line)
+            warning = pb.VertexWarning(
+                vertex=step.id,
+                level=1,
+                short=text,
+                info=pb.SourceInfo(filename=self._dockerfile),
+                ranges=[pb.Range(start=place, end=place)] if line else [],
+            )
+            self._tell(pb.Status(warnings=[warning]))
+        else:
+            self.output(step, 2, b"WARNING: " + text + b"\n")
+        self.ended(step)
 
     def _is_shown(self, step: Step) -> bool:
         return not step.number or step.id in self._names

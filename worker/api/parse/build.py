@@ -3,8 +3,8 @@
 import base64
 import binascii
 import json
-from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass, replace
 from typing import Any, Final, Protocol, TypeVar
 
 from common.engine_json import parse
@@ -12,6 +12,7 @@ from common.errors import InvalidInputError, NotImplementedHereError
 from common.image_reference import DEFAULT_DOMAIN, Reference, parse_reference
 from common.model.container_spec import Ulimit
 from common.registry_auth import Credentials, credentials_of
+from worker.api.parse.build_outputs import Exporter, FileOutput, Outputs, parse_outputs
 from worker.api.parse.resources import check_resources
 from worker.api.parse.wire import WireResources
 from worker.build.interfaces import BuildOptions
@@ -24,6 +25,11 @@ HUB_HOSTS: Final = frozenset({"index.docker.io", "registry-1.docker.io", "docker
 BUILDKIT: Final = "2"
 _FALSE: Final = frozenset({"", "0", "no", "false", "none"})
 """What Docker takes for false; anything else is true."""
+PARAMETERS: Final = frozenset(
+    """buildargs buildid cachefrom cgroupparent contexts cpuperiod cpuquota cpusetcpus cpusetmems cpushares dockerfile
+    extrahosts forcerm isolation labels memory memswap networkmode nocache nocachefilter outputs platform progress pull
+    q remote rm securityopt session shmsize squash t target ulimits version""".split()  # noqa: SIM905 - one per line is longer
+)
 
 
 class Query(Protocol):
@@ -31,6 +37,10 @@ class Query(Protocol):
 
     def get(self, key: str, default: str, /) -> str:
         """The first value of a parameter."""
+        ...
+
+    def __iter__(self) -> Iterator[str]:
+        """The names."""
         ...
 
     def getall(self, key: str, default: list[str], /) -> Sequence[str]:
@@ -53,6 +63,8 @@ class BuildRequest:
     """The secrets of the client (``worker.api.build_session``)."""
     wants_steps: bool = False
     """Whether the answer tells of steps, for a display, instead of the text that Docker's builder writes."""
+    files: tuple[FileOutput, ...] = ()
+    warnings: tuple[str, ...] = ()
 
 
 def build_request(query: Query, registry_config: str, *, cpus: int) -> BuildRequest:
@@ -62,14 +74,15 @@ def build_request(query: Query, registry_config: str, *, cpus: int) -> BuildRequ
         InvalidInputError: they cannot be.
         NotImplementedHereError: they could be, but not here.
     """
-    if query.get("version", "1") == BUILDKIT:
-        raise NotImplementedHereError(
-            "BuildKit's sessions are not available", hint="set DOCKER_BUILDKIT=0"
-        )
+    if (version := query.get("version", "")) not in ("", "1", BUILDKIT):
+        raise InvalidInputError(f"invalid build version {version!r}")
     if query.get("isolation", "") not in ("", "default"):
         raise InvalidInputError(f"Unsupported isolation: {query.get('isolation', '')!r}")
-    if json_of(query, "outputs", list):
-        raise NotImplementedHereError("outputs are not available: a build makes an image")
+    outputs = parse_outputs(_exporters(query), client_pushes=False)
+    if outputs.files and not query.get("session", ""):
+        raise InvalidInputError(
+            "the outputs local and tar require a session", hint="use buildx or swarmctl build"
+        )
     if is_true(query, "squash"):
         raise InvalidInputError("squash is only supported with experimental mode")
     limits, ulimits = _limits(query, cpus)
@@ -87,27 +100,86 @@ def build_request(query: Query, registry_config: str, *, cpus: int) -> BuildRequ
         labels=texts(json_of(query, "labels", dict), "labels"),
         platform=query.get("platform", ""),
         is_cached=not is_true(query, "nocache"),
-        cache_from=tuple(map(str, json_of(query, "cachefrom", list))),
+        cache_from=_strings(query, "cachefrom"),
         pulls=is_true(query, "pull"),
         network=network,
         extra_hosts=_extra_hosts(query),
         limits=limits,
         cgroup_parent=query.get("cgroupparent", ""),
-        shm_size_bytes=number(query, "shmsize"),
+        shm_size_bytes=_shm_size(query),
         ulimits=ulimits,
-        security_options=tuple(map(str, json_of(query, "securityopt", list))),
+        security_options=_security_options(query),
         credentials=registry_credentials(registry_config),
         contexts=texts(json_of(query, "contexts", dict), "contexts"),
-        uncached_stages=frozenset(query.getall("nocachefilter", [])),
+        uncached_stages=frozenset(
+            name.lower() for name in query.getall("nocachefilter", []) if name
+        ),
     )
     return BuildRequest(
-        options=options,
+        options=with_outputs(options, outputs),
         remote=query.get("remote", ""),
         is_quiet=is_true(query, "q"),
         build_id=query.get("buildid", ""),
         session=query.get("session", ""),
         wants_steps=query.get("progress", "") == "steps",
+        files=outputs.files,
+        warnings=(*outputs.warnings, *_warnings(query)),
     )
+
+
+def with_outputs(options: BuildOptions, outputs: Outputs) -> BuildOptions:
+    """Adds what the outputs say about the image.
+
+    Raises:
+        InvalidInputError: a name is invalid.
+    """
+    names = tuple(dict.fromkeys((*options.names, *names_of(outputs.names))))
+    epoch = {"SOURCE_DATE_EPOCH": outputs.epoch} if outputs.epoch else {}
+    return replace(
+        options,
+        names=names,
+        args={**options.args, **epoch},
+        stores_image=outputs.has_image or bool(names),
+    )
+
+
+def _exporters(query: Query) -> list[Exporter]:
+    found: list[Exporter] = []
+    for one in filter(None, json_of(query, "outputs", list)):
+        attributes = (one.get("Attrs") or {}) if isinstance(one, dict) else None
+        if not isinstance(attributes, dict):
+            raise InvalidInputError(
+                "invalid parameter outputs: expected objects with Type and Attrs"
+            )
+        found.append((str(one.get("Type") or "moby"), texts(attributes, "outputs")))
+    return found or [("moby", {})]
+
+
+def _warnings(query: Query) -> Iterator[str]:
+    for name in sorted(set(query) - PARAMETERS):
+        if query.get(name, "") not in ("", "null"):
+            yield f"the parameter {name} is not supported and was ignored"
+    if query.get("rm", "") and not is_true(query, "rm"):
+        yield "rm=false has no effect: intermediate containers are always removed"
+
+
+def _strings(query: Query, name: str) -> tuple[str, ...]:
+    return tuple(map(str, filter(None, json_of(query, name, list))))
+
+
+def _security_options(query: Query) -> tuple[str, ...]:
+    """Docker's clients repeat the parameter; swarmctl sends a JSON array."""
+    given = query.getall("securityopt", [])
+    if any(text == "null" or text.startswith("[") for text in given):
+        return _strings(query, "securityopt")
+    return tuple(filter(None, given))
+
+
+def _shm_size(query: Query) -> int:
+    size = number(query, "shmsize")
+    if size < 0:
+        raise InvalidInputError("SHM size can not be less than 0")
+    return size
 
 
 def names_of(texts: Sequence[str]) -> tuple[Reference, ...]:
@@ -137,7 +209,9 @@ def registry_credentials(header: str) -> Mapping[str, Credentials]:
     try:
         raw = json.loads(base64.urlsafe_b64decode(text + "=" * (-len(text) % 4)))
     except (ValueError, binascii.Error, RecursionError):
-        raw = None
+        raw = text
+    if raw is None:  # Go's encoding of no credentials
+        return {}
     if not isinstance(raw, dict):
         raise InvalidInputError(f"invalid {REGISTRY_CONFIG_HEADER}: not base64 of a JSON object")
     return {_domain(str(server)): credentials_of(given) for server, given in raw.items()}
@@ -154,14 +228,14 @@ def is_true(query: Query, name: str) -> bool:
 
 
 def number(query: Query, name: str) -> int:
-    """A whole number; 0 when it is absent.
+    """A whole number; 0 when it is absent or null.
 
     Raises:
         InvalidInputError: not a number.
     """
-    text = query.get(name, "") or "0"
+    text = query.get(name, "")
     try:
-        return int(text)
+        return 0 if text in ("", "null") else int(text)
     except ValueError:
         raise InvalidInputError(
             f"invalid value {text!r} for parameter {name}: not a number"
@@ -190,28 +264,33 @@ _KINDS: Final[Mapping[Any, str]] = {dict: "object", list: "array"}
 
 
 def texts(found: Mapping[str, Any], name: str) -> Mapping[str, str]:
-    """Texts by name.
+    """Texts by name; null is the empty one, as in Go.
 
     Raises:
         InvalidInputError: one is something else.
     """
-    if not all(isinstance(value, str) for value in found.values()):
+    if not all(isinstance(value, str | None) for value in found.values()):
         raise InvalidInputError(f"invalid parameter {name}: a value is not a string")
-    return found
+    return {key: value or "" for key, value in found.items()}
 
 
 def _extra_hosts(query: Query) -> tuple[str, ...]:
     """Each "name:address"; clients repeat the parameter, or separate them by commas."""
-    hosts = [one.strip() for text in query.getall("extrahosts", []) for one in text.split(",")]
+    given = (text for text in query.getall("extrahosts", []) if text not in ("null", "[]"))
+    hosts = [one.strip() for text in given for one in text.split(",")]
     for host in filter(None, hosts):
-        name, _, address = host.partition(":")
+        name, _, address = host.replace("=", ":", 1).partition(":")
         if not name or not address:
             raise InvalidInputError(f"bad format for add-host: {host!r}")
     return tuple(filter(None, hosts))
 
 
 def _limits(query: Query, cpus: int) -> tuple[CgroupLimits, tuple[Ulimit, ...]]:
-    ulimits = parse(tuple[Ulimit, ...], json_of(query, "ulimits", list), "ulimits")
+    ulimits = parse(
+        tuple[Ulimit, ...],
+        [one for one in json_of(query, "ulimits", list) if one is not None],
+        "ulimits",
+    )
     wire = WireResources(
         memory=number(query, "memory"),
         memory_swap=number(query, "memswap"),

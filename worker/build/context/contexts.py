@@ -69,13 +69,14 @@ class Contexts:
                 size = await spool(chunks, path, bytes_max=self._images.limits.archive_bytes)
                 key = await in_thread(digest_of_file, path), dockerfile
                 if key not in self._kept:
-                    self._kept.add(key, place, await self._unpacked(place, path, size, dockerfile))
+                    found = await self._unpacked(place, path, size, dockerfile, is_filtered=True)
+                    self._kept.add(key, place, found)
                 prepared = await stack.enter_async_context(self._kept.used(key))
             yield prepared
 
     @asynccontextmanager
     async def remote(self, address: str, dockerfile: str = DOCKERFILE) -> AsyncIterator[Prepared]:
-        """The files at an address, or a Dockerfile alone.
+        """The files at an address without those that their ignore file excludes, or a Dockerfile alone.
 
         Raises:
             InvalidInputError: there is nothing, or it is damaged, dangerous or too large.
@@ -118,18 +119,21 @@ class Contexts:
             hint="remove what is not needed: swarmctl system prune",
         )
 
-    async def _unpacked(self, place: Path, path: Path, size: int, dockerfile: str) -> Prepared:
+    async def _unpacked(
+        self, place: Path, path: Path, size: int, dockerfile: str, *, is_filtered: bool = False
+    ) -> Prepared:
         """The unpacker ends before the build begins."""
         source = LayerFile(path=path, size=size, is_layer=False)
         async with Unpackers(self._images.limits, self._unpackers) as unpackers:
             root = await Workspace(place, unpackers).unpack_files(source)
         await in_thread(path.unlink)
         files = Files(root)
+        named = await in_thread(take_named, root, place / "named")
         return Prepared(
             files=files,
-            dockerfile=await files.settle(dockerfile),
+            dockerfile=await files.apply_ignore_file(dockerfile, is_filtered=is_filtered),
             size_bytes=Workspace.size_of_files(root),
-            named=await in_thread(take_named, root, place / "named"),
+            named=named,
         )
 
 

@@ -1,21 +1,21 @@
 """A build's files that lie in a directory of this node."""
 
+import errno
 import os
 import posixpath
 import stat
 from collections.abc import Mapping, Sequence
-from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final
 
-from common.dockerignore import parse_dockerignore
+from common.dockerignore import IGNORE_FILE, IgnoreRules, parse_dockerignore
 from common.errors import InvalidInputError, TooLargeError
 from worker.images.spool import in_thread
+from worker.kernel.fs.directory_trees import walk
 from worker.kernel.fs.paths import open_in_root
 
 DOCKERFILE: Final = "Dockerfile"
-IGNORE_FILE: Final = ".dockerignore"
 OUTSIDE: Final = ".dockerfile."
 NAMED: Final = ".swarmctl-contexts"
 TEXT_BYTES_MAX: Final = 4 * 1024 * 1024
@@ -39,9 +39,10 @@ class Prepared:
 class Files:
     """Implements ``worker.build.interfaces.Context``: all of the files are here."""
 
-    def __init__(self, root: Path, removed: Mapping[str, bytes] | None = None) -> None:
-        """``removed`` are texts that can be read and not copied."""
-        self._root, self._removed = root, dict(removed or {})
+    def __init__(self, root: Path) -> None:
+        self._root = root
+        self._texts: dict[str, bytes] = {}
+        """The Dockerfile and the ignore files, which can be read even if they are ignored."""
 
     async def directory(self, paths: Sequence[str]) -> Path:  # noqa: ARG002 - the protocol's
         """All of the files."""
@@ -55,35 +56,35 @@ class Files:
             TooLargeError: it has more than ``TEXT_BYTES_MAX``.
         """
         name = _name(path)
-        if name in self._removed:
-            return self._removed[name]
+        if name in self._texts:
+            return self._texts[name]
         return await in_thread(_text, self._root, name)
 
-    async def settle(self, dockerfile: str) -> str:
-        """Removes the Dockerfile and ``.dockerignore`` where the latter ignores them; gives the Dockerfile's name.
+    async def apply_ignore_file(self, dockerfile: str, *, is_filtered: bool) -> str:
+        """Removes what the ignore file excludes; gives the Dockerfile's name.
 
-        Clients send both in any case, and leave out the rest themselves. One that is not among the client's files has a
-        name that begins with ``OUTSIDE``.
+        ``is_filtered``: a client has applied ``.dockerignore``, except to that file and the Dockerfile. Docker's
+        classic client does not know ``<Dockerfile>.dockerignore``. A Dockerfile from outside of the client's files has
+        a name that begins with ``OUTSIDE``.
 
         Raises:
             InvalidInputError: a wrong pattern.
         """
         if dockerfile == DOCKERFILE and await self.read(dockerfile) is None:
             dockerfile = dockerfile.lower()
-        own = f"{dockerfile}{IGNORE_FILE}"
-        rules = parse_dockerignore(await self.read(own) or await self.read(IGNORE_FILE) or b"")
-        for name in (dockerfile, own, IGNORE_FILE):
-            if rules.ignores(_name(name)) or name.startswith(OUTSIDE):
-                await self.remove(name)
+        own_name = f"{dockerfile}{IGNORE_FILE}"
+        own = await self.read(own_name) if dockerfile else None
+        text = await self.read(IGNORE_FILE) if own is None else own
+        rules = await in_thread(parse_dockerignore, text or b"")
+        names = dict.fromkeys(filter(None, (dockerfile, own_name, IGNORE_FILE)))
+        texts = {_name(name): await self.read(name) for name in names}
+        self._texts |= {name: text for name, text in texts.items() if text is not None}
+        for name in self._texts:
+            if name.startswith(OUTSIDE) or await in_thread(rules.ignores, name):
+                await in_thread(_remove, self._root, name, rules)
+        if rules and (own is not None or not is_filtered):
+            await in_thread(_remove_ignored, self._root, rules)
         return dockerfile
-
-    async def remove(self, path: str) -> None:
-        """Removes a file that is read and must not be copied."""
-        name = _name(path)
-        text = await self.read(name)
-        if text is not None:
-            self._removed[name] = text
-            await in_thread(_remove, self._root, name)
 
 
 def take_named(root: Path, place: Path) -> Mapping[str, Files]:
@@ -121,16 +122,45 @@ def _text(root: Path, name: str) -> bytes | None:
     return text
 
 
-def _remove(root: Path, name: str) -> None:
-    """Removes one name; a link, and not what it leads to."""
+def _remove(root: Path, name: str, rules: IgnoreRules) -> None:
+    """Removes one file, and the ignored directories that were sent only for it."""
+    _unlink(root, name)
+    while (name := name.rpartition("/")[0]) and rules.ignores(name):
+        _unlink(root, name, is_directory=True)
+
+
+def _remove_ignored(root: Path, rules: IgnoreRules) -> None:
+    """An ignored directory stays if it holds an exception."""
+    directories = []
+    top = os.open(root, os.O_PATH | os.O_DIRECTORY | os.O_CLOEXEC)
+    try:
+        for above, directory, names in walk(top):
+            for name in names:
+                path = os.fsdecode(posixpath.join(above, name))
+                if not rules.ignores(path):
+                    continue
+                try:
+                    os.unlink(name, dir_fd=directory)
+                except IsADirectoryError:
+                    directories.append(path)
+    finally:
+        os.close(top)
+    for path in reversed(directories):
+        _unlink(root, path, is_directory=True)
+
+
+def _unlink(root: Path, name: str, *, is_directory: bool = False) -> None:
+    """Removes a link and not its target, and a directory only if it is empty."""
     above, _, last = name.rpartition("/")
     top = os.open(root, os.O_PATH | os.O_DIRECTORY | os.O_CLOEXEC)
     try:
         held = open_in_root(top, os.fsencode(above), os.O_PATH | os.O_DIRECTORY | os.O_CLOEXEC)
+        try:
+            (os.rmdir if is_directory else os.unlink)(last, dir_fd=held)
+        finally:
+            os.close(held)
+    except OSError as error:
+        if error.errno not in (errno.ENOENT, errno.ENOTDIR, errno.ENOTEMPTY):
+            raise
     finally:
         os.close(top)
-    try:
-        with suppress(FileNotFoundError):
-            os.unlink(last, dir_fd=held)
-    finally:
-        os.close(held)

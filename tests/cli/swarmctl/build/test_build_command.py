@@ -109,7 +109,7 @@ REFUSED = {
     ("--secret", "id=a,src=/nowhere"): "there is no file /nowhere",
     ("--secret", "id=a,env=NOT_THERE"): "there is no environment variable NOT_THERE",
     ("--ssh", "default"): "no ssh agent runs",
-    ("--output", "type=tar"): "not available yet",
+    ("--output", "type=oci"): "type must be one of",
     ("--push",): "the image has no name",
     ("--build-context", "a=../nowhere"): "there is no directory ../nowhere",
     ("--ulimit", "nofile"): "invalid ulimit",

@@ -29,7 +29,7 @@ IGNORED = {
     "files of one directory": ("*.log", {"Dockerfile", "src", "src/b.log", "src/main"}),
     "files of all": ("**/*.log", {"Dockerfile", "src", "src/main"}),
     "a directory": ("src", {"Dockerfile", "a.log"}),
-    "all but one file": ("*\n!src/main", {"Dockerfile", "src/main"}),
+    "all but one file": ("*\n!src/main", {"Dockerfile", "src", "src/main"}),
     "the Dockerfile is always sent": ("Dockerfile\n*.log\nsrc", {"Dockerfile"}),
 }
 
@@ -124,9 +124,27 @@ def test_what_cannot_be(tmp_path):
 
 def test_further_directories_go_along_without_what_they_ignore(tmp_path):
     write(tmp_path, main__Dockerfile="FROM x", lib__code="1", lib__notes="2")
-    (tmp_path / "lib/.dockerignore").write_text("notes")
+    (tmp_path / "lib/.dockerignore").write_text("notes\n.dockerignore")
 
     found = replace(local_context(str(tmp_path / "main")), named={"lib": tmp_path / "lib"})
 
     names = {name.removeprefix(".swarmctl-contexts/") for name in sent(found)}
-    assert names == {"Dockerfile", "lib", "lib/code", "lib/.dockerignore"}
+    assert names == {"Dockerfile", "lib", "lib/code"}
+
+
+def test_a_dockerfile_in_an_ignored_directory_is_sent(tmp_path):
+    write(tmp_path, deploy__web__Dockerfile="FROM x", deploy__key="1")
+    (tmp_path / ".dockerignore").write_text("deploy")
+
+    found = local_context(str(tmp_path), str(tmp_path / "deploy/web/Dockerfile"))
+
+    assert set(sent(found)) == {".dockerignore", "deploy", "deploy/web", "deploy/web/Dockerfile"}
+
+
+def test_a_dockerfile_from_elsewhere_brings_its_rules(tmp_path):
+    write(tmp_path, files__a="1", files__b="2", other="FROM y")
+    (tmp_path / "other.dockerignore").write_text("/a")
+
+    found = local_context(str(tmp_path / "files"), str(tmp_path / "other"))
+
+    assert set(sent(found)) == {OUTSIDE, f"{OUTSIDE}.dockerignore", "b"}

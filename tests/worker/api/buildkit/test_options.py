@@ -6,6 +6,7 @@ from common.errors import InvalidInputError, NotImplementedHereError
 from common.image_reference import parse_reference
 from common.model.container_spec import Ulimit
 from worker.api.buildkit.options import FrontendOptions, frontend_options
+from worker.api.parse.build_outputs import FileOutput
 from worker.build.interfaces import BuildOptions
 
 MOBY = [("moby", {"name": "web:1,other:2"})]
@@ -19,6 +20,8 @@ def test_the_flags_of_docker_build():
         "cgroup-parent": "p",
         "context:x": "local:x",
         "context:y": "docker-image://a:1",
+        "context:z": "input:0-base",
+        "context:g": "https://h/r.git#v1",
         "dockerfilekey": "dockerfile2",
         "filename": "D2",
         "force-network-mode": "host",
@@ -28,7 +31,8 @@ def test_the_flags_of_docker_build():
         "platform": "linux/arm64",
         "shm-size": "67108864",
         "target": "t",
-        "ulimit": "nofile=1024:2048,core=0",
+        "ulimit": "nofile=1024:2048,core=0,memlock=-1:-1",
+        "vcs:revision": "abc",
     }
     assert frontend_options("dockerfile.v0", given, exporters=MOBY) == FrontendOptions(
         build=BuildOptions(
@@ -49,11 +53,15 @@ def test_the_flags_of_docker_build():
             ulimits=(
                 Ulimit(name="nofile", soft=1024, hard=2048),
                 Ulimit(name="core", soft=0, hard=0),
+                Ulimit(name="memlock", soft=-1, hard=-1),
             ),
         ),
         directory="context",
         dockerfiles="dockerfile2",
         directories={"x": "x"},
+        repositories={"g": "https://h/r.git#v1"},
+        inputs={"z": "0-base"},
+        warnings=("--cache-from type=gha is not supported and was ignored",),
     )
 
 
@@ -87,24 +95,29 @@ REFUSED = {
         (),
         "an image for several platforms (linux/amd64,linux/arm64) is not available",
     ),
-    "files instead of an image": (
+    "an image archive": (
         "dockerfile.v0",
         {},
-        [("local", {"dest": "out"})],
-        "the output type local is not available: a build makes an image of this node",
+        [("oci", {})],
+        "the output type oci is not available",
     ),
-    "a push": ("dockerfile.v0", {}, [("image", {"push": "true"})], "a build cannot push its image"),
+    "a push that the client leaves to the node": (
+        "dockerfile.v0",
+        {},
+        [("image", {"push": "true"})],
+        "this client cannot push from a build",
+    ),
     "checks": (
         "dockerfile.v0",
         {"requestid": "frontend.lint"},
         (),
         "docker build --call and --check are not available",
     ),
-    "a context that is another build": (
+    "a context that is an OCI layout": (
         "dockerfile.v0",
-        {"context:x": "input:y"},
+        {"context:x": "oci-layout://y"},
         (),
-        "the build context x=input:y is not available",
+        "the build context x=oci-layout://y is not available",
     ),
 }
 
@@ -129,3 +142,51 @@ def test_refused(name):
 def test_nonsense(given):
     with pytest.raises(InvalidInputError, match=f"invalid {next(iter(given))}"):
         frontend_options("dockerfile.v0", given, exporters=())
+
+
+def test_files_instead_of_an_image():
+    exporters = [("local", {}), ("tar", {"source-date-epoch": "5"})]
+
+    found = frontend_options("dockerfile.v0", {}, exporters=exporters)
+
+    assert found.files == (FileOutput(number=0, type="local"), FileOutput(number=1, type="tar"))
+    assert (found.build.stores_image, found.build.args) == (False, {"SOURCE_DATE_EPOCH": "5"})
+
+
+def test_what_has_no_effect_warns():
+    attributes = {
+        "annotation.a": "1",
+        "annotation-manifest.b": "2",
+        "compression": "zstd",
+        "oci-mediatypes": "false",
+        "push": "true",
+    }
+    given = {"hostname": "h", "attest:sbom": "", "attest:provenance": "disabled=true"}
+
+    found = frontend_options(
+        "dockerfile.v0",
+        given,
+        exporters=[("moby", attributes)],
+        cache_exports=[("inline", {}), ("local", {})],
+    )
+
+    assert found.warnings == (
+        "annotations are not supported and were ignored: use --label instead",
+        "the attribute compression of the image output is not supported and was ignored",
+        "the option attest:sbom is not supported and was ignored",
+        "the option hostname is not supported and was ignored",
+        "--cache-to type=local is not supported and was ignored",
+    )
+
+
+def test_a_remote_context_with_a_subdirectory_or_a_local_dockerfile():
+    given = {"context": "https://h/r.git", "contextsubdir": "web"}
+
+    found = frontend_options("dockerfile.v0", given, exporters=MOBY)
+    local = frontend_options("dockerfile.v0", given | {"dockerfilekey": "d"}, exporters=MOBY)
+
+    assert (found.remote, found.dockerfiles, local.dockerfiles) == (
+        "https://h/r.git#:/web",
+        "",
+        "d",
+    )

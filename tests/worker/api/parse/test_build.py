@@ -9,7 +9,7 @@ from multidict import MultiDict
 
 from common.errors import SwarmdError
 from common.model.container_spec import Ulimit
-from worker.api.parse.build import build_request
+from worker.api.parse.build import PARAMETERS, build_request
 
 OPTIONS: dict[str, tuple[str, Any, Any]] = {
     "dockerfile": ("dev.Dockerfile", "dockerfile", "dev.Dockerfile"),
@@ -40,9 +40,10 @@ LIMITS = {
     "cpuquota": ("25000", "cpu_quota_us", 25000),
 }
 REFUSED = {
-    "version": ("2", "DOCKER_BUILDKIT=0"),
+    "version": ("3", "invalid build version"),
     "isolation": ("hyperv", "Unsupported isolation"),
-    "outputs": ('[{"Type":"local"}]', "outputs are not available"),
+    "outputs": ('[{"Type":"local"}]', "require a session"),
+    "shmsize": ("-1", "less than 0"),
     "squash": ("1", "experimental mode"),
     "networkmode": ("container:x", "network of a container"),
     "buildargs": ("{", "invalid parameter buildargs"),
@@ -114,3 +115,50 @@ def test_credentials_by_the_registrys_name() -> None:
     }
     with pytest.raises(SwarmdError, match="invalid X-Registry-Config"):
         build_request(MultiDict(), "secret", cpus=2)
+
+
+@pytest.mark.parametrize("header", ["null", "{}", '{"r.example": null}'])
+def test_no_credentials(header: str) -> None:
+    found = build_request(MultiDict(), base64.b64encode(header.encode()).decode(), cpus=2)
+
+    assert not any(one.username for one in found.options.credentials.values())
+
+
+def test_empty_and_null_parameters_are_as_absent_ones() -> None:
+    absent = build_request(MultiDict(), "", cpus=2)
+    nullable = (
+        "buildargs", "cachefrom", "contexts", "extrahosts", "labels", "memory", "outputs", "securityopt",
+        "shmsize", "ulimits",
+    )  # fmt: skip
+    lists = ("cachefrom", "outputs", "securityopt", "ulimits")
+
+    for given in (
+        dict.fromkeys(PARAMETERS, ""),
+        dict.fromkeys(nullable, "null"),
+        dict.fromkeys(lists, "[null]"),
+    ):
+        assert build_request(MultiDict(given), "", cpus=2) == absent
+    assert build_request(MultiDict(labels='{"a":null}'), "", cpus=2).options.labels == {"a": ""}
+
+
+def test_security_options_as_dockers_clients_send_them() -> None:
+    given = MultiDict([("securityopt", "seccomp=unconfined"), ("securityopt", "apparmor=a")])
+
+    assert build_request(given, "", cpus=2).options.security_options == (
+        "seccomp=unconfined",
+        "apparmor=a",
+    )
+
+
+def test_parameters_without_effect_warn() -> None:
+    assert build_request(MultiDict(ssh="default", rm="0", forcerm="1"), "", cpus=2).warnings == (
+        "the parameter ssh is not supported and was ignored",
+        "rm=false has no effect: intermediate containers are always removed",
+    )
+
+
+def test_a_push_that_would_not_happen_is_refused() -> None:
+    given = MultiDict(outputs='[{"Type":"moby","Attrs":{"push":"true"}}]')
+
+    with pytest.raises(SwarmdError, match="cannot push"):
+        build_request(given, "", cpus=2)

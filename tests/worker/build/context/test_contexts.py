@@ -25,6 +25,7 @@ from common.events import EventLog
 from tests.support.archives import chunks, directory, entry, file, hardlink, symlink, tar
 from tests.support.fake_clock import FakeClock
 from worker.build.context.contexts import Contexts
+from worker.build.context.files import Prepared
 from worker.build.context.git import GitSource, git_source
 from worker.build.context.kept import DIRECTORIES_MAX
 from worker.images.content_store import ContentStore
@@ -172,14 +173,35 @@ async def test_further_directories_are_apart_from_the_files(images):
         assert await found.named["lib"].read("b") == b"2"
 
 
-async def test_a_removed_file_can_be_read_and_not_copied(images):
-    async with Contexts(images).sent(
-        chunks(tar(file("Dockerfile", b"FROM x"), file("a")))
-    ) as found:
-        await found.files.remove("Dockerfile")
+async def paths_of(found: Prepared) -> set[str]:
+    root = await found.files.directory(["."])
+    return {str(path.relative_to(root)) for path in root.rglob("*")}
 
-        assert await found.files.read("Dockerfile") == b"FROM x"
-        assert [path.name for path in (await found.files.directory(["."])).iterdir()] == ["a"]
+
+async def test_an_ignored_dockerfile_can_be_read_and_not_copied(images):
+    data = tar(file("d/e/Dockerfile", b"FROM x"), file("a"), file(".dockerignore", b"/d\n.*"))
+    async with Contexts(images).sent(chunks(data), "d/e/Dockerfile") as found:
+        assert await found.files.read("d/e/Dockerfile") == b"FROM x"
+        assert await paths_of(found) == {"a"}
+
+
+async def test_a_client_decides_what_is_in_its_archive(images):
+    async with Contexts(images).sent(chunks(tar(file("a"), file(".dockerignore", b"a")))) as found:
+        assert await paths_of(found) == {"a", ".dockerignore"}
+
+
+async def test_the_ignore_file_of_the_dockerfile_is_applied_for_the_classic_client(images):
+    entries = [
+        file("Dockerfile"),
+        file("Dockerfile.dockerignore", b"*\n!d/keep"),
+        file("d/keep"),
+        file("d/e/secret"),
+        symlink("link", "d"),
+        file(".swarmctl-contexts/lib/b", b"2"),
+    ]
+    async with Contexts(images).sent(chunks(tar(*entries))) as found:
+        assert await paths_of(found) == {"d", "d/keep"}
+        assert await found.named["lib"].read("b") == b"2"
 
 
 # ------------------------------------------------------------------------------------------- URLs
@@ -195,7 +217,8 @@ async def served(directory: Path) -> AsyncIterator[str]:
 
 async def test_a_url_of_an_archive(images, tmp_path):
     (tmp_path / "www").mkdir()
-    (tmp_path / "www/app.tgz").write_bytes(gzip.compress(tar(file("a", b"1"))))
+    data = tar(file("a", b"1"), file(".env"), file(".dockerignore", b"/.*"))
+    (tmp_path / "www/app.tgz").write_bytes(gzip.compress(data))
 
     async with (
         served(tmp_path / "www") as server,
@@ -203,6 +226,7 @@ async def test_a_url_of_an_archive(images, tmp_path):
     ):
         assert found.text is None
         assert await found.files.read("a") == b"1"
+        assert await paths_of(found) == {"a"}
 
 
 async def test_a_url_of_a_single_dockerfile(images, tmp_path):
