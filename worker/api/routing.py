@@ -60,8 +60,8 @@ def routes(
     pruning = Pruning(images, clock)
     system_df = SystemDf(engine, images, volumes, parts.builder, clock)
     contexts = Contexts(images, parts.build_contexts)
-    builds = Builds(parts.builder, contexts, clock, events)
-    buildkit = BuildKitEndpoints(parts.builder, contexts, clock)
+    buildkit = BuildKitEndpoints(parts.builder, contexts, clock, network.host_address)
+    builds = Builds(parts.builder, contexts, buildkit, clock, events)
     return [
         web.post("/build", builds.build),
         web.post("/build/cancel", builds.cancel),
