@@ -52,12 +52,12 @@ class Entry:
 def entry_of(member: tarfile.TarInfo, *, is_layer: bool = True) -> Entry:
     """Validates an entry of a tar archive: a layer's, or of a build's files.
 
-    In the latter ``.wh.`` has no meaning, and a name must not lead out. In a layer ``..`` stops at the root.
+    In the latter ``.wh.`` has no meaning. In a name ``..`` stops at the root.
 
     Raises:
         BadArchiveError: the entry is invalid.
     """
-    path = safe_path(member.name, stops_at_root=is_layer)
+    path = safe_path(member.name, stops_at_root=True)
     parent, _, name = path.rpartition(b"/")
     if is_layer and name.startswith(_WHITEOUT):
         return _whiteout(parent, name)
@@ -108,7 +108,8 @@ def safe_path(name: str, *, stops_at_root: bool = False) -> bytes:
         elif part not in (b"", b"."):
             parts.append(part)
     path = b"/".join(parts)
-    if len(path) > PATH_BYTES_MAX or b"\0" in path or any(len(p) > NAME_BYTES_MAX for p in parts):
+    is_long = any(len(part.removeprefix(_WHITEOUT)) > NAME_BYTES_MAX for part in parts)
+    if len(path) > PATH_BYTES_MAX or b"\0" in path or is_long:
         raise BadArchiveError(f"invalid archive: the path {name[:80]!r}… is too long or malformed")
     return path
 

@@ -4,6 +4,7 @@ import errno
 import os
 import shutil
 import stat
+import tarfile
 from collections import OrderedDict
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
@@ -78,6 +79,8 @@ def _unpack(
     finally:
         layer.close()
     meter.check_end(marked=marked_end and meter.tell() > 0)
+    if not is_layer and 0 < len(meter.read(tarfile.BLOCKSIZE)) < tarfile.BLOCKSIZE:
+        raise BadArchiveError("invalid archive: unexpected end of data")  # within its end marker
     return Unpacked(
         diff_id=meter.finish(),
         size_bytes=size,

@@ -2,6 +2,7 @@
 
 import io
 import os
+import stat
 import tarfile
 from pathlib import Path
 from typing import Any
@@ -52,6 +53,9 @@ def packed(upper: Path, **rules: Any) -> bytes:
 
 def test_build_and_commit_give_the_same_layer_and_it_unpacks(upper: Path, tmp_path: Path) -> None:
     os.utime(upper / "d/file", (0, 2**33 + 5))
+    (upper / "d/up").symlink_to("../../../etc")
+    if os.geteuid() == 0:
+        os.mknod(upper / ("x" * 255), stat.S_IFCHR, 0)  # a whiteout
     built = make_archive(upper, tmp_path / "blob", LowerLayers([]))
     (tmp_path / "out").mkdir()
     archive = io.BytesIO(committed(upper))

@@ -40,7 +40,6 @@ COMPRESSIONS = {
     "zstd": zstandard.compress,
 }
 HOSTILE = {
-    "a path that leads out": [file("../evil")],
     "a file through a link": [symlink("a", "../../../../../.."), file("a/../../evil")],
     "a hard link that leads out": [hardlink("a", "../../etc/passwd")],
     "more files than are allowed": [file(f"{number}") for number in range(60)],
@@ -95,6 +94,18 @@ async def test_an_endless_archive_is_cut_off(images, tmp_path):
             pass
 
     assert leftovers(tmp_path) == []
+
+
+async def test_names_stop_at_the_root_of_the_context(images):
+    archive = tar(file("../foo", b"1"), file("/bar", b"2"))
+    async with Contexts(images).sent(chunks(archive)) as found:
+        assert [await found.files.read(name) for name in ("foo", "bar")] == [b"1", b"2"]
+
+
+async def test_an_archive_that_is_cut_within_its_end_marker_is_refused(images):
+    with pytest.raises(InvalidInputError, match="unexpected end of data"):
+        async with Contexts(images).sent(chunks(tar(file("a", b"Hi"))[: 4 * 512 - 1])):
+            pass
 
 
 async def test_the_same_archive_is_unpacked_once(images, tmp_path):
