@@ -1,6 +1,6 @@
 """A client that offers its files, secrets, ssh agents and logins to a build (``POST /session``).
 
-BuildKit's protocol for files (fsutil): the client lists them, is asked for those that have changed, and sends these in
+BuildKit's protocol for files (fsutil): the client lists them, is asked for those that the build lacks, and sends these in
 pieces, several at a time.
 
 ```
@@ -58,6 +58,8 @@ TOUCH_SECONDS: Final = 120.0
 _HUB: Final = "registry-1.docker.io"
 _DEFAULT_AGENT: Final = "default"
 _LENGTH: Final = 4
+_MESSAGE_HEADER_BYTES: Final = 5
+"""Of gRPC: a zero for "not compressed", and the length."""
 _FORWARD_AGENT: Final = "/moby.sshforward.v1.SSH/ForwardAgent"
 _ID_HEADER: Final = "X-Docker-Expose-Session-Uuid"
 _METHOD_HEADER: Final = "X-Docker-Expose-Session-Grpc-Method"
@@ -269,10 +271,8 @@ class _Transfer:
         held: dict[int, tuple[str, list[bytes]]] = {}
         held_bytes = 0
         while self._waiting or self._coming:
-            while self._waiting and len(self._coming) < ASKED_MAX:
-                number, path = self._waiting.popleft()
-                self._coming[number] = path
-                await self._call.send_message(pb.Packet(type=pb.Packet.REQUEST, id=number))
+            if self._waiting and len(self._coming) <= ASKED_MAX // 2:
+                await self._ask()
             packet = await _packet(self._call)
             if packet.type != pb.Packet.DATA or packet.id not in self._coming:
                 raise InvalidInputError("the client sends files that it was not asked for")
@@ -286,6 +286,17 @@ class _Transfer:
                 held, held_bytes = {}, 0
         if held:
             yield list(held.values())
+
+    async def _ask(self) -> None:
+        """Fills the window with one write: a frame for each request costs more than a small file does."""
+        messages = []
+        while self._waiting and len(self._coming) < ASKED_MAX:
+            number, path = self._waiting.popleft()
+            self._coming[number] = path
+            data = pb.Packet(type=pb.Packet.REQUEST, id=number).SerializeToString()
+            messages.append(len(data).to_bytes(_MESSAGE_HEADER_BYTES, "big") + data)
+        with self._call._wrapper:  # noqa: SLF001 - grpclib only offers one message at a time
+            await self._call._stream.send_data(b"".join(messages))  # noqa: SLF001 - the same
 
 
 async def _packet(call: Call[pb.Packet, pb.Packet]) -> pb.Packet:
@@ -305,6 +316,8 @@ async def _listed(call: Call[pb.Packet, pb.Packet]) -> Listing:
         if packet.type != pb.Packet.STAT or len(found) >= FILES_MAX:
             raise InvalidInputError(f"the build context has more than {FILES_MAX} files")
         found.append((packet.stat.path, _entry(packet.stat)))
+        if len(found) % ASKED_MAX == 0:
+            await asyncio.sleep(0)  # buffered packets are read without a wait
     return found
 
 
