@@ -240,6 +240,52 @@ def test_ignore_files_that_are_links_or_belong_to_a_named_context(
     assert found == dict.fromkeys(("app", "a/b", "code"), "content")
 
 
+def test_remote_contexts_are_filtered_by_their_ignore_file(
+    host: Host, docker: Client, tmp_path: Path
+) -> None:
+    source = tmp_path / "source"
+    source.mkdir()
+    texts = {
+        "Dockerfile": "FROM scratch\nCOPY . /\n",
+        ".dockerignore": "/.*",
+        ".env": "",
+        "app": "",
+    }
+    for name, text in texts.items():
+        (source / name).write_text(text)
+    (tmp_path / "local").write_text("FROM scratch\nCOPY . /other/\n")
+    run("tar", "-czf", tmp_path / "app.tgz", "-C", source, ".")
+    git = ("git", "-c", "user.name=a", "-c", "user.email=a@example.org")
+    for words in (("init",), ("add", "."), ("commit", "-m", "all"), ("update-server-info",)):
+        run(*git, *words, cwd=source)
+    (source / ".git").rename(tmp_path / "app.git")
+
+    def built(*words: str) -> list[str]:
+        docker("build", "-o", f"type=tar,dest={tmp_path}/out.tar", *words)
+        with tarfile.open(tmp_path / "out.tar") as archive:
+            return sorted(archive.getnames())
+
+    serve = (
+        *inside(host.name),
+        sys.executable,
+        "-u",
+        "-m",
+        "http.server",
+        "-b",
+        "127.0.0.1",
+        "8765",
+    )
+    with subprocess.Popen(serve, cwd=tmp_path, stdout=subprocess.PIPE) as server:
+        try:
+            assert server.stdout.readline().startswith(b"Serving")
+            for name in ("app.git", "app.tgz"):
+                assert built(f"http://127.0.0.1:8765/{name}") == ["Dockerfile", "app"]
+            found = built("-f", str(tmp_path / "local"), "http://127.0.0.1:8765/app.git")
+            assert found == ["other", "other/Dockerfile", "other/app"]
+        finally:
+            server.terminate()
+
+
 EXPORTED = """FROM hello:1 AS made
 RUN B=/bin/busybox; $B mkdir -p /out/a/empty /out/a-b && cd /out && $B seq 200000 >a/big \\
     && $B ln a/big a-b/same && $B ln -s /missing link && $B touch none gone && $B chmod 750 none

@@ -33,7 +33,7 @@ from worker.build.interfaces import (
     PruneOptions,
 )
 from worker.build.layers import Layers
-from worker.build.named_contexts import NamedContexts
+from worker.build.named_contexts import NamedContexts, with_replaced_stages
 from worker.build.plan import plan
 from worker.build.pruning import prunable, surplus
 from worker.build.run import CommandRunner
@@ -141,6 +141,7 @@ class ImageBuilder:
         dockerfile = parse_dockerfile(text)
         for warning in dockerfile.warnings:
             progress.warned(f"{warning.rule}: {warning.message}", warning.line)
+        dockerfile = with_replaced_stages(dockerfile, options.contexts)
         own = own_platform()
         wanted = parse_platform(options.platform, own) if options.platform else own
         build = Build(

@@ -1,11 +1,13 @@
 """Named contexts (``--build-context``), looked up as BuildKit does. Pure."""
 
 from collections.abc import Iterator, Mapping
+from dataclasses import replace
 
 from typing_extensions import override
 
 from common.errors import InvalidInputError
 from common.image_reference import parse_reference
+from worker.build.dockerfile.instructions import Dockerfile
 from worker.build.interfaces import Context
 
 
@@ -26,6 +28,17 @@ class NamedContexts(Mapping[str, Context | str]):
     @override
     def __len__(self) -> int:
         return len(self._by_name)
+
+
+def with_replaced_stages(dockerfile: Dockerfile, contexts: Mapping[str, object]) -> Dockerfile:
+    """A stage with the name of a context is that context, also as the target or by its number."""
+    if not contexts:
+        return dockerfile
+    stages = tuple(
+        replace(one, image=one.name, instructions=()) if one.name and one.name in contexts else one
+        for one in dockerfile.stages
+    )
+    return replace(dockerfile, stages=stages)
 
 
 def _short(name: str) -> str:

@@ -28,6 +28,7 @@ from common.clock import Clock
 from common.errors import (
     ConflictError,
     InvalidInputError,
+    NotFoundError,
     NotImplementedHereError,
     SwarmdError,
     UnavailableError,
@@ -65,7 +66,22 @@ CAPABILITIES: Final = (
     "gateway.evaluate",
     "reference.output",
 )
-LLB_CAPABILITIES: Final = ("exporter.multiple",)
+LLB_CAPABILITIES: Final = (
+    "exporter.multiple",
+    "constraints",
+    "file.base",
+    "platform",
+    "meta.description",
+    "source.git",
+    "source.git.fullurl",
+    "source.git.httpauth",
+    "source.git.keepgitdir",
+    "source.git.knownsshhosts",
+    "source.git.mountsshsock",
+    "source.git.subdir",
+    "source.http",
+)
+"""All but the first let buildx ask for the policy file of a remote context; without them it gives up the build."""
 HOST_GATEWAY_LABEL: Final = "org.mobyproject.buildkit.worker.moby.host-gateway-ip"
 """buildx replaces ``host-gateway`` in ``--add-host`` by its value."""
 _BUILD_HEADER: Final = "buildkit-controlapi-buildid"
@@ -257,8 +273,12 @@ class BuildKit:
 
     async def _frontend(self, asked: pb.FrontendRequest, build: str) -> pb.FrontendResponse:
         solve = await self._found(build)
-        if not asked.frontend:
-            _refuse_operations()
+        if (
+            not asked.frontend
+        ):  # "not found" makes buildx go on without a policy; the build warns if there is one
+            raise NotFoundError(
+                "source not found: builds are made from Dockerfiles, LLB is not available"
+            )
         if len(solve.frontends) >= FRONTENDS_MAX:
             raise InvalidInputError(f"a build has more than {FRONTENDS_MAX} results")
         wanted = await self._frontend_of(solve, asked)

@@ -78,7 +78,7 @@ class FrontendOptions:
     files: tuple[FileOutput, ...] = ()
     warnings: tuple[str, ...] = ()
     asks_for_policy: bool = False
-    """The client has a build policy, or would look for one in the remote context."""
+    """The client has a build policy. With a remote context it may say so without having one."""
 
 
 def frontend_options(

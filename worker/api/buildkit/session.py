@@ -161,9 +161,10 @@ class Session:
                 try:
                     yield call
                     await call.end()
-                except (StreamTerminatedError, StreamClosedError):
-                    await call.recv_initial_metadata()  # raises the client's error, if it sent one
-                    raise
+                except (
+                    StreamClosedError
+                ) as error:  # for this type grpclib raises the client's error
+                    raise StreamTerminatedError from error
                 while await call.recv_message() is not None:
                     pass
 

@@ -42,9 +42,8 @@ class SessionBuilder:
             status.warned(warning)
         async with AsyncExitStack() as stack:
             context, build = await self._files(stack, session, options, status, upload)
-            if options.asks_for_policy and (
-                not options.remote or await context.read(f"{build.dockerfile}.rego")
-            ):
+            policy = f"{build.dockerfile}.rego"
+            if await context.read(policy) if options.remote else options.asks_for_policy:
                 status.warned("build policies are not supported: the policy was not checked")
             try:
                 built = await self._builder.build(build, context, session, status)
