@@ -1,11 +1,8 @@
 """The files of a build that lie with the client, brought here as far as the build needs them."""
 
 import asyncio
-import hashlib
 import posixpath
-import shutil
-from collections.abc import AsyncIterator, Mapping, Sequence
-from contextlib import asynccontextmanager
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
@@ -18,49 +15,7 @@ from worker.images.spool import in_thread
 if TYPE_CHECKING:
     from worker.api.buildkit.session import Session  # loads gRPC
 
-CONTEXTS_MAX: Final = 16
-"""Directories that are kept for the next build; of more, those go that were used the longest time ago."""
 _DOCKERFILE: Final = "Dockerfile"
-
-
-class KeptContexts:
-    """The directories, one for each that a client has built from; two builds at a time do not share one."""
-
-    def __init__(self, place: Path) -> None:
-        self._place = place
-        self._used: set[Path] = set()
-
-    @asynccontextmanager
-    async def tree(self, key: str) -> AsyncIterator[SyncedFiles]:
-        """The directory of a key, with what the last build has left there."""
-        name = hashlib.sha256(key.encode()).hexdigest()
-        place = next(
-            path
-            for number in range(len(self._used) + 1)
-            if (path := self._place / f"{name}-{number}") not in self._used
-        )
-        self._used.add(place)
-        try:
-            await in_thread(self._make_room)
-            tree = SyncedFiles(place)
-            await in_thread(tree.open)
-            yield tree
-        finally:
-            self._used.discard(place)
-
-    def _make_room(self) -> None:
-        self._place.mkdir(parents=True, exist_ok=True, mode=0o700)
-        kept = [path for path in self._place.iterdir() if path not in self._used]
-        kept.sort(key=lambda path: path.stat().st_mtime_ns, reverse=True)
-        for path in kept[CONTEXTS_MAX:]:
-            shutil.rmtree(path, ignore_errors=True)
-
-    def clear(self) -> None:
-        """Removes all that no build uses."""
-        if self._place.exists():
-            for path in self._place.iterdir():
-                if path not in self._used:
-                    shutil.rmtree(path, ignore_errors=True)
 
 
 class ClientContext:
@@ -105,11 +60,11 @@ class ClientContext:
         async with self._asking:
             wanted = {posixpath.normpath(path.lstrip("/") or ".") for path in paths}
             if not wanted <= self._wanted and "." not in self._wanted:
+                await self._synchronize(wanted - self._wanted)
                 self._wanted |= wanted
-                await self._synchronize()
         return self._tree.root
 
-    async def _synchronize(self) -> None:
+    async def _synchronize(self, wanted: set[str]) -> None:
         step = internal_step(f"[internal] load {self._directory}")
         self._progress.started(step)
         if self._rules is None:
@@ -118,11 +73,11 @@ class ClientContext:
                 found = await self._session.read(self._directory, (IGNORE_FILE,))
                 text = self._ignore_file(IGNORE_FILE, found)
             self._rules = await in_thread(parse_dockerignore, text or b"")
-        is_all = "." in self._wanted
+        is_all = "." in wanted
         sent = await self._session.synchronize(
             self._directory,
             self._tree,
-            paths=() if is_all else sorted(self._wanted),
+            paths=() if is_all else sorted(wanted),
             rules=self._rules,
         )
         self._progress.transferred(step, "transferring context:", sent, sent)

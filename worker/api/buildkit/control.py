@@ -35,7 +35,6 @@ from common.errors import (
 )
 from common.version import VERSION
 from worker.api.buildkit import messages_pb2 as pb
-from worker.api.buildkit.client_context import KeptContexts
 from worker.api.buildkit.connection import serve
 from worker.api.buildkit.engine_build import EngineBuilds
 from worker.api.buildkit.errors import FailureDetails, failure
@@ -129,13 +128,12 @@ class BuildKit:
         self,
         builder: Builder,
         contexts: Contexts,
-        kept: KeptContexts,
         clock: Clock,
         host_address: Callable[[], str],
     ) -> None:
-        self._builder, self._kept, self._clock = builder, kept, clock
+        self._builder, self._clock = builder, clock
         self._host_address = host_address
-        self._session_builder = SessionBuilder(builder, contexts, kept)
+        self._session_builder = SessionBuilder(builder, contexts)
         self.sessions = Sessions()
         self.engine_builds = EngineBuilds(self._session_builder, self.sessions, clock)
         self._solves: dict[str, _Solve] = {}
@@ -220,8 +218,6 @@ class BuildKit:
             unused_for_seconds=asked.keep_nanoseconds / 1e9,
         )
         removed, _ = await self._builder.prune(options)
-        if asked.all:
-            await asyncio.to_thread(self._kept.clear)
         for record_id in removed:
             if record_id in records:
                 yield _record(records[record_id])

@@ -8,7 +8,6 @@ from typing import TYPE_CHECKING
 from aiohttp import web
 
 from common.clock import Clock
-from worker.api.buildkit.client_context import KeptContexts
 from worker.build.context.contexts import Contexts
 from worker.build.interfaces import Builder
 
@@ -24,11 +23,10 @@ class BuildKitEndpoints:
         self,
         builder: Builder,
         contexts: Contexts,
-        kept: KeptContexts,
         clock: Clock,
         host_address: Callable[[], str],
     ) -> None:
-        self._arguments = (builder, contexts, kept, clock, host_address)
+        self._arguments = (builder, contexts, clock, host_address)
         self._buildkit: BuildKit | None = None
 
     async def grpc(self, request: web.Request) -> web.StreamResponse:

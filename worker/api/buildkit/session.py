@@ -60,7 +60,6 @@ _DEFAULT_AGENT: Final = "default"
 _LENGTH: Final = 4
 _FORWARD_AGENT: Final = "/moby.sshforward.v1.SSH/ForwardAgent"
 _ID_HEADER: Final = "X-Docker-Expose-Session-Uuid"
-_KEY_HEADER: Final = "X-Docker-Expose-Session-Sharedkey"
 _METHOD_HEADER: Final = "X-Docker-Expose-Session-Grpc-Method"
 _PULL: Final = "/moby.upload.v1.Upload/Pull"
 _DIFF_COPY: Final = "/moby.filesync.v1.FileSync/DiffCopy"
@@ -89,16 +88,14 @@ Answer = TypeVar("Answer", bound=Message)
 class Session:
     """A connected client."""
 
-    def __init__(self, channel: Channel, methods: frozenset[str], shared_key: str) -> None:
+    def __init__(self, channel: Channel, methods: frozenset[str]) -> None:
         self._channel, self._methods = channel, methods
         self._agents = SshAgents(self._ask_agent)
-        self.shared_key = shared_key
-        """The same for builds of the same directory of the same client."""
 
     @classmethod
     def absent(cls) -> "Session":
         """Stands in for a client without a session: it offers nothing, so its channel never connects."""
-        return cls(Channel(path="/nonexistent"), frozenset(), "")
+        return cls(Channel(path="/nonexistent"), frozenset())
 
     # ------------------------------------------------------------------------------------ files
 
@@ -401,7 +398,7 @@ class Sessions:
             raise UnavailableError(f"there are {SESSIONS_MAX} builds already")
         channel = ClientChannel(connection)
         await channel.__connect__()
-        session = Session(channel, frozenset(header(_METHOD_HEADER)), "".join(header(_KEY_HEADER)))
+        session = Session(channel, frozenset(header(_METHOD_HEADER)))
         self._open[session_id] = session
         try:
             async with self._changed:

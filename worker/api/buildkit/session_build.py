@@ -6,7 +6,7 @@ from dataclasses import replace
 from typing import Final
 
 from common.errors import InvalidInputError, SwarmdError
-from worker.api.buildkit.client_context import ClientContext, KeptContexts
+from worker.api.buildkit.client_context import ClientContext
 from worker.api.buildkit.errors import failure
 from worker.api.buildkit.export import export_files
 from worker.api.buildkit.options import FrontendOptions
@@ -22,8 +22,8 @@ _UPLOADED: Final = "http://buildkit-session/"
 class SessionBuilder:
     """The part of a build that ``Control/Solve`` and ``POST /build?version=2`` have in common."""
 
-    def __init__(self, builder: Builder, contexts: Contexts, kept: KeptContexts) -> None:
-        self._builder, self._contexts, self._kept = builder, contexts, kept
+    def __init__(self, builder: Builder, contexts: Contexts) -> None:
+        self._builder, self._contexts = builder, contexts
 
     async def build(
         self,
@@ -66,8 +66,7 @@ class SessionBuilder:
         """The build's files, and its options with the Dockerfile's name or text and the named contexts."""
 
         async def of_client(directory: str, dockerfiles: str = "") -> ClientContext:
-            key = f"{session.shared_key} {directory}"
-            tree = await stack.enter_async_context(self._kept.tree(key))
+            tree = await stack.enter_async_context(self._contexts.synced())
             return ClientContext(session, directory, dockerfiles, tree, status)
 
         named: dict[str, Context | str] = dict(options.build.contexts)
