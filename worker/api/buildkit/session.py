@@ -158,9 +158,8 @@ class Session:
                 try:
                     yield call
                     await call.end()
-                except (
-                    StreamClosedError
-                ) as error:  # for this type grpclib raises the client's error
+                except StreamClosedError as error:
+                    # grpclib replaces this type by the error that the client has sent
                     raise StreamTerminatedError from error
                 while await call.recv_message() is not None:
                     pass
