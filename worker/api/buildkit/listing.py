@@ -11,9 +11,18 @@ from worker.build.context.synced import FileEntry
 
 LINKS_MAX: Final = 40
 """Symbolic links on the way to one file, as in Linux."""
+EXCLUDES_BYTES_MAX: Final = 128 * 1024
+"""Of the headers with patterns, which are encoded on the event loop."""
+_HEADER_BYTES: Final = 32
 
 Listing = Sequence[tuple[str, FileEntry]]
 """Paths and entries, each directory before its content."""
+
+
+def bounded_excludes(patterns: Sequence[str]) -> Sequence[str]:
+    """The patterns for the client; none if they are too large, which leaves all filtering to ``without_ignored``."""
+    size = sum(len(pattern) + _HEADER_BYTES for pattern in patterns)
+    return patterns if size <= EXCLUDES_BYTES_MAX else ()
 
 
 def without_ignored(listing: Listing, rules: IgnoreRules) -> Listing:

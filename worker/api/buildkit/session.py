@@ -35,7 +35,7 @@ from common.image_reference import DEFAULT_DOMAIN
 from common.registry_auth import Credentials
 from worker.api.buildkit import messages_pb2 as pb
 from worker.api.buildkit.connection import ClientChannel, Tunnel, Upgraded
-from worker.api.buildkit.listing import Listing, resolve, without_ignored
+from worker.api.buildkit.listing import Listing, bounded_excludes, resolve, without_ignored
 from worker.api.ssh_agents import MESSAGE_BYTES_MAX, SshAgents
 from worker.build.context.synced import FILES_MAX, FileEntry, SyncedFiles
 from worker.images.spool import in_thread
@@ -170,7 +170,7 @@ class Session:
     ) -> AsyncIterator[Call[pb.Packet, pb.Packet]]:
         if _DIFF_COPY not in self._methods:
             raise InvalidInputError("the client offers no files")
-        lists = {"followpaths": paths, "exclude-patterns": excludes, "dir-name": (directory,)}
+        lists = {"followpaths": paths, "exclude-patterns": bounded_excludes(excludes), "dir-name": (directory,)}
         metadata = [pair for name, values in lists.items() for pair in _header(name, values)]
         method = StreamStreamMethod(self._channel, _DIFF_COPY, pb.Packet, pb.Packet)
         with _failures():

@@ -244,3 +244,14 @@ def test_the_cache_is_pruned(api: UnixApi, run: Run) -> None:
     query = api.sent("POST /build/prune").query
     assert (query["all"], query["keep-storage"]) == ("1", str(2**30))
     assert json.loads(query["filters"]) == {"until": {"1h": True}}
+
+
+def test_the_output_registry_tags_and_pushes(api: UnixApi, run: Run, files: Path) -> None:
+    api.answer("POST /build", lines())
+    api.answer("POST /images/r:5000/web/push", Answer(chunks=[b"{}\r\n"]))
+
+    code, _, err = run("build", "-o", "type=registry,name=r:5000/web:2", str(files))
+
+    assert code == 0, err
+    assert api.sent("POST /build").query["t"] == "r:5000/web:2"
+    assert api.sent("POST /images/r:5000/web/push").query == {"tag": "2"}

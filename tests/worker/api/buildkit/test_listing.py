@@ -5,7 +5,7 @@ import stat
 import pytest
 
 from common.dockerignore import IgnoreRules
-from worker.api.buildkit.listing import resolve, without_ignored
+from worker.api.buildkit.listing import bounded_excludes, resolve, without_ignored
 from worker.build.context.synced import FileEntry
 
 FILE, DIRECTORY = FileEntry(mode=stat.S_IFREG), FileEntry(mode=stat.S_IFDIR)
@@ -31,6 +31,11 @@ def test_ignored_files_are_dropped_even_if_the_client_lists_them():
         ("a/b/keep", FILE),
         ("hard", FILE),
     ]
+
+
+def test_a_huge_ignore_file_is_not_sent_to_the_client():
+    assert bounded_excludes(["a", "!a/b"]) == ["a", "!a/b"]
+    assert bounded_excludes(["a" * 100] * 10_000) == ()
 
 
 ENTRIES = {
