@@ -34,7 +34,7 @@ from worker.build.interfaces import (
     PruneOptions,
 )
 from worker.build.layers import Layers
-from worker.build.named_contexts import NamedContexts
+from worker.build.named_contexts import NamedContexts, with_replaced_stages
 from worker.build.plan import Plan, plan, platform_of
 from worker.build.pruning import prunable, surplus
 from worker.build.run import CommandRunner
@@ -148,7 +148,7 @@ class ImageBuilder:
         wanted = platform_of(options.platform, own)
 
         def read() -> tuple[Dockerfile, Plan]:
-            dockerfile = parse_dockerfile(text)
+            dockerfile = with_replaced_stages(parse_dockerfile(text), options.contexts)
             return dockerfile, plan(dockerfile, options, own, wanted)
 
         dockerfile, planned = await in_dockerfile_thread(read)
