@@ -40,7 +40,6 @@ COMPRESSIONS = {
     "zstd": zstandard.compress,
 }
 HOSTILE = {
-    "a file through a link": [symlink("a", "../../../../../.."), file("a/../../evil")],
     "a hard link that leads out": [hardlink("a", "../../etc/passwd")],
     "more files than are allowed": [file(f"{number}") for number in range(60)],
     "more bytes than are allowed": [file("zeros", bytes(2**21))],
@@ -97,7 +96,7 @@ async def test_an_endless_archive_is_cut_off(images, tmp_path):
 
 
 async def test_names_stop_at_the_root_of_the_context(images):
-    archive = tar(file("../foo", b"1"), file("/bar", b"2"))
+    archive = tar(symlink("a", "../../.."), file("a/../../foo", b"1"), file("/bar", b"2"))
     async with Contexts(images).sent(chunks(archive)) as found:
         assert [await found.files.read(name) for name in ("foo", "bar")] == [b"1", b"2"]
 
@@ -160,9 +159,8 @@ async def test_a_link_to_a_file_of_the_host_is_not_followed(images):
 
 async def test_a_file_below_a_link_that_leads_out_stays_inside(images, tmp_path):
     climbing = [symlink("a", f"{'../' * 20}{tmp_path}"), file("a/evil")]
-    with pytest.raises(InvalidInputError):
-        async with Contexts(images).sent(chunks(tar(*climbing))):
-            pass
+    async with Contexts(images).sent(chunks(tar(*climbing))) as found:
+        assert await found.files.read(f"{tmp_path}/evil") is not None
     assert not (tmp_path / "evil").exists()
 
 
