@@ -25,6 +25,7 @@ from worker.build.selection import (
     Excluded,
     FileDigests,
     digest_of_sources,
+    exclude_nothing,
     find_sources,
 )
 from worker.build.stage_state import MakeDirectory
@@ -247,5 +248,5 @@ def _sorted_out(copy: Copy) -> tuple[list[str], list[str], list[str]]:
 
 async def _exclusion(patterns: Sequence[str]) -> Excluded:
     if not patterns:
-        return lambda _: False
+        return exclude_nothing
     return (await in_dockerfile_thread(lambda: IgnoreRules(patterns))).ignores

@@ -14,7 +14,15 @@ from pathlib import Path
 from typing import Final
 
 from common.errors import InvalidInputError
-from worker.build.selection import Excluded, Item, Source, attributes_of, items_of, open_item
+from worker.build.selection import (
+    Excluded,
+    Item,
+    Source,
+    attributes_of,
+    exclude_nothing,
+    items_of,
+    open_item,
+)
 from worker.containerfs.resolve import read_text
 from worker.kernel.fs.directory_trees import remove_tree_beneath
 from worker.kernel.fs.paths import NO_LINKS, open_in_root
@@ -157,7 +165,7 @@ class CopyRules:
     owner: tuple[int, int] | None = None
     """None leaves those of the source."""
     change_mode: ChangeMode | None = None
-    excluded: Excluded = lambda _: False
+    excluded: Excluded = exclude_nothing
     replaces: bool = False
     """Below the target a directory may take the place of a file, and the reverse, as when tar extracts."""
 

@@ -17,7 +17,7 @@ from worker.build.interfaces import BuildOptions, ClientSecrets, Context, Progre
 from worker.build.layers import Layers, Make
 from worker.build.plan import StagePlan
 from worker.build.run import CommandMounts, CommandRunner
-from worker.build.selection import FileDigests, digest_of_sources, find_sources
+from worker.build.selection import FileDigests, digest_of_sources, exclude_nothing, find_sources
 from worker.build.stage_state import SCRIPTS, RunCommand
 from worker.build.threads import Check, in_build_thread
 from worker.build.trees import Tree, with_tree
@@ -118,7 +118,7 @@ class RunMounts:
             def look(root: int) -> str:
                 sources = find_sources(root, [wanted], parents=False)
                 return digest_of_sources(
-                    root, sources, lambda _: False, self._digests, with_owners=False, check=check
+                    root, sources, exclude_nothing, self._digests, with_owners=False, check=check
                 )
 
             return with_tree(lower, look, place=self._place)

@@ -38,6 +38,11 @@ Excluded = Callable[[str], bool]
 """Whether ``--exclude`` leaves out a path, which is relative to the copied directory or to the source's root."""
 
 
+def exclude_nothing(_path: str) -> bool:
+    """The ``Excluded`` of an instruction without ``--exclude``."""
+    return False
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Source:
     """A file or directory that is copied."""
@@ -217,6 +222,7 @@ def items_of(root: int, source: Source, excluded: Excluded) -> Iterator[Item]:
         whole = _join(source.path, path)
         return excluded(os.fsdecode(whole)) or (whole != path and excluded(os.fsdecode(path)))
 
+    has_rules = excluded is not exclude_nothing
     top = open_in_root(root, source.path, _PATH | os.O_DIRECTORY)
     try:
         for path, directory, names in walk(top):
@@ -227,7 +233,7 @@ def items_of(root: int, source: Source, excluded: Excluded) -> Iterator[Item]:
             yield Item(path=at, directory=directory, name=b"", status=os.fstat(directory))
             for name in names:
                 status = os.stat(name, dir_fd=directory, follow_symlinks=False)
-                if stat.S_ISDIR(status.st_mode) or is_excluded(_join(path, name)):
+                if stat.S_ISDIR(status.st_mode) or (has_rules and is_excluded(_join(path, name))):
                     continue
                 yield Item(path=_join(at, name), directory=directory, name=name, status=status)
     finally:
@@ -249,8 +255,10 @@ def attributes_of(file: int | str) -> list[tuple[str, bytes]]:
         if error.errno == errno.ENOTSUP:
             return []
         raise
+    if not names:
+        return []
     kept = (name for name in names if name == "security.capability" or name.startswith("user."))
-    return [(name, os.getxattr(file, name)) for name in sorted(kept)] if names else []
+    return [(name, os.getxattr(file, name)) for name in sorted(kept)]
 
 
 def _join(above: bytes, name: bytes) -> bytes:

@@ -187,7 +187,7 @@ class _Packer:
     def _seconds(self, found: os.stat_result, directory: int, name: bytes) -> int:
         seconds = found.st_mtime_ns // 1_000_000_000
         if self._epoch is None or seconds <= self._epoch:
-            return max(-_SIZE_MAX, min(seconds, _SIZE_MAX))
+            return seconds if 0 <= seconds <= _SIZE_MAX else max(0, min(seconds, _SIZE_MAX))
         os.utime(name, (self._epoch, self._epoch), dir_fd=directory, follow_symlinks=False)
         return self._epoch
 
