@@ -161,6 +161,17 @@ async def test_layers_hide_and_replace_what_is_below_them(node: Node) -> None:
         assert os.getxattr(capable, "user.colour") == b"blue"
 
 
+async def test_a_directory_without_an_entry_keeps_its_mode_and_owner(node: Node) -> None:
+    sticky = entry("srv/tmp", kind=tarfile.DIRTYPE, mode=0o1777, uid=33)
+    layers = [base_layer(), tar(sticky, file("srv/tmp/a")), tar(file("srv/tmp/b"))]
+    async with node.engine() as engine:
+        await node.images.load(chunks(docker_archive(layers, tags=["box:1"]), 65536))
+
+        found = await run(engine, config("sh", "-c", "stat -c '%a %u' /srv/tmp; ls /srv/tmp"))
+
+        assert found == (0, "1777 33\na\nb\n")
+
+
 async def test_a_volume_is_filled_once_and_keeps_what_containers_write(node: Node) -> None:
     mount = Mount(type=MountType.VOLUME, source="store", target="/data")
     empty = replace(mount, source="bare", volume_options=VolumeOptions(no_copy=True))

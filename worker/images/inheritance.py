@@ -85,7 +85,7 @@ class _Stack:
 def write_inherited(
     layers: Sequence[str], implicit: Callable[[int], Iterable[bytes]], target: Path
 ) -> None:
-    """Fills the empty directory ``target`` with the layer to put on top of ``layers``; it stays empty if none is needed.
+    """Fills the directory ``target`` with the layer to put on top of ``layers``; it stays empty if none is needed.
 
     ``layers`` are directories, lowest first. ``implicit`` gives the sorted implicit directories of one, by its index.
 
@@ -95,8 +95,8 @@ def write_inherited(
     """
     with ExitStack() as opened:
         roots = []
-        for path in (*layers, target):
-            roots.append(os.open(path, _DIRECTORY))
+        for place in (*layers, str(target)):
+            roots.append(os.open(place, _DIRECTORY))
             opened.callback(os.close, roots[-1])
         top = roots.pop()
         sources = _sources(roots, implicit)

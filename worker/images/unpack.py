@@ -188,12 +188,13 @@ class _Layer:
                     os.mknod(name, stat.S_IFCHR, 0, dir_fd=self._directory(parent_path))
             case _:
                 self._devices.discard(entry.path)
+                parent, real_parent = self._opened(parent_path)
                 try:
-                    self._make_file(entry, self._directory(parent_path), name, data)
+                    self._make_file(entry, parent, name, data)
                 except FileExistsError:
-                    self._clear(self._directory(parent_path), name)
+                    self._clear(parent, name)
                     self._forget()
-                    self._make_file(entry, self._directory(parent_path), name, data)
+                    self._make_file(entry, self._directory(real_parent), name, data)
 
     def _leave_out(self, path: bytes) -> None:
         """A device node still replaces an earlier entry, and hard links may refer to it."""
@@ -223,9 +224,10 @@ class _Layer:
 
     def _make_directory(self, entry: Entry) -> None:
         parent_path, _, name = entry.path.rpartition(b"/")
+        _, real_parent = self._opened(parent_path)
         if name:
-            self._add_directory(parent_path, name)
-        parent, real_parent = self._opened(parent_path)
+            self._add_directory(real_parent, name)
+        parent = self._directory(real_parent)
         made = os.open(name or b".", os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW, dir_fd=parent)
         try:
             os.fchown(made, entry.uid, entry.gid)
@@ -248,10 +250,10 @@ class _Layer:
                 return
             self._clear(parent, name)
             self._forget()
-            parent, real_parent = self._opened(parent_path)
+            parent = self._directory(parent_path)
             os.mkdir(name, 0o700, dir_fd=parent)
             if stat.S_ISCHR(found.st_mode):  # the layer first hid what was there below
-                self.opaque.add(_joined(real_parent, name))
+                self.opaque.add(_joined(parent_path, name))
 
     def _link(self, target: bytes, parent: int, name: bytes) -> None:
         target_parent, _, target_name = target.rpartition(b"/")
@@ -292,11 +294,13 @@ class _Layer:
             os.close(self._open.popitem(last=False)[1][0])
         try:
             opened = self._open_real(path), path
+        except FileNotFoundError:  # and no link before the missing part
+            opened = self._create(path), path
         except OSError as error:
-            if error.errno not in (errno.ENOENT, errno.ELOOP):
+            if error.errno != errno.ELOOP:
                 raise
-            parts = self._resolve(path)
-            opened = self._create(parts), b"/".join(parts)
+            real = b"/".join(self._resolve(path))
+            opened = self._create(real), real
         self._open[path] = opened
         return opened
 
@@ -334,23 +338,33 @@ class _Layer:
                 raise
             return b""
 
-    def _create(self, parts: list[bytes]) -> int:
+    def _create(self, path: bytes) -> int:
         """Opens a directory by its real path, and creates what is missing of it."""
-        done = b""
-        for part in parts:
-            above, done = self._open_real(done), _joined(done, part)
+        missing: list[bytes] = []
+        directory = -1
+        while directory < 0:
             try:
-                with suppress(FileExistsError):
-                    os.mkdir(part, 0o755, dir_fd=above)
-                    self._unnamed += 1
-                    self.implicit.add(done)
+                directory = self._open_real(path)
+            except FileNotFoundError:
+                path, _, name = path.rpartition(b"/")
+                missing.append(name)
+        for name in reversed(missing):
+            path = _joined(path, name)
+            try:
+                self._add_implicit(path)
+                os.mkdir(name, 0o755, dir_fd=directory)
             finally:
-                os.close(above)
-            if self._unnamed > self._directories_max:
-                raise BadArchiveError(
-                    f"the layer has more than {self._directories_max} directories without entries"
-                )
-        return self._open_real(done)
+                os.close(directory)
+            directory = self._open_real(path)
+        return directory
+
+    def _add_implicit(self, path: bytes) -> None:
+        self._unnamed += 1
+        if self._unnamed > self._directories_max:
+            raise BadArchiveError(
+                f"the layer has more than {self._directories_max} directories without entries"
+            )
+        self.implicit.add(path)
 
     def finish(self) -> None:
         """Gives directories their times, now that nothing more is made in them."""

@@ -55,7 +55,9 @@ def described(root: Path) -> dict[str, str]:
     def one(path: Path) -> str:
         if path.is_symlink():
             return f"-> {os.readlink(path)}"  # noqa: PTH115 - unchanged
-        return path.read_text() if path.is_file() else stat.filemode(path.lstat().st_mode)[0]
+        return (
+            path.read_text("latin-1") if path.is_file() else stat.filemode(path.lstat().st_mode)[0]
+        )
 
     return {str(path.relative_to(root)): one(path) for path in root.rglob("*")}
 
@@ -93,6 +95,7 @@ ACCEPTED = {
         {"l": "-> /../out/x", "out": "d", "out/x": "d", "out/x/f": "content"},
     ),
     "a whiteout through a symlink": (tar(symlink("l", ".."), file("l/.wh.f")), {"l": "-> ..", "f": "c"}),
+    "a file that replaces the symlink in its own path": (tar(symlink("f", "."), file("f/f")), F),
     "a directory replaced by a loop": (tar(directory("l"), symlink("l", "l")), {"l": "-> l"}),
     "a whiteout as a device": (tar(entry("f", kind=tarfile.CHRTYPE)), {"f": "c"}),
     "a hard link to a device": (tar(DEVICE, hardlink("g", "f")), {}),
@@ -122,6 +125,16 @@ def test_a_layer_is_accepted_with(tmp_path: Path, case: str) -> None:
 def test_a_layer_that_ends_within_a_header_or_a_file_is_refused(tmp_path: Path, size: int) -> None:
     with pytest.raises(InvalidInputError, match="invalid archive"):
         unpacked(tar(file("f"), file("g"))[:size], tmp_path)
+
+
+@pytest.mark.parametrize("name", ["long-name-{}/f", "long-name-{}/.wh..wh..opq"])
+def test_lists_of_directories_are_bounded(tmp_path: Path, monkeypatch, name: str) -> None:
+    monkeypatch.setattr("worker.images.unpack.LIST_BYTES_MAX", 100)
+    is_opaque = "opq" in name
+    folders = [directory(f"long-name-{number}") for number in range(9) if is_opaque]
+
+    with pytest.raises(InvalidInputError, match="too many opaque" if is_opaque else "too many dir"):
+        unpacked(tar(*folders, *(file(name.format(number)) for number in range(9))), tmp_path)
 
 
 def test_a_symlink_to_a_directory_of_the_host_does_not_reach_it(tmp_path: Path) -> None:
@@ -168,7 +181,9 @@ def test_metadata_is_that_of_containerd(tmp_path: Path) -> None:
 
 def shown(layers, path: str) -> tuple[int, int]:
     """Mode and owner of a path in the topmost layer that has it, as overlayfs shows them."""
-    found = next(Path(layer, path).lstat() for layer in layers if os.path.lexists(f"{layer}/{path}"))
+    found = next(
+        Path(layer, path).lstat() for layer in layers if os.path.lexists(f"{layer}/{path}")
+    )
     return stat.S_IMODE(found.st_mode), found.st_uid
 
 
@@ -236,7 +251,9 @@ async def test_layers_of_the_previous_release_run_and_are_completed_by_the_next_
     assert shown(store.resolve("hello:1").layers, "a/tmp") == DEFAULT
     registry.add("1", [BASE, TOP, b""], pack=lambda data: data)
 
-    await Puller(store, registry).pull(parse_reference("reg.example/new:1"), platform=own_platform())
+    await Puller(store, registry).pull(
+        parse_reference("reg.example/new:1"), platform=own_platform()
+    )
 
     assert shown(store.resolve("reg.example/new:1").layers, "a/tmp") == STICKY
 

@@ -207,25 +207,6 @@ async def test_a_hostile_layer_is_refused_and_nothing_changes(
     assert tree(Path("/outside")) == []
 
 
-async def test_the_list_of_opaque_directories_is_bounded(
-    tmp_path: Path,
-) -> None:
-    clock = SystemClock()
-    store = ImageStore(
-        str(tmp_path),
-        clock,
-        EventLog(clock),
-        content=ContentStore(str(tmp_path), flush=lambda _path: None),
-    )
-    await store.open()
-    odd = "/".join(["\udcff" * 250] * 15)
-
-    with pytest.raises(InvalidInputError, match="too many (opaque )?directories"):
-        await _import(store, tar(*(file(f"{odd}/{n}/.wh..wh..opq", b"") for n in range(9_000))))
-
-    assert list((tmp_path / "tmp").iterdir()) == []
-
-
 HUGE_HEADER = entry("pax", kind=tarfile.XHDTYPE)[0]
 HUGE_HEADER.size = 2**32
 LAYERS_MISSING = tar(file("c", b"{}"), file("manifest.json", b'[{"Config": "c", "Layers": ["l"]}]'))
