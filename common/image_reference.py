@@ -12,6 +12,7 @@ DEFAULT_DOMAIN = "docker.io"
 DEFAULT_TAG = "latest"
 NAME_LENGTH_MAX = 255
 REFERENCES_REMEMBERED = 1024
+_REFERENCE_LENGTH_MAX = 4096
 
 _DOMAIN = re.compile(
     r"(?:(?:[a-zA-Z0-9]|[a-zA-Z0-9][a-zA-Z0-9-]*[a-zA-Z0-9])"
@@ -91,6 +92,10 @@ def parse_reference(text: str) -> Reference:
     Raises:
         InvalidInputError: in the words of Docker.
     """
+    if len(text) > _REFERENCE_LENGTH_MAX:
+        raise InvalidInputError(
+            f"repository name must not be more than {NAME_LENGTH_MAX} characters"
+        )
     rest, at, digest = text.partition("@")
     if at and not _DIGEST.fullmatch(digest):
         raise InvalidInputError("invalid reference format")

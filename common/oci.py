@@ -25,8 +25,12 @@ MANIFEST_TYPES: Final = (OCI_MANIFEST, DOCKER_MANIFEST, OCI_INDEX, DOCKER_LIST)
 """What a registry is asked for."""
 MANIFEST_BYTES_MAX: Final = 4 * 1024 * 1024
 """Of a manifest or an index: as much as registries must take."""
-DESCRIPTORS_MAX: Final = 10_000
+DESCRIPTORS_MAX: Final = 2_000
 """Of one index."""
+JSON_VALUES_MAX: Final = 100_000
+"""Of a config. Python's JSON parser holds up all threads, for a time that grows with this."""
+MANIFEST_VALUES_MAX: Final = 30_000
+"""The same of a manifest or index, which a pull parses several times."""
 _SCHEMA_1: Final = "application/vnd.docker.distribution.manifest.v1"
 
 
@@ -108,6 +112,16 @@ def parse_manifest(data: bytes, media_type: str = "") -> ImageManifest | ImageIn
     )
 
 
+def check_json_size(data: bytes, what: str, values_max: int = JSON_VALUES_MAX) -> None:
+    """Bounds the number of values in a JSON document without parsing it.
+
+    Raises:
+        InvalidInputError: there are too many.
+    """
+    if len(data) > values_max and sum(map(data.count, (b",", b"[", b"{"))) > values_max:
+        raise InvalidInputError(f"{what} has more than {values_max} commas and brackets")
+
+
 def digest_of(data: bytes) -> str:
     """The digest of some bytes."""
     return f"sha256:{hashlib.sha256(data).hexdigest()}"
@@ -137,6 +151,7 @@ def manifest_of(config_json: bytes, layers: Sequence[Descriptor]) -> bytes:
 def _object(data: bytes) -> dict[str, Any]:
     if len(data) > MANIFEST_BYTES_MAX:
         raise InvalidInputError(f"invalid manifest: larger than {MANIFEST_BYTES_MAX} bytes")
+    check_json_size(data, "invalid manifest: it", MANIFEST_VALUES_MAX)
     try:
         raw = json.loads(data)
     except (ValueError, RecursionError):
@@ -192,7 +207,15 @@ def _platform(raw: object) -> Platform | None:
 # ------------------------------------------------------------------------------------ platforms
 
 _OTHER_NAMES: Final = {"x86_64": "amd64", "x86-64": "amd64", "aarch64": "arm64", "i386": "386"}
-_PLATFORM_PART: Final = re.compile(r"[a-z0-9][a-z0-9_.-]*")
+_ARM_NAMES: Final = {"armhf": ["arm", "v7"], "armel": ["arm", "v6"]}
+_SYSTEMS: Final = re.compile(
+    r"aix|android|darwin|dragonfly|freebsd|hurd|illumos|ios|js|linux|macos|nacl|netbsd|openbsd|plan9|solaris|windows|zos"
+)
+_ARCHITECTURES: Final = re.compile(
+    r"386|amd64(p32)?|arm(64)?(be)?|armhf|armel|loong64|mips(64(p32)?)?(le)?|ppc(64(le)?)?|riscv(64)?|s390x?|sparc(64)?|wasm"
+)
+_PLATFORM_PART: Final = re.compile(r"[a-z0-9][a-z0-9_.-]{0,63}")
+_NUMBER: Final = re.compile(r"[0-9]{1,9}")
 _PARTS_MAX: Final = 3
 _DEFAULT_VARIANTS: Final = {"arm64": "v8", "arm": "v7", "amd64": "v1"}
 
@@ -204,16 +227,41 @@ def parse_platform(text: str, own: Platform) -> Platform:
         InvalidInputError: it is none.
     """
     parts = text.strip().lower().split("/")
-    if len(parts) > _PARTS_MAX or not all(map(_PLATFORM_PART.fullmatch, parts)):
+    hint = "as linux/amd64 or linux/arm/v7"
+    if not _PLATFORM_PART.fullmatch(parts[0]):
         raise InvalidInputError(
-            f"{text!r}: invalid platform", hint="as linux/amd64 or linux/arm/v7"
+            f"{text!r}: invalid platform: {parts[0]!r} is an invalid OS component", hint=hint
         )
+    if len(parts) > _PARTS_MAX or not all(map(_PLATFORM_PART.fullmatch, parts)):
+        raise InvalidInputError(f"{text!r}: invalid platform", hint=hint)
     if len(parts) == 1:
-        if parts[0] in ("linux", "windows", "darwin", "freebsd"):
+        if _SYSTEMS.fullmatch(parts[0]):
             return Platform(os=parts[0], architecture=own.architecture, variant=own.variant)
+        if not _ARCHITECTURES.fullmatch(_OTHER_NAMES.get(parts[0], parts[0])):
+            raise InvalidInputError(
+                f"{text!r}: invalid platform: unknown operating system or architecture", hint=hint
+            )
         parts = [own.os, parts[0]]
+    parts[1:] = _ARM_NAMES.get(parts[1], parts[1:])
     architecture = _OTHER_NAMES.get(parts[1], parts[1])
     return Platform(os=parts[0], architecture=architecture, variant="".join(parts[2:]))
+
+
+def parse_oci_platform(text: str) -> Platform:
+    """Parses a platform in JSON: ``{"os": "linux", "architecture": "arm", "variant": "v7"}``.
+
+    Raises:
+        InvalidInputError: it is none.
+    """
+    try:
+        found = _platform(json.loads(text))
+    except (ValueError, RecursionError):
+        found = None
+    if found is None:
+        raise InvalidInputError("failed to parse platform: not a JSON object")
+    if not found.os or not found.architecture:
+        raise InvalidInputError("invalid platform: both OS and Architecture must be provided")
+    return parse_platform(str(found), found)
 
 
 def fits(wanted: Platform, offered: Platform) -> int | None:
@@ -230,7 +278,7 @@ def fits(wanted: Platform, offered: Platform) -> int | None:
     want, have = wanted.variant or default, offered.variant or default
     if want == have:
         return 0
-    if want[:1] == have[:1] == "v" and want[1:].isdigit() and have[1:].isdigit():
+    if want[:1] == have[:1] == "v" and _NUMBER.fullmatch(want[1:]) and _NUMBER.fullmatch(have[1:]):
         distance = int(want[1:]) - int(have[1:])
         return distance if distance > 0 else None
     return None

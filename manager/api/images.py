@@ -6,9 +6,8 @@ from typing import Any, Final
 
 from aiohttp import web
 
-from common.engine_api.filters import Filters
 from common.engine_api.http import filters, flag, json_response
-from common.engine_api.image_patterns import is_named
+from common.engine_api.image_patterns import name_selector
 from common.errors import InvalidInputError, NoLeaderError
 from common.image_reference import Reference
 from manager.api.interfaces import RunningManager, SwarmNode
@@ -55,14 +54,15 @@ def _leader(manager: RunningManager) -> str:
 
 
 async def _listed(request: web.Request, manager: RunningManager, known: SwarmImages) -> Json:
-    wanted = filters(request, "reference")
+    patterns = filters(request, "reference").get("reference")
+    select = name_selector(patterns)
     names_max = None if flag(request, "verbose") else NODES_SHOWN
     nodes = manager.store.state.nodes
     shown: list[Json] = []
     named = 0
     for place, image in enumerate(await images_of(known.catalog), 1):
-        names = image.names
-        if _shows(wanted, names):
+        names = select(image.names) if patterns else image.names
+        if names or not patterns:
             count, holders = nodes_of(image, known.catalog, nodes, names_max)
             shown.append(_item(image, names) | {"NodeCount": count, "Nodes": holders})
             named += len(holders)
@@ -71,15 +71,11 @@ async def _listed(request: web.Request, manager: RunningManager, known: SwarmIma
                 "the nodes have too many images for one list",
                 hint="name some of them: --filter 'reference=web:*'",
             )
-        if names_max is None or place % TURN_ITEMS == 0:
+        if names_max is None or len(patterns) > 1 or place % TURN_ITEMS == 0:
             await asyncio.sleep(0)
     shown.sort(key=lambda item: (not item["RepoTags"], item["RepoTags"], item["Id"]))
     silent = unheard(known, nodes)
     return {"Images": shown, "UnheardCount": len(silent), "Unheard": silent[:NODES_SHOWN]}
-
-
-def _shows(wanted: Filters, names: Sequence[Reference]) -> bool:
-    return wanted.accepts("reference", lambda pattern: is_named(pattern, names))
 
 
 def _item(image: Listed, names: Sequence[Reference]) -> Json:

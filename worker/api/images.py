@@ -1,28 +1,32 @@
 """Handlers of ``/images``."""
 
 import json
-from collections.abc import AsyncIterator, Mapping
+from collections.abc import AsyncIterator, Callable, Iterable, Mapping, Sequence
 from contextlib import aclosing
 
 from aiohttp import web
 
 from common.clock import Clock
-from common.engine_api.filters import Filters
 from common.engine_api.http import filters, flag, json_list_response, json_response, moment_of
-from common.engine_api.image_patterns import is_named
 from common.errors import InvalidInputError, NotImplementedHereError, SwarmdError
 from common.image_reference import Reference, parse_reference
+from common.oci import parse_platform
+from worker.api.image_list import boolean_filter, manifests_of
 from worker.api.progress import failure
-from worker.api.render.image import render_history, render_image, render_image_summary
-from worker.api.transfers import Transfers
+from worker.api.render.image import render_history, render_image
+from worker.api.transfers import Transfers, requested_platforms
 from worker.build.changes import settings_after
 from worker.containers.engine import LocalEngine
 from worker.containers.record import ContainerState
+from worker.images.lookup import reference_or_none
+from worker.images.manifest import own_platform
+from worker.images.platforms import check_provides
+from worker.images.removal import Removed
 from worker.images.save import save
+from worker.images.spool import in_thread
 from worker.images.store import Image, ImageStore
 
-FILTERS = ("before", "dangling", "label", "reference", "since", "until")
-_TRUE = frozenset({"1", "true"})
+_ACTIVE = (ContainerState.RUNNING, ContainerState.PAUSED, ContainerState.RESTARTING)
 
 
 class Images:
@@ -31,26 +35,30 @@ class Images:
     def __init__(self, images: ImageStore, engine: LocalEngine, transfers: Transfers) -> None:
         self._images, self._engine, self._transfers = images, engine, transfers
 
-    async def list(self, request: web.Request) -> web.StreamResponse:
-        """``GET /images/json``."""
-        wanted = filters(request, *FILTERS)
-        if wanted.get("until"):
-            raise NotImplementedHereError("the filter until is not available yet")
-        bounds = {
-            name: [self._images.inspect(value).stored.added_at for value in wanted.get(name)]
-            for name in ("before", "since")
-        }
-        found = [image for image in self._images.all() if shows(wanted, image, bounds)]
-        return await json_list_response(request, found, render_image_summary)
-
     async def inspect(self, request: web.Request) -> web.Response:
         """``GET /images/{name}/json``."""
-        return json_response(render_image(self._images.inspect(request.match_info["name"])))
+        wants_manifests = flag(request, "manifests")
+        if wants_manifests and request.query.get("platform"):
+            raise InvalidInputError(
+                "conflicting options: manifests and platform cannot both be set"
+            )
+        image = self._image(request)
+        shown = render_image(image)
+        if wants_manifests:
+            shown["Manifests"] = (await in_thread(manifests_of, self._images, [image]))[image.id]
+        return json_response(shown)
 
-    async def history(self, request: web.Request) -> web.Response:
+    async def history(self, request: web.Request) -> web.StreamResponse:
         """``GET /images/{name}/history``."""
-        image = self._images.inspect(request.match_info["name"])
-        return json_response(render_history(image, self._images.layer_sizes(image.id)))
+        image = self._image(request)
+        steps = await in_thread(render_history, image, self._images.layer_sizes(image.id))
+        return await json_list_response(request, steps, lambda step: step)
+
+    def _image(self, request: web.Request, parameter: str = "platform") -> Image:
+        name, platforms = request.match_info["name"], requested_platforms(request, parameter)
+        image = self._images.listed(name)
+        check_provides(name, image.config, platforms)
+        return image
 
     async def create(self, request: web.Request) -> web.StreamResponse:
         """``POST /images/create``: a pull, or an import of the request's body."""
@@ -61,9 +69,11 @@ class Images:
             raise NotImplementedHereError(
                 "importing from a URL is not available", hint="pipe it in"
             )
+        platform = request.query.get("platform", "")
         image_id = await self._images.import_(
             _body(request),
             name=_named(request.query.get("repo", ""), request.query.get("tag", "")),
+            platform=parse_platform(platform, own_platform()) if platform else None,
             settings=settings_after(request.query.getall("changes", [])),
             message=request.query.get("message", ""),
         )
@@ -74,8 +84,9 @@ class Images:
 
         As with Docker, a client reads of a bad archive where it expects the progress.
         """
+        platforms = requested_platforms(request)
         try:
-            loaded = await self._images.load(_body(request))
+            loaded = await self._images.load(_body(request), platforms)
         except SwarmdError as error:
             return _messages(failure(error))
         named = [f"Loaded image: {name.familiar}" for image in loaded for name in image.names]
@@ -90,7 +101,7 @@ class Images:
         names += request.query.getall("names", [])
         if not names:
             raise InvalidInputError("no images to save", hint="name some: /images/get?names=x:1")
-        pieces = await save(self._images, names)
+        pieces = await save(self._images, names, requested_platforms(request))
         response = web.StreamResponse(headers={"Content-Type": "application/x-tar"})
         response.enable_chunked_encoding()
         await response.prepare(request)
@@ -112,36 +123,25 @@ class Images:
 
     async def remove(self, request: web.Request) -> web.Response:
         """``DELETE /images/{name}``."""
+        self._image(request, "platforms")
         removed = await self._images.remove(
-            request.match_info["name"], force=flag(request, "force"), is_running=self._is_running
+            request.match_info["name"],
+            force=flag(request, "force"),
+            is_running=self._is_running,
+            prunes_parents=not flag(request, "noprune"),
         )
-        return json_response(
-            [
-                {"Untagged": item.untagged} if item.untagged else {"Deleted": item.deleted}
-                for item in removed
-            ]
-        )
+        return json_response(_rendered(removed))
 
     def _is_running(self, container_id: str) -> bool:
         container = self._engine.get(container_id)
-        return container is not None and container.state is ContainerState.RUNNING
-
-
-def shows(wanted: Filters, image: Image, bounds: Mapping[str, list[float]]) -> bool:
-    """Whether an image matches the filters. ``bounds`` are the times for ``before`` and ``since``."""
-    return (
-        wanted.accepts("dangling", lambda value: (value in _TRUE) == (not image.tags))
-        and wanted.accepts_labels(image.config.labels)
-        and wanted.accepts("reference", lambda pattern: is_named(pattern, image.names))
-        and all(image.stored.added_at < moment for moment in bounds["before"])
-        and all(image.stored.added_at > moment for moment in bounds["since"])
-    )
+        return container is not None and container.state in _ACTIVE
 
 
 def _named(repository: str, tag: str) -> Reference | None:
     if not repository:
         return None
-    return parse_reference(f"{repository}:{tag}" if tag else repository)
+    name = parse_reference(repository)
+    return parse_reference(f"{name.name}:{tag}") if tag and not name.digest else name
 
 
 async def _body(request: web.Request) -> AsyncIterator[bytes]:
@@ -155,39 +155,44 @@ def _messages(*messages: Mapping[str, str]) -> web.Response:
 
 
 PRUNE_FILTERS = ("dangling", "label", "label!", "until")
-_TRUE_WORDS = frozenset({"1", "true", "True", "t", "T"})
-_FALSE_WORDS = frozenset({"0", "false", "False", "f", "F"})
 
 
 class Pruning:
     """Handler that prunes images."""
 
-    def __init__(self, images: ImageStore, clock: Clock) -> None:
-        self._images, self._clock = images, clock
+    def __init__(
+        self, images: ImageStore, clock: Clock, used: Callable[[], Iterable[str]] = tuple
+    ) -> None:
+        """``used`` gives the image names that containers were created with."""
+        self._images, self._clock, self._used = images, clock, used
 
     async def images(self, request: web.Request) -> web.Response:
         """``POST /images/prune``: images without a tag; with ``dangling=false`` all that no container is made from."""
         wanted = filters(request, *PRUNE_FILTERS)
-        only_untagged = _only_untagged(wanted)
+        only_untagged = boolean_filter(wanted, "dangling") is not False
         until = [moment_of(text, now=self._clock.now()) for text in wanted.get("until")]
         pruned = await self._images.prune(
             lambda image: (
                 not (only_untagged and image.tags)
                 and all(image.config.created < limit for limit in until)
                 and wanted.accepts_labels(image.config.labels)
-            )
+            ),
+            _keys(self._used()),
         )
-        removed = [
-            {"Untagged": item.untagged} if item.untagged else {"Deleted": item.deleted}
-            for item in pruned.removed
-        ]
+        removed = _rendered(pruned.removed)
         return json_response(
             {"ImagesDeleted": removed or None, "SpaceReclaimed": pruned.bytes_freed}
         )
 
 
-def _only_untagged(wanted: Filters) -> bool:
-    values = wanted.get("dangling")
-    if len(values) > 1 or not values <= _TRUE_WORDS | _FALSE_WORDS:
-        raise InvalidInputError("invalid filter 'dangling'", hint="use true or false")
-    return values <= _TRUE_WORDS
+def _rendered(removed: Sequence[Removed]) -> list[dict[str, str]]:
+    return [
+        {"Untagged": item.untagged} if item.untagged else {"Deleted": item.deleted}
+        for item in removed
+    ]
+
+
+def _keys(images: Iterable[str]) -> set[str]:
+    """The keys of image names; ``web:1@sha256:…`` uses both the tag and the digest."""
+    texts = {text for image in images for text in (image, image.partition("@")[0])}
+    return {name.key for name in map(reference_or_none, texts) if name}

@@ -1,6 +1,6 @@
 """Handlers that access registries: pull, push, login, search, and inspect a remote image."""
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import Any, Protocol
 
 from aiohttp import web
@@ -16,7 +16,7 @@ from common.errors import (
     UnauthorizedError,
 )
 from common.image_reference import Reference, is_digest, parse_reference
-from common.oci import Platform, parse_platform
+from common.oci import Platform, parse_oci_platform, parse_platform
 from common.registry_auth import (
     ANONYMOUS,
     AUTH_HEADER,
@@ -24,13 +24,16 @@ from common.registry_auth import (
     credentials_of,
     decode_credentials,
 )
+from worker.api.image_list import boolean_filter
 from worker.api.progress import respond_with_progress
+from worker.api.render.image import render_platform
 from worker.images.manifest import own_platform
 from worker.images.named_images import NamedImages
-from worker.images.progress import ProgressCallback
+from worker.images.progress import ProgressCallback, status
 from worker.images.push import Pusher
 
 SEARCH_LIMIT, SEARCH_LIMIT_MAX = 25, 100
+_IMPORT_PARAMETERS = ("fromSrc", "repo", "message", "changes")
 
 
 class Registries(Protocol):
@@ -67,7 +70,9 @@ class Transfers:
     async def pull(self, request: web.Request) -> web.StreamResponse:
         """``POST /images/create?fromImage=…``."""
         name = pulled_name(request.query["fromImage"], request.query.get("tag", ""))
-        platform = _platform(request.query.get("platform", ""))
+        text = request.query.get("platform", "")
+        platform = parse_platform(text, own_platform()) if text else own_platform()
+        ignored = [key for key in _IMPORT_PARAMETERS if request.query.get(key)]
         credentials = _given(request)
 
         async def work(tell: ProgressCallback) -> None:
@@ -78,13 +83,19 @@ class Transfers:
             for one in names:
                 try:
                     await self._images.pull(
-                        one, platform=platform, credentials=credentials, tell=tell
+                        one,
+                        platform=platform,
+                        credentials=credentials,
+                        tell=tell,
+                        is_platform_required=bool(text),
                     )
                 except (
                     UnauthorizedError,
                     ForbiddenError,
                 ) as error:  # Docker's 404: clients know it
                     raise NotFoundError(error.message, hint=error.hint) from error
+            if ignored:
+                tell(status(f"Warning: a pull ignores {', '.join(ignored)}"))
 
         return await respond_with_progress(request, self._clock, work)
 
@@ -93,7 +104,9 @@ class Transfers:
         name, tag = parse_reference(request.match_info["name"]), request.query.get("tag", "")
         if tag:
             name = parse_reference(f"{name.domain}/{name.path}:{tag}")
-        names = self._pusher.names(name, all_tags=not name.tag)
+        names = self._pusher.names(
+            name, all_tags=not name.tag, platforms=requested_platforms(request)
+        )
         credentials = _given(request)
 
         async def work(tell: ProgressCallback) -> None:
@@ -116,7 +129,7 @@ class Transfers:
             "digest": found.descriptor.digest,
             "size": found.descriptor.size,
         }
-        platforms = [_rendered(platform) for platform in found.platforms]
+        platforms = [render_platform(platform) for platform in found.platforms]
         warnings = {"SwarmdWarnings": [found.warning]} if found.warning else {}
         return json_response({"Descriptor": descriptor, "Platforms": platforms, **warnings})
 
@@ -128,10 +141,10 @@ class Transfers:
             raise InvalidInputError(
                 f"limit {limit} is outside the range of [1, {SEARCH_LIMIT_MAX}]"
             )
-        stars = _number(next(iter(wanted.get("stars")), "0"))
+        matches = _search_filter(wanted)
         term = request.query.get("term", "")
         found = await self._registries.search(term, limit=limit, credentials=_given(request))
-        return json_response([item for item in found if _matches(item, wanted, stars)])
+        return json_response(list(filter(matches, found)))
 
 
 def pulled_name(image: str, tag: str) -> Reference:
@@ -140,10 +153,10 @@ def pulled_name(image: str, tag: str) -> Reference:
     Without any the whole repository is meant, as ``docker pull -a`` says it.
     """
     name = parse_reference(image.removesuffix(":"))
-    if not tag:
-        return name
     if is_digest(tag):
         return name.with_digest(tag)
+    if not tag or name.digest:
+        return name
     return parse_reference(f"{name.domain}/{name.path}:{tag}")
 
 
@@ -155,29 +168,25 @@ def _given(request: web.Request) -> Credentials:
         return ANONYMOUS
 
 
-def _platform(text: str) -> Platform:
-    return parse_platform(text, own_platform()) if text else own_platform()
+def requested_platforms(request: web.Request, parameter: str = "platform") -> Sequence[Platform]:
+    """The platforms in JSON that a request names.
+
+    Raises:
+        InvalidInputError: one is invalid.
+    """
+    return [parse_oci_platform(text) for text in request.query.getall(parameter, []) if text]
 
 
-def _rendered(platform: Platform) -> dict[str, str]:
-    shown = {"architecture": platform.architecture, "os": platform.os, "variant": platform.variant}
-    return {key: value for key, value in shown.items() if value}
-
-
-def _is(text: str) -> bool:
-    return text.lower() in ("1", "true", "t")
-
-
-def _matches(item: dict[str, Any], wanted: Filters, stars: int) -> bool:
-    is_official, is_automated = bool(item.get("is_official")), bool(item.get("is_automated"))
-    return (
+def _search_filter(wanted: Filters) -> Callable[[dict[str, Any]], bool]:
+    stars = max(map(_number, wanted.get("stars")), default=0)
+    flags = {name: boolean_filter(wanted, f"is-{name}") for name in ("official", "automated")}
+    return lambda item: (
         int(item.get("star_count") or 0) >= stars
-        and wanted.accepts("is-official", lambda value: _is(value) == is_official)
-        and wanted.accepts("is-automated", lambda value: _is(value) == is_automated)
+        and all(value in (None, bool(item.get(f"is_{name}"))) for name, value in flags.items())
     )
 
 
 def _number(text: str) -> int:
-    if not text.isdigit():
+    if not (text.isascii() and text.isdigit() and len(text) < 20):  # noqa: PLR2004 - digits of an int64
         raise InvalidInputError(f"invalid filter 'stars={text}'")
     return int(text)

@@ -242,7 +242,8 @@ class ContentStore:
         index = index.only(whole)
         self.blobs.open(self.needed_blobs(index) | kept, now)
         self._inherited = {
-            path.name: (path, any(path.iterdir())) for path in self._layers.glob(f"*/{_INHERITED}/*")
+            path.name: (path, any(path.iterdir()))
+            for path in self._layers.glob(f"*/{_INHERITED}/*")
         }
         self.sweep(index, kept)
         return index
@@ -347,6 +348,14 @@ class ContentStore:
     def layer_size(self, diff_id: str) -> int:
         """Size of a layer's regular files."""
         return int((self._layers / _hex(diff_id) / _SIZE).read_text())
+
+    def layer_sizes(self, diff_ids: Iterable[str]) -> dict[str, int]:
+        """The same for several layers; 0 for one that has been removed meanwhile."""
+        sizes = dict.fromkeys(diff_ids, 0)
+        for diff_id in sizes:
+            with suppress(FileNotFoundError):
+                sizes[diff_id] = self.layer_size(diff_id)
+        return sizes
 
     def config_json(self, image_id: str) -> bytes:
         """An image's config, byte for byte."""

@@ -8,7 +8,7 @@ from common.image_reference import is_digest
 from common.protocol.image_messages import HeldImage, layer_key, told_names
 from worker.images.content_store import Index
 from worker.images.pending_tags import PendingTags
-from worker.images.pull import platform_of
+from worker.images.platforms import platform_of
 from worker.images.readable import ReadableBlobs
 from worker.images.spool import in_thread
 from worker.images.store import Image, ImageStore

@@ -22,6 +22,10 @@ class Limits:
     """Of one image, as Docker's overlay driver has it."""
     json_bytes: int = 4 * 1024 * 1024
     """A manifest or a config."""
+    archive_json_bytes: int = 128 * 1024 * 1024
+    """All manifests and configs of one archive: many images may name the same large file."""
+    names: int = 5_000
+    """Tags of all images of one archive."""
     images: int = 1_000
     """Of one archive."""
 

@@ -11,13 +11,20 @@ from worker.images.content_store import Index, StoredImage
 class Lookup:
     """Made anew for each index, so that nothing walks through all images later."""
 
-    def __init__(self, index: Index) -> None:
+    def __init__(self, index: Index, before: "Lookup | None" = None) -> None:
+        """``before`` is that of an earlier index: its names are not parsed again."""
         self.index = index
+        known = before._parsed if before else {}  # noqa: SLF001 - of this class
+        self._parsed: dict[str, Reference] = {
+            name: known.get(name) or parse_reference(name) for name in index.names
+        }
         self._names: defaultdict[str, list[str]] = defaultdict(list)
         for name, image_id in sorted(index.names.items()):
             self._names[image_id].append(name)
         self._of_digest: defaultdict[str, list[str]] = defaultdict(list)
-        for image in index.images.values():
+        self.listed = {key: image for key, image in index.images.items() if not image.is_removed}
+        """The images that users see."""
+        for image in self.listed.values():
             for digest in {image.id, image.manifest}:
                 self._of_digest[digest].append(image.id)
         self.manifests = frozenset(
@@ -30,16 +37,30 @@ class Lookup:
         """All names of an image."""
         return self._names.get(image_id, ())
 
-    def find(self, text: str) -> StoredImage:
+    def references_of(self, image_id: str) -> tuple[Reference, ...]:
+        """The same, parsed."""
+        return tuple(map(self._parsed.__getitem__, self.names_of(image_id)))
+
+    def has_manifest(self, name: Reference) -> bool:
+        """Whether an image of this repository has the name's digest, for its index or its manifest."""
+        return name.key in self.index.names or any(
+            known.startswith(f"{name.name}@")
+            for image_id in self._of_digest.get(name.digest, ())
+            for known in self.names_of(image_id)
+        )
+
+    def find(self, text: str, *, for_container: bool = False) -> StoredImage:
         """An image by name:tag, name@digest or (the beginning of) its id.
+
+        ``for_container``: by its full id, also one that was removed and is kept for its containers.
 
         Raises:
             NotFoundError: "No such image: x:1".
             InvalidInputError: several ids begin like this.
         """
-        images = self.index.images
-        if is_digest(text) and text in images:
-            return images[text]
+        images = self.listed
+        if is_digest(text) and text in (self.index.images if for_container else images):
+            return self.index.images[text]
         name = reference_or_none(text)
         if name is not None:
             image_id = self.index.names.get(name.key) or self._by_digest(name)
@@ -59,7 +80,7 @@ class Lookup:
         An image without any name matches as well: its tag has moved to a newer image, and services still run it.
         """
         for image_id in self._of_digest.get(name.digest, ()) if name.digest else ():
-            same = [*map(parse_reference, self.names_of(image_id))]
+            same = self.references_of(image_id)
             if not same or any(known.familiar_name == name.familiar_name for known in same):
                 return image_id
         return None

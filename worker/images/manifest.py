@@ -6,20 +6,23 @@ import os
 import platform
 import posixpath
 import tarfile
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from typing import IO, Any, cast
 
 from common.errors import InvalidInputError
 from common.image_reference import Reference, is_digest, parse_reference
-from common.oci import Platform, digest_of, layout_path
+from common.oci import JSON_VALUES_MAX, Platform, check_json_size, digest_of, fits, layout_path
 from worker.images.archive import BadArchiveError, Meter, Window, entries
 from worker.images.config import ImageConfig, parse_config
 from worker.images.entry import safe_path
 from worker.images.limits import Limits
+from worker.images.platforms import check_linux, platform_of, provides
 
 _LINKS_MAX = 8
+_LIST_VALUES_MAX = 150_000
+"""Of manifest.json, which names every layer of every image."""
 _NESTED_INDEXES_MAX = 4
 _INDEX_TYPES = frozenset(
     {
@@ -78,15 +81,19 @@ def own_platform() -> Platform:
     )
 
 
-def read_images(file: IO[bytes], limits: Limits) -> list[ArchivedImage]:
-    """Lists the images of an uncompressed archive, without reading their layers.
+def read_images(
+    file: IO[bytes], limits: Limits, platforms: Sequence[Platform] = ()
+) -> list[ArchivedImage]:
+    """Lists the images of an uncompressed archive, without reading their layers; with ``platforms`` only theirs.
 
     Raises:
         BadArchiveError: damaged, or neither of the two layouts.
     """
-    contents = _Contents(file, limits)
+    contents = _Contents(file, limits, platforms)
     if contents.has("manifest.json"):
         found = _from_docker(contents)
+        if not any(provides(one.config, platforms) for one in found) and contents.has("index.json"):
+            found = _from_oci(contents)  # manifest.json lists only one platform of each image
     elif contents.has("index.json"):
         found = _from_oci(contents)
     else:
@@ -94,18 +101,29 @@ def read_images(file: IO[bytes], limits: Limits) -> list[ArchivedImage]:
             "invalid archive: it has neither manifest.json nor index.json",
             hint="make it with docker save, or import a root file system as an image",
         )
-    if not found:
-        raise BadArchiveError("invalid archive: it holds no image for this machine")
     if len(found) > limits.images:
         raise BadArchiveError(f"the archive holds more than {limits.images} images")
+    found = [image for image in found if provides(image.config, platforms)]
+    if not found:
+        wanted = ", ".join(map(str, platforms))
+        raise BadArchiveError(
+            f"the archive does not provide the specified platform ({wanted})"
+            if wanted
+            else "invalid archive: it holds no image for this machine"
+        )
+    for image in found:
+        check_linux(platform_of(image.config))
     return found
 
 
 class _Contents:
     """The files of an archive by name."""
 
-    def __init__(self, file: IO[bytes], limits: Limits) -> None:
+    def __init__(self, file: IO[bytes], limits: Limits, platforms: Sequence[Platform]) -> None:
         self._file, self.limits = file, limits
+        self.platforms = platforms or [own_platform()]
+        """Those to select from an index."""
+        self._json_bytes = self._names = 0
         self._blobs: dict[bytes, Blob] = {}
         self._links: dict[bytes, bytes] = {}
         meter = Meter(file, bytes_max=limits.archive_bytes, hashed=False)
@@ -153,7 +171,21 @@ class _Contents:
         blob = self.blob(name)
         if blob.size > self.limits.json_bytes:
             raise BadArchiveError(f"{name!r} is larger than {self.limits.json_bytes} bytes")
-        return blob.open(self._file).read(blob.size)
+        self._json_bytes += blob.size
+        if self._json_bytes > self.limits.archive_json_bytes:
+            raise BadArchiveError(
+                f"the archive's manifests and configs exceed {self.limits.archive_json_bytes} bytes"
+            )
+        data = blob.open(self._file).read(blob.size)
+        values_max = _LIST_VALUES_MAX if name == "manifest.json" else JSON_VALUES_MAX
+        check_json_size(data, f"invalid archive: {name!r}", values_max)
+        return data
+
+    def names(self, texts: Sequence[object]) -> tuple[Reference, ...]:
+        self._names += len(texts)
+        if self._names > self.limits.names:
+            raise BadArchiveError(f"the archive has more than {self.limits.names} tags")
+        return tuple(map(_name, texts))
 
     def json(self, name: object) -> Any:  # noqa: ANN401
         return _json(self.read(name), str(name))
@@ -203,7 +235,9 @@ def _name(text: object) -> Reference:
     try:
         return parse_reference(str(text)).tagged()
     except InvalidInputError as error:
-        raise BadArchiveError(f"invalid archive: the name {text!r}: {error.message}") from error
+        raise BadArchiveError(
+            f"invalid archive: the name {str(text)[:300]!r}: {error.message}"
+        ) from error
 
 
 # --------------------------------------------------------------------------------- docker save
@@ -242,7 +276,7 @@ def _docker_image(
     return _image(
         config_json,
         tuple(contents.blob(name) for name in layers[: contents.limits.layers + 1]),
-        tuple(map(_name, tags)),
+        contents.names(tags),
         contents.limits,
         manifests.get(digest_of(config_json), b""),
     )
@@ -257,7 +291,7 @@ def _from_oci(contents: _Contents) -> list[ArchivedImage]:
     for descriptor in _descriptors(index, "manifests")[: contents.limits.images + 1]:
         manifest = _platform_manifest(contents, descriptor)
         if manifest is not None:
-            images.append(_oci_image(contents, manifest, _oci_names(descriptor)))
+            images.append(_oci_image(contents, manifest, contents.names(_oci_names(descriptor))))
     return images
 
 
@@ -271,7 +305,7 @@ def _descriptors(value: object, key: str) -> list[dict[str, Any]]:
 def _platform_manifest(
     contents: _Contents, descriptor: dict[str, Any]
 ) -> tuple[dict[str, Any], bytes] | None:
-    """The manifest for this host's platform, through nested indexes; parsed, and as bytes."""
+    """The manifest for the wanted platform, through nested indexes; parsed, and as bytes."""
     for _ in range(_NESTED_INDEXES_MAX):
         data, digest = contents.digested(descriptor)
         value = _json(data, digest)
@@ -279,18 +313,25 @@ def _platform_manifest(
             raise BadArchiveError(f"invalid archive: {digest} is not an object")
         if value.get("mediaType", descriptor.get("mediaType")) not in _INDEX_TYPES:
             return value, data
-        fitting = [item for item in _descriptors(value, "manifests") if _fits(item)]
+        fitting = [
+            item for item in _descriptors(value, "manifests") if _fits(item, contents.platforms)
+        ]
         if not fitting:
             return None
         descriptor = fitting[0]
     raise BadArchiveError("invalid archive: indexes within indexes")
 
 
-def _fits(descriptor: dict[str, Any]) -> bool:
-    wanted = descriptor.get("platform")
-    if not isinstance(wanted, dict):
+def _fits(descriptor: dict[str, Any], platforms: Sequence[Platform]) -> bool:
+    listed = descriptor.get("platform")
+    if not isinstance(listed, dict):
         return True
-    return (wanted.get("os"), wanted.get("architecture")) == ("linux", architecture())
+    offered = Platform(
+        os=str(listed.get("os")),
+        architecture=str(listed.get("architecture")),
+        variant=str(listed.get("variant") or ""),
+    )
+    return any(fits(wanted, offered) is not None for wanted in platforms)
 
 
 def _oci_image(
@@ -303,10 +344,10 @@ def _oci_image(
     return _image(config_json, blobs, names, contents.limits, data)
 
 
-def _oci_names(descriptor: dict[str, Any]) -> tuple[Reference, ...]:
+def _oci_names(descriptor: dict[str, Any]) -> tuple[object, ...]:
     annotations = descriptor.get("annotations")
     for key in _NAME_ANNOTATIONS if isinstance(annotations, dict) else ():
         text = annotations.get(key) if isinstance(annotations, dict) else None
         if text:
-            return (_name(text),)
+            return (text,)
     return ()

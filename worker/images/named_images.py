@@ -25,9 +25,11 @@ from common.registry_auth import (
     decode_credentials,
     encode_credentials,
 )
+from worker.images.platforms import platform_of
 from worker.images.progress import ProgressCallback, no_progress, status
-from worker.images.pull import Pulled, Puller, Registries, config_of, platform_of
+from worker.images.pull import Pulled, Puller, Registries, config_of
 from worker.images.pull_policy import REGISTRY_SECONDS_MAX, ImageSupply, within
+from worker.images.registry.client import manifest_from
 from worker.images.sharing.named import NamedImage
 from worker.images.store import ImageStore
 
@@ -68,6 +70,7 @@ class NamedImages:
         platform: Platform,
         credentials: Credentials = ANONYMOUS,
         tell: ProgressCallback = no_progress,
+        is_platform_required: bool = False,
     ) -> Pulled:
         """Pulls an image that a user names, and tags it so.
 
@@ -86,7 +89,12 @@ class NamedImages:
         try:
             async with self._places(name, found, credentials) as places:
                 return await self._puller.pull(
-                    name, platform=platform, credentials=credentials, tell=tell, registries=places
+                    name,
+                    platform=platform,
+                    credentials=credentials,
+                    tell=tell,
+                    registries=places,
+                    is_platform_required=is_platform_required,
                 )
         except (NotFoundError, UnauthorizedError, ForbiddenError, UnavailableError) as error:
             if found.error:
@@ -215,15 +223,17 @@ class NamedImages:
             raise NotFoundError(found.error)
         if found.is_local and not found.is_cached:
             return self._of_nodes(found)
+        body = b""
         if found.digest and not found.is_cached:
-            name = name.with_digest(found.digest)
+            name, body = name.with_digest(found.digest), found.body
         elif not name.digest:
             if self._supply.is_only_here(name):
                 raise NotFoundError(f"{name.familiar} is an image of this node, and of no registry")
             seconds = SECOND_TRY_SECONDS_MAX if found.warning else REGISTRY_SECONDS_MAX
             resolving = self._registries.resolve(name, credentials)
-            name = name.with_digest((await within(resolving, name, seconds)).digest)
-        known = await within(self._distribution(name, credentials), name, REGISTRY_SECONDS_MAX)
+            name = name.with_digest((await within(resolving, name, seconds, found.warning)).digest)
+        asking = self._distribution(name, credentials, body)
+        known = await within(asking, name, REGISTRY_SECONDS_MAX, found.warning)
         return replace(known, warning="" if found.is_cached or not found.digest else found.warning)
 
     def _of_nodes(self, found: ImageFound) -> Distribution:
@@ -239,8 +249,15 @@ class NamedImages:
             descriptor=descriptor, platforms=tuple(platforms), warning=found.warning
         )
 
-    async def _distribution(self, name: Reference, credentials: Credentials) -> Distribution:
-        found = await self._registries.manifest(name, credentials)
+    async def _distribution(
+        self, name: Reference, credentials: Credentials, body: bytes
+    ) -> Distribution:
+        """``body`` is the leader's copy of the manifest, if any: the registry then only has to authorize the user."""
+        if body:
+            await self._registries.resolve(name, credentials)
+            found = manifest_from(body)
+        else:
+            found = await self._registries.manifest(name, credentials)
         parsed = parse_manifest(found.body, found.descriptor.media_type)
         if isinstance(parsed, ImageIndex):
             listed = [item.platform for item in parsed.manifests]

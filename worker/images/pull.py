@@ -6,7 +6,7 @@ right and the index names the image; what a broken pull has of a layer is where 
 
 import asyncio
 import hashlib
-from collections.abc import AsyncGenerator, AsyncIterator, Coroutine, Iterable, Mapping, Sequence
+from collections.abc import AsyncGenerator, AsyncIterator, Coroutine, Iterable, Sequence
 from contextlib import ExitStack, aclosing, suppress
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -24,6 +24,7 @@ from common.oci import (
     ImageIndex,
     ImageManifest,
     Platform,
+    check_json_size,
     choose,
     digest_of,
     fits,
@@ -33,6 +34,7 @@ from common.registry_auth import ANONYMOUS, Credentials
 from worker.images.config import ImageConfig, parse_config
 from worker.images.content_store import NewImage, Workspace
 from worker.images.limits import Limits
+from worker.images.platforms import check_linux, check_provides, platform_of
 from worker.images.progress import ProgressCallback, layer_id, moved, no_progress, started, status
 from worker.images.readable import Pull, ReadableBlobs
 from worker.images.registry.client import Manifest
@@ -115,6 +117,8 @@ class _Source:
     registries: Registries
     pull: Pull
     """Lets other nodes read what has come."""
+    required: Sequence[Platform] = ()
+    """The platform that the user has named, if any: an image for another one is refused."""
 
     def begin(self) -> None:
         """The first line, once it is known that there is such an image."""
@@ -148,6 +152,7 @@ class Puller:
         credentials: Credentials = ANONYMOUS,
         tell: ProgressCallback = no_progress,
         registries: Registries | None = None,
+        is_platform_required: bool = False,
     ) -> Pulled:
         """Pulls an image, and tags it with its name.
 
@@ -166,6 +171,7 @@ class Puller:
                 tell=tell,
                 registries=registries or self._registries,
                 pull=pull,
+                required=[platform] if is_platform_required else [],
             )
             return await run_isolated(self._pull(source, platform))
 
@@ -201,6 +207,7 @@ class Puller:
         is_chosen = image.stored.manifest != name.digest
         if is_chosen and fits(platform, platform_of(image.config)) is None:
             return ""
+        check_provides(source.name.familiar, image.config, source.required)
         # A release without registries forgets the manifest when it is put back for a while.
         if not await in_thread(self._store.content.manifest, image.stored):
             return ""
@@ -225,6 +232,7 @@ class Puller:
         source.pull.add_config(manifest.config.digest, config_json)
         config = parse_config(config_json, layers_max=limits.layers)
         _check(config, manifest, limits)
+        check_provides(source.name.familiar, config, source.required)
         await in_thread(self._check_room, manifest.layers)
         await self._learn_diff_ids()
         image_id = manifest.config.digest
@@ -507,6 +515,7 @@ async def config_json_of(
         async with aclosing(pieces_of) as pieces:
             data = b"".join([piece async for piece in pieces])
         if digest_of(data) == blob.digest:
+            check_json_size(data, f"the config of {name.familiar}")
             return data
     raise _wrong_digest(name, blob)
 
@@ -523,16 +532,6 @@ async def config_of(
     return parse_config(data, layers_max=limits.layers)
 
 
-def platform_of(config: ImageConfig) -> Platform:
-    """The platform in an image's config."""
-    raw: Mapping[str, object] = config.raw
-    return Platform(
-        os=str(raw.get("os") or "linux"),
-        architecture=str(raw.get("architecture") or ""),
-        variant=str(raw.get("variant") or ""),
-    )
-
-
 def _check(config: ImageConfig, manifest: ImageManifest, limits: Limits) -> None:
     if len(config.diff_ids) != len(manifest.layers):
         raise InvalidInputError(
@@ -546,11 +545,7 @@ def _check(config: ImageConfig, manifest: ImageManifest, limits: Limits) -> None
         raise InvalidInputError("invalid image: its config names several layers for one blob")
     if sum(layer.size for layer in manifest.layers) > limits.archive_bytes:
         raise InvalidInputError(f"the image is larger than {limits.archive_bytes} bytes")
-    system = platform_of(config).os
-    if system != "linux":
-        raise InvalidInputError(
-            f'image operating system "{system[:40]}" cannot be used on this platform'
-        )
+    check_linux(platform_of(config))
 
 
 def _wrong_digest(name: Reference, blob: Descriptor) -> WrongDigestError:

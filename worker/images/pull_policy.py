@@ -237,7 +237,10 @@ class ImageSupply:
 
     @staticmethod
     def _go_on_with(image: str, error: SwarmdError) -> None:
-        _log.info("the image that is here is used", extra={"image": image, "reason": str(error)})
+        _log.warning(
+            "the tag could not be checked: using the local image",
+            extra={"image": image, "reason": str(error)},
+        )
 
     def has(self, image: str) -> bool:
         """Whether an image is on this node."""
@@ -276,8 +279,10 @@ def _no_such_image(image: str, error: NotFoundError) -> NotFoundError:
     return NotFoundError(f"{_NOT_FOUND}: {image}: {error.message}", hint=error.hint)
 
 
-async def within(work: Coroutine[Any, Any, T], name: Reference, seconds: float) -> T:
-    """What a registry answers about an image.
+async def within(
+    work: Coroutine[Any, Any, T], name: Reference, seconds: float, hint: str = ""
+) -> T:
+    """What a registry answers about an image; ``hint`` is a known reason for a delay, such as a rate limit.
 
     Raises:
         UnavailableError: nothing in time.
@@ -287,5 +292,6 @@ async def within(work: Coroutine[Any, Any, T], name: Reference, seconds: float) 
             return await work
     except TimeoutError:
         raise UnavailableError(
-            f"the registry of {name.familiar} did not answer within {seconds:.0f} seconds"
+            f"the registry of {name.familiar} did not answer within {seconds:.0f} seconds",
+            hint=hint or None,
         ) from None

@@ -1,6 +1,6 @@
 """Pushes images: uploads the blobs that the registry lacks, then the manifest, unchanged."""
 
-from collections.abc import AsyncGenerator, Callable, Sequence
+from collections.abc import AsyncGenerator, Callable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import partial
@@ -9,8 +9,9 @@ from typing import Final, Protocol
 from common.aio.gather import gather_all
 from common.errors import InvalidInputError, NotFoundError
 from common.image_reference import Reference
-from common.oci import Descriptor, ImageManifest
+from common.oci import Descriptor, ImageManifest, Platform
 from common.registry_auth import ANONYMOUS, Credentials
+from worker.images.platforms import check_provides
 from worker.images.progress import (
     Message,
     ProgressCallback,
@@ -21,7 +22,7 @@ from worker.images.progress import (
     status,
 )
 from worker.images.registry.upload import PushedAs
-from worker.images.spool import pieces_of
+from worker.images.spool import in_thread, pieces_of
 from worker.images.store import Image, ImageStore
 
 MOUNTS_MAX: Final = 3
@@ -61,6 +62,8 @@ class _Push:
     name: Reference
     credentials: Credentials = field(repr=False)
     tell: ProgressCallback
+    mounts: Mapping[str, Sequence[str]]
+    """By the digest of a layer: other repositories of the registry that may have it."""
 
 
 class Pusher:
@@ -69,32 +72,27 @@ class Pusher:
     def __init__(self, store: ImageStore, registries: Registries) -> None:
         self._store, self._registries = store, registries
 
-    def names(self, name: Reference, *, all_tags: bool) -> Sequence[Reference]:
+    def names(
+        self, name: Reference, *, all_tags: bool, platforms: Sequence[Platform] = ()
+    ) -> Sequence[Reference]:
         """The tags to push: the one that is named, or all tags of the repository.
 
         Raises:
-            NotFoundError: there is no such name here, in Docker's words.
+            NotFoundError: there is no such name here, in Docker's words, or its image is for none of ``platforms``.
             InvalidInputError: a digest is no name to push to.
         """
         if name.digest:
             raise InvalidInputError("cannot push a digest reference")
-        if not all_tags:
-            if not self._store.id_of(name):
-                raise NotFoundError(
-                    f"An image does not exist locally with the tag: {name.familiar_name}"
-                )
-            return [name.tagged()]
-        same = (name.domain, name.path)
-        found = [
-            tag
-            for image in self._store.all()
-            for tag in image.tags
-            if (tag.domain, tag.path) == same
-        ]
+        if all_tags:
+            found = [tag for one in self._store.all() for tag in one.tags if tag.name == name.name]
+        else:
+            found = [name.tagged()] if self._store.id_of(name) else []
         if not found:
             raise NotFoundError(
                 f"An image does not exist locally with the tag: {name.familiar_name}"
             )
+        for tag in found if platforms else ():
+            check_provides(tag.familiar, self._store.config_of(self._store.id_of(tag)), platforms)
         return sorted(found, key=str)
 
     async def push(
@@ -121,6 +119,7 @@ class Pusher:
                 name=name,
                 credentials=credentials,
                 tell=tell,
+                mounts=await in_thread(self._known_places, name, self._store.all()),
             )
             async with self._store.sending({image.id: manifest}):
                 await self._push(push, body)
@@ -150,7 +149,7 @@ class Pusher:
             layer,
             partial(pieces_of, self._store.content.blobs.path(layer.digest)),
             push.credentials,
-            mount_from=self._known_places(push.name, layer.digest),
+            mount_from=push.mounts.get(layer.digest, ()),
             progress=lambda sent: push.tell(moved("Pushing", shown, sent, layer.size)),
         )
         match how:
@@ -167,17 +166,20 @@ class Pusher:
 
         await self._registries.push_blob(push.name, push.manifest.config, content, push.credentials)
 
-    def _known_places(self, name: Reference, digest: str) -> Sequence[str]:
-        """Other repositories of that registry that have the layer: they had an image with it once."""
-        found = {
-            known.path: None
-            for image in self._store.all()
-            for known in image.digests
-            if known.domain == name.domain
-            and known.path != name.path
-            and digest in self._store.layer_blobs(image.id)
-        }
-        return list(found)[:MOUNTS_MAX]
+    def _known_places(self, name: Reference, images: Sequence[Image]) -> dict[str, list[str]]:
+        """For each layer, other repositories of that registry that had an image with it. It blocks."""
+        found: dict[str, list[str]] = {}
+        for image in images:
+            paths = [
+                known.path
+                for known in image.digests
+                if known.domain == name.domain and known.path != name.path
+            ][:MOUNTS_MAX]
+            manifest = self._store.content.manifest(image.stored) if paths else None
+            for layer in manifest.layers if manifest else ():
+                both = dict.fromkeys((*found.get(layer.digest, ()), *paths))
+                found[layer.digest] = list(both)[:MOUNTS_MAX]
+        return found
 
 
 def _outcome(tag: str, pushed: Descriptor) -> Message:

@@ -1,9 +1,9 @@
 """Decides what ``DELETE /images/{name}`` removes, by Docker's rules. Pure."""
 
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from dataclasses import dataclass
 
-from common.image_reference import parse_reference
+from common.image_reference import Reference, parse_reference
 
 _SHORT = 12
 
@@ -64,7 +64,7 @@ def _by_name(request: _Request) -> Sequence[Removed] | str:
     untagged = [Removed(untagged=parse_reference(name).familiar) for name in going]
     if len(going) < len(request.names):
         return untagged
-    if not request.users:
+    if not request.users or (request.force and not any(user.running for user in request.users)):
         return [*untagged, Removed(deleted=request.image_id)]
     if request.force:
         return untagged  # it stays without a name until its containers are gone
@@ -79,15 +79,31 @@ def _by_id(request: _Request) -> Sequence[Removed] | str:
     if len(repositories) > 1 and not request.force:
         return _conflict(request, "must be forced", "image is referenced in multiple repositories")
     users = sorted(request.users, key=lambda user: not user.running)
-    if users:
+    if users and (users[0].running or not request.force):
         kind = "running" if users[0].running else "stopped"
         return _conflict(
             request,
-            "cannot be forced",
+            "cannot be forced" if users[0].running else "must be forced",
             f"image is being used by {kind} container {users[0].container_id[:_SHORT]}",
         )
     untagged = [Removed(untagged=parse_reference(name).familiar) for name in request.names]
     return [*untagged, Removed(deleted=request.image_id)]
+
+
+def spare_names(names: Sequence[Reference], used: Collection[str]) -> Sequence[Reference]:
+    """What a prune takes from an image that containers use: the tags that are not ``used``, by their keys.
+
+    If none is used the last one stays. Digests go with the last tag of their repository.
+    """
+    tags = [name for name in names if name.tag]
+    kept = [name for name in tags if name.key in used] or tags[-1:]
+    keys, repositories = {name.key for name in kept}, {name.name for name in kept}
+    emptied = {name.name for name in tags} - repositories
+    return [
+        name
+        for name in names
+        if (name.key not in keys if name.tag else name.name in emptied and name.key not in used)
+    ]
 
 
 def _conflict(request: _Request, force: str, why: str) -> str:

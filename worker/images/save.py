@@ -3,6 +3,7 @@
 The archive is made as it is sent: the sizes of all files are known, and layers are copied as they are.
 """
 
+import asyncio
 import json
 import tarfile
 from collections.abc import AsyncGenerator, Iterable, Mapping, Sequence
@@ -10,7 +11,8 @@ from dataclasses import dataclass, field
 from typing import Any, Final
 
 from common.image_reference import Reference, id_prefix, parse_reference
-from common.oci import OCI_INDEX, ImageManifest, digest_of, layout_path
+from common.oci import OCI_INDEX, ImageManifest, Platform, digest_of, layout_path
+from worker.images.platforms import check_provides
 from worker.images.spool import pieces_of
 from worker.images.store import Image, ImageStore
 
@@ -29,16 +31,20 @@ class _Saved:
     tags: dict[str, Reference] = field(default_factory=dict)
 
 
-async def save(store: ImageStore, names: Sequence[str]) -> AsyncGenerator[bytes, None]:
+async def save(
+    store: ImageStore, names: Sequence[str], platforms: Sequence[Platform] = ()
+) -> AsyncGenerator[bytes, None]:
     """The archive of these images, piece by piece. All that can be wrong with them is found before the first.
 
     Raises:
-        NotFoundError: "No such image: x:1".
+        NotFoundError: "No such image: x:1", or it is for none of these ``platforms``.
         ConflictError: only the unpacked layers of one are here.
     """
     images: dict[str, _Saved] = {}
     for name in names:
+        await asyncio.sleep(0)  # a repository's name is looked for in all images
         for image, tags in _images_of(store, name):
+            check_provides(name, image.config, platforms)
             if image.id not in images:
                 body, manifest = await store.manifest_of(image.id)
                 config_json = await store.config_json(image.id)

@@ -29,6 +29,7 @@ from common.oci import (
     DOCKER_LAYER_GZIP,
     Descriptor,
     ImageManifest,
+    Platform,
     digest_of,
     manifest_of,
     parse_manifest,
@@ -41,9 +42,10 @@ from worker.images.config import ImageConfig, ResolvedImage, parse_config
 from worker.images.content_store import ContentStore, Index, NewImage, StoredImage, Workspace
 from worker.images.limits import DEFAULT_LIMITS, EXTRACT_CHUNK_BYTES, Limits
 from worker.images.lookup import Lookup, reference_or_none
-from worker.images.manifest import ArchivedImage, architecture, read_images
+from worker.images.manifest import ArchivedImage, own_platform, read_images
 from worker.images.pending_tags import PendingTag, PendingTags, with_changes, with_removals, without
-from worker.images.removal import Removed, Usage, removal_of
+from worker.images.platforms import check_linux
+from worker.images.removal import Removed, Usage, removal_of, spare_names
 from worker.images.spool import in_thread, spool
 from worker.images.unpacker.process import LayerFile, UnpackedLayer, Unpackers, unpackers_max
 from worker.kernel.fs.directory_trees import remove_tree
@@ -53,6 +55,7 @@ log = logging.getLogger("swarmd.images")
 ARCHIVES_AT_A_TIME = 2
 """Archives of images that are read at the same time, once they are here; further ones wait."""
 SHORT_ID_LENGTH = 12
+EVENTS_PER_TURN = 200
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -64,6 +67,7 @@ class Image:
     names: tuple[Reference, ...]
     containers: int
     """How many containers are made from it."""
+    container_ids: tuple[str, ...] = ()
 
     @property
     def tags(self) -> tuple[Reference, ...]:
@@ -79,6 +83,11 @@ class Image:
     def id(self) -> str:
         """Digest of its config."""
         return self.stored.id
+
+    @property
+    def created(self) -> float:
+        """When it was built; if its config does not say, when it came to this node."""
+        return self.config.created if self.config.raw.get("created") else self.stored.added_at
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -199,7 +208,7 @@ class ImageStore:
         Raises:
             NotFoundError: "No such image: x:1".
         """
-        stored = self._lookup.find(reference)
+        stored = self._lookup.find(reference, for_container=True)
         config = self._configs[stored.id]
         return ResolvedImage(
             id=stored.id,
@@ -219,12 +228,20 @@ class ImageStore:
     def all(self) -> Sequence[Image]:
         """All images, the newest first."""
         newest_first = sorted(
-            self.index.images.values(), key=lambda image: (-image.added_at, image.id)
+            self._lookup.listed.values(), key=lambda image: (-image.added_at, image.id)
         )
         return list(map(self._view, newest_first))
 
     def inspect(self, reference: str) -> Image:
-        """One image.
+        """One image; by its full id also one that was removed and is kept for its containers.
+
+        Raises:
+            NotFoundError: "No such image: x:1".
+        """
+        return self._view(self._lookup.find(reference, for_container=True))
+
+    def listed(self, reference: str) -> Image:
+        """One image, as a user may name it.
 
         Raises:
             NotFoundError: "No such image: x:1".
@@ -235,8 +252,9 @@ class ImageStore:
         return Image(
             stored=stored,
             config=self._configs[stored.id],
-            names=tuple(map(parse_reference, self._lookup.names_of(stored.id))),
+            names=self._lookup.references_of(stored.id),
             containers=len(self._held.get(stored.id, ())),
+            container_ids=tuple(self._held.get(stored.id, ())),
         )
 
     async def manifest_of(self, image_id: str) -> tuple[bytes, ImageManifest]:
@@ -256,6 +274,16 @@ class ImageStore:
             hint="load or pull it again; or `swarmctl create` a container of it, and `export` and `import` that",
         )
 
+    async def stored_manifest(self, name: Reference) -> bytes:
+        """The manifest or index with this digest, if an image has it from this repository; else b""."""
+        if not self._lookup.has_manifest(name):
+            return b""
+        try:
+            return await in_thread(self.content.blobs.read_if_stored, name.digest)
+        except SystemFailureError as error:
+            log.warning("a stored manifest is downloaded again: %s", error)
+            return b""
+
     async def config_json(self, image_id: str) -> bytes:
         """An image's config as it was digested.
 
@@ -265,10 +293,9 @@ class ImageStore:
         async with self._writing:
             return await in_thread(self.content.config_json, self._lookup.find(image_id).id)
 
-    def layer_blobs(self, image_id: str) -> Sequence[str]:
-        """Digests of an image's layers as registries know them; none where only unpacked ones are here."""
-        manifest = self.content.manifest(self.index.images[image_id])
-        return [layer.digest for layer in manifest.layers] if manifest else []
+    def config_of(self, image_id: str) -> ImageConfig:
+        """The config of an image that is here, by its full id."""
+        return self._configs[image_id]
 
     def layer_sizes(self, image_id: str) -> Sequence[int]:
         """Bytes in each layer of an image, lowest first."""
@@ -276,7 +303,7 @@ class ImageStore:
 
     def has(self, image_id: str) -> bool:
         """Whether an image is here, by its full id."""
-        return image_id in self.index.images
+        return image_id in self._lookup.listed
 
     def is_manifest(self, digest: str) -> bool:
         """Whether this is the digest of an image's manifest or index."""
@@ -309,8 +336,10 @@ class ImageStore:
 
     # ------------------------------------------------------------------------------ bringing
 
-    async def load(self, chunks: AsyncIterator[bytes]) -> Sequence[Loaded]:
-        """Takes the images of a ``docker save`` or OCI archive; all of them or none.
+    async def load(
+        self, chunks: AsyncIterator[bytes], platforms: Sequence[Platform] = ()
+    ) -> Sequence[Loaded]:
+        """Takes the images of a ``docker save`` or OCI archive, or those for ``platforms``; all of them or none.
 
         Raises:
             InvalidInputError: damaged, dangerous or too large; nothing was changed.
@@ -319,18 +348,20 @@ class ImageStore:
         async with self.workspace() as workspace:
             archive = await self._spooled(chunks, workspace)
             async with self._reading:
-                images = await self._load(workspace, archive)
+                images = await self._load(workspace, archive, platforms)
         loaded = [Loaded(id=image.id, names=image.names) for image in images]
         for image in loaded:
             self.tell("load", image.id, image.names[0].familiar if image.names else image.id)
         await self._share(name for image in loaded for name in image.names)
         return loaded
 
-    async def _load(self, workspace: Workspace, archive: Path) -> Sequence[ArchivedImage]:
-        images = await in_thread(self._read_archive, archive)
+    async def _load(
+        self, workspace: Workspace, archive: Path, platforms: Sequence[Platform]
+    ) -> Sequence[ArchivedImage]:
+        images = await in_thread(self._read_archive, archive, platforms)
         async with self._here({key for image in images for key in image.config.diff_ids}) as blobs:
             await self._unpack_all(workspace, archive, images, blobs)
-            new = {image.id: _new_image(image, blobs) for image in images}
+            new = await in_thread(lambda: {image.id: _new_image(image, blobs) for image in images})
             names = {str(name): image.id for image in images for name in image.names}
             await self.publish(workspace, new, names)
         return images
@@ -342,6 +373,7 @@ class ImageStore:
         name: Reference | None,
         settings: Mapping[str, object] = MappingProxyType({}),
         message: str = "",
+        platform: Platform | None = None,
     ) -> str:
         """Makes a one-layer image out of the tar of a root file system; gives its id.
 
@@ -351,10 +383,13 @@ class ImageStore:
         """
         if name is not None and name.digest:
             raise InvalidInputError("cannot import digest reference")
+        platform = platform or own_platform()
+        check_linux(platform)
+        _check_tags([name] if name else [])
         async with self.workspace() as workspace:
             layer = await self._unpack_one(chunks, workspace)
             now = rfc3339(self._clock.now())
-            config_json = _imported_config(layer.diff_id, settings, message, now)
+            config_json = _imported_config(layer.diff_id, settings, message, now, platform)
             image_id = await self._publish_made(workspace, config_json, [_blob_of(layer)], name)
         self.tell("import", image_id, name.tagged().familiar if name else image_id)
         await self._share([name] if name else [])
@@ -368,9 +403,8 @@ class ImageStore:
             InvalidInputError: a config, name or layer that cannot be; nothing was changed.
             SystemFailureError: the disk failed; nothing was changed.
         """
-        if wanted.name is not None and wanted.name.digest:
-            raise InvalidInputError("refusing to create a tag with a digest reference")
-        below = self._lookup.find(wanted.parent_id)
+        _check_tags([wanted.name] if wanted.name else [])
+        below = self._lookup.find(wanted.parent_id, for_container=True)
         if len(below.layers) >= self.limits.layers:
             raise InvalidInputError(f"max depth exceeded: {self.limits.layers} layers")
         raw = self._configs[below.id].raw
@@ -449,11 +483,12 @@ class ImageStore:
             InvalidInputError: a config that cannot be.
             SystemFailureError: the disk failed; nothing was changed.
         """
+        _check_tags([name for name in names if not name.digest])
         config = parse_config(config_json, layers_max=self.limits.layers)
         image_id = digest_of(config_json)
         manifest = manifest_of(config_json, blobs) if len(blobs) == len(config.diff_ids) else b""
         wanted = {str(name.tagged()): image_id for name in names}
-        if image_id not in self.index.images or not wanted.items() <= self.index.names.items():
+        if not self.has(image_id) or not wanted.items() <= self.index.names.items():
             new = NewImage(config=config, config_json=config_json, manifest=manifest)
             async with self.workspace() as workspace:
                 await self.publish(workspace, {image_id: new}, wanted)
@@ -486,13 +521,15 @@ class ImageStore:
         await spool(chunks, archive, bytes_max=self.limits.archive_bytes)
         return archive
 
-    def _read_archive(self, archive: Path) -> Sequence[ArchivedImage]:
+    def _read_archive(
+        self, archive: Path, platforms: Sequence[Platform]
+    ) -> Sequence[ArchivedImage]:
         with archive.open("rb") as file, bad_archive():
             if is_compressed(file.read(MAGIC_BYTES)):
                 file.seek(0)
                 _decompress(plain(file), archive, self.limits.archive_bytes)
         with archive.open("rb") as file, bad_archive():
-            return read_images(file, self.limits)
+            return read_images(file, self.limits, platforms)
 
     @asynccontextmanager
     async def _here(self, diff_ids: set[str]) -> AsyncIterator[dict[str, Descriptor]]:
@@ -501,12 +538,15 @@ class ImageStore:
             known = await in_thread(self.known_blobs)
             found = {key: known[key] for key in known.keys() & diff_ids}
             async with self.arrival(blob.digest for blob in found.values()):
-                yield {
-                    key: blob
-                    for key, blob in found.items()  # one may have been removed in between
-                    if self.content.has_current_layer(key)
-                    and self.content.blobs.size(blob.digest) == blob.size
-                }
+                yield await in_thread(self._still_here, found)
+
+    def _still_here(self, blobs: Mapping[str, Descriptor]) -> dict[str, Descriptor]:
+        return {
+            key: blob
+            for key, blob in blobs.items()
+            if self.content.has_current_layer(key)
+            and self.content.blobs.size(blob.digest) == blob.size
+        }
 
     async def _unpack_all(
         self,
@@ -517,17 +557,21 @@ class ImageStore:
     ) -> None:
         """Unpacks the layers whose blobs are not here yet, several at a time, and adds these."""
         wanted = {
-            diff_id: LayerFile(path=archive, start=blob.offset, size=blob.size)
+            diff_id: blob
             for image in images
             for diff_id, blob in zip(image.config.diff_ids, image.layers, strict=True)
             if diff_id not in blobs
         }
 
-        async def unpack(diff_id: str, source: LayerFile) -> None:
-            layer = await workspace.unpack(source, expected=diff_id, makes_blob=True)
-            blobs[diff_id] = _blob_of(layer)
+        waiting = iter(wanted.items())
 
-        await gather_all(unpack(diff_id, source) for diff_id, source in wanted.items())
+        async def unpack_next() -> None:
+            for diff_id, blob in waiting:
+                source = LayerFile(path=archive, start=blob.offset, size=blob.size)
+                layer = await workspace.unpack(source, expected=diff_id, makes_blob=True)
+                blobs[diff_id] = _blob_of(layer)
+
+        await gather_all(unpack_next() for _ in range(unpackers_max()))
 
     def known_blobs(self) -> dict[str, Descriptor]:
         """The blobs of layers by diff id, of all images that have a manifest."""
@@ -636,10 +680,9 @@ class ImageStore:
 
         Raises:
             NotFoundError: "No such image: x:1".
-            InvalidInputError: the name has a digest.
+            InvalidInputError: the name has a digest, or looks like one.
         """
-        if name.digest:
-            raise InvalidInputError("refusing to create a tag with a digest reference")
+        _check_tags([name])
         async with self._writing:
             stored = replace(self._lookup.find(reference), tagged_at=self._clock.now())
             change = PendingTag(at=stored.tagged_at, digest=stored.manifest)
@@ -708,20 +751,61 @@ class ImageStore:
             )
 
     async def remove(
-        self, reference: str, *, force: bool, is_running: Callable[[str], bool]
+        self,
+        reference: str,
+        *,
+        force: bool,
+        is_running: Callable[[str], bool],
+        prunes_parents: bool = False,
     ) -> Sequence[Removed]:
         """Takes a name away and, with the last one, the image. ``is_running`` says it of a container.
+
+        ``prunes_parents``: also the images that it was committed from, if they have no name and nothing needs them.
 
         Raises:
             NotFoundError: "No such image: x:1".
             ConflictError: a container is made from it, or it has several names and no force was asked.
         """
         async with self._writing:
-            removed = await self._remove(reference, force=force, is_running=is_running)
-            if any(item.deleted for item in removed):
+            parent = self._lookup.find(reference).parent
+            removed = [*await self._remove(reference, force=force, is_running=is_running)]
+            if await self._drop_released() or removed[-1].deleted:
                 await self._sweep()
         await self._share(parse_reference(item.untagged) for item in removed if item.untagged)
+        if prunes_parents and removed[-1].deleted:
+            removed += await self._prune_parents(parent)
         return removed
+
+    async def _prune_parents(self, image_id: str) -> Sequence[Removed]:
+        removed: list[Removed] = []
+        while self._is_unused_parent(image_id):
+            image = self.listed(image_id)
+            if image_id in await self.find_needed([image]):
+                break
+            async with self._writing:
+                if self._is_unused_parent(image_id):
+                    removed += await self._remove(image_id, force=False, is_running=lambda _: True)
+                    await self._sweep()
+            image_id = image.stored.parent
+        return removed
+
+    def _is_unused_parent(self, image_id: str) -> bool:
+        return (
+            self.has(image_id)
+            and not self._lookup.names_of(image_id)
+            and image_id not in self._held
+            and all(image.parent != image_id for image in self._lookup.listed.values())
+        )
+
+    async def _drop_released(self) -> bool:
+        """Forgets removed images whose last container is gone; gives whether there were any."""
+        removed = self.index.images.keys() - self._lookup.listed.keys()
+        released = removed - self._held.keys()
+        if released:
+            await self._replace_index(self.index.only(self.index.images.keys() - released))
+            for image_id in released:
+                del self._configs[image_id]
+        return bool(released)
 
     async def _remove(
         self, reference: str, *, force: bool, is_running: Callable[[str], bool]
@@ -742,40 +826,60 @@ class ImageStore:
         if isinstance(verdict, str):
             raise ConflictError(verdict)
         await self._forget(stored, verdict)
-        for item in verdict:
-            self.tell("untag" if item.untagged else "delete", stored.id, stored.id)
         return verdict
 
-    async def prune(self, wanted: Callable[[Image], bool]) -> Pruned:
+    async def prune(
+        self, wanted: Callable[[Image], bool], used_names: Collection[str] = ()
+    ) -> Pruned:
         """Removes those of the wanted images that no container or service needs, and downloads that were broken off.
+
+        Those that only containers need lose their spare tags; ``used_names`` are the keys of the names that
+        containers were created with.
 
         Raises:
             SystemFailureError: the disk failed; some may be gone.
         """
         removed: list[Removed] = []
-        unused = [image for image in self.all() if not image.containers and wanted(image)]
-        needed = frozenset(await self.find_needed(unused) if unused else ())
-        unneeded = {image.id: image.names for image in unused if image.id not in needed}
+        unneeded = await self._unneeded(wanted)
         async with self._writing:
-            for image in self.all():
-                if not image.containers and unneeded.get(image.id) == image.names:
-                    with suppress(ConflictError):  # in use since just now
-                        removed += await self._remove(
-                            image.id, force=True, is_running=lambda _: False
-                        )
+            for image_id, names in unneeded.items():
+                if not self.has(image_id) or (image := self.listed(image_id)).names != names:
+                    continue
+                if image.id not in self._held:
+                    removed += await self._remove(image.id, force=True, is_running=lambda _: True)
+                elif spare := spare_names(image.names, used_names):
+                    untagged = [Removed(untagged=name.familiar) for name in spare]
+                    await self._forget(image.stored, untagged)
+                    removed += untagged
+            await self._drop_released()
             freed = await self._sweep(downloads_seconds_max=0.0)
         self._events.tell("image", "prune", "", {"reclaimed": str(freed)})
         return Pruned(removed=tuple(removed), bytes_freed=freed)
 
+    async def _unneeded(self, wanted: Callable[[Image], bool]) -> dict[str, tuple[Reference, ...]]:
+        """The wanted images that no service needs, with their present names."""
+        asked = [
+            image
+            for image in self.all()
+            if wanted(image) and (not image.containers or len(image.tags) > 1)
+        ]
+        needed = frozenset(await self.find_needed(asked) if asked else ())
+        return {image.id: image.names for image in asked if image.id not in needed}
+
     async def _forget(self, stored: StoredImage, removed: Sequence[Removed]) -> None:
-        gone = {str(parse_reference(item.untagged)) for item in removed if item.untagged}
+        untagged = {item.untagged for item in removed}
+        gone = {
+            str(one) for one in self._lookup.references_of(stored.id) if one.familiar in untagged
+        }
         names = {name: key for name, key in self.index.names.items() if name not in gone}
         images = dict(self.index.images)
         if any(item.deleted for item in removed):
             del images[stored.id]
+            if stored.id in self._held:  # its stopped containers can still start
+                images[stored.id] = replace(stored, is_removed=True)
         pending = with_removals(self.pending_tags, gone, self._clock.now())
         index = Index(images=images, names=names, pending_tags=pending)
-        before, self._lookup = self._lookup, Lookup(index)
+        before, self._lookup = self._lookup, Lookup(index, self._lookup)
         try:  # from here on no container is made from it
             await in_thread(self.content.write_index, self.index)
         except SystemFailureError:
@@ -784,6 +888,10 @@ class ImageStore:
         if stored.id not in images:
             del self._configs[stored.id]
         self.on_change()
+        for count, item in enumerate(removed, 1):
+            self.tell("untag" if item.untagged else "delete", stored.id, stored.id)
+            if count % EVENTS_PER_TURN == 0:
+                await asyncio.sleep(0)
 
     async def sweep(self) -> int:
         """Removes content that nothing needs any more; gives the bytes freed."""
@@ -809,7 +917,7 @@ class ImageStore:
     def _write_index(self, index: Index) -> None:
         """Runs in a thread to its end, so that memory and disk agree even if the caller is cancelled."""
         self.content.write_index(index)
-        self._lookup = Lookup(index)
+        self._lookup = Lookup(index, self._lookup)
 
     def tell(self, action: str, image_id: str, name: str, **attributes: str) -> None:
         """An event that Docker's clients know."""
@@ -831,6 +939,16 @@ def _decompress(source: IO[bytes], archive: Path, bytes_max: int) -> None:
     expanded.rename(archive)
 
 
+def _check_tags(names: Iterable[Reference]) -> None:
+    for name in names:
+        if name.digest:
+            raise InvalidInputError("refusing to create a tag with a digest reference")
+        if name.familiar_name == "sha256":  # "sha256:1234" would also be an image id
+            raise InvalidInputError(
+                "refusing to create an ambiguous tag using digest algorithm as name"
+            )
+
+
 def _blob_of(layer: UnpackedLayer) -> Descriptor:
     return Descriptor(media_type=DOCKER_LAYER_GZIP, digest=layer.blob, size=layer.blob_size)
 
@@ -850,11 +968,14 @@ def _new_image(image: ArchivedImage, blobs: Mapping[str, Descriptor]) -> NewImag
     return NewImage(config=image.config, config_json=image.config_json, manifest=manifest)
 
 
-def _imported_config(diff_id: str, settings: Mapping[str, object], message: str, now: str) -> bytes:
+def _imported_config(
+    diff_id: str, settings: Mapping[str, object], message: str, now: str, platform: Platform
+) -> bytes:
     comment = message or "Imported from -"
     return json.dumps(
         {
-            "architecture": architecture(),
+            "architecture": platform.architecture,
+            **({"variant": platform.variant} if platform.variant else {}),
             "comment": comment,
             "config": dict(settings),
             "created": now,

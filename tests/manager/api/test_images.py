@@ -86,9 +86,9 @@ async def test_an_image_has_the_names_of_all_its_nodes(swarm: ApiSwarm) -> None:
 @pytest.mark.parametrize(
     ("pattern", "expected"),
     [
-        ("app", [["app:1"], ["app:2", "registry.example/app:1"]]),
+        ("app", [["app:1"], ["app:2"]]),
         ("app:1", [["app:1"]]),
-        ("*/*", [["app:2", "registry.example/app:1"]]),
+        ("*/*", [["registry.example/app:1"]]),
         ("nope", []),
     ],
 )

@@ -535,3 +535,29 @@ async def test_messages_are_dockers(node: Node) -> None:
         (f"Digest: {pulled.digest}", None),
         ("Status: Downloaded newer image for reg.example/web:1", None),
     ]
+
+
+TOO_MANY = {"more than 2000 manifests": 2001, "more than 30000 commas": 10_001}
+
+
+@pytest.mark.parametrize("reason", TOO_MANY)
+async def test_an_index_that_would_hold_up_the_daemon_is_refused(node: Node, reason: str) -> None:
+    image = node.registry.add("one", [])
+    node.registry.add_index("1", *[(image, {})] * TOO_MANY[reason])
+
+    with pytest.raises(InvalidInputError, match=reason):
+        await node.puller.pull(parse_reference("reg.example/web:1"), platform=own_platform())
+
+
+async def test_a_stored_manifest_is_found_only_by_its_own_repository(node: Node) -> None:
+    image = node.registry.add("one", [])
+    index = node.registry.add_index("1", (image, {"os": "linux", "architecture": architecture()}))
+    name, other = parse_reference("reg.example/web:1"), parse_reference("evil.example/web:1")
+    await node.puller.pull(name, platform=own_platform())
+
+    for key in (index, image):
+        assert (
+            await node.store.stored_manifest(name.with_digest(key))
+            == node.registry.manifests[key][1]
+        )
+        assert await node.store.stored_manifest(other.with_digest(key)) == b""

@@ -52,9 +52,11 @@ CASES: dict[str, tuple[str, list[str], list[Usage], bool, list[Removed] | str]] 
         "",
         [],
         [STOPPED],
-        True,
-        "used by stopped container dddddddddddd",
+        False,
+        "(must be forced) - image is being used by stopped container dddddddddddd",
     ),
+    "and goes by force": ("", [ONE], [STOPPED], True, [UNTAGGED, DELETED]),
+    "as it does by its last name": (ONE, [ONE], [STOPPED], True, [UNTAGGED, DELETED]),
     "the last tag takes its repository's digests": (
         ONE,
         [ONE, DIGEST],

@@ -4,6 +4,8 @@ from collections.abc import Iterator, Sequence
 from typing import Any
 
 from common.engine_json import from_rfc3339, rfc3339
+from common.oci import ImageManifest, Platform
+from worker.images.platforms import platform_of
 from worker.images.store import Image
 
 
@@ -17,7 +19,7 @@ def render_image_summary(image: Image) -> dict[str, Any]:
         "Created": int(image.config.created),
         "Size": image.stored.size_bytes,
         "SharedSize": -1,
-        "Labels": dict(image.config.labels),
+        "Labels": image.config.labels,
         "Containers": -1,
     }
 
@@ -44,6 +46,37 @@ def render_image(image: Image) -> dict[str, Any]:
         "Metadata": {"LastTagTime": rfc3339(image.stored.tagged_at)},
         "SwarmdManifest": image.stored.manifest,
     }
+
+
+def render_manifests(
+    image: Image, manifest: ImageManifest | None, manifest_bytes: int
+) -> list[dict[str, Any]]:
+    """The field ``Manifests``: a node stores one platform of an image."""
+    if manifest is None:
+        return []
+    content = manifest_bytes + manifest.config.size + sum(layer.size for layer in manifest.layers)
+    platform, digest = render_platform(platform_of(image.config)), image.stored.manifest
+    descriptor = {"mediaType": manifest.media_type, "digest": digest, "size": manifest_bytes}
+    return [
+        {
+            "ID": digest,
+            "Descriptor": {**descriptor, "platform": platform},
+            "Available": True,
+            "Size": {"Content": content, "Total": content + image.stored.size_bytes},
+            "Kind": "image",
+            "ImageData": {
+                "Platform": platform,
+                "Containers": list(image.container_ids),
+                "Size": {"Unpacked": image.stored.size_bytes},
+            },
+        }
+    ]
+
+
+def render_platform(platform: Platform) -> dict[str, str]:
+    """An OCI platform."""
+    shown = {"architecture": platform.architecture, "os": platform.os, "variant": platform.variant}
+    return {key: value for key, value in shown.items() if value}
 
 
 def render_history(image: Image, layer_sizes: Sequence[int]) -> list[dict[str, Any]]:
