@@ -48,7 +48,7 @@ class Lifecycle:
     async def create(self, request: web.Request) -> web.Response:
         """``POST /containers/create``."""
         wire = read_create(await read_json(request))
-        image = self._images.inspect(wire.image)
+        image = self._images.listed(wire.image)
         _check_platform(request.query.get("platform", ""), wire.image, image.config.raw)
         facts = ImageFacts(
             cmd=image.config.cmd,

@@ -15,6 +15,7 @@ from worker.api.buildkit.endpoints import BuildKitEndpoints
 from worker.api.commit import Commits
 from worker.api.containers import Containers
 from worker.api.exec import Execs
+from worker.api.image_list import ImageList
 from worker.api.images import Images, Pruning
 from worker.api.interfaces import NodeNetworks
 from worker.api.lifecycle import Lifecycle
@@ -58,7 +59,7 @@ def routes(
     stats = Stats(engine, clock, memory_bytes=memory_bytes())
     archive, commits = Archive(engine), Commits(engine, images)
     volume_archives = VolumeArchives(volumes, engine, clock)
-    pruning = Pruning(images, clock)
+    pruning = Pruning(images, clock, lambda: (one.config.spec.image for one in engine.all()))
     system_df = SystemDf(engine, images, volumes, parts.builder, clock)
     contexts = Contexts(images)
     kept = KeptContexts(parts.build_contexts)
@@ -71,7 +72,7 @@ def routes(
         web.post("/build/prune", builds.prune),
         web.post("/grpc", buildkit.grpc),
         web.post("/session", buildkit.session),
-        web.get("/images/json", image.list, allow_head=False),
+        web.get("/images/json", ImageList(images, clock).list, allow_head=False),
         web.post("/images/create", image.create),
         web.post("/images/load", image.load),
         web.post("/images/prune", pruning.images),

@@ -1,16 +1,14 @@
 """Handler of ``GET /system/df``: disk usage of images, containers, volumes and the build cache."""
 
-from collections import Counter
-from collections.abc import Mapping
 from typing import Any
 
 from aiohttp import web
 
 from common.clock import Clock
-from common.engine_api.http import json_response
 from common.errors import InvalidInputError, NotFoundError
 from worker.api.build import render_cache_record
 from worker.api.containers import container_sizes
+from worker.api.image_list import large_json_response, layer_users, shared_sizes
 from worker.api.render.container import render_container_summary
 from worker.api.render.image import render_image_summary
 from worker.api.volumes import render_volume
@@ -37,7 +35,7 @@ class SystemDf:
         self._engine, self._images, self._volumes = engine, images, volumes
         self._builder, self._clock = builder, clock
 
-    async def df(self, request: web.Request) -> web.Response:
+    async def df(self, request: web.Request) -> web.StreamResponse:
         """``GET /system/df``."""
         wanted = request.query.getall("type", []) or list(TYPES)
         for kind in wanted:
@@ -53,19 +51,17 @@ class SystemDf:
         if "build-cache" in wanted:
             records = await self._builder.cache()
             answer["BuildCache"] = [render_cache_record(record) for record in records]
-        return json_response(answer)
+        return await large_json_response(request, answer)
 
     async def _of_images(self) -> dict[str, Any]:
         images = self._images.all()
-        sizes: dict[str, int] = {}
-        for image in images:
-            sizes |= zip(image.stored.layers, self._images.layer_sizes(image.id), strict=True)
-        users = Counter(layer for image in images for layer in set(image.stored.layers))
+        sizes = await in_thread(self._images.content.layer_sizes, layer_users(images))
+        shared = shared_sizes(images, sizes)
         shown = [
             {
                 **render_image_summary(image),
                 "Containers": image.containers,
-                "SharedSize": _shared(image.stored.layers, sizes, users),
+                "SharedSize": shared[image.id],
             }
             for image in images
         ]
@@ -96,7 +92,3 @@ class SystemDf:
             one = render_volume(volume, self._volumes)
             shown.append({**one, "UsageData": usage})
         return shown
-
-
-def _shared(layers: tuple[str, ...], sizes: Mapping[str, int], users: Mapping[str, int]) -> int:
-    return sum(sizes[layer] for layer in set(layers) if users[layer] > 1)
