@@ -100,6 +100,23 @@ def test_every_node_gets_a_private_image(
         assert host.page(PORT) == "version 1"
 
 
+def test_a_deploy_on_three_nodes_counts_as_one_pull_and_a_redeploy_as_none(
+    cluster: Cluster, manager: Host, registry: Registry, web: str
+) -> None:
+    """Docker Hub's limit counts the GETs of manifests."""
+    manager.docker("service", "update", "-qd", "--with-registry-auth", "--image", web, "web")
+    manager.docker("pull", web)
+
+    nodes = {host.address for host in cluster.hosts.values()}
+    pulls = [
+        one.client
+        for one in registry.requests()
+        if one.client in nodes and "/web/manifests/" in one.path
+        if (one.method, one.status) == ("GET", 200)
+    ]
+    assert pulls == [manager.address]
+
+
 def test_a_node_without_credentials_cannot(manager: Host, registry: Registry, layout: Layout) -> None:  # fmt: skip
     registry.push(layout["1"], "team/closed:1")
     image = registry.name("team/closed:1")

@@ -67,7 +67,7 @@ from worker.images.prune_guard import needed_ids
 from worker.images.pull import Puller
 from worker.images.pull_policy import ImageSupply, Swarm
 from worker.images.push import Pusher
-from worker.images.registry.client import Registries
+from worker.images.registry.client import LOOKUP_LIMITED_SECONDS_MAX, Registries
 from worker.images.registry.settings import RegistrySettings
 from worker.images.sharing.interfaces import NodeBlobs
 from worker.images.sharing.rate import ShareRate
@@ -194,7 +194,9 @@ class WorkerNode:
         self._images = ImageStore(
             str(options.data_root / "images"), clock, events, kept=self._build_cache.digests
         )
-        self._registries = Registries(options.registries, clock, rng)
+        self._registries = Registries(
+            options.registries, clock, rng, stored=self._images.stored_manifest
+        )
         puller = Puller(self._images, self._registries)
         self._image_supply = ImageSupply(self._images, self._registries, puller)
         self._named_images = NamedImages(self._images, self._registries, puller, self._image_supply)
@@ -436,7 +438,9 @@ class WorkerNode:
         Raises:
             SwarmdError: it has none, refuses, or cannot be reached.
         """
-        found = await self._registries.manifest(name, decode_credentials(registry_auth))
+        found = await self._registries.manifest(
+            name, decode_credentials(registry_auth), limited_seconds_max=LOOKUP_LIMITED_SECONDS_MAX
+        )
         return found.descriptor.digest, found.body
 
     def _is_in_swarm(self) -> bool:

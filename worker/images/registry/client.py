@@ -10,6 +10,7 @@ from typing import Any, Final, Self, TypeVar
 
 import aiohttp
 
+from common.aio.key_locks import KeyLocks
 from common.clock import Clock
 from common.errors import InvalidInputError
 from common.image_reference import Reference, is_digest
@@ -23,12 +24,13 @@ from common.oci import (
 from common.registry_auth import ANONYMOUS, Credentials
 from worker.images.registry.accounts import Accounts, credentials_for
 from worker.images.registry.authorization import Access
+from worker.images.registry.bounded_cache import BoundedCache
 from worker.images.registry.catalog import Catalog
 from worker.images.registry.challenge import pull_scope, push_scope
 from worker.images.registry.download import Download
-from worker.images.registry.errors import InvalidAnswerError
+from worker.images.registry.errors import InvalidAnswerError, RateLimitedError
 from worker.images.registry.hosts import PULL, PUSH, RESOLVE, Host
-from worker.images.registry.requests import Requests, manifest_url
+from worker.images.registry.requests import LIMITED_SECONDS_MAX, Requests, manifest_url
 from worker.images.registry.response_body import read_answer
 from worker.images.registry.responses import pull_error, push_error
 from worker.images.registry.settings import RegistrySettings
@@ -40,6 +42,15 @@ __all__ = ["Manifest", "PushedAs", "Registries"]
 T = TypeVar("T")
 ACCEPT: Final = {"Accept": ", ".join(MANIFEST_TYPES)}
 """All of them: a registry that has another kind than those asked for says that there is none."""
+LOOKUP_LIMITED_SECONDS_MAX: Final = 7.0
+"""For the leader's lookups, which end after 15 seconds: they must report a rate limit, not a timeout."""
+CACHED_MAX: Final = 256
+CACHED_BYTES_MAX: Final = 64 * 1024
+"""Manifests that are kept in memory, and the size of each."""
+
+
+async def _nothing_stored(_name: Reference) -> bytes:
+    return b""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -64,7 +75,17 @@ class Registries:
         clock: Clock,
         rng: random.Random,
         timing: Timing = Timing(),  # noqa: B008 - immutable
+        *,
+        stored: Callable[[Reference], Awaitable[bytes]] = _nothing_stored,
     ) -> None:
+        """``stored`` gives the manifest of an image of this node by repository and digest, or b""."""
+        self._stored, self._fetching = stored, KeyLocks()
+        self._cached = BoundedCache[str, bytes](clock, CACHED_MAX)
+        """By repository and digest: another registry could claim a digest, to get a private manifest."""
+        self._digests = BoundedCache[str, str](clock, CACHED_MAX)
+        """What each name was last resolved to."""
+        self._limited = BoundedCache[str, bool](clock, CACHED_MAX)
+        """Manifests that a rate limit has kept from being downloaded."""
         self._transport = Transport(settings, clock, timing)
         self._requests = Requests(self._transport, clock, rng, settings.max_download_attempts)
         self._accounts = Accounts(self._requests)
@@ -86,35 +107,68 @@ class Registries:
         Raises:
             RegistryError: there is no such image, or the registry does not say; the subclass tells them apart.
         """
-        name = _checked(name)
-        access = _pulling(name, credentials)
+        return await self._resolve(_checked(name), _pulling(name, credentials), LIMITED_SECONDS_MAX)
 
+    async def _resolve(self, name: Reference, access: Access, seconds_max: float) -> Descriptor:
         async def ask(host: Host) -> Descriptor:
+            if self._limited.get(
+                self._digests.get(name.key) or ""
+            ):  # a HEAD would be of no use yet
+                self._requests.check_limit(host, access, Request(url=manifest_url(host, name)))
             request = Request(method="HEAD", url=manifest_url(host, name), headers=ACCEPT)
             async with await self._requests.ask(host, access, request) as response:
                 found = _descriptor(response, name)
             return found or (await self._get(host, name, access)).descriptor
 
-        return await self._requests.at_hosts(name, PULL if name.digest else RESOLVE, ask)
+        capability = PULL if name.digest else RESOLVE
+        found = await self._requests.at_hosts(
+            name, capability, ask, limited_seconds_max=seconds_max
+        )
+        self._digests.keep(name.key, name.with_digest(found.digest).key)
+        return found
 
-    async def manifest(self, name: Reference, credentials: Credentials = ANONYMOUS) -> Manifest:
+    async def manifest(
+        self,
+        name: Reference,
+        credentials: Credentials = ANONYMOUS,
+        *,
+        limited_seconds_max: float = LIMITED_SECONDS_MAX,
+    ) -> Manifest:
         """The manifest or index of a name; it has the digest that the name says.
+
+        Docker Hub counts each GET as a pull, so a known manifest is only confirmed by HEAD. The registry is always
+        asked: it decides what a tag means now, and whether these credentials may have the image.
+        ``limited_seconds_max`` bounds the wait for a rate limit.
 
         Raises:
             RegistryError: as ``resolve``.
             InvalidInputError: it is of a kind that is refused.
         """
-        name = _checked(name)
-        access = _pulling(name, credentials)
-        return await self._requests.at_hosts(
-            name,
-            PULL if name.digest else RESOLVE,
-            lambda host: self._get(host, name, access),
-        )
+        name, access = _checked(name), _pulling(name, credentials)
+        digest = name.digest or (await self._resolve(name, access, limited_seconds_max)).digest
+        pinned = name.with_digest(digest)
+        async with self._fetching.one(pinned.key):
+            body = self._cached.get(pinned.key) or await self._stored(pinned)
+            if not body:
+                return await self._requests.at_hosts(
+                    pinned,
+                    PULL,
+                    lambda host: self._get(host, pinned, access),
+                    limited_seconds_max=limited_seconds_max,
+                )
+        if name.digest:
+            await self._resolve(pinned, access, limited_seconds_max)
+        return manifest_from(body)
 
     async def _get(self, host: Host, name: Reference, access: Access) -> Manifest:
         request = Request(url=manifest_url(host, name), headers=ACCEPT)
-        async with await self._requests.ask(host, access, request) as response:
+        try:
+            response = await self._requests.ask(host, access, request)
+        except RateLimitedError:
+            self._limited.keep(name.key, value=True)
+            raise
+        self._limited.forget(name.key)
+        async with response:
             if response.status != HTTPStatus.OK:
                 raise pull_error(await self._requests.refusal(response, access), name)
             body = await read_answer(response, MANIFEST_BYTES_MAX)
@@ -125,10 +179,10 @@ class Registries:
             raise InvalidAnswerError(
                 f"manifest verification failed for {name.familiar}: it is {digest}, not {expected}"
             )
-        media_type = parse_manifest(body, kind).media_type
-        return Manifest(
-            descriptor=Descriptor(media_type=media_type, digest=digest, size=len(body)), body=body
-        )
+        found = manifest_from(body, kind)
+        if len(body) <= CACHED_BYTES_MAX:
+            self._cached.keep(name.with_digest(digest).key, body)
+        return found
 
     async def blob(
         self,
@@ -265,6 +319,17 @@ class Registries:
             NotImplementedHereError: the term names another registry.
         """
         return await self._accounts.search(term, limit=limit, credentials=credentials)
+
+
+def manifest_from(body: bytes, content_type: str = "") -> Manifest:
+    """A manifest or index with its descriptor.
+
+    Raises:
+        InvalidInputError: it is neither.
+    """
+    media_type = parse_manifest(body, content_type).media_type
+    descriptor = Descriptor(media_type=media_type, digest=digest_of(body), size=len(body))
+    return Manifest(descriptor=descriptor, body=body)
 
 
 def _checked(name: Reference) -> Reference:

@@ -6,6 +6,7 @@ RegistryError
 ├── AccessDeniedError        403  these credentials may not do this
 ├── RequestRefusedError      400  the registry takes the request for wrong
 ├── RegistryUnavailableError 503  no connection, no answer, too many requests: trying again may help
+│   └── RateLimitedError     503  the registry answers 429
 └── InvalidAnswerError       500  the registry is broken, or lies: a wrong digest or size, no valid answer
 
 Each is one of ``common.errors``, too. Messages hold the registry's own words, made readable by ``answers.readable``.
@@ -61,6 +62,13 @@ class RegistryUnavailableError(RegistryError, UnavailableError):
         """Whether it took long to find out; then one retry is enough."""
         self.after_seconds = after_seconds
         """How long the registry asks to wait."""
+
+
+class RateLimitedError(RegistryUnavailableError):
+    """The registry limits the rate of requests."""
+
+    was_sent = True
+    """False: the request was held back because of an earlier 429."""
 
 
 class InvalidAnswerError(RegistryError, SystemFailureError):

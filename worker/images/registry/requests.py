@@ -2,7 +2,7 @@
 
 import logging
 import random  # noqa: TID251 - only named as a type
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Hashable, Sequence
 from dataclasses import replace
 from http import HTTPStatus
 from typing import Final, TypeVar
@@ -17,8 +17,9 @@ from common.image_reference import Reference
 from worker.images.registry.authorization import Access, Authorization, TokenRefusedError
 from worker.images.registry.bounded_cache import BoundedCache
 from worker.images.registry.challenge import Challenge, parse_challenges
-from worker.images.registry.errors import RegistryError, RegistryUnavailableError
+from worker.images.registry.errors import RateLimitedError, RegistryError, RegistryUnavailableError
 from worker.images.registry.hosts import Host
+from worker.images.registry.rate_limits import RateLimits
 from worker.images.registry.response_body import read_refusal
 from worker.images.registry.responses import (
     RETRY_AFTER_SECONDS_MAX,
@@ -36,6 +37,8 @@ FIRST_WAIT_SECONDS: Final = 0.5
 LONGEST_WAIT_SECONDS: Final = 20.0
 SILENCES_MAX: Final = 2
 """Tries that a registry may leave without an answer: each takes long."""
+LIMITED_SECONDS_MAX: Final = 90.0
+"""That one operation waits for rate limits in all."""
 WARNINGS_MAX: Final = 1024
 """Warnings that are remembered, so that each is logged once."""
 
@@ -45,13 +48,16 @@ _log = logging.getLogger(__name__)
 class RetryPolicy:
     """Whether and when a failed request is tried again."""
 
-    def __init__(self, attempts_max: int, clock: Clock, rng: random.Random) -> None:
+    def __init__(
+        self, attempts_max: int, clock: Clock, rng: random.Random, limited_seconds_max: float
+    ) -> None:
         self._attempts_max, self._clock, self._rng = attempts_max, clock, rng
+        self._limited_seconds_max = limited_seconds_max
         self.renew()
 
     def renew(self) -> None:
         """Forgets the failures: something went well."""
-        self._attempts, self._silences = 1, 0
+        self._attempts, self._silences, self._limited_seconds = 1, 0, 0.0
         self._delays = delays(FIRST_WAIT_SECONDS, LONGEST_WAIT_SECONDS, self._rng)
 
     async def wait(self, error: RegistryUnavailableError) -> None:
@@ -60,7 +66,8 @@ class RetryPolicy:
         Raises:
             RegistryUnavailableError: this error; it was the last try.
         """
-        self._attempts += 1
+        is_limited = isinstance(error, RateLimitedError)
+        self._attempts += not isinstance(error, RateLimitedError) or error.was_sent
         self._silences += error.was_silent
         is_over = self._attempts > self._attempts_max or self._silences >= SILENCES_MAX
         if is_over or not error.is_worth_a_retry:
@@ -68,6 +75,9 @@ class RetryPolicy:
         delay = next(self._delays)
         if error.after_seconds is not None:  # and a little more, so that many do not come at once
             delay = min(error.after_seconds, RETRY_AFTER_SECONDS_MAX) + delay / 4
+        self._limited_seconds += delay if is_limited else 0.0
+        if self._limited_seconds > self._limited_seconds_max:
+            raise error
         await self._clock.sleep(delay)
 
 
@@ -80,20 +90,48 @@ class Requests:
         self.transport, self.clock = transport, clock
         self.authorization = Authorization(transport, clock)
         self._rng, self._attempts_max = rng, attempts_max
+        self._limits = RateLimits(clock, rng)
         self._reported = BoundedCache[tuple[str | None, str], bool](clock, WARNINGS_MAX)
 
-    def retry_policy(self) -> RetryPolicy:
+    def retry_policy(self, limited_seconds_max: float = LIMITED_SECONDS_MAX) -> RetryPolicy:
         """For one operation."""
-        return RetryPolicy(self._attempts_max, self.clock, self._rng)
+        return RetryPolicy(self._attempts_max, self.clock, self._rng, limited_seconds_max)
 
     async def ask(self, host: Host, access: Access, request: Request) -> aiohttp.ClientResponse:
         """The answer of one settled host; a challenge is answered as far as it can be.
 
         Raises:
             TokenRefusedError: its token server refuses.
+            RateLimitedError: it answers 429, or did so recently.
             RegistryError: no answer, or one that is not valid.
         """
         access = access.at(host)
+        key, registry = _limit_of(host, access, request)
+        self._limits.admit(key, registry)
+        sent_at = self.clock.monotonic()
+        try:
+            response = await self._authorized(host, access, request)
+        except TokenRefusedError as error:
+            if error.refusal.status != HTTPStatus.TOO_MANY_REQUESTS:
+                raise
+            raise self._limits.refused(key, registry, error.refusal, sent_at) from None
+        if response.status != HTTPStatus.TOO_MANY_REQUESTS:
+            self._limits.accepted(key, sent_at)
+            return response
+        async with response:
+            raise self._limits.refused(key, registry, await self.refusal(response, access), sent_at)
+
+    def check_limit(self, host: Host, access: Access, request: Request) -> None:
+        """Checks that a request could be sent now, without sending it.
+
+        Raises:
+            RateLimitedError: it would be held back.
+        """
+        self._limits.check(*_limit_of(host, access.at(host), request))
+
+    async def _authorized(
+        self, host: Host, access: Access, request: Request
+    ) -> aiohttp.ClientResponse:
         header = await self.authorization.known(host, access)
         for left in reversed(range(CHALLENGES_MAX + 1)):
             private = {"Authorization": header} if header else {}
@@ -144,6 +182,7 @@ class Requests:
         ask: Callable[[Host], Awaitable[T]],
         *,
         mirrors: bool = True,
+        limited_seconds_max: float = LIMITED_SECONDS_MAX,
     ) -> T:
         """The answer of the first host that has one; only the last is asked again after a failure.
 
@@ -156,11 +195,13 @@ class Requests:
                 return await self.at(host, name, ask)
             except SwarmdError as error:
                 note_next(name, error)
-        return await self.with_retries(lambda: self.at(hosts[-1], name, ask))
+        return await self.with_retries(lambda: self.at(hosts[-1], name, ask), limited_seconds_max)
 
-    async def with_retries(self, ask: Callable[[], Awaitable[T]]) -> T:
+    async def with_retries(
+        self, ask: Callable[[], Awaitable[T]], limited_seconds_max: float = LIMITED_SECONDS_MAX
+    ) -> T:
         """Asks again after passing failures, a few times."""
-        retry_policy = self.retry_policy()
+        retry_policy = self.retry_policy(limited_seconds_max)
         while True:
             try:
                 return await ask()
@@ -185,6 +226,12 @@ class Requests:
         *others, own = await self.transport.hosts(name.domain)
         listed = [host for host in others if capability in host.capabilities and mirrors]
         return [*listed, own] if capability in own.capabilities or not listed else listed
+
+
+def _limit_of(host: Host, access: Access, request: Request) -> tuple[Hashable, str]:
+    """The key of a request's rate limit, and the host's name. Docker Hub limits only GETs of manifests, by user."""
+    key = host.url, access.credentials, request.method, "/manifests/" in request.url.path
+    return key, host.url.host_port_subcomponent or ""
 
 
 def note_next(name: Reference, error: SwarmdError) -> None:

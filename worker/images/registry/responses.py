@@ -14,6 +14,7 @@ from common.image_reference import Reference
 from worker.images.registry.errors import (
     AccessDeniedError,
     LoginRequiredError,
+    RateLimitedError,
     RegistryError,
     RegistryUnavailableError,
     RequestRefusedError,
@@ -114,7 +115,7 @@ def _phrase(status: int) -> str:
 
 # ------------------------------------------------------------------------------------ errors
 
-_WORTH_A_RETRY: Final = frozenset({408, 425, 429, 500, 502, 503, 504})
+_WORTH_A_RETRY: Final = frozenset({408, 425, 500, 502, 503, 504})
 _NOT_THERE: Final = frozenset({"MANIFEST_UNKNOWN", "NAME_UNKNOWN", "BLOB_UNKNOWN", "NOT_FOUND"})
 
 
@@ -153,6 +154,8 @@ def push_error(answer: Refusal, name: Reference) -> RegistryError:
 
 def other_error(answer: Refusal, registry: str) -> RegistryError:
     """An answer that says nothing about the image."""
+    if answer.status == HTTPStatus.TOO_MANY_REQUESTS:
+        return rate_limit_error(answer, registry)
     message = f"registry {registry}: {answer.words}"
     if answer.status in _WORTH_A_RETRY or answer.status >= HTTPStatus.INTERNAL_SERVER_ERROR:
         wait = answer.after_seconds
@@ -172,6 +175,19 @@ def other_error(answer: Refusal, registry: str) -> RegistryError:
     if answer.status == HTTPStatus.NOT_FOUND:
         return UnknownToRegistryError(message)
     return RequestRefusedError(message)
+
+
+def rate_limit_error(answer: Refusal, registry: str) -> RateLimitedError:
+    """A 429. The message itself names the limit: warnings of deploys quote it without the hint."""
+    wait = answer.after_seconds
+    is_long = wait is not None and wait > RETRY_AFTER_SECONDS_MAX
+    when = f"the registry asks to retry in {_duration(wait)}" if wait else "try again later"
+    return RateLimitedError(
+        f"rate limit of registry {registry} exceeded: {answer.words}",
+        hint=f"{when}; logging in or a mirror may avoid the limit",
+        is_worth_a_retry=not is_long,
+        after_seconds=wait,
+    )
 
 
 def _duration(seconds: float) -> str:

@@ -6,8 +6,10 @@ import ssl
 from collections.abc import AsyncGenerator, Callable, Mapping
 from contextlib import aclosing, suppress
 from dataclasses import dataclass, field, replace
+from functools import partial
 from http import HTTPStatus
 from socket import AddressFamily
+from types import SimpleNamespace
 from typing import Final, Self
 
 import aiohttp
@@ -50,6 +52,8 @@ DEAD_MIRROR_SECONDS: Final = 60.0
 DEAD_HOSTS_MAX: Final = 256
 SETTLED_SECONDS: Final = 60.0
 """For which it is remembered whether an insecure registry speaks HTTPS."""
+ADDRESSES_SECONDS: Final = 60.0
+"""For which a name is not looked up again, unless a connection fails: each lookup may take seconds."""
 _REDIRECTS: Final = frozenset({301, 302, 303, 307, 308})
 _READING: Final = frozenset({"GET", "HEAD"})
 
@@ -58,8 +62,11 @@ _READING: Final = frozenset({"GET", "HEAD"})
 class Timing:
     """Timeouts."""
 
-    connect_seconds: float = 5.0
-    """For the name, the connection and its TLS."""
+    connect_seconds: float = 30.0
+    """For the name, the connection and its TLS, as in dockerd."""
+    fallback_seconds: float = 10.0
+    """The same where there is an alternative: the registry after a mirror, HTTP after HTTPS. Longer than the 5 seconds
+    that glibc waits for a silent name server."""
     answer_seconds: float = 30.0
     """Until the head of an answer is there; for all of a short one."""
     silence_seconds: float = 30.0
@@ -90,10 +97,14 @@ class Transport:
         self.files = HostFiles(settings, clock)
         self._dead = BoundedCache[tuple[str | None, int | None], str](clock, DEAD_HOSTS_MAX)
         self._settled = BoundedCache[Host, Host](clock, DEAD_HOSTS_MAX)
+        self._names = _Names(clock)
         self._sessions: dict[bool, aiohttp.ClientSession] = {}
 
     async def __aenter__(self) -> Self:
-        self._sessions = {refuses: _session(refuses) for refuses in (False, True)}
+        self._sessions = {
+            refuses: _session(_Resolver(self._names, refuses_own=refuses))
+            for refuses in (False, True)
+        }
         return self
 
     async def __aexit__(self, *_exc: object) -> None:
@@ -131,7 +142,10 @@ class Transport:
         for candidate in (host, plain):
             try:
                 ping = Request(url=candidate.url / "")
-                async with await self._once(candidate, ping, candidate.url / "", is_led=False):
+                has_fallback = candidate is not plain
+                async with await self._once(
+                    candidate, ping, ping.url, is_led=False, has_fallback=has_fallback
+                ):
                     return candidate
             except (RegistryUnavailableError, InvalidAnswerError):
                 if candidate is plain:
@@ -147,8 +161,8 @@ class Transport:
             return ()  # the proxy looks it up; here the name may mean nothing
         self._refuse_dead(url)
         try:
-            async with asyncio.timeout(self._timing.connect_seconds):
-                found = await asyncio.get_running_loop().getaddrinfo(name, url.port)
+            async with asyncio.timeout(self._connect_seconds(host)):
+                found = await self._names.look_up(url.raw_host or name)
         except TimeoutError:
             raise self._no_answer(url, host) from None
         except OSError as error:
@@ -156,9 +170,13 @@ class Transport:
                 f"cannot reach registry {_shown(url)}: {error.strerror or 'no such host'}",
                 is_worth_a_retry=False,
             ) from None
-        return tuple(
-            filter(None, (address_of(str(item[4][0]).partition("%")[0]) for item in found))
-        )
+        return tuple(filter(None, (address_of(item["host"].partition("%")[0]) for item in found)))
+
+    def _connect_seconds(self, host: Host, *, has_fallback: bool = False) -> float:
+        timing = self._timing
+        if host.mirrored or has_fallback:
+            return min(timing.connect_seconds, timing.fallback_seconds)
+        return timing.connect_seconds
 
     async def send(
         self, host: Host, request: Request, *, is_led: bool = False
@@ -205,7 +223,7 @@ class Transport:
         return led
 
     async def _once(
-        self, host: Host, request: Request, url: URL, *, is_led: bool
+        self, host: Host, request: Request, url: URL, *, is_led: bool, has_fallback: bool = False
     ) -> aiohttp.ClientResponse:
         self._refuse_dead(url)
         proxy = self._proxy(url)
@@ -216,24 +234,28 @@ class Transport:
             headers.extend(host.headers)
             headers.update(request.private_headers)
         tls = replace(host.tls, certificates=()) if is_other else host.tls
+        connect_seconds = self._connect_seconds(host, has_fallback=has_fallback)
         seconds = self._timing.answer_seconds + request.work_seconds
         try:
-            async with asyncio.timeout(seconds) as limit:
+            async with asyncio.timeout(connect_seconds + seconds) as limit:
                 return await self._sessions[refuses_own].request(
                     request.method,
                     url,
                     headers=headers,
                     data=self._body(request, limit),
                     allow_redirects=False,
+                    trace_request_ctx={"on_sent": partial(_restart, limit, seconds)},
                     proxy=proxy or None,
                     ssl=await self._context(tls) if url.scheme == "https" else True,
                     timeout=aiohttp.ClientTimeout(
                         total=None,
-                        connect=self._timing.connect_seconds,
+                        connect=connect_seconds,
                         sock_read=self._timing.silence_seconds + request.work_seconds,
                     ),
                 )
         except (aiohttp.ClientError, TimeoutError, OSError, ValueError) as error:
+            if not has_fallback:
+                self._names.forget(url.raw_host or "")
             if isinstance(error, aiohttp.ConnectionTimeoutError) or (
                 host.mirrored and isinstance(error, TimeoutError)
             ):
@@ -248,16 +270,12 @@ class Transport:
         if body is None or isinstance(body, bytes):
             return body
 
-        def extend(seconds: float) -> None:
-            with suppress(RuntimeError):  # the answer came before all was sent
-                limit.reschedule(asyncio.get_running_loop().time() + seconds)
-
         async def parts() -> AsyncGenerator[bytes, None]:
             async with aclosing(body):
                 async for part in body:
-                    extend(self._timing.silence_seconds)
+                    _restart(limit, self._timing.silence_seconds)
                     yield part
-            extend(self._timing.answer_seconds + request.work_seconds)
+            _restart(limit, self._timing.answer_seconds + request.work_seconds)
 
         return parts()
 
@@ -277,6 +295,16 @@ class Transport:
         seconds = DEAD_MIRROR_SECONDS if host.mirrored else DEAD_SECONDS
         self._dead.keep(_place(url), words, seconds)
         return RegistryUnavailableError(words, is_worth_a_retry=False)
+
+
+def _restart(limit: asyncio.Timeout, seconds: float) -> None:
+    with suppress(RuntimeError):  # the answer came before all was sent
+        limit.reschedule(asyncio.get_running_loop().time() + seconds)
+
+
+async def _on_headers_sent(_session: object, context: SimpleNamespace, _sent: object) -> None:
+    """The time for the answer starts once there is a connection."""
+    context.trace_request_ctx["on_sent"]()
 
 
 def _failure(where: str, error: Exception) -> RegistryUnavailableError | InvalidAnswerError:
@@ -328,36 +356,58 @@ class OwnAddressError(OSError):
     """A redirect or token URL resolves to an address of this node."""
 
 
-class _Resolver(AbstractResolver):
-    """Resolves names of redirects and token servers, and refuses addresses of this node."""
+class _Names:
+    """The system's resolver with a cache, shared by the check of a host and the connections to it."""
 
-    def __init__(self) -> None:
-        self._system = aiohttp.ThreadedResolver()
+    def __init__(self, clock: Clock) -> None:
+        self._found = BoundedCache[str, list[ResolveResult]](clock, DEAD_HOSTS_MAX)
+
+    async def look_up(self, name: str) -> list[ResolveResult]:
+        """The addresses of a name, with port 0."""
+        found = self._found.get(name)
+        if found is None:
+            found = await aiohttp.ThreadedResolver().resolve(name, 0, AddressFamily.AF_UNSPEC)
+            self._found.keep(name, found, ADDRESSES_SECONDS)
+        return found
+
+    def forget(self, name: str) -> None:
+        """The name is looked up again the next time."""
+        self._found.forget(name)
+
+
+class _Resolver(AbstractResolver):
+    """Resolves names for connections; for redirects and token servers it refuses addresses of this node."""
+
+    def __init__(self, names: _Names, *, refuses_own: bool) -> None:
+        self._names, self._refuses_own = names, refuses_own
 
     @override
     async def resolve(
         self, host: str, port: int = 0, family: AddressFamily = AddressFamily.AF_UNSPEC
     ) -> list[ResolveResult]:
-        found = await self._system.resolve(host, port, family)
-        for item in found:
+        found = await self._names.look_up(host)
+        for item in found if self._refuses_own else ():
             address = address_of(item["host"].partition("%")[0])
             if address is None or is_own_address(address):
                 raise OwnAddressError
-        return found
+        return [{**item, "port": port} for item in found]
 
     @override
     async def close(self) -> None:
-        await self._system.close()
+        """It holds no resources."""
 
 
-def _session(refuses_own: bool) -> aiohttp.ClientSession:  # noqa: FBT001 - one of two
+def _session(resolver: _Resolver) -> aiohttp.ClientSession:
     connector = aiohttp.TCPConnector(
         limit=0,  # the transfers have a limit of their own
         keepalive_timeout=KEEPALIVE_SECONDS,
-        resolver=_Resolver() if refuses_own else aiohttp.ThreadedResolver(),
+        resolver=resolver,
     )
+    trace = aiohttp.TraceConfig()
+    trace.on_request_headers_sent.append(_on_headers_sent)
     return aiohttp.ClientSession(
         connector=connector,
+        trace_configs=[trace],
         cookie_jar=aiohttp.DummyCookieJar(),
         headers={"User-Agent": f"swarmd/{VERSION}"},
         auto_decompress=False,

@@ -157,11 +157,10 @@ class Upload:
                 return False
             if response.status == HTTPStatus.REQUESTED_RANGE_NOT_SATISFIABLE:
                 raise RegistryUnavailableError(f"registry {self._name.domain} wants another part")
-            if response.status not in _TAKEN:
-                raise push_error(await self._requests.refusal(response, self._access), self._name)
+            await self._check_taken(response)
             self._go_on_at(response)
             taken = received_bytes(response.headers.get("Range", ""))
-        if taken is not None and not self._offset < taken <= end:
+        if taken is not None and (not self._offset < taken <= end or taken == 1 < end):
             raise RegistryUnavailableError(f"registry {self._name.domain} did not take a part")
         self._offset = end if taken is None else taken
         return True
@@ -177,9 +176,19 @@ class Upload:
         ) as response:
             if await self._is_too_much(response):
                 return False
-            if response.status not in _TAKEN:
-                raise push_error(await self._requests.refusal(response, self._access), self._name)
+            await self._check_taken(response)
         return True
+
+    async def _check_taken(self, response: aiohttp.ClientResponse) -> None:
+        if response.status in _TAKEN:
+            return
+        refusal = await self._requests.refusal(response, self._access)
+        if "BLOB_UPLOAD_UNKNOWN" in refusal.codes:  # a restart, or another server: start again
+            self._url = None
+            raise RegistryUnavailableError(
+                f"registry {self._name.domain} lost the upload: {refusal.words}"
+            )
+        raise push_error(refusal, self._name)
 
     async def _put(
         self,
@@ -223,14 +232,17 @@ class Upload:
         return True
 
     async def _look(self) -> None:
-        """Asks how much the registry has, after something went wrong; where it forgot, all begins anew."""
+        """Asks how much the registry has, after something went wrong; where it forgot, all begins anew.
+
+        So it does after ``Range: 0-0``, which registries send both for one byte and for none.
+        """
         url, self._url = self._url, None
         if url is None:
             return
         try:
             async with await self._ask(Request(url=url)) as response:
                 taken = received_bytes(response.headers.get("Range", ""))
-                if response.status in _TAKEN and taken is not None and taken <= self._blob.size:
+                if response.status in _TAKEN and taken is not None and 1 < taken <= self._blob.size:
                     self._offset, self._url = taken, url
                     self._go_on_at(response)
         except RegistryUnavailableError:

@@ -154,7 +154,7 @@ async def test_a_token_is_renewed_before_it_runs_out(registry: FaultyRegistry) -
         clock.skip(299)
         await registries.manifest(registry.name())
     assert len(registry.asked(path="/token")) == 2
-    asked = registry.asked(path="/manifests/")
+    asked = registry.asked("HEAD", "/manifests/")
     assert ["Authorization" in request.headers for request in asked] == [False, True, True]
 
 

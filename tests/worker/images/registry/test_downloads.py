@@ -176,7 +176,7 @@ async def test_a_registry_that_stays_busy_is_told_of_in_its_own_words(
     async with client(clock) as registries:
         with pytest.raises(UnavailableError, match="toomanyrequests: You have reached your pull"):
             await read(registries.blob(registry.name(), layer))
-    assert len(registry.asked(path="/blobs/")) == 5
+    assert len(registry.asked(path="/blobs/")) == 4
     assert clock.slept == sorted(clock.slept)
 
 
@@ -193,7 +193,7 @@ async def test_nobody_waits_for_a_year(registry: FaultyRegistry) -> None:
     clock = HastyClock()
     layer = registry.layer(DATA)
     async with client(clock) as registries:
-        with pytest.raises(UnavailableError, match="come again in 365 days"):
+        with pytest.raises(UnavailableError, match="retry in 365 days"):
             await read(registries.blob(registry.name(), layer))
     assert clock.slept == []
 

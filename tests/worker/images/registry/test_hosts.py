@@ -50,7 +50,8 @@ async def test_the_hub_is_where_its_file_says(registry: FaultyRegistry, tmp_path
     async with client(**settings) as registries:
         assert (await registries.manifest(parse_reference("busybox"))).body == BODY
     assert [request.path for request in registry.requests] == [
-        "/v2/library/busybox/manifests/latest"
+        "/v2/library/busybox/manifests/latest",
+        f"/v2/library/busybox/manifests/{digest_of(BODY)}",
     ]
 
 
@@ -85,7 +86,7 @@ async def test_a_mirror_that_may_not_say_what_a_tag_is_gives_only_content(
             await registries.manifest(registry.name())
             await registries.manifest(registry.name(f"team/app@{digest_of(BODY)}"))
         assert len(registry.asked(path="/manifests/1")) == 1
-        assert len(mirror.requests) == len(mirror.asked(path="/manifests/sha256:")) == 1
+        assert len(mirror.requests) == len(mirror.asked(path="/manifests/sha256:")) == 2
 
 
 MIRRORS = {"has nothing": 404, "is broken": 500, "refuses": 403, "is busy": 429}
@@ -96,11 +97,11 @@ async def test_the_registry_is_asked_at_once_where_a_mirror(registry, tmp_path, 
     clock = HastyClock()
     async with running(FaultyRegistry(MIRROR)) as mirror:
         mirror.instead("GET", "", status)
-        registry.add("1", BODY)
+        digest = registry.add("1", BODY)
         layer = registry.layer(b"layer")
         text = f'server = "{registry.url}"\n[host."{mirror.url}"]'
         async with client(clock, **hosts_toml(tmp_path, registry.address, text)) as registries:
-            assert (await registries.manifest(registry.name())).body == BODY
+            assert (await registries.manifest(registry.name().with_digest(digest))).body == BODY
             assert await read(registries.blob(registry.name(), layer)) == b"layer"
         assert (len(mirror.requests), clock.slept) == (2, [])
 

@@ -278,3 +278,32 @@ async def test_a_push_with_wrong_credentials_says_so(registry: FaultyRegistry) -
             await registries.push_blob(
                 registry.name(), BLOB, content, Credentials(username="eve", password="x")
             )
+
+
+@pytest.mark.parametrize("received", [0, 1])
+async def test_an_upload_with_the_range_0_0_starts_again(
+    registry: FaultyRegistry, received: int
+) -> None:
+    async def fail(_: web.Request) -> web.Response:
+        registry.uploads["0"] += DATA[:received]
+        return web.Response(status=502)
+
+    async def ambiguous(_: web.Request) -> web.Response:
+        return web.Response(status=204, headers={"Range": "0-0"})
+
+    registry.instead("PUT", "/uploads/", fail, times=1)
+    registry.instead("GET", "/uploads/", ambiguous)
+    async with client() as registries:
+        await registries.push_blob(registry.name(), BLOB, content)
+    assert arrived(registry)
+    assert not registry.asked("PATCH")
+
+
+async def test_an_upload_that_the_registry_has_lost_starts_again(registry: FaultyRegistry) -> None:
+    async def lost(_: web.Request) -> web.Response:
+        return error(404, "BLOB_UPLOAD_UNKNOWN", "blob upload unknown to registry")
+
+    registry.instead("PUT", "/uploads/", lost, times=1)
+    async with client() as registries:
+        await registries.push_blob(registry.name(), BLOB, content)
+    assert arrived(registry)
