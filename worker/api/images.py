@@ -16,6 +16,7 @@ from worker.api.progress import failure
 from worker.api.render.image import render_history, render_image
 from worker.api.transfers import Transfers, requested_platforms
 from worker.build.changes import settings_after
+from worker.build.threads import in_dockerfile_thread
 from worker.containers.engine import LocalEngine
 from worker.containers.record import ContainerState
 from worker.images.lookup import reference_or_none
@@ -70,11 +71,12 @@ class Images:
                 "importing from a URL is not available", hint="pipe it in"
             )
         platform = request.query.get("platform", "")
+        changes = request.query.getall("changes", [])
         image_id = await self._images.import_(
             _body(request),
             name=_named(request.query.get("repo", ""), request.query.get("tag", "")),
             platform=parse_platform(platform, own_platform()) if platform else None,
-            settings=settings_after(request.query.getall("changes", [])),
+            settings=await in_dockerfile_thread(lambda: settings_after(changes)),
             message=request.query.get("message", ""),
         )
         return _messages({"status": image_id})
