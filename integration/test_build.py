@@ -1,6 +1,7 @@
 """Dockerfiles become images, by the real runtime and overlayfs."""
 
 import asyncio
+import glob
 import gzip
 import hashlib
 import json
@@ -372,7 +373,7 @@ async def test_the_next_build_goes_on_after_kill_9(node: BuildNode) -> None:
             first + line,
         )
         async with asyncio.timeout(60):
-            while not list(steps.glob(f"*/{sign}")):
+            while not glob.glob(f"{steps}/*/{sign}"):  # noqa: PTH207 - the directory may vanish
                 assert process.returncode is None, name
                 await asyncio.sleep(0.001)
         process.kill()
