@@ -17,11 +17,13 @@ from pathlib import Path
 from typing import Final
 
 from common.aio.gather import run_alongside
+from common.clock import SystemClock
 from common.errors import SystemFailureError
 from worker.build.context.download import Downloaded, download
 from worker.build.context.files import DOCKERFILE, TEXT_BYTES_MAX, Files, Prepared, take_named
 from worker.build.context.git import git_archive, git_source
 from worker.build.context.kept import KeptFiles
+from worker.build.context.synced import SyncedFiles
 from worker.images.blobs import digest_of_file
 from worker.images.compression import MAGIC_BYTES, is_compressed
 from worker.images.content_store import Workspace
@@ -39,19 +41,33 @@ _TAR_MAGIC_AT: Final = 257
 class Contexts:
     """Prepares the files of builds."""
 
-    def __init__(self, images: ImageStore, *, spared_bytes: int = FREE_BYTES_MIN) -> None:
+    def __init__(
+        self,
+        images: ImageStore,
+        kept: KeptFiles | None = None,
+        *,
+        spared_bytes: int = FREE_BYTES_MIN,
+    ) -> None:
         """``spared_bytes`` of the disk stay free."""
         self._images, self._spared_bytes = images, spared_bytes
         self._unpackers = asyncio.Semaphore(unpackers_max())
-        self._kept = KeptFiles()
+        self._kept = kept or KeptFiles(SystemClock())
 
     def free_bytes(self) -> int:
         """How much room the disk has."""
         return self._images.content.blobs.free_bytes()
 
-    async def forget(self) -> None:
-        """Removes what is kept of earlier builds."""
-        await self._kept.shrink(0, 0)
+    @asynccontextmanager
+    async def synced(self) -> AsyncIterator[SyncedFiles]:
+        """An empty directory for the files that a BuildKit client sends; removed when the build ends.
+
+        Raises:
+            SystemFailureError: the disk failed, or is nearly full.
+        """
+        async with self._place() as place:
+            root = place / "files"
+            await in_thread(root.mkdir)
+            yield SyncedFiles(root)
 
     @asynccontextmanager
     async def sent(
@@ -69,13 +85,14 @@ class Contexts:
                 size = await spool(chunks, path, bytes_max=self._images.limits.archive_bytes)
                 key = await in_thread(digest_of_file, path), dockerfile
                 if key not in self._kept:
-                    self._kept.add(key, place, await self._unpacked(place, path, size, dockerfile))
+                    found = await self._unpacked(place, path, size, dockerfile, is_filtered=True)
+                    self._kept.add(key, place, found)
                 prepared = await stack.enter_async_context(self._kept.used(key))
             yield prepared
 
     @asynccontextmanager
     async def remote(self, address: str, dockerfile: str = DOCKERFILE) -> AsyncIterator[Prepared]:
-        """The files at an address, or a Dockerfile alone.
+        """The files at an address without those that their ignore file excludes, or a Dockerfile alone.
 
         Raises:
             InvalidInputError: there is nothing, or it is damaged, dangerous or too large.
@@ -118,18 +135,21 @@ class Contexts:
             hint="remove what is not needed: swarmctl system prune",
         )
 
-    async def _unpacked(self, place: Path, path: Path, size: int, dockerfile: str) -> Prepared:
+    async def _unpacked(
+        self, place: Path, path: Path, size: int, dockerfile: str, *, is_filtered: bool = False
+    ) -> Prepared:
         """The unpacker ends before the build begins."""
         source = LayerFile(path=path, size=size, is_layer=False)
         async with Unpackers(self._images.limits, self._unpackers) as unpackers:
             root = await Workspace(place, unpackers).unpack_files(source)
         await in_thread(path.unlink)
         files = Files(root)
+        named = await in_thread(take_named, root, place / "named")
         return Prepared(
             files=files,
-            dockerfile=await files.settle(dockerfile),
+            dockerfile=await files.apply_ignore_file(dockerfile, is_filtered=is_filtered),
             size_bytes=Workspace.size_of_files(root),
-            named=await in_thread(take_named, root, place / "named"),
+            named=named,
         )
 
 

@@ -25,8 +25,9 @@ from common.events import EventLog
 from tests.support.archives import chunks, directory, entry, file, hardlink, symlink, tar
 from tests.support.fake_clock import FakeClock
 from worker.build.context.contexts import Contexts
+from worker.build.context.files import Prepared
 from worker.build.context.git import GitSource, git_source
-from worker.build.context.kept import DIRECTORIES_MAX
+from worker.build.context.kept import DIRECTORIES_MAX, KeptFiles
 from worker.images.content_store import ContentStore
 from worker.images.limits import Limits
 from worker.images.store import ImageStore
@@ -39,8 +40,6 @@ COMPRESSIONS = {
     "zstd": zstandard.compress,
 }
 HOSTILE = {
-    "a path that leads out": [file("../evil")],
-    "a file through a link": [symlink("a", "../../../../../.."), file("a/../../evil")],
     "a hard link that leads out": [hardlink("a", "../../etc/passwd")],
     "more files than are allowed": [file(f"{number}") for number in range(60)],
     "more bytes than are allowed": [file("zeros", bytes(2**21))],
@@ -96,8 +95,21 @@ async def test_an_endless_archive_is_cut_off(images, tmp_path):
     assert leftovers(tmp_path) == []
 
 
+async def test_names_stop_at_the_root_of_the_context(images):
+    archive = tar(symlink("a", "../../.."), file("a/../../foo", b"1"), file("/bar", b"2"))
+    async with Contexts(images).sent(chunks(archive)) as found:
+        assert [await found.files.read(name) for name in ("foo", "bar")] == [b"1", b"2"]
+
+
+async def test_an_archive_that_is_cut_within_its_end_marker_is_refused(images):
+    with pytest.raises(InvalidInputError, match="unexpected end of data"):
+        async with Contexts(images).sent(chunks(tar(file("a", b"Hi"))[: 4 * 512 - 1])):
+            pass
+
+
 async def test_the_same_archive_is_unpacked_once(images, tmp_path):
-    contexts, data = Contexts(images), tar(file("Dockerfile"), file("a"))
+    kept = KeptFiles(FakeClock())
+    contexts, data = Contexts(images, kept), tar(file("Dockerfile"), file("a"))
     roots = []
     for archive in (data, data, tar(file("Dockerfile"), file("b"))):
         async with contexts.sent(chunks(archive)) as found:
@@ -105,17 +117,18 @@ async def test_the_same_archive_is_unpacked_once(images, tmp_path):
 
     assert roots[0] == roots[1] != roots[2]
     assert len(leftovers(tmp_path)) == 2
-    await contexts.forget()
+    await kept.remove([one.id for one in kept.listed()])
     assert leftovers(tmp_path) == []
 
 
 async def test_only_the_last_files_are_kept_and_those_in_use(images, tmp_path):
-    contexts = Contexts(images)
+    kept = KeptFiles(FakeClock())
+    contexts = Contexts(images, kept)
     async with contexts.sent(chunks(tar(file("first")))) as first:
         for number in range(DIRECTORIES_MAX + 2):
             async with contexts.sent(chunks(tar(file(f"{number}")))):
                 pass
-        await contexts.forget()
+        await kept.remove([one.id for one in kept.listed()])
         assert await first.files.read("first") is not None
     assert len(leftovers(tmp_path)) == 1
 
@@ -146,9 +159,8 @@ async def test_a_link_to_a_file_of_the_host_is_not_followed(images):
 
 async def test_a_file_below_a_link_that_leads_out_stays_inside(images, tmp_path):
     climbing = [symlink("a", f"{'../' * 20}{tmp_path}"), file("a/evil")]
-    with pytest.raises(InvalidInputError):
-        async with Contexts(images).sent(chunks(tar(*climbing))):
-            pass
+    async with Contexts(images).sent(chunks(tar(*climbing))) as found:
+        assert await found.files.read(f"{tmp_path}/evil") is not None
     assert not (tmp_path / "evil").exists()
 
 
@@ -172,14 +184,35 @@ async def test_further_directories_are_apart_from_the_files(images):
         assert await found.named["lib"].read("b") == b"2"
 
 
-async def test_a_removed_file_can_be_read_and_not_copied(images):
-    async with Contexts(images).sent(
-        chunks(tar(file("Dockerfile", b"FROM x"), file("a")))
-    ) as found:
-        await found.files.remove("Dockerfile")
+async def paths_of(found: Prepared) -> set[str]:
+    root = await found.files.directory(["."])
+    return {str(path.relative_to(root)) for path in root.rglob("*")}
 
-        assert await found.files.read("Dockerfile") == b"FROM x"
-        assert [path.name for path in (await found.files.directory(["."])).iterdir()] == ["a"]
+
+async def test_an_ignored_dockerfile_can_be_read_and_not_copied(images):
+    data = tar(file("d/e/Dockerfile", b"FROM x"), file("a"), file(".dockerignore", b"/d\n.*"))
+    async with Contexts(images).sent(chunks(data), "d/e/Dockerfile") as found:
+        assert await found.files.read("d/e/Dockerfile") == b"FROM x"
+        assert await paths_of(found) == {"a"}
+
+
+async def test_a_client_decides_what_is_in_its_archive(images):
+    async with Contexts(images).sent(chunks(tar(file("a"), file(".dockerignore", b"a")))) as found:
+        assert await paths_of(found) == {"a", ".dockerignore"}
+
+
+async def test_the_ignore_file_of_the_dockerfile_is_applied_for_the_classic_client(images):
+    entries = [
+        file("Dockerfile"),
+        file("Dockerfile.dockerignore", b"*\n!d/keep"),
+        file("d/keep"),
+        file("d/e/secret"),
+        symlink("link", "d"),
+        file(".swarmctl-contexts/lib/b", b"2"),
+    ]
+    async with Contexts(images).sent(chunks(tar(*entries))) as found:
+        assert await paths_of(found) == {"d", "d/keep"}
+        assert await found.named["lib"].read("b") == b"2"
 
 
 # ------------------------------------------------------------------------------------------- URLs
@@ -195,7 +228,8 @@ async def served(directory: Path) -> AsyncIterator[str]:
 
 async def test_a_url_of_an_archive(images, tmp_path):
     (tmp_path / "www").mkdir()
-    (tmp_path / "www/app.tgz").write_bytes(gzip.compress(tar(file("a", b"1"))))
+    data = tar(file("a", b"1"), file(".env"), file(".dockerignore", b"/.*"))
+    (tmp_path / "www/app.tgz").write_bytes(gzip.compress(data))
 
     async with (
         served(tmp_path / "www") as server,
@@ -203,6 +237,7 @@ async def test_a_url_of_an_archive(images, tmp_path):
     ):
         assert found.text is None
         assert await found.files.read("a") == b"1"
+        assert await paths_of(found) == {"a"}
 
 
 async def test_a_url_of_a_single_dockerfile(images, tmp_path):
