@@ -53,8 +53,8 @@ async def parse_body(request: web.Request, parse: Callable[[Any], T]) -> T:
     """
     body = await _read(request)
     if len(body) <= INLINE_BYTES_MAX:
-        return parse(_parsed(body) if body.strip() else None)
-    return await asyncio.to_thread(lambda: parse(_parsed_large(body)))
+        return parse(parse_json(body))
+    return await asyncio.to_thread(lambda: parse(parse_json(body)))
 
 
 def _as_it_is(value: object) -> object:
@@ -76,10 +76,11 @@ async def _read(request: web.Request) -> bytearray:
     return body
 
 
-def _parsed_large(body: bytearray) -> Any:  # noqa: ANN401
+def parse_json(body: bytearray) -> Any:  # noqa: ANN401
+    """As ``read_json``, for a body that has been read."""
     if not body.strip():
         return None
-    if _has_too_many_values(body):
+    if len(body) > VALUES_MAX and _has_too_many_values(body):
         raise TooLargeError(f"request body too large: over {VALUES_MAX} JSON values")
     value = _parsed(body)
     if len(body) > FIELD_BYTES_MAX and isinstance(value, dict):

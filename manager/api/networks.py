@@ -126,8 +126,8 @@ class Networks:
         spec = cluster_spec_of(wire)
         if spec.ingress and store.state.ingress_network() is not None:
             raise ConflictError("ingress network is already present")
-        _check_subnets(store.state, spec)
-        _check_vni(store.state, spec)
+        check_subnets(store.state, spec)
+        check_vni(store.state, spec)
         network = Network(id=self._new_id(), spec=spec)
         try:
             await store.propose([Create(object=network)])
@@ -263,7 +263,7 @@ def _request_and_warning(raw: object) -> tuple[WireNetwork, str]:
     return wire, f"without effect: {', '.join(ignored)}" if ignored else ""
 
 
-def _check_vni(state: State, spec: NetworkSpec) -> None:
+def check_vni(state: State, spec: NetworkSpec) -> None:
     """Refuses a VXLAN id that another network has."""
     if spec.driver.name != OVERLAY or not (vnis := requested_vnis(spec.driver.options)):
         return
@@ -277,7 +277,7 @@ def _is_settled(state: State, network_id: str) -> bool:
     return network is None or network.is_allocated or bool(network.err)
 
 
-def _check_subnets(state: State, spec: NetworkSpec) -> None:
+def check_subnets(state: State, spec: NetworkSpec) -> None:
     """Refuses subnets that the allocator could never allocate."""
     try:
         check_ipam(spec)

@@ -25,6 +25,7 @@ from tests.support.fake_registries import FakeRegistries, transfers
 from worker.api import NodeParts, routes
 from worker.api.interfaces import ApiDependencies as Around
 from worker.api.networks import OwnNetworks
+from worker.build.context.kept import KeptFiles
 from worker.containers.assembly import EngineBackends
 from worker.containers.engine import EngineDependencies, LocalEngine
 from worker.containers.record import ContainerConfig
@@ -52,6 +53,9 @@ class NodeNetwork:
             builtin("host", "host"),
             builtin("none", "null"),
         ]
+
+    def host_address(self) -> str:
+        return "10.88.0.1"
 
     def networks(self) -> Sequence[Network]:
         return self.all
@@ -153,7 +157,7 @@ async def local_node(tmp_path: Path) -> AsyncIterator[Node]:
             network=network,
             volumes=volumes,
             builder=builder,
-            build_contexts=root / "build",
+            build_contexts=KeptFiles(clock),
         )
         table = routes(parts, clock, events, handlers)
         async with api_client(table) as client:

@@ -1,7 +1,6 @@
 """The routes of the local half of the Engine API."""
 
 from dataclasses import dataclass
-from pathlib import Path
 
 from aiohttp import web
 
@@ -10,11 +9,11 @@ from common.events import EventLog
 from worker.api.archive import Archive
 from worker.api.attach import Attach
 from worker.api.build import Builds
-from worker.api.buildkit.client_context import KeptContexts
 from worker.api.buildkit.endpoints import BuildKitEndpoints
 from worker.api.commit import Commits
 from worker.api.containers import Containers
 from worker.api.exec import Execs
+from worker.api.image_list import ImageList
 from worker.api.images import Images, Pruning
 from worker.api.interfaces import NodeNetworks
 from worker.api.lifecycle import Lifecycle
@@ -25,6 +24,7 @@ from worker.api.transfers import Transfers
 from worker.api.volume_archives import VolumeArchives
 from worker.api.volumes import Volumes
 from worker.build.context.contexts import Contexts
+from worker.build.context.kept import KeptFiles
 from worker.build.interfaces import Builder
 from worker.containers.engine import LocalEngine
 from worker.images.store import ImageStore
@@ -40,8 +40,8 @@ class NodeParts:
     network: NodeNetworks
     volumes: LocalVolumes
     builder: Builder
-    build_contexts: Path
-    """A directory of the builder's, for files that clients have sent."""
+    build_contexts: KeptFiles
+    """The builder's, for files that clients have sent."""
 
 
 def routes(
@@ -58,12 +58,11 @@ def routes(
     stats = Stats(engine, clock, memory_bytes=memory_bytes())
     archive, commits = Archive(engine), Commits(engine, images)
     volume_archives = VolumeArchives(volumes, engine, clock)
-    pruning = Pruning(images, clock)
+    pruning = Pruning(images, clock, lambda: (one.config.spec.image for one in engine.all()))
     system_df = SystemDf(engine, images, volumes, parts.builder, clock)
-    contexts = Contexts(images)
-    kept = KeptContexts(parts.build_contexts)
-    builds = Builds(parts.builder, contexts, kept, clock, events)
-    buildkit = BuildKitEndpoints(parts.builder, contexts, kept, clock)
+    contexts = Contexts(images, parts.build_contexts)
+    buildkit = BuildKitEndpoints(parts.builder, contexts, clock, network.host_address)
+    builds = Builds(parts.builder, contexts, buildkit, clock, events)
     return [
         web.post("/build", builds.build),
         web.post("/build/cancel", builds.cancel),
@@ -71,7 +70,7 @@ def routes(
         web.post("/build/prune", builds.prune),
         web.post("/grpc", buildkit.grpc),
         web.post("/session", buildkit.session),
-        web.get("/images/json", image.list, allow_head=False),
+        web.get("/images/json", ImageList(images, clock).list, allow_head=False),
         web.post("/images/create", image.create),
         web.post("/images/load", image.load),
         web.post("/images/prune", pruning.images),

@@ -45,7 +45,7 @@ class StepResult:
     record: Record
     is_cached: bool
     left_out: tuple[str, ...] = ()
-    """Device nodes that it has made: no image holds any."""
+    """A sentence for each file that it has made and that no image can hold."""
 
 
 class Layers:
@@ -65,8 +65,7 @@ class Layers:
 
     def paths(self, tree: Tree) -> Sequence[str]:
         """The directories of a tree's layers, topmost first; one that comes twice counts at the top alone."""
-        found = [self._images.content.layer_path(layer.diff_id) for layer in reversed(tree.layers)]
-        return list(dict.fromkeys(found)) or [str(self._images.content.empty_layer)]
+        return self._images.content.lower_directories([layer.diff_id for layer in tree.layers])
 
     async def step(
         self,

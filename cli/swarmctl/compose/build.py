@@ -14,9 +14,11 @@ import click
 from cli.swarmctl.build.build import Build, build_image
 from cli.swarmctl.build.display import Display, PlainLines, Quiet, Screen
 from cli.swarmctl.build.secrets import BuildSecrets, build_secrets
-from cli.swarmctl.client import ApiError, Client
+from cli.swarmctl.client import Client
 from cli.swarmctl.compose.cluster import in_stack
-from cli.swarmctl.compose.project import Project
+from cli.swarmctl.compose.graph import depth_first
+from cli.swarmctl.compose.local_tags import image_id
+from cli.swarmctl.compose.project import Project, build_contexts
 from cli.swarmctl.compose.service_spec import ulimit
 from cli.swarmctl.compose.shared_volumes import constraints
 from cli.swarmctl.flags.filters import query
@@ -24,18 +26,9 @@ from common.file_targets import SECRETS_DIRECTORY
 from common.image_reference import parse_reference
 
 Json = Any
-_NOT_FOUND: Final = 404
 _DOCKERFILE: Final = "Dockerfile"
 _IMAGE, _SERVICE = "docker-image://", "service:"
 _ON_NODE: Final = "node.id=="
-_WITHOUT_EFFECT: Final = (
-    "cache_to",
-    "entitlements",
-    "isolation",
-    "privileged",
-    "provenance",
-    "sbom",
-)
 
 
 class When(StrEnum):
@@ -78,21 +71,11 @@ def built_here(project: Project, *, named_too: bool) -> list[str]:
         project: The stack.
         named_too: Also those with a name of their own: elsewhere they are pulled, not built.
     """
-    found: dict[str, None] = {}
-
-    def add(name: str) -> None:
-        service = project.services.get(name, {})
-        if name in found or "build" not in service:
-            return
-        for other in service["build"].get("additional_contexts", {}).values():
-            if other.startswith(_SERVICE) and other.removeprefix(_SERVICE) != name:
-                add(other.removeprefix(_SERVICE))
-        found[name] = None
-
-    for name, service in project.services.items():
-        if named_too or "image" not in service:
-            add(name)
-    return list(found)
+    built = {name: service for name, service in project.services.items() if "build" in service}
+    wanted = (name for name, service in built.items() if named_too or "image" not in service)
+    return depth_first(
+        wanted, lambda name: (one for one in build_contexts(built[name]) if one in built)
+    )
 
 
 def build_images(
@@ -110,13 +93,26 @@ def build_images(
     ids = {}
     for name in names:
         image = image_of(project, name)
-        ids[name] = "" if when is When.ALWAYS else _id_of(client, image)
+        ids[name] = "" if when is When.ALWAYS else image_id(client, image)
         is_forced = project.services[name].get("pull_policy") == "build" and when is not When.NEVER
         if (ids[name] or when is When.NEVER) and not is_forced:
             continue
         click.echo(f"Building {image}", err=True)
         ids[name] = build_image(client, build_of(project, name, options), _display(options))
     return ids
+
+
+def check_builds(client: Client, project: Project, names: Iterable[str]) -> None:
+    """For a plan: refuses a build that a deploy would need, and could not start.
+
+    Raises:
+        click.ClickException: its context, a secret or a further context is not available.
+    """
+    for name in names:
+        if is_due(client, project, name, When.MISSING):
+            context = build_of(project, name).context
+            if context.startswith("/") and not os.path.exists(context):  # noqa: PTH110 - never raises
+                raise click.ClickException(f"services.{name}.build: context {context} not found")
 
 
 def is_due(client: Client, project: Project, name: str, when: When) -> bool:
@@ -126,7 +122,7 @@ def is_due(client: Client, project: Project, name: str, when: When) -> bool:
     if project.services[name].get("pull_policy") == "build":
         return True
     image = image_of(project, name)
-    if _id_of(client, image):
+    if image_id(client, image):
         return False
     wanted = query((), reference=[parse_reference(image).tagged().familiar])
     return not client.get("/swarmd/images", **wanted)["Images"]
@@ -139,15 +135,6 @@ def runs_elsewhere(client: Client, project: Project) -> bool:
         one for item in services for one in constraints(item["Spec"]) if one.startswith(_ON_NODE)
     }
     return bool(pins) and f"{_ON_NODE}{client.get('/info')['Swarm']['NodeID']}" not in pins
-
-
-def _id_of(client: Client, image: str) -> str:
-    try:
-        return str(client.get(f"/images/{image}/json")["Id"])
-    except ApiError as error:
-        if error.status != _NOT_FOUND:
-            raise
-        return ""
 
 
 def _display(options: BuildOptions | None) -> Display:
@@ -163,10 +150,6 @@ def build_of(project: Project, name: str, options: BuildOptions | None = None) -
         click.ClickException: a secret or an ssh agent is not there, or a further context is no image.
     """
     given, options = project.services[name]["build"], options or BuildOptions()
-    if ignored := [key for key in _WITHOUT_EFFECT if given.get(key)]:
-        click.echo(
-            f"WARNING: services.{name}.build: without effect: {', '.join(ignored)}", err=True
-        )
     context, file = given["context"], given.get("dockerfile", _DOCKERFILE)
     is_here = context.startswith("/")
     dockerfile = "" if file == _DOCKERFILE else file

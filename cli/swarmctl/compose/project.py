@@ -2,18 +2,21 @@
 
 import os
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any, Final
 
+from cli.swarmctl.compose.budget import Budget
 from cli.swarmctl.compose.document import Way
-from cli.swarmctl.compose.env_file import read_env_file
-from cli.swarmctl.compose.faults import Fault, Findings, Place, key_text, nearest
+from cli.swarmctl.compose.env_file import layered, read_env_file
+from cli.swarmctl.compose.faults import Fault, Findings, Place, key_text, nearest, within_budget
+from cli.swarmctl.compose.graph import CycleError, depth_first
 from cli.swarmctl.compose.kinds import Json
 from common.labels.table import SCHEDULE
 
 DEFAULT: Final = "default"
+COMPLETED: Final = "service_completed_successfully"
 _NAMED: Final = ("networks", "volumes", "secrets", "configs")
 _OF_SERVICE: Final = "service:"
 _NAMESPACES: Final = ("network_mode", "ipc", "pid", "uts", "cgroup")
@@ -46,15 +49,14 @@ class Project:
     warnings: tuple[Fault, ...] = ()
     local_paths: frozenset[str] = frozenset()
     """Sources of binds that were relative to the project's folder or the user's home."""
+    migrations: frozenset[str] = frozenset()
+    """The services whose completion another one waits for, also one of an inactive profile."""
+    link_aliases: Mapping[str, Sequence[str]] = field(default_factory=dict)
+    """By service, the names that the ``links`` of others give it."""
 
     def place(self, way: Way) -> Place:
         """Where a key stands, or what holds it."""
         return _place(self.places, way)
-
-    def is_awaited(self, name: str) -> bool:
-        """Whether another service waits for this one to complete, which makes it a migration."""
-        entries = (other.get("depends_on", {}).get(name, {}) for other in self.services.values())
-        return any(one.get("condition") == "service_completed_successfully" for one in entries)
 
     def as_json(self) -> dict[str, Json]:
         """As ``docker compose config --format json`` prints it."""
@@ -77,6 +79,14 @@ def mode_of(service: Mapping[str, Any]) -> str:
 def is_job(service: Mapping[str, Any]) -> bool:
     """Whether a service has one of Docker's job modes."""
     return mode_of(service).endswith("-job")
+
+
+def is_always_restarted(service: Mapping[str, Any]) -> bool:
+    """Whether its file says that a service is restarted after exit code 0, too."""
+    policy = service.get("deploy", {}).get("restart_policy")
+    if policy is not None:
+        return bool(policy.get("condition") == "any")
+    return service.get("restart") in ("always", "unless-stopped")
 
 
 def _place(places: Mapping[Way, Place], way: Way) -> Place:
@@ -115,10 +125,25 @@ def normalize(  # noqa: PLR0913 - what the files say, and what they are read wit
         extensions={key: value for key, value in data.items() if key.startswith("x-")},
         variables=variables,
         places=places,
-        warnings=tuple(dict.fromkeys(findings.warnings)),
         local_paths=frozenset(findings.local_paths),
+        migrations=frozenset(
+            other
+            for service in services.values()
+            for other, dependency in service.get("depends_on", {}).items()
+            if dependency.get("condition") == COMPLETED and other in active
+        ),
+        link_aliases=_link_aliases(active.values()),
     )
     return work.with_named(project, data)
+
+
+def _link_aliases(services: Iterable[Mapping[str, Any]]) -> dict[str, list[str]]:
+    found: dict[str, list[str]] = {}
+    for link in (link for service in services for link in service.get("links", [])):
+        target, _, alias = link.partition(":")
+        if alias:
+            found.setdefault(target, []).append(alias)
+    return found
 
 
 def _is_active(service: Mapping[str, Any], profiles: frozenset[str]) -> bool:
@@ -138,10 +163,14 @@ class _Normalizing:
     ) -> None:
         self._directory, self._variables = directory, variables
         self._places, self._findings = places, findings
+        self._size = Budget()
 
     def _fault(self, way: Way, message: str, hint: str = "") -> None:
         fault = Fault(_place(self._places, way), key_text(way), message, hint)
-        self._findings.faults.append(fault)
+        self._findings.fault(fault)
+
+    def _warn(self, way: Way, message: str) -> None:
+        self._findings.warn(Fault(_place(self._places, way), key_text(way), message))
 
     # ------------------------------------------------------------------------------------ services
 
@@ -167,6 +196,8 @@ class _Normalizing:
         if not {"image", "build", "provider"} & service.keys():
             self._fault(way, "has neither an image nor a build")
         self._check_doubles(way, service)
+        with within_budget(_place(self._places, way), way):
+            self._size.spend_on(service)
         return service
 
     def _check_doubles(self, way: Way, service: Mapping[str, Any]) -> None:
@@ -186,9 +217,14 @@ class _Normalizing:
         found: dict[str, str] = {}
         for position, file in enumerate(service.pop("env_file", [])):
             path = Path(file.get("path", ""))
-            if path.is_file():
-                known = {**found, **self._variables}
-                read = read_env_file(path, known, raw=file.get("format") == "raw")
+            if file.get("format", "raw") != "raw":
+                way: Way = ("services", name, "env_file", position, "format")
+                self._warn(way, "has no effect: the only other format is raw")
+            if os.path.isfile(path):  # noqa: PTH113 - false for a name that is too long, too
+                known = layered(self._variables, found)
+                read = read_env_file(
+                    path, known, self._findings.budget, raw=file.get("format") == "raw"
+                )
                 found |= {key: value for key, value in read.items() if value is not None}
             elif file.get("required", True):
                 self._fault(("services", name, "env_file", position), f"env file {path} not found")
@@ -200,11 +236,11 @@ class _Normalizing:
             }
         labels: dict[str, str] = {}
         for position, file in enumerate(service.get("label_file", [])):
-            if not Path(file).is_file():
+            if not os.path.isfile(file):  # noqa: PTH113 - as above
                 way = ("services", name, "label_file", position)
                 self._fault(way, f"label file {file} not found")
                 continue
-            given = read_env_file(Path(file), self._variables)
+            given = read_env_file(Path(file), self._variables, self._findings.budget)
             labels |= {key: value or "" for key, value in given.items()}
         if labels:
             service["labels"] = {**labels, **service.get("labels", {})}
@@ -235,10 +271,17 @@ class _Normalizing:
                         else nearest(other, services)
                     )
                     self._fault(place, f"depends on the service {other}, which is not there", hint)
-        if circle := circle_in({key: value.get("depends_on", {}) for key, value in active.items()}):
-            way = ("services", circle[0], "depends_on")
-            self._fault(way, f"dependency cycle detected: {' -> '.join(circle)}")
+        self._check_cycle(active, "depends_on", lambda service: service.get("depends_on", ()))
+        self._check_cycle(active, "build", build_contexts)
         return dict(active)
+
+    def _check_cycle(
+        self, active: Mapping[str, Json], key: str, refers_to: Callable[[Json], Iterable[str]]
+    ) -> None:
+        try:
+            depth_first(active, lambda name: refers_to(active.get(name, {})))
+        except CycleError as cycle:
+            self._fault(("services", cycle.names[0], key), f"dependency cycle detected: {cycle}")
 
     # ---------------------------------------------------------------------------- what services use
 
@@ -248,7 +291,10 @@ class _Normalizing:
         for service, section, name, way in _uses(project.services):
             given = data.get(section, {})
             if name in given or (section == "networks" and name == DEFAULT):
-                found[section][name] = self._named(project.name, section, name, given.get(name))
+                if name not in found[section]:
+                    found[section][name] = self._named(project.name, section, name, given.get(name))
+                    with within_budget(_place(self._places, way), way):
+                        self._size.spend_on(found[section][name])
             else:
                 hint = nearest(name, given) or f"define it below the key {section}"
                 message = f"the service {service} uses {name}, which {section} does not define"
@@ -259,12 +305,15 @@ class _Normalizing:
             volumes=found["volumes"],
             secrets=found["secrets"],
             configs=found["configs"],
+            warnings=tuple(self._findings.warnings),
         )
 
     def _named(self, project: str, section: str, name: str, given: Json) -> dict[str, Any]:
         value = dict(given or {})
         external = value.pop("external", False)
         if external is not False:
+            for key in sorted(value.keys() - {"name"}):
+                self._warn((section, name, key), f"has no effect: {name} is external")
             inner = external.get("name") if isinstance(external, dict) else None
             return {"name": value.get("name") or inner or name, "external": True}
         if section == "networks":
@@ -278,7 +327,8 @@ class _Normalizing:
             if len(sources) != 1:
                 way = (section, name)
                 self._fault(way, "needs one of file, environment, content, or external: true")
-        return {"name": f"{project}_{name}", **value}
+        given_name = value.pop("name", "")
+        return {"name": given_name or f"{project}_{name}", **value}
 
 
 def _implied(service: Mapping[str, Any]) -> dict[str, Json]:
@@ -313,22 +363,7 @@ def _uses(services: Mapping[str, Any]) -> Iterator[tuple[str, str, str, Way]]:
             yield service, "secrets", item["source"], (*way, "build", "secrets", position)
 
 
-def circle_in(dependencies: Mapping[str, Mapping[str, Any]]) -> list[str]:
-    """A chain of names that ends where it begins; empty when there is none."""
-    done: set[str] = set()
-
-    def follow(name: str, chain: list[str]) -> list[str]:
-        if name in chain:
-            return [*chain[chain.index(name) :], name]
-        if name in done:
-            return []
-        for other in dependencies.get(name, {}):
-            if circle := follow(other, [*chain, name]):
-                return circle
-        done.add(name)
-        return []
-
-    for name in dependencies:
-        if circle := follow(name, []):
-            return circle
-    return []
+def build_contexts(service: Mapping[str, Any]) -> list[str]:
+    """The services whose images the build of this one uses."""
+    contexts = service.get("build", {}).get("additional_contexts", {}).values()
+    return [one.removeprefix(_OF_SERVICE) for one in contexts if one.startswith(_OF_SERVICE)]

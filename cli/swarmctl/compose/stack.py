@@ -7,11 +7,12 @@ from pathlib import Path
 from typing import Any, Final
 
 from cli.swarmctl.compose.document import Way
-from cli.swarmctl.compose.faults import Fault, Findings, key_text
+from cli.swarmctl.compose.faults import Fault, FaultyFileError, Findings, key_text, within_budget
 from cli.swarmctl.compose.labels import NAMESPACE
-from cli.swarmctl.compose.project import Project
+from cli.swarmctl.compose.mounts import local_binds, with_inherited_volumes
+from cli.swarmctl.compose.project import Project, mode_of
 from cli.swarmctl.compose.service_spec import Placed, service_spec
-from cli.swarmctl.compose.support import unsupported
+from cli.swarmctl.compose.support import BRIDGE_OPTIONS, unsupported
 from common.depends_on import LABEL as DEPENDS_ON
 from common.depends_on import Condition, Dependency, label_value
 from common.errors import InvalidInputError
@@ -20,6 +21,8 @@ NAMESPACE_LABEL: Final = NAMESPACE
 IMAGE_LABEL: Final = "com.docker.stack.image"
 PAYLOAD_BYTES_MAX: Final = 1024 * 1024
 """Bytes taken of a secret's or config's file: more than swarmd takes, so that it can say so."""
+PAYLOADS_BYTES_MAX: Final = 32 * 1024 * 1024
+"""Of all secrets of a stack, and of all its configs."""
 _CONDITIONS: Final = {
     "service_started": Condition.STARTED,
     "service_healthy": Condition.HEALTHY,
@@ -76,24 +79,35 @@ def stack_of(project: Project, placed: Placed) -> Stack:
     Raises:
         FaultyFileError: it wants what a swarm does not have; or a secret's or config's file cannot be read.
     """
-    findings = Findings(warnings=list(project.warnings))
+    findings = Findings(warnings=dict.fromkeys(project.warnings))
+    project = with_inherited_volumes(project)
     for key, reason, instead, is_refused in unsupported(project):
         fault = Fault(project.place(key), key_text(key), reason, instead)
-        (findings.faults if is_refused else findings.warnings).append(fault)
+        (findings.fault if is_refused else findings.warn)(fault)
     findings.check()
     own = {NAMESPACE_LABEL: project.name}
     payloads = {
         section: _payloads(project, section, own, findings) for section in ("secrets", "configs")
     }
     services, dependencies = {}, {}
+    leaves_out_nodes = placed.node_id and not (placed.everything or placed.is_only_node)
     for name, service in project.services.items():
         full = f"{project.name}_{name}"
+        way: Way = ("services", name)
         try:
-            spec = service_spec(project, name, own, placed)
+            with within_budget(project.place(way), way):
+                spec = service_spec(project, name, own, placed)
+                findings.budget.spend_on(spec)
+        except FaultyFileError:
+            raise
         except (ValueError, InvalidInputError) as error:
-            way: Way = ("services", name)
-            findings.faults.append(Fault(project.place(way), key_text(way), str(error)))
+            findings.fault(Fault(project.place(way), key_text(way), str(error)))
             continue
+        if leaves_out_nodes and mode_of(service).startswith("global"):
+            for path in local_binds(project, service):
+                message = f"this global service runs only on this node, because it mounts {path}"
+                hint = "use a config, or an absolute path that every node has"
+                findings.warn(Fault(project.place(way), key_text(way), message, hint))
         spec["Labels"] |= {IMAGE_LABEL: service["image"]}
         if found := tuple(_dependencies(project, service)):
             dependencies[full] = found
@@ -106,7 +120,8 @@ def stack_of(project: Project, placed: Placed) -> Stack:
         services=services,
         networks={
             network["name"]: _network(network, own)
-            for network in project.networks.values()
+            # Those with a subnet come first, or it might be allocated to another one.
+            for network in sorted(project.networks.values(), key=lambda one: not one.get("ipam"))
             if not network.get("external")
         },
         secrets=payloads["secrets"],
@@ -143,7 +158,7 @@ def _network(network: Json, own: Mapping[str, str]) -> Json:
         "Options": {
             key: value
             for key, value in network.get("driver_opts", {}).items()
-            if not key.startswith("com.docker.network.bridge.")
+            if not key.startswith(BRIDGE_OPTIONS)
         },
         "Internal": network.get("internal", False),
         "Attachable": network.get("attachable", False),
@@ -163,7 +178,7 @@ def _network(network: Json, own: Mapping[str, str]) -> Json:
 def _payloads(
     project: Project, section: str, own: Mapping[str, str], findings: Findings
 ) -> dict[str, Payload]:
-    found = {}
+    found, total = {}, 0
     mounted = {
         item["source"] for service in project.services.values() for item in service.get(section, [])
     }
@@ -178,8 +193,12 @@ def _payloads(
             fault = Fault(
                 project.place(way), key_text(way), f"{item.get('file', '')} {reason}".strip()
             )
-            findings.faults.append(fault)
+            findings.fault(fault)
             continue
+        total += len(data)
+        if total > PAYLOADS_BYTES_MAX:
+            message = f"together they have more than {PAYLOADS_BYTES_MAX} bytes"
+            raise FaultyFileError([Fault(project.place((section,)), section, message)])
         found[item["name"]] = Payload(
             name=item["name"],
             data=data,

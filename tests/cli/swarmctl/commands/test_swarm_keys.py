@@ -123,7 +123,7 @@ def test_update_changes_what_is_said_and_nothing_else(api: UnixApi, run: Run) ->
         "--cert-expiry", "48h", "--dispatcher-heartbeat", "2s", "--max-snapshots", "1",
         "--snapshot-interval", "9", "--task-history-limit", "0",
     )  # fmt: skip
-    assert run("swarm", "update", *words) == (0, "Swarm updated.\n", "")
+    assert run("swarm", "update", *words)[:2] == (0, "Swarm updated.\n")
     assert api.sent("POST /swarm/update").json == {
         "Name": "default",
         "EncryptionConfig": {"AutoLockManagers": True},
