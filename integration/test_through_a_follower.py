@@ -9,7 +9,6 @@ import time
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
-from urllib.parse import urlencode
 
 import pytest
 
@@ -77,12 +76,12 @@ def test_a_spec_in_the_query_is_accepted_and_forwarded(four: Cluster) -> None:
     template = {"ContainerSpec": {"Image": "hello:1", "Env": ["K=" + "x" * 500_000]}}
     spec = {"Name": "large", "Mode": {"Replicated": {"Replicas": 0}}, "TaskTemplate": template}
     repeated = {"TaskTemplate": json.dumps(template)}
-    follower.call("POST", f"/services/create?{urlencode(repeated)}", spec)
+    follower.post("/services/create", spec, **repeated)
     version = follower.get("/services/large")["Version"]["Index"]
-    query = urlencode({**repeated, "version": version})
-    follower.call("POST", f"/services/large/update?{query}", {**spec, "Labels": {"a": "b"}})
+    changed = {**spec, "Labels": {"a": "b"}}
+    follower.post("/services/large/update", changed, version=str(version), **repeated)
     assert follower.get("/services/large")["Spec"]["Labels"] == {"a": "b"}
-    follower.call("DELETE", "/services/large")
+    follower.delete("/services/large")
 
     assert elsewhere(four["m2"], "w1", "GET", f"/info?unused={'x' * 100_000}")["Name"] == "w1"
 

@@ -15,6 +15,7 @@ ONLY_IMPORTER = {
     "pysyncobj": "manager/raft/state.py",
     "pyroute2": "worker/kernel/net/netlink.py",
     "msgpack": "common/codec.py",
+    "re2": "common/regex.py",
 }
 """A library without types is imported in the one module that gives it types."""
 NEVER_IMPORTED = {"pickle", "marshal", "shelve"}

@@ -127,7 +127,6 @@ class Networks:
         if spec.ingress and store.state.ingress_network() is not None:
             raise ConflictError("ingress network is already present")
         check_subnets(store.state, spec)
-        check_vni(store.state, spec)
         network = Network(id=self._new_id(), spec=spec)
         try:
             await store.propose([Create(object=network)])
@@ -263,13 +262,13 @@ def _request_and_warning(raw: object) -> tuple[WireNetwork, str]:
     return wire, f"without effect: {', '.join(ignored)}" if ignored else ""
 
 
-def check_vni(state: State, spec: NetworkSpec) -> None:
+def _check_vni(state: State, spec: NetworkSpec) -> None:
     """Refuses a VXLAN id that another network has."""
     if spec.driver.name != OVERLAY or not (vnis := requested_vnis(spec.driver.options)):
         return
     for other in state.networks.values():
-        if other.vni == vnis[0]:
-            raise ConflictError(f"VXLAN id {other.vni} is in use by network {other.spec.name}")
+        if str(vnis[0]) == str(other.vni or other.spec.driver.options.get(VNI_OPTION)):
+            raise ConflictError(f"VXLAN id {vnis[0]} is in use by network {other.spec.name}")
 
 
 def _is_settled(state: State, network_id: str) -> bool:
@@ -278,11 +277,12 @@ def _is_settled(state: State, network_id: str) -> bool:
 
 
 def check_subnets(state: State, spec: NetworkSpec) -> None:
-    """Refuses subnets that the allocator could never allocate."""
+    """Refuses subnets and a VXLAN id that the allocator could never allocate."""
     try:
         check_ipam(spec)
     except SubnetsError as error:
         raise InvalidInputError(str(error)) from error
+    _check_vni(state, spec)
     conflict = subnet_conflict(spec, state.subnets)
     if conflict is not None:
         raise ForbiddenError(f"Pool overlaps with other one on this address space: {conflict}")

@@ -28,8 +28,16 @@ BODIES = {
     ),
     "not UTF-8": (b'"\xff"', 400, "invalid JSON: "),
     "nesting deeper than any stack": (b"[" * 20_000, 400, "invalid JSON: "),
-    "too many values": (b"[" + b"0," * 50_000 + b"0]", 413, "request body too large: over 50000 JSON"),
-    "too many strings": (b"[" + b'"",' * 200_000 + b"0]", 413, "request body too large: over 50000 JSON"),
+    "too many values": (
+        b"[" + b"0," * 50_000 + b"0]",
+        413,
+        "request body too large: over 50000 JSON",
+    ),
+    "too many strings": (
+        b"[" + b'"",' * 200_000 + b"0]",
+        413,
+        "request body too large: over 50000 JSON",
+    ),
 }
 
 

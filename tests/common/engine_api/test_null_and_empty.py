@@ -21,7 +21,14 @@ from tests.support.whole_api import QUERY_PARAMETERS, whole_api, with_field
 from worker.api.parse.create import read_create
 from worker.api.parse.joins import connect_of
 
-NOT_JSON = ("/build", "/grpc", "/session", "/images/load", "/swarm/snapshot")
+NOT_JSON = (
+    "/build",
+    "/grpc",
+    "/session",
+    "/images/load",
+    "/swarm/snapshot",
+    "/swarmd/stacks/{name}/check",
+)
 """Routes whose body is a stream or a file."""
 NULL_HEADER = base64.b64encode(b"null").decode()
 
@@ -61,7 +68,8 @@ async def test_every_route_treats_null_and_empty_as_absent(
     assert (
         await statuses(tmp_path / "null", b"null", {"filters": "null"}.get, NULL_HEADER) == absent
     )
-    assert await statuses(tmp_path / "empty", b"", lambda _: "", "") == absent
+    refused = {"GET /system/df": 400}  # an empty type is an unknown one for Docker, too
+    assert await statuses(tmp_path / "empty", b"", lambda _: "", "") == absent | refused
 
 
 BODIES: dict[str, tuple[Callable[[Any], object], dict[str, Any]]] = {
@@ -104,11 +112,10 @@ def test_bytes_may_be_wrapped_or_a_list_as_in_go(data: object) -> None:
     assert parse_secret_spec({"Data": data}).data == b"data"
 
 
-@pytest.mark.parametrize(
-    "filters", ['{"name":null}', '{"name":[]}', '{"name":{}}', '{"name":[null]}']
-)
-async def test_a_filter_without_values_matches_everything(tmp_path: Path, filters: str) -> None:
+async def test_a_filter_without_values_matches_everything(tmp_path: Path) -> None:
     async with whole_api(tmp_path) as api:
         for path in ("/services", "/networks", "/secrets", "/containers/json"):
-            answer = await api.client.get(path, params={"filters": filters})
-            assert await answer.json() == await (await api.client.get(path)).json() != []
+            everything = await (await api.client.get(path)).json()
+            for values in ("null", "[]", "{}", "[null]"):
+                answer = await api.client.get(path, params={"filters": f'{{"name":{values}}}'})
+                assert await answer.json() == everything != []

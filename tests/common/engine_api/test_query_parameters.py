@@ -11,6 +11,7 @@ from multidict import MultiDict, MultiDictProxy
 from manager.api import services
 from tests.support.api_swarm import service_body
 from tests.support.whole_api import QUERY_PARAMETERS, whole_api
+from worker.build.interfaces import CacheRecord
 
 UNREAD = {
     "POST /containers/{id}/start": {"detachKeys"},  # only attach uses it, as in Docker
@@ -36,6 +37,10 @@ BODIES: dict[str, Any] = {
     "POST /containers/create": {"Image": "hello:1"},
     "POST /services/{id}/update": service_body(),
 }
+CACHED = CacheRecord(
+    id="one", type="regular", description="", size_bytes=1, created_at=0, last_used_at=0,
+    use_count=1, in_use=False, is_shared=False,
+)  # fmt: skip
 
 
 class Recording(MultiDictProxy[str]):
@@ -52,13 +57,12 @@ class Recording(MultiDictProxy[str]):
         return super().getall(key, *default)
 
 
-@pytest.mark.parametrize("route", QUERY_PARAMETERS)
-async def test_a_route_reads_its_parameters(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, route: str
+async def test_every_route_reads_its_parameters(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(services, "ALLOCATION_WAIT_SECONDS", 0.0)
-    method, path = route.split()
     names: set[str] = set()
+    unread: dict[str, set[str]] = {}
 
     def query(request: web.BaseRequest) -> Recording:
         recording = Recording(MultiDict(request.rel_url.query))
@@ -66,15 +70,25 @@ async def test_a_route_reads_its_parameters(
         return recording
 
     async with whole_api(tmp_path) as api:
+        api.node.builder.records = [CACHED]
         monkeypatch.setattr(web.BaseRequest, "query", property(query))
-        for params in QUERIES.get(route, [{}]):
+        for route in sorted(QUERY_PARAMETERS, key=_destructiveness):
+            method, path = route.split()
             version = {"version": str((await api.swarm.get("/swarm"))["Version"]["Index"])}
-            async with api.client.request(
-                method, api.path(path), params=params | version, json=BODIES.get(route, {})
-            ):
-                pass
+            names.clear()
+            for params in QUERIES.get(route, [{}]):
+                async with api.client.request(
+                    method, api.path(path), params=params | version, json=BODIES.get(route, {})
+                ):
+                    pass
+            if missing := set(QUERY_PARAMETERS[route].split()) - names:
+                unread[route] = missing
 
-    assert set(QUERY_PARAMETERS[route].split()) - names == UNREAD.get(route, set())
+    assert unread == UNREAD
+
+
+def _destructiveness(route: str) -> tuple[bool, ...]:
+    return tuple(word in route for word in ("leave", "prune", "DELETE", "stop", "kill"))
 
 
 def filtered(path: str, **filters: list[str]) -> str:
