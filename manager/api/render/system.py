@@ -50,6 +50,7 @@ def render_info(facts: EngineFacts, swarm: Json, *, now: float, listeners: int) 
         **_abilities(facts),
         **_machine(facts),
         **_runtimes(facts),
+        **_optional_lists(facts),
         "Debug": facts.debug,
         "NFd": facts.n_fd,
         "NGoroutines": 0,
@@ -138,7 +139,6 @@ def _machine(facts: EngineFacts) -> Json:
         "MemTotal": facts.mem_total,
         "GenericResources": render(facts.generic_resources) or None,
         "CDISpecDirs": list(facts.cdi_directories),
-        "DiscoveredDevices": [{"Source": "cdi", "ID": name} for name in facts.cdi_devices],
     }
 
 
@@ -151,7 +151,15 @@ def _runtimes(facts: EngineFacts) -> Json:
         "RuncCommit": {"ID": ""},
         "InitCommit": {"ID": ""},
         "SecurityOptions": list(facts.security_options),
+    }
+
+
+def _optional_lists(facts: EngineFacts) -> Json:
+    """Those that Docker omits when they are empty."""
+    lists = {
+        "DiscoveredDevices": [{"Source": "cdi", "ID": name} for name in facts.cdi_devices],
         "DefaultAddressPools": [
             {"Base": base, "Size": size} for base, size in facts.default_address_pools
         ],
     }
+    return {key: items for key, items in lists.items() if items}

@@ -16,7 +16,7 @@ OUR_RUNTIME: Final = "swarmd"
 def render_host_config(container: Container) -> dict[str, Any]:
     """Renders ``HostConfig``."""
     host = container.config.host
-    return {
+    shown = {
         **_namespaces_and_io(container),
         **_confinement(container),
         **_resources(container),
@@ -31,6 +31,12 @@ def render_host_config(container: Container) -> dict[str, Any]:
         "Annotations": _extra(host, "Annotations"),
         "ContainerIDFile": _extra(host, "ContainerIDFile") or "",
     }
+    for key in ("Annotations", "Mounts", "Sysctls", "Tmpfs"):  # omitempty
+        if not shown[key]:
+            del shown[key]
+    if shown["Init"] is None:
+        del shown["Init"]
+    return shown
 
 
 def _extra(host: HostOptions, name: str) -> Any:  # noqa: ANN401
@@ -60,7 +66,6 @@ def _namespaces_and_io(container: Container) -> dict[str, Any]:
         "ExtraHosts": [_extra_host(line) for line in spec.hosts] or None,
         "Links": _links(container),
         "PublishAllPorts": host.publish_all_ports,
-        "StorageOpt": None,
         "ShmSize": host.shm_bytes or SHM_BYTES_DEFAULT,
     }
 

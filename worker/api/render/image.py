@@ -38,7 +38,7 @@ def render_image(image: Image) -> dict[str, Any]:
         "Author": raw.get("author") or "",
         "Config": dict(image.config.settings),
         "Architecture": raw.get("architecture") or "",
-        "Variant": raw.get("variant") or "",
+        **({"Variant": raw["variant"]} if raw.get("variant") else {}),
         "Os": raw.get("os") or "",
         "Size": image.stored.size_bytes,
         "GraphDriver": {"Name": "overlay2", "Data": None},
