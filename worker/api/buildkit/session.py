@@ -170,7 +170,11 @@ class Session:
     ) -> AsyncIterator[Call[pb.Packet, pb.Packet]]:
         if _DIFF_COPY not in self._methods:
             raise InvalidInputError("the client offers no files")
-        lists = {"followpaths": paths, "exclude-patterns": bounded_excludes(excludes), "dir-name": (directory,)}
+        lists = {
+            "followpaths": paths,
+            "exclude-patterns": bounded_excludes(excludes),
+            "dir-name": (directory,),
+        }
         metadata = [pair for name, values in lists.items() for pair in _header(name, values)]
         method = StreamStreamMethod(self._channel, _DIFF_COPY, pb.Packet, pb.Packet)
         with _failures():
