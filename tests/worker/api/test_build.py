@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from common.errors import InvalidInputError
-from tests.support.archives import file, tar
+from tests.support.archives import file, hardlink, tar
 from tests.support.fake_builder import IMAGE_ID, Build, steps
 from tests.support.local_node import Node, local_node
 from worker.api.build import keep_bytes
@@ -167,7 +167,7 @@ async def test_a_dockerfile_from_outside_is_not_copied(node: Node) -> None:
 
 
 async def test_a_hostile_archive_is_refused_before_the_build(node: Node) -> None:
-    status, text = await node.send("POST", "/build", tar(file("../../evil")))
+    status, text = await node.send("POST", "/build", tar(hardlink("a", "../../evil")))
 
     assert (status, "invalid archive" in text) == (400, True)
     assert node.builder.builds == []

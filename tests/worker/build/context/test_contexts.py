@@ -40,7 +40,6 @@ COMPRESSIONS = {
     "zstd": zstandard.compress,
 }
 HOSTILE = {
-    "a file through a link": [symlink("a", "../../../../../.."), file("a/../../evil")],
     "a hard link that leads out": [hardlink("a", "../../etc/passwd")],
     "more files than are allowed": [file(f"{number}") for number in range(60)],
     "more bytes than are allowed": [file("zeros", bytes(2**21))],
@@ -159,10 +158,10 @@ async def test_a_link_to_a_file_of_the_host_is_not_followed(images):
 
 
 async def test_a_file_below_a_link_that_leads_out_stays_inside(images, tmp_path):
-    climbing = [symlink("a", f"{'../' * 20}{tmp_path}"), file("a/evil")]
-    with pytest.raises(InvalidInputError):
-        async with Contexts(images).sent(chunks(tar(*climbing))):
-            pass
+    climbing = [symlink("a", f"{'../' * 20}{tmp_path}"), file("a/evil", b"1")]
+    async with Contexts(images).sent(chunks(tar(*climbing, file("a/../../other", b"2")))) as found:
+        assert await found.files.read(f"{tmp_path}/evil") == b"1"
+        assert await found.files.read("other") == b"2"
     assert not (tmp_path / "evil").exists()
 
 
