@@ -282,6 +282,9 @@ def test_remote_contexts_are_filtered_by_their_ignore_file(
                 assert built(f"http://127.0.0.1:8765/{name}") == ["Dockerfile", "app"]
             found = built("-f", str(tmp_path / "local"), "http://127.0.0.1:8765/app.git")
             assert found == ["other", "other/Dockerfile", "other/app"]
+            (source / "Dockerfile").write_text("FROM scratch\nCOPY --from=lib app /lib\n")
+            named = "--build-context=lib=http://127.0.0.1:8765/app.git"
+            assert built(named, str(source)) == ["lib"]
         finally:
             server.terminate()
 

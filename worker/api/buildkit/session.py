@@ -1,7 +1,7 @@
 """A client that offers its files, secrets, ssh agents and logins to a build (``POST /session``).
 
-BuildKit's protocol for files (fsutil): the client lists them, is asked for those that the build lacks, and sends these in
-pieces, several at a time.
+BuildKit's protocol for files (fsutil): the client lists them, is asked for those that the build lacks, and sends these
+in pieces, several at a time.
 
 ```
  ◀── DiffCopy (names and patterns as metadata)
