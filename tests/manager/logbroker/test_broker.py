@@ -26,6 +26,7 @@ class Selection:
     since_ns: int = 0
     until_ns: int = 0
     tail: int = -1
+    details: bool = False
 
 
 @dataclass

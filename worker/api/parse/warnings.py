@@ -3,6 +3,7 @@
 from collections.abc import Iterator, Mapping
 from typing import Final
 
+from common.driver_options import IFNAME_OPTION, SYSCTLS_OPTION
 from worker.api.parse.node import Node
 from worker.api.parse.wire import WireCreate, WireEndpoint
 from worker.containers.bundle import SHM_BYTES
@@ -10,7 +11,6 @@ from worker.containers.record import ContainerConfig
 from worker.containers.resources import joined, joins_of
 from worker.containers.update import ContainerUpdate
 from worker.network.builtin import HOST, NONE
-from worker.network.endpoint_options import IFNAME_OPTION, SYSCTLS_OPTION
 from worker.runtime.apparmor_profile import UNCONFINED
 from worker.runtime.oci_runtimes import DOCKERS_DEFAULT, OWN
 
