@@ -12,7 +12,7 @@ from dataclasses import dataclass, field
 from typing import Any, Generic, Never, Protocol, TypeVar
 
 from common.clock import Clock
-from common.errors import StaleVersionError, SwarmdError
+from common.errors import StaleVersionError, SwarmdError, TooLargeError
 from manager.control.work_queue import WorkQueue
 from manager.store.changes import KINDS, Change, StoredObject
 from manager.store.state import State
@@ -230,7 +230,7 @@ class _Runner(Generic[Key]):
 
     async def _propose(self, batch: Batch[Key]) -> None:
         try:
-            await self._store.propose(batch.changes)
+            await self._propose_in_parts(batch.changes, may_split=len(batch.keys) == 1)
         except StaleVersionError:
             self._isolated.update(batch.keys)
             self._queue.mark(batch.keys)
@@ -242,6 +242,18 @@ class _Runner(Generic[Key]):
         else:
             for key in batch.keys:
                 self._failures.pop(key, None)
+
+    async def _propose_in_parts(self, changes: Sequence[Change], *, may_split: bool) -> None:
+        """Halves the changes of one key until they fit into entries: a retry would be refused again."""
+        try:
+            await self._store.propose(changes)
+        except TooLargeError:
+            if not may_split or len(changes) == 1:
+                raise
+            middle = len(changes) // 2
+            for part in (changes[:middle], changes[middle:]):
+                await asyncio.sleep(0)
+                await self._propose_in_parts(part, may_split=True)
 
     def _back_off(self, key: Key) -> None:
         """Retries the key after an exponential backoff."""

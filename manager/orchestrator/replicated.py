@@ -4,6 +4,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, replace
 from itertools import count, islice
 
+from common.codec import encode
 from common.disconnect import must_end_first
 from common.model.service import Replicated
 from common.model.task import Task, TaskState
@@ -32,6 +33,10 @@ from manager.store.verdict import NewId, Verdict, merged
 
 CREATED_PER_LOOK_MAX = 500
 """The most tasks created per reconciliation, to keep it short; the next one follows at once."""
+CREATED_BYTES_PER_LOOK_MAX = 1024 * 1024
+"""Every task holds a copy of its spec, and all must fit into one Raft entry."""
+_ALWAYS_FIT = 3
+"""Tasks of the largest spec."""
 REMOVED_PER_LOOK_MAX = 1000
 """The most slots removed per reconciliation."""
 
@@ -69,7 +74,7 @@ def decide(view: ServiceView, now: float, new_id: NewId) -> Verdict:
     missing = view.service.spec.mode.replicas - len(slots)
     excess = _excess(slots, view.service.spec.mode.replicas, view) if missing < 0 else []
     victims = [slots.get(number) for number in excess[-REMOVED_PER_LOOK_MAX:]]
-    filled = list(islice(_free(slots, leaving, view), min(max(missing, 0), CREATED_PER_LOOK_MAX)))
+    filled = list(islice(_free(slots, leaving, view), _to_create(view, missing)))
     is_cut = missing > len(filled) or len(excess) > len(victims)
     given_up = set(excess)
     kept = [slot for number, slot in sorted(slots.occupied.items()) if number not in given_up]
@@ -87,6 +92,14 @@ def decide(view: ServiceView, now: float, new_id: NewId) -> Verdict:
     return merged(
         [removal, *fills, *tended.values(), advance(view, (*kept, *steady), busy, now, new_id)]
     )
+
+
+def _to_create(view: ServiceView, missing: int) -> int:
+    """How many of the missing tasks this reconciliation creates."""
+    if missing <= _ALWAYS_FIT:
+        return max(missing, 0)
+    fitting = CREATED_BYTES_PER_LOOK_MAX // len(encode(view.service.spec))
+    return min(missing, CREATED_PER_LOOK_MAX, max(fitting, 1))
 
 
 def decide_some(view: ServiceView, now: float, new_id: NewId) -> Verdict:

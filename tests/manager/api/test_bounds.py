@@ -9,6 +9,7 @@ from aiohttp import web
 
 from common.engine_api import http
 from common.errors import InvalidInputError
+from tests.manager.api.test_jobs import settle
 from tests.support.api_client import api_client
 from tests.support.api_swarm import ApiSwarm, service_body
 from tests.support.whole_api import with_field
@@ -40,6 +41,17 @@ async def test_the_lists_of_a_service_are_bounded(swarm: ApiSwarm, what: str) ->
     refusal = f"a service can have at most {limit} {what}, not {limit + 1}"
     assert await swarm.call("POST", "/services/create", json=more) == (400, refusal)
     assert (await swarm.call("POST", "/services/create", json=most))[0] == 201
+
+
+async def test_tasks_with_a_large_spec_are_created_a_few_at_a_time(swarm: ApiSwarm) -> None:
+    body = with_field(service_body(), f"{CONTAINER}.Env", ["K=" + "x" * 100_000])
+    await swarm.call(
+        "POST", "/services/create", json={**body, "Mode": {"Replicated": {"Replicas": 50}}}
+    )
+
+    await settle(swarm)  # proposes each decision as one entry
+
+    assert len(swarm.store.state.tasks) == 50
 
 
 def test_the_lists_of_a_container_are_bounded() -> None:

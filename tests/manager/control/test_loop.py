@@ -7,6 +7,7 @@ from dataclasses import dataclass, field, replace
 
 import pytest
 
+from common.model.node import NodeSpec
 from common.model.service import Service
 from manager.control.loop import BACKOFF_SECONDS_MAX, run_loop
 from manager.store.changes import Change, Create, Update
@@ -106,6 +107,16 @@ async def test_changes_are_proposed() -> None:
 
 async def test_a_verdict_larger_than_an_entry_is_split() -> None:
     many = tuple(Create(object=node(f"n{n}")) for n in range(3 * MAX_CHANGES_PER_ENTRY + 1))
+    probe = Probe({"web": [Verdict(changes=many)]})
+    async with running(probe) as (store, clock):
+        await store.propose([create()])
+        await clock.advance(0)
+        assert len(store.state.nodes) == len(many)
+
+
+async def test_a_verdict_with_more_bytes_than_an_entry_is_split() -> None:
+    spec = NodeSpec(labels={"large": "x" * 900_000})
+    many = tuple(Create(object=replace(node(f"n{n}"), spec=spec)) for n in range(10))
     probe = Probe({"web": [Verdict(changes=many)]})
     async with running(probe) as (store, clock):
         await store.propose([create()])
