@@ -49,15 +49,17 @@ class Entry:
     xattrs: tuple[tuple[str, bytes], ...] = ()
 
 
-def entry_of(member: tarfile.TarInfo, *, is_layer: bool = True) -> Entry:
+def entry_of(
+    member: tarfile.TarInfo, *, is_layer: bool = True, stops_at_root: bool = False
+) -> Entry:
     """Validates an entry of a tar archive: a layer's, or of a build's files.
 
-    In the latter ``.wh.`` has no meaning, and a name must not lead out. In a layer ``..`` stops at the root.
+    In the latter ``.wh.`` has no meaning. ``stops_at_root`` as of ``safe_path``.
 
     Raises:
         BadArchiveError: the entry is invalid.
     """
-    path = safe_path(member.name, stops_at_root=is_layer)
+    path = safe_path(member.name, stops_at_root=stops_at_root)
     parent, _, name = path.rpartition(b"/")
     if is_layer and name.startswith(_WHITEOUT):
         return _whiteout(parent, name)
@@ -69,7 +71,7 @@ def entry_of(member: tarfile.TarInfo, *, is_layer: bool = True) -> Entry:
         return Entry(kind=Kind.WHITEOUT, path=path)  # as overlayfs stores it
     kind, target = _kind(member), b""
     if kind is Kind.HARDLINK:
-        target = safe_path(member.linkname, stops_at_root=is_layer)
+        target = safe_path(member.linkname, stops_at_root=stops_at_root)
     elif kind is Kind.SYMLINK:
         target = _symlink_target(member)
     if not (0 <= member.uid <= ID_MAX and 0 <= member.gid <= ID_MAX):

@@ -50,8 +50,8 @@ def unpack(
 ) -> Unpacked:
     """Extracts an archive, compressed or not, into an empty directory.
 
-    ``marked_end`` insists on the block that closes a tar, for archives that no digest vouches for. ``is_layer``
-    as of ``entry_of``.
+    ``marked_end`` is for archives that no digest vouches for, such as an import: they must end with tar's closing
+    block, and have no name above the root. ``is_layer`` as of ``entry_of``.
 
     Raises:
         BadArchiveError: damaged, dangerous or too large; the directory holds a part of it then.
@@ -69,7 +69,7 @@ def _unpack(
     try:
         size = 0
         for member in entries(meter, entries_max=limits.layer_entries):
-            entry = entry_of(member, is_layer=is_layer)
+            entry = entry_of(member, is_layer=is_layer, stops_at_root=is_layer and not marked_end)
             size += entry.content.stored_bytes
             if size > limits.layer_bytes:
                 raise BadArchiveError(f"the layer holds more than {limits.layer_bytes} bytes")

@@ -175,7 +175,7 @@ async def _load_compressed(store: ImageStore, layer: bytes) -> None:
 
 WAYS = {"import": _import, "load": _load, "load compressed": _load_compressed}
 HOSTILE_LAYERS = {
-    "a hard link above the root": ([hardlink("a", "../../etc/passwd")], "not in this layer"),
+    "a hard link above the root": ([hardlink("a", "../../etc/passwd")], "leads out|not in this layer"),
     "an absolute hard link": ([hardlink("a", "/etc/passwd")], "not in this layer"),
     "a hard link to what is not in the layer": ([hardlink("a", "etc/passwd")], "not in this layer"),
     "a loop of symlinks": ([symlink("a", "b"), symlink("b", "a"), file("a/f")], "Too many levels"),
@@ -514,3 +514,8 @@ async def test_an_image_that_the_swarm_needs_here_stays_until_somebody_removes_i
 
     await store.remove("needed:1", force=False, is_running=lambda _: False)
     assert store.all() == []
+
+
+async def test_an_import_with_a_name_above_the_root_is_refused(store: ImageStore) -> None:
+    with pytest.raises(InvalidInputError, match="leads out of the image"):
+        await _import(store, tar(file("a/../../evil")))

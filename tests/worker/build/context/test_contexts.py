@@ -146,9 +146,8 @@ async def test_a_link_to_a_file_of_the_host_is_not_followed(images):
 
 async def test_a_file_below_a_link_that_leads_out_stays_inside(images, tmp_path):
     climbing = [symlink("a", f"{'../' * 20}{tmp_path}"), file("a/evil")]
-    with pytest.raises(InvalidInputError):
-        async with Contexts(images).sent(chunks(tar(*climbing))):
-            pass
+    async with Contexts(images).sent(chunks(tar(*climbing))) as found:
+        assert await found.files.read(f"{tmp_path}/evil".lstrip("/")) == b"content"
     assert not (tmp_path / "evil").exists()
 
 
