@@ -58,6 +58,7 @@ class Jobs:
     async def dependencies(self, request: web.Request) -> web.Response:
         """``POST /swarmd/dependencies``: what services with these labels would wait for."""
         store, body = manager_of(self._node).store, await read_json(request)
+        body = {} if body is None else body
         is_valid = isinstance(body, dict) and all(isinstance(one, str) for one in body.values())
         if not is_valid or len(body) > QUERIES_MAX:
             raise InvalidInputError(

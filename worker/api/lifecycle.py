@@ -9,10 +9,18 @@ from aiohttp import web
 
 from common.clock import Clock
 from common.engine_api.filters import Filters
-from common.engine_api.http import filters, flag, integer, json_response, moment_of, read_json
+from common.engine_api.http import (
+    filters,
+    flag,
+    integer,
+    json_response,
+    moment_of,
+    parse_body,
+    read_json,
+)
 from common.engine_api.streaming import while_connected
 from common.engine_json import parse
-from common.errors import ConflictError, InvalidInputError, NotFoundError
+from common.errors import ConflictError, InvalidInputError, NotFoundError, NotImplementedHereError
 from common.oci import Platform, fits, parse_platform
 from worker.api.parse.create import ImageFacts, creation_of, read_create
 from worker.api.parse.node import Node
@@ -51,7 +59,7 @@ class Lifecycle:
 
     async def create(self, request: web.Request) -> web.Response:
         """``POST /containers/create``."""
-        wire = read_create(await read_json(request))
+        wire = await parse_body(request, read_create)
         image = self._images.listed(wire.image)
         foreign = _check_platform(request.query.get("platform", ""), wire.image, image.config)
         facts = ImageFacts(
@@ -76,6 +84,8 @@ class Lifecycle:
 
     async def start(self, request: web.Request) -> web.Response:
         """``POST /containers/{id}/start``: 304 when it runs already."""
+        if request.query.get("checkpoint") or request.query.get("checkpoint-dir"):
+            raise NotImplementedHereError("checkpoints are not available")
         container = self._engine.find(request.match_info["id"])
         if container.state in (ContainerState.RUNNING, ContainerState.RESTARTING):
             return web.Response(status=304)
@@ -128,9 +138,9 @@ class Lifecycle:
         """``POST /containers/{id}/update``."""
         container_id = self._id(request)
         raw = await read_json(request)
-        if not isinstance(raw, dict):
+        if not isinstance(raw, dict | None):
             raise InvalidInputError("invalid JSON: expected an object")
-        wanted = update_of(parse(WireUpdate, raw, "config"), cpus=self._describe().cpus)
+        wanted = update_of(parse(WireUpdate, raw or {}, "config"), cpus=self._describe().cpus)
         updated = await self._engine.update(container_id, wanted)
         return json_response({"Warnings": list(update_warnings(wanted, updated.config))})
 

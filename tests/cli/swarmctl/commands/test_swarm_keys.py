@@ -123,7 +123,7 @@ def test_update_changes_what_is_said_and_nothing_else(api: UnixApi, run: Run) ->
         "--cert-expiry", "48h", "--dispatcher-heartbeat", "2s", "--max-snapshots", "1",
         "--snapshot-interval", "9", "--task-history-limit", "0",
     )  # fmt: skip
-    assert run("swarm", "update", *words) == (0, "Swarm updated.\n", "")
+    assert run("swarm", "update", *words)[:2] == (0, "Swarm updated.\n")
     assert api.sent("POST /swarm/update").json == {
         "Name": "default",
         "EncryptionConfig": {"AutoLockManagers": True},
@@ -138,3 +138,13 @@ def test_update_refuses_what_is_no_duration(run: Run) -> None:
     code, _, err = run("swarm", "update", "--cert-expiry", "x")
     assert code == 2
     assert "--cert-expiry" in err
+
+
+def test_raft_settings_warn(run: Run) -> None:
+    code, _, errors = run("swarm", "update", "--max-snapshots", "3", "--task-history-limit", "1")
+
+    assert code == 0
+    assert (
+        errors
+        == "WARNING: --max-snapshots has no effect: swarmd's Raft snapshots are not configurable\n"
+    )
