@@ -210,6 +210,8 @@ def test_no_container_becomes_a_router_of_others(tmp_path: Path) -> None:
         for number, joins in enumerate(([DEFAULT_JOIN], [on(six)])):
             bad = await network.attach(container(2 * number), joins)
             good = await network.attach(container(2 * number + 1), joins)
+            for sandbox in (bad, good):  # as a container with its own sysctls can
+                sh("sysctl -qw net.ipv6.conf.eth0.disable_ipv6=0", Path(sandbox.namespace))
             advertise(bad)
             await asyncio.sleep(0.2)
             assert "fe80::bad" not in sh("ip -6 route", Path(good.namespace))

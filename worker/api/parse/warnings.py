@@ -1,9 +1,8 @@
 """Warnings for the fields of a create request or an update that are accepted but have no effect. Pure."""
 
 from collections.abc import Iterator, Mapping
-from typing import Final
 
-from common.driver_options import IFNAME_OPTION, SYSCTLS_OPTION
+from common.driver_options import ENDPOINT_OPTIONS
 from worker.api.parse.node import Node
 from worker.api.parse.wire import WireCreate, WireEndpoint
 from worker.containers.bundle import SHM_BYTES
@@ -13,8 +12,6 @@ from worker.containers.update import ContainerUpdate
 from worker.network.builtin import HOST, NONE
 from worker.runtime.apparmor_profile import UNCONFINED
 from worker.runtime.oci_runtimes import DOCKERS_DEFAULT, OWN
-
-_ENDPOINT_OPTIONS: Final = frozenset({IFNAME_OPTION, SYSCTLS_OPTION})
 
 
 def create_warnings(wire: WireCreate, config: ContainerConfig, node: Node) -> tuple[str, ...]:
@@ -115,7 +112,7 @@ def _namespaces(config: ContainerConfig, node: Node) -> Mapping[str, object]:
 def _endpoint(name: str, endpoint: WireEndpoint, *, has_interface: bool) -> Mapping[str, object]:
     """An endpoint with an id is a copy from ``inspect``: its addresses are not meant as a request."""
     addresses, is_copy = endpoint.ipam_config, bool(endpoint.endpoint_id)
-    unknown = sorted(endpoint.driver_opts.keys() - _ENDPOINT_OPTIONS)
+    unknown = sorted(endpoint.driver_opts.keys() - ENDPOINT_OPTIONS)
     link_local = addresses is not None and addresses.link_local_ips
     return {
         f"Endpoint options for network {name} are discarded: {', '.join(unknown)}": (
