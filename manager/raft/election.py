@@ -33,7 +33,11 @@ class Elections:
 
     def reset_deadline(self) -> None:
         """Restarts the election timeout."""
-        self.deadline = self._now() + self._member.election_timeout()
+        settings = self._deps.settings
+        timeout = self._deps.rng.uniform(
+            settings.election_seconds_min, settings.election_seconds_max
+        )
+        self.deadline = self._now() + timeout
 
     def _retry_soon(self) -> None:
         """After a tie, retries sooner than after a whole election timeout: there is no leader to wait for."""
@@ -140,32 +144,18 @@ class Elections:
     def on_ask_vote(self, sender: str, question: AskVote) -> None:
         """Grants or refuses a vote. A granted vote is durable before it is sent."""
         member, rules = self._member, self._deps.rules
+        end = LogEnd(question.last_term, question.last_index)
         if rules.sticks_to_leader(hears_leader=self.hears_leader(), forced=question.forced):
-            self._answer(sender, question, granted=False)
-            return
-        granted = self._would_vote(sender, question)
-        if granted:
-            self._defer_to_candidate()
-        if not question.pre and question.term >= member.term:
-            if question.term > member.term:
-                member.become_follower(question.term, None, vote=sender if granted else "")
-            elif granted:
-                member.become_follower(member.term, None, vote=sender)
-            if granted:
+            granted = False
+        elif question.pre:
+            is_up_to_date = rules.is_log_up_to_date(candidate=end, voter=member.log_end)
+            if granted := question.term > member.term and is_up_to_date:
+                self._defer_to_candidate()
+        else:
+            is_repeated = (member.term, member.vote) == (question.term, sender)
+            if granted := is_repeated or member.request_vote(sender, question.term, end):
                 self.reset_deadline()
-        self._answer(sender, question, granted=granted)
-
-    def _would_vote(self, candidate: str, question: AskVote) -> bool:
-        member, rules = self._member, self._deps.rules
-        if question.term < member.term or (question.pre and question.term == member.term):
-            return False
-        vote = member.vote if question.term == member.term else ""
-        return rules.is_log_up_to_date(
-            candidate=LogEnd(question.last_term, question.last_index), voter=member.log_end
-        ) and (question.pre or rules.may_vote(vote=vote, candidate=candidate))
-
-    def _answer(self, sender: str, question: AskVote, *, granted: bool) -> None:
-        term = question.term if granted else self._member.term
+        term = question.term if granted else member.term
         self._deps.links.send(sender, Vote(term=term, granted=granted, pre=question.pre))
 
     def on_take_over(self, sender: str, message: TakeOver) -> None:

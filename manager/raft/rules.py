@@ -32,12 +32,8 @@ class Rules:
         """A member in contact with a leader refuses to vote, unless the leader itself requests the election."""
         return hears_leader and not forced
 
-    def may_vote(self, *, vote: str, candidate: str) -> bool:
-        """One vote per term. ``vote`` is the candidate that got this member's vote in that term; empty: none."""
-        return vote in ("", candidate)
-
     def is_log_up_to_date(self, *, candidate: LogEnd, voter: LogEnd) -> bool:
-        """A candidate gets a vote only if its log is at least as up to date as the voter's."""
+        """A candidate gets a pre-vote only if its log is at least as up to date as the voter's."""
         return candidate >= voter
 
     def counts_vote(self, *, is_member: bool, term: int, current_term: int) -> bool:

@@ -13,13 +13,12 @@ from enum import IntEnum
 from typing import Any
 
 from pysyncobj import SyncObj, SyncObjConf
-from pysyncobj.journal import Journal as PysyncobjJournal
-from pysyncobj.node import Node
 from pysyncobj.transport import Transport
 from pysyncobj.version import VERSION
 
 from manager.raft.dependencies import RaftDependencies
-from manager.raft.log import ENTRY_BYTES_MAX, LogEntry, change_of
+from manager.raft.journal_adapter import JournalAdapter
+from manager.raft.log import change_of
 from manager.raft.membership import Configuration, Configurations, unpack_configuration
 from manager.raft.rules import LogEnd
 from manager.raft.storage.snapshot_file import SnapshotMeta
@@ -30,8 +29,9 @@ socket.inet_ntop = _socket.inet_ntop
 if VERSION != "0.3.17":
     raise ImportError(f"swarmd overrides private names of PySyncObj 0.3.17, and this is {VERSION}")
 
-_NEVER_CHUNKED = 2 * ENTRY_BYTES_MAX
-"""PySyncObj splits larger entries with pickle, incorrectly for some sizes: no entry is that large."""
+_Message = dict[str, Any]
+"""A message of PySyncObj. They are built here from checked fields, and never cross the network."""
+_NEVER = float("inf")
 
 
 class Role(IntEnum):
@@ -60,28 +60,19 @@ class Member(SyncObj):
         """The index of the no-op entry with which this member began its term as leader."""
         self.on_role: Callable[[Role, Role], None] = lambda _before, _now: None
         self.on_members: Callable[[], None] = lambda: None
-        conf = SyncObjConf(
-            autoTick=False,
-            journalFile=None,
-            fullDumpFile=None,
-            raftMinTimeout=deps.settings.election_seconds_min,
-            raftMaxTimeout=deps.settings.election_seconds_max,
-            appendEntriesPeriod=deps.settings.heartbeat_seconds,
-            appendEntriesBatchSizeBytes=_NEVER_CHUNKED,
-        )
-        nowhere = _NullTransport(None, None, [])
-        super().__init__(Node(deps.me.member_id), [], conf, nodeClass=Node, transport=nowhere)
+        self._outbox, self._adapter = _Outbox(), JournalAdapter(journal, self.take)
+        conf = SyncObjConf(autoTick=False, onStateChanged=self._role_changed)
+        super().__init__(deps.me.member_id, [], conf, nodeClass=_Node, transport=self._outbox)
         self._take_over_journal()
 
     def _take_over_journal(self) -> None:
         """Initializes PySyncObj's state from the log on disk."""
         journal, applied = self.journal, self.configurations.latest_index
         remembered = journal.hard_state
-        self._SyncObj__raftLog = _JournalAdapter(journal)
+        self._SyncObj__raftLog = self._adapter
         self._SyncObj__raftCurrentTerm = max(remembered.term, journal.last_term)
-        self._SyncObj__votedForNodeId = (
-            remembered.vote if remembered.term >= journal.last_term else ""
-        )
+        is_current = remembered.term >= journal.last_term
+        self._SyncObj__votedForNodeId = remembered.vote if remembered.vote and is_current else None
         self._SyncObj__raftCommitIndex = max(remembered.commit, applied)
         self._SyncObj__raftLastApplied = applied
         for command, index, _term in journal.entries:
@@ -155,20 +146,30 @@ class Member(SyncObj):
 
     # ----------------------------------------------------------------------------------- elections
 
-    def become_follower(self, term: int, leader: str | None, *, vote: str | None = None) -> None:
-        """Becomes or stays a follower in ``term``. A new term and the vote are durable when this returns."""
+    def become_follower(self, term: int, leader: str | None) -> None:
+        """Becomes or stays a follower in ``term``, which is durable when this returns."""
         if term > self.term:
-            self._SyncObj__setCurrentTerm(term, vote or "")
-        elif vote is not None and vote != self.vote:
-            self._SyncObj__setCurrentTerm(self.term, vote)
-        self._SyncObj__raftLeader = None if leader is None else Node(leader)
+            self._SyncObj__setCurrentTerm(term, None)
+        self._SyncObj__raftLeader = None if leader is None else _Node(leader)
         self._SyncObj__setState(Role.FOLLOWER)
+        self._adapter.sync_vote()
+
+    def request_vote(self, candidate: str, term: int, end: LogEnd) -> bool:
+        """Lets PySyncObj decide a RequestVote; returns whether the vote is granted, and durable."""
+        message = {
+            "type": "request_vote",
+            "term": term,
+            "last_log_index": end.index,
+            "last_log_term": end.term,
+        }
+        return bool(self._handle(candidate, message))
 
     def become_candidate(self) -> None:
         """Becomes a candidate in the next term and votes for itself, durably."""
         self._SyncObj__raftLeader = None
         self._SyncObj__setState(Role.CANDIDATE)
         self._SyncObj__setCurrentTerm(self.term + 1, self.deps.me.member_id)
+        self._adapter.sync_vote()
 
     def become_leader(self) -> None:
         """Becomes the leader of its term and appends a no-op, which commits the entries of earlier terms."""
@@ -225,36 +226,31 @@ class Member(SyncObj):
 
     def _members_changed(self) -> None:
         self._voters = self.configuration.ids
-        self._SyncObj__otherNodes = {Node(member_id) for member_id in self.others}
+        self._SyncObj__otherNodes = {_Node(member_id) for member_id in self.others}
         self.on_members()
 
-    # --------------------------------------------------------------- in the place of PySyncObj's own
+    # ---------------------------------------------------------------------------- calls into PySyncObj
 
-    def _SyncObj__setState(self, state: int) -> None:  # noqa: N802
-        before = Role(self._SyncObj__raftState)
-        super()._SyncObj__setState(int(state))
-        if before != state:
-            self.on_role(before, Role(state))
+    def _handle(self, sender: str, message: _Message) -> list[tuple[str, _Message]]:
+        self._outbox.deliver(sender, message)
+        return self._sent()
 
-    def _SyncObj__setCurrentTerm(self, term: int, vote: str | None) -> None:  # noqa: N802
-        """Makes term and vote durable before any message can contain them."""
-        self._SyncObj__raftCurrentTerm, self._SyncObj__votedForNodeId = term, vote or ""
-        self.journal.set_term(term, vote or "")
-        self.journal.flush()
+    def _sent(self) -> list[tuple[str, _Message]]:
+        """What PySyncObj has sent, once term and vote are durable."""
+        self._adapter.sync_vote()
+        return self._outbox.take()
+
+    def _role_changed(self, before: int, now: int) -> None:
+        self.on_role(Role(before), Role(now))
+
+    # ------------------------------------------------------------- parts of PySyncObj that are turned off
 
     def _SyncObj__generateRaftTimeout(self) -> float:  # noqa: N802
-        settings = self.deps.settings
-        return self.deps.rng.uniform(settings.election_seconds_min, settings.election_seconds_max)
-
-    def election_timeout(self) -> float:
-        """A new random election timeout."""
-        return self._SyncObj__generateRaftTimeout()
+        """Its timers use the system's clock and random numbers, so they never fire: see ``Elections``."""
+        return _NEVER
 
     def _SyncObj__sendAppendEntries(self) -> None:  # noqa: N802
         """Does nothing: the next turn of ``RaftLoop`` sends."""
-
-    def _SyncObj__parseChangeClusterRequest(self, _command: bytes) -> None:  # noqa: N802
-        """Does nothing: no command is ever unpickled."""
 
 
 def _configurations_of(snapshot: SnapshotMeta | None) -> Configurations:
@@ -263,28 +259,30 @@ def _configurations_of(snapshot: SnapshotMeta | None) -> Configurations:
     return Configurations(snapshot.index, unpack_configuration(snapshot.configuration))
 
 
-class _JournalAdapter(PysyncobjJournal):  # PySyncObj's interface to the WAL
-    def __init__(self, journal: WriteAheadLog) -> None:
-        self._journal = journal
+class _Node(str):
+    """A member id as PySyncObj's node. Its own ``Node`` class is hashed in Python, for every entry and member."""
 
-    def add(self, command: bytes, idx: int, term: int) -> None:
-        self._journal.add(command, idx, term)
+    __slots__ = ()
 
-    def __getitem__(self, key: Any) -> Any:  # noqa: ANN401 - an index or a slice
-        if key == -1 and not self._journal.entries:
-            return self._end()
-        return self._journal.entries[key]
-
-    def __len__(self) -> int:
-        return len(self._journal.entries)
-
-    def _end(self) -> LogEntry:
-        """Represents the compacted entry before the first one."""
-        return b"", self._journal.before.index, self._journal.before.term
+    @property
+    def id(self) -> str:
+        return str(self)
 
 
-class _NullTransport(Transport):
-    """Drops PySyncObj's own messages."""
+class _Outbox(Transport):
+    """Hands messages to PySyncObj, and holds those that it sends until the guards have seen them."""
 
-    def send(self, node: Node, message: Any) -> bool:  # noqa: ANN401, ARG002
-        return False
+    def __init__(self) -> None:
+        super().__init__(None, None, [])
+        self._sent: list[tuple[str, _Message]] = []
+
+    def deliver(self, sender: str, message: _Message) -> None:
+        self._onMessageReceived(_Node(sender), message)
+
+    def send(self, node: _Node, message: _Message) -> bool:
+        self._sent.append((node, message))
+        return True
+
+    def take(self) -> list[tuple[str, _Message]]:
+        sent, self._sent = self._sent, []
+        return sent

@@ -20,9 +20,6 @@ SAYS: dict[str, tuple[object, object]] = {
         False,
     ),
     "who hears none is free": (RULES.sticks_to_leader(hears_leader=False, forced=False), False),
-    "the first to ask gets the vote": (RULES.may_vote(vote="", candidate="b"), True),
-    "and again": (RULES.may_vote(vote="b", candidate="b"), True),
-    "nobody else does": (RULES.may_vote(vote="a", candidate="b"), False),
     "a longer log knows enough": (
         RULES.is_log_up_to_date(candidate=LogEnd(2, 9), voter=LogEnd(2, 8)),
         True,

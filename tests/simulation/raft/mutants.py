@@ -56,18 +56,6 @@ class OldVotesCount(Rules):
         return is_member
 
 
-class VotesTwice(Rules):
-    @override
-    def may_vote(self, *, vote: str, candidate: str) -> bool:
-        return True
-
-
-class VotesForWhoKnowsLess(Rules):
-    @override
-    def is_log_up_to_date(self, *, candidate: LogEnd, voter: LogEnd) -> bool:
-        return True
-
-
 class CommitsOldTermsByCounting(Rules):
     @override
     def may_commit(self, *, entry_term: int, current_term: int) -> bool:
@@ -157,6 +145,31 @@ class AppliesAgain(Registers):
     def apply(self, index: int, request_id: bytes, entry: bytes) -> bytes:
         self._answered.clear()
         return super().apply(index, request_id, entry)
+
+
+def votes_twice(patch: pytest.MonkeyPatch) -> None:
+    """PySyncObj does not see the vote that was already cast."""
+    real = Member.request_vote
+
+    def request_vote(self: Member, candidate: str, term: int, end: LogEnd) -> bool:
+        self._SyncObj__votedForNodeId = None
+        return real(self, candidate, term, end)
+
+    patch.setattr(Member, "request_vote", request_vote)
+
+
+class PreVotesForAShorterLog(Rules):
+    @override
+    def is_log_up_to_date(self, *, candidate: LogEnd, voter: LogEnd) -> bool:
+        return True
+
+
+def votes_for_a_shorter_log(patch: pytest.MonkeyPatch) -> None:
+    """PySyncObj is told that the candidate's log is as long as its own."""
+    real = Member.request_vote
+    patch.setattr(
+        Member, "request_vote", lambda self, name, term, _end: real(self, name, term, self.log_end)
+    )
 
 
 def vote_not_synced(patch: pytest.MonkeyPatch) -> None:
@@ -320,13 +333,14 @@ MUTANTS = (
     # elections
     Mutant(
         name="votes twice",
-        rules=VotesTwice(),
+        patch=votes_twice,
         scenario="a_vote_that_is_forgotten",
         says="voted twice",
     ),
     Mutant(
         name="votes for who knows less",
-        rules=VotesForWhoKnowsLess(),
+        rules=PreVotesForAShorterLog(),
+        patch=votes_for_a_shorter_log,
         scenario="one_that_knows_less",
         says=_LOST,
     ),
