@@ -1,10 +1,10 @@
-"""Leader election: timeout, pre-vote, vote, campaign."""
+"""Leader election: the timeout and the pre-vote, and the guards around PySyncObj's campaign and votes."""
 
 import logging
 
 from manager.raft.membership import is_majority
 from manager.raft.rules import LogEnd
-from manager.raft.state import Member, Role
+from manager.raft.state import Member
 from manager.raft.transport.messages import AskVote, TakeOver, Vote
 
 _log = logging.getLogger("swarmd.raft.elections")
@@ -80,7 +80,8 @@ class Elections:
             return
         member.become_follower(member.term, None)
         if member.others and self._deps.rules.needs_pre_vote():
-            self._ask(member.term + 1, pre=True)
+            self._ballot = Ballot(member.term + 1, pre=True, own=self._deps.me.member_id)
+            self._ask_for_pre_votes()
         else:
             self.campaign()
 
@@ -91,30 +92,26 @@ class Elections:
         """
         member = self._member
         if self._deps.me.member_id in member.configuration.removed:
-            self._question(member.term + 1, pre=True)
+            self._ask_for_pre_votes()
 
     def campaign(self, *, forced: bool = False) -> None:
         """Starts an election in the next term."""
         self._retry_soon()
-        self._member.become_candidate()
-        _log.info("starting an election", extra={"term": self._member.term})
-        self._ask(self._member.term, pre=False, forced=forced)
+        member = self._member
+        _log.info("starting an election", extra={"term": member.term + 1})
+        self._ballot = Ballot(member.term + 1, pre=False, own=self._deps.me.member_id)
+        for other, term, end in member.campaign():
+            question = AskVote(term=term, last_index=end.index, last_term=end.term, forced=forced)
+            self._deps.links.send(other, question)
 
-    def _ask(self, term: int, *, pre: bool, forced: bool = False) -> None:
-        self._ballot = Ballot(term, pre=pre, own=self._deps.me.member_id)
-        self._question(term, pre=pre, forced=forced)
-        self._count()
-
-    def _question(self, term: int, *, pre: bool, forced: bool = False) -> None:
-        end = self._member.log_end
-        question = AskVote(
-            term=term, last_index=end.index, last_term=end.term, pre=pre, forced=forced
-        )
-        for other in self._member.others:
+    def _ask_for_pre_votes(self) -> None:
+        member, end = self._member, self._member.log_end
+        question = AskVote(term=member.term + 1, last_index=end.index, last_term=end.term, pre=True)
+        for other in member.others:
             self._deps.links.send(other, question)
 
     def on_vote(self, sender: str, vote: Vote) -> None:
-        """Counts a vote."""
+        """Counts a pre-vote, or passes a valid vote to PySyncObj."""
         member, ballot = self._member, self._ballot
         if not vote.granted:
             if vote.term > member.term and sender in member.voters:
@@ -122,22 +119,20 @@ class Elections:
             return
         if ballot is None or vote.pre != ballot.pre:
             return
-        if self._deps.rules.counts_vote(
-            is_member=sender in member.voters, term=vote.term, current_term=ballot.term
+        if not self._deps.rules.counts_vote(
+            is_member=sender in member.voters,
+            is_repeated=sender in ballot.votes,
+            term=vote.term,
+            current_term=ballot.term,
         ):
-            ballot.votes.add(sender)
-            self._count()
-
-    def _count(self) -> None:
-        member, ballot = self._member, self._ballot
-        if ballot is None or not is_majority(ballot.votes, member.voters):
             return
-        self._ballot = None
-        if ballot.pre:
+        ballot.votes.add(sender)
+        if not ballot.pre:
+            member.count_vote(sender, vote.term)
+        elif is_majority(ballot.votes, member.voters):
+            self._ballot = None
             if ballot.term == member.term + 1 and not member.leads:
                 self.campaign()
-        elif ballot.term == member.term and member.role is Role.CANDIDATE:
-            member.become_leader()
 
     # -------------------------------------------------------------------------------------- voting
 

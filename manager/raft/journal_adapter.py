@@ -41,3 +41,6 @@ class JournalAdapter:
         if self._has_new_vote:
             self._wal.flush()
             self._has_new_vote = False
+
+    def onOneSecondTimer(self) -> None:
+        """Nothing is written on a timer."""

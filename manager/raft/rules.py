@@ -36,9 +36,11 @@ class Rules:
         """A candidate gets a pre-vote only if its log is at least as up to date as the voter's."""
         return candidate >= voter
 
-    def counts_vote(self, *, is_member: bool, term: int, current_term: int) -> bool:
-        """A vote counts if it comes from a member of the latest configuration, in the term of the election."""
-        return is_member and term == current_term
+    def counts_vote(
+        self, *, is_member: bool, is_repeated: bool, term: int, current_term: int
+    ) -> bool:
+        """A vote counts once, if it comes from a member of the latest configuration, in the term of the election."""
+        return is_member and not is_repeated and term == current_term
 
     def keeps_leading(self, *, hears_majority: bool) -> bool:
         """A leader without contact to a majority steps down (check quorum)."""

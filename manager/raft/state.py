@@ -32,6 +32,8 @@ if VERSION != "0.3.17":
 _Message = dict[str, Any]
 """A message of PySyncObj. They are built here from checked fields, and never cross the network."""
 _NEVER = float("inf")
+_COUNTERWEIGHT = ""
+"""A node that never acknowledges anything; no member has this id."""
 
 
 class Role(IntEnum):
@@ -56,13 +58,14 @@ class Member(SyncObj):
         self.deps, self.journal = deps, journal
         self.configurations = _configurations_of(snapshot)
         self._voters: frozenset[str] = frozenset()
-        self.first_of_term = 0
-        """The index of the no-op entry with which this member began its term as leader."""
         self.on_role: Callable[[Role, Role], None] = lambda _before, _now: None
         self.on_members: Callable[[], None] = lambda: None
         self._outbox, self._adapter = _Outbox(), JournalAdapter(journal, self.take)
-        conf = SyncObjConf(autoTick=False, onStateChanged=self._role_changed)
+        conf = SyncObjConf(
+            autoTick=False, onStateChanged=self._role_changed, leaderFallbackTimeout=_NEVER
+        )
         super().__init__(deps.me.member_id, [], conf, nodeClass=_Node, transport=self._outbox)
+        self._poller = _NoPoller()
         self._take_over_journal()
 
     def _take_over_journal(self) -> None:
@@ -120,6 +123,11 @@ class Member(SyncObj):
         return int(self._SyncObj__raftLastApplied)
 
     @property
+    def first_of_term(self) -> int:
+        """The index of the no-op entry with which this member began its last term as leader; else 0."""
+        return int(self._SyncObj__noopIDx or 0)
+
+    @property
     def log_end(self) -> LogEnd:
         """Term and index of its last entry."""
         return LogEnd(self.journal.last_term, self.journal.last_index)
@@ -164,17 +172,18 @@ class Member(SyncObj):
         }
         return bool(self._handle(candidate, message))
 
-    def become_candidate(self) -> None:
-        """Becomes a candidate in the next term and votes for itself, durably."""
-        self._SyncObj__raftLeader = None
-        self._SyncObj__setState(Role.CANDIDATE)
-        self._SyncObj__setCurrentTerm(self.term + 1, self.deps.me.member_id)
-        self._adapter.sync_vote()
+    def campaign(self) -> list[tuple[str, int, LogEnd]]:
+        """Lets PySyncObj start an election; returns its RequestVotes as member, term and log end."""
+        self._SyncObj__raftElectionDeadline = -_NEVER
+        self._onTick()
+        return [
+            (str(node), sent["term"], LogEnd(sent["last_log_term"], sent["last_log_index"]))
+            for node, sent in self._sent()
+        ]
 
-    def become_leader(self) -> None:
-        """Becomes the leader of its term and appends a no-op, which commits the entries of earlier terms."""
-        self._SyncObj__onBecomeLeader()
-        self.first_of_term = int(self._SyncObj__noopIDx)
+    def count_vote(self, voter: str, term: int) -> None:
+        """Lets PySyncObj count a vote; with a majority it leads. It counts any sender, and as often as it votes."""
+        self._handle(voter, {"type": "response_vote", "term": term})
 
     # ----------------------------------------------------------------------------------------- log
 
@@ -226,8 +235,22 @@ class Member(SyncObj):
 
     def _members_changed(self) -> None:
         self._voters = self.configuration.ids
-        self._SyncObj__otherNodes = {_Node(member_id) for member_id in self.others}
+        self._set_nodes()
         self.on_members()
+
+    def _set_nodes(self) -> None:
+        """Sets the nodes that PySyncObj counts, in a fixed order.
+
+        A leader always counts itself as having its whole log, which is wrong before the fsync. So it is listed among
+        its followers, with what is durable, and ``_COUNTERWEIGHT`` cancels the automatic count: ``1 + n`` of
+        ``members + 2`` is a majority exactly when ``n`` of ``members`` is.
+        """
+        names = [*sorted(self._voters), _COUNTERWEIGHT] if self.leads else self.others
+        nodes = self._SyncObj__otherNodes = dict.fromkeys(map(_Node, names)).keys()
+        known = self._SyncObj__raftMatchIndex
+        self._SyncObj__raftMatchIndex = {node: known.get(node, 0) for node in nodes}
+        self._SyncObj__lastResponseTime = dict.fromkeys(nodes, 0.0)
+        self._SyncObj__raftNextIndex = {}
 
     # ---------------------------------------------------------------------------- calls into PySyncObj
 
@@ -241,6 +264,7 @@ class Member(SyncObj):
         return self._outbox.take()
 
     def _role_changed(self, before: int, now: int) -> None:
+        self._set_nodes()
         self.on_role(Role(before), Role(now))
 
     # ------------------------------------------------------------- parts of PySyncObj that are turned off
@@ -250,7 +274,20 @@ class Member(SyncObj):
         return _NEVER
 
     def _SyncObj__sendAppendEntries(self) -> None:  # noqa: N802
-        """Does nothing: the next turn of ``RaftLoop`` sends."""
+        """``Leader`` sends: PySyncObj has no flow control, and splits large entries with pickle."""
+
+    def _SyncObj__applyLogEntries(self) -> None:  # noqa: N802
+        """``Applier`` applies: PySyncObj unpickles commands, and retries forever after an exception."""
+
+    def _SyncObj__tryLogCompaction(self) -> None:  # noqa: N802
+        """``SnapshotCreation`` compacts: PySyncObj's compaction loses entries in a crash."""
+
+    def _checkCommandsToApply(self) -> None:  # noqa: N802
+        """Proposals do not pass through its queue."""
+
+    def _SyncObj__connectedToAnyone(self) -> bool:  # noqa: N802
+        """The pre-vote has shown more than that."""
+        return True
 
 
 def _configurations_of(snapshot: SnapshotMeta | None) -> Configurations:
@@ -267,6 +304,13 @@ class _Node(str):
     @property
     def id(self) -> str:
         return str(self)
+
+
+class _NoPoller:
+    """PySyncObj has no sockets to wait for."""
+
+    def poll(self, _seconds: float) -> None:
+        pass
 
 
 class _Outbox(Transport):

@@ -37,14 +37,17 @@ SAYS: dict[str, tuple[object, object]] = {
         True,
     ),
     "a member's vote in this term counts": (
-        RULES.counts_vote(is_member=True, term=4, current_term=4),
+        RULES.counts_vote(is_member=True, is_repeated=False, term=4, current_term=4),
         True,
     ),
     "one of another term does not": (
-        RULES.counts_vote(is_member=True, term=3, current_term=4),
+        RULES.counts_vote(is_member=True, is_repeated=False, term=3, current_term=4),
         False,
     ),
-    "a stranger's does not": (RULES.counts_vote(is_member=False, term=4, current_term=4), False),
+    "a stranger's does not": (
+        RULES.counts_vote(is_member=False, is_repeated=False, term=4, current_term=4),
+        False,
+    ),
     "a leader with a majority goes on": (RULES.keeps_leading(hears_majority=True), True),
     "one without steps down": (RULES.keeps_leading(hears_majority=False), False),
     "late is more than the bound": (RULES.is_late(seconds_late=2.0, seconds_max=1.0), True),

@@ -13,10 +13,9 @@ import pytest
 from typing_extensions import override
 
 from common.errors import NotLeaderError
-from manager.raft import election
 from manager.raft.apply import Outcome
 from manager.raft.event_loop import RaftLoop
-from manager.raft.membership import Configuration, Configurations, majority_of
+from manager.raft.membership import Configuration, Configurations
 from manager.raft.membership_change import Membership
 from manager.raft.rules import LogEnd, Rules
 from manager.raft.snapshot.create import SnapshotCreation
@@ -46,14 +45,20 @@ class OldAcknowledgementsCount(Rules):
 
 class StrangersVotesCount(Rules):
     @override
-    def counts_vote(self, *, is_member: bool, term: int, current_term: int) -> bool:
-        return term == current_term
+    def counts_vote(self, *, is_member: bool, **vote) -> bool:
+        return super().counts_vote(is_member=True, **vote)
+
+
+class RepeatedVotesCount(Rules):
+    @override
+    def counts_vote(self, *, is_repeated: bool, **vote) -> bool:
+        return super().counts_vote(is_repeated=False, **vote)
 
 
 class OldVotesCount(Rules):
     @override
-    def counts_vote(self, *, is_member: bool, term: int, current_term: int) -> bool:
-        return is_member
+    def counts_vote(self, *, term: int, **vote) -> bool:
+        return super().counts_vote(term=vote["current_term"], **vote)
 
 
 class CommitsOldTermsByCounting(Rules):
@@ -177,29 +182,10 @@ def vote_not_synced(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(WriteAheadLog, "flush", lambda _self: None)
 
 
-def duplicate_votes_count(patch: pytest.MonkeyPatch) -> None:
-    """Votes are counted, not voters."""
-
-    class Votes(list[str]):
-        def add(self, voter: str) -> None:
-            self.append(voter)
-
-    class Ballot(election.Ballot):
-        def __init__(self, term: int, *, pre: bool, own: str) -> None:
-            super().__init__(term, pre=pre, own=own)
-            self.votes = Votes([own])  # type: ignore[assignment] # that is the mutation
-
-    patch.setattr(election, "Ballot", Ballot)
-    patch.setattr(
-        election, "is_majority", lambda votes, voters: len(votes) >= majority_of(len(voters))
-    )
-
-
-def strangers_votes_count(patch: pytest.MonkeyPatch) -> None:
-    """Whoever votes is counted."""
-    patch.setattr(
-        election, "is_majority", lambda votes, voters: len(votes) >= majority_of(len(voters))
-    )
+def old_votes_count(patch: pytest.MonkeyPatch) -> None:
+    """PySyncObj, which checks the term too, is told that a vote is for this term."""
+    real = Member.count_vote
+    patch.setattr(Member, "count_vote", lambda self, voter, _term: real(self, voter, self.term))
 
 
 def configuration_only_when_committed(patch: pytest.MonkeyPatch) -> None:
@@ -210,6 +196,8 @@ def configuration_only_when_committed(patch: pytest.MonkeyPatch) -> None:
         "others",
         property(lambda self: sorted(self.voters - {self.deps.me.member_id})),
     )
+    real = Member.campaign
+    patch.setattr(Member, "campaign", lambda self: self._set_nodes() or real(self))
     patch.setattr(Member, "is_member", property(lambda self: self.deps.me.member_id in self.voters))
 
 
@@ -321,7 +309,7 @@ MUTANTS = (
         name="compacts before the snapshot is durable",
         patch=compacts_before_the_snapshot_is_durable,
         profile="power",
-        seeds=20,
+        seeds=100,
         says="there is no snapshot|the snapshot ends with|the log begins behind",
     ),
     Mutant(
@@ -347,19 +335,19 @@ MUTANTS = (
     Mutant(
         name="votes of strangers count",
         rules=StrangersVotesCount(),
-        patch=strangers_votes_count,
         scenario="a_vote_of_a_stranger",
         says="elected by",
     ),
     Mutant(
         name="a vote counts as often as it comes",
-        patch=duplicate_votes_count,
+        rules=RepeatedVotesCount(),
         scenario="a_vote_that_comes_again",
         says="elected by",
     ),
     Mutant(
         name="votes of an old term count",
         rules=OldVotesCount(),
+        patch=old_votes_count,
         scenario="votes_of_an_old_term",
         says="both lead|two leaders|elected by",
     ),

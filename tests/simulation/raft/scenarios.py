@@ -509,6 +509,7 @@ def a_new_cluster_by_force(stage: Stage) -> None:
     others = [host for host in stage.hosts if host is not survivor]
     for _ in range(5):
         stage.written(survivor)
+    stage.run(1.0)  # the two followers can commit a write before it is on the survivor's disk
     for host in stage.hosts:
         host.crash("by script", power=True)
     survivor.boots_alone = True
