@@ -78,7 +78,7 @@ class Elections:
         if not self._deps.rules.may_campaign(is_member=member.is_member):
             self._ask_whether_removed()
             return
-        member.become_follower(member.term, None)
+        member.step_down(member.term)
         if member.others and self._deps.rules.needs_pre_vote():
             self._ballot = Ballot(member.term + 1, pre=True, own=self._deps.me.member_id)
             self._ask_for_pre_votes()
@@ -115,7 +115,7 @@ class Elections:
         member, ballot = self._member, self._ballot
         if not vote.granted:
             if vote.term > member.term and sender in member.voters:
-                member.become_follower(vote.term, None)
+                member.step_down(vote.term)
             return
         if ballot is None or vote.pre != ballot.pre:
             return

@@ -150,7 +150,7 @@ class RaftLoop:
             self._check_majority_at = now + self._deps.settings.heartbeat_seconds
             if not self._deps.rules.keeps_leading(hears_majority=self.replication.hears_majority()):
                 _log.warning("lost contact with the majority: stepping down")
-                self.member.become_follower(self.member.term, None)
+                self.member.step_down(self.member.term)
                 self._elections.reset_deadline()
                 return
         self.reads.begin_round()

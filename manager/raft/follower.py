@@ -1,10 +1,11 @@
-"""Log replication on a follower: appends the leader's entries and acknowledges durable ones."""
+"""Log replication on a follower: guards PySyncObj's AppendEntries, and acknowledges durable entries."""
 
 import logging
 from collections.abc import Sequence
 
 from manager.raft.election import Elections
 from manager.raft.log import LogEntry
+from manager.raft.rules import LogEnd
 from manager.raft.state import Member, Role, SafetyViolationError
 from manager.raft.transport.messages import Append, Appended
 
@@ -28,7 +29,7 @@ class Follower:
         """Accepts the sender as the leader of ``term``; False: the term is over, and the sender is told so.
 
         Raises:
-            BrokenPromiseError: two lead in one term.
+            SafetyViolationError: there are two leaders in one term.
         """
         member = self._member
         if term < member.term:
@@ -39,7 +40,7 @@ class Follower:
         ):
             raise SafetyViolationError(f"{sender} and {member.leader} both lead in term {term}")
         if term > member.term or member.leader != sender:
-            member.become_follower(term, sender)
+            member.follow(sender, term)
         if self._term != term:
             self._term, self._match, self._acknowledged, self.round = term, 0, 0, 0
         self._elections.leader_heard()
@@ -49,51 +50,44 @@ class Follower:
         """Handles AppendEntries or a heartbeat."""
         grown = append.round > self.round
         self.round = max(self.round, append.round)
-        agrees_at = self._conflict_index(append)
-        if agrees_at is not None:
-            self._answer(match=agrees_at, rejected=append.previous_index + 1)
+        first = append.previous_index + 1
+        if any(entry[1] != index for index, entry in enumerate(append.entries, first)):
+            _log.error("entries out of order", extra={"first": first})
             return
-        if not self._append_entries(append.entries, append.previous_index):
+        verified = append.previous_index + len(append.entries)
+        previous, new = self._without_known(append)
+        matches, index = self._member.append_entries(previous, new, min(append.commit, verified))
+        if not matches:
+            self._answer(match=self._before_term(index, previous.index), rejected=first)
             return
-        match = append.previous_index + len(append.entries)
-        self._member.commit_through(min(append.commit, match))
+        match = min(index, verified)
         self._match = max(self._match, match)
         if grown or not append.entries or self._member.journal.durable >= match:
             self._acknowledge()
 
-    def _conflict_index(self, append: Append) -> int | None:
-        """None if the previous entry matches; else the index at which the logs may match."""
-        journal, commit = self._member.journal, self._member.commit
-        previous = append.previous_index
-        if previous > journal.last_index:
-            return journal.last_index
-        if previous <= max(commit, journal.before.index):
-            return None  # a committed entry is in the log of every later leader
-        term = journal.term_of(previous)
-        if term == append.previous_term:
-            return None
-        candidate = previous - 1
-        while candidate > commit and journal.term_of(candidate) == term:
-            candidate -= 1
-        return candidate
+    def _without_known(self, append: Append) -> tuple[LogEnd, Sequence[LogEntry]]:
+        """The entries that are not in the log yet, and the one before them."""
+        journal, is_conflict = self._member.journal, self._deps.rules.is_conflict
+        known = max(append.previous_index, journal.before.index)
+        for _, index, term in append.entries[known - append.previous_index :]:
+            if index > journal.last_index or is_conflict(
+                own_term=journal.term_of(index), term=term
+            ):
+                break
+            known = index
+        # A committed entry is in the log of every later leader.
+        is_certain = known > append.previous_index or known <= self._member.commit
+        term = journal.term_of(known) if is_certain else append.previous_term
+        return LogEnd(term, known), append.entries[known - append.previous_index :]
 
-    def _append_entries(self, entries: Sequence[LogEntry], previous: int) -> bool:
-        """Appends new entries and replaces conflicting ones."""
-        member, journal, rules = self._member, self._member.journal, self._deps.rules
-        index = previous
-        for command, entry_index, term in entries:
-            index += 1
-            if entry_index != index:
-                _log.error("entries out of order", extra={"index": entry_index, "expected": index})
-                return False
-            if index <= journal.before.index:
-                continue
-            if index <= journal.last_index:
-                if not rules.is_conflict(own_term=journal.term_of(index), term=term):
-                    continue
-                member.cut_from(index)
-            member.take(command, index, term)
-        return True
+    def _before_term(self, hint: int, rejected: int) -> int:
+        """Where the leader should try next. PySyncObj goes back by one entry per round trip, this by one term."""
+        journal = self._member.journal
+        if rejected <= journal.last_index:
+            term = journal.term_of(rejected)
+            while hint > self._member.commit and journal.term_of(hint) == term:
+                hint -= 1
+        return hint
 
     def written(self) -> None:
         """Acknowledges entries that have become durable."""

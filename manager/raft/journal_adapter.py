@@ -11,10 +11,17 @@ from manager.raft.storage.wal import WriteAheadLog
 class JournalAdapter:
     """Position 0 stands for the last compacted entry, so the journal is never empty, as PySyncObj expects."""
 
-    def __init__(self, wal: WriteAheadLog, append: Callable[[bytes, int, int], None]) -> None:
-        """``append`` adds an entry to ``wal`` and tracks membership changes."""
-        self._wal, self.add = wal, append
+    def __init__(
+        self,
+        wal: WriteAheadLog,
+        append: Callable[[bytes, int, int], None],
+        truncate: Callable[[int], None],
+    ) -> None:
+        """``append`` and ``truncate`` change ``wal``, and the membership with it."""
+        self._wal, self.add, self._truncate = wal, append, truncate
         self._has_new_vote = False
+        self.keeps_tail = True
+        """PySyncObj truncates after every matching entry. That is wrong unless a conflicting entry follows."""
 
     def __len__(self) -> int:
         """The number of positions."""
@@ -30,6 +37,16 @@ class JournalAdapter:
 
     def _compacted(self) -> LogEntry:
         return b"", self._wal.before.index, self._wal.before.term
+
+    def deleteEntriesFrom(self, position: int) -> None:
+        """Truncates the log, if there is a conflict."""
+        if not self.keeps_tail:
+            self._truncate(self._wal.before.index + position)
+
+    def setRaftCommitIndex(self, index: int) -> None:
+        """Sets the commit index, which is written with the next batch."""
+        if index > self._wal.hard_state.commit:
+            self._wal.set_commit(index)
 
     def setCurrentTerm(self, term: int, vote: str | None) -> None:
         """Queues term and vote. PySyncObj sets them one after the other; ``sync_vote`` writes both at once."""

@@ -101,5 +101,5 @@ class Receiver:
         """Becomes a follower when a member is in a later term; returns whether it does."""
         is_over = term > self._member.term and sender in self._member.voters
         if is_over:
-            self._member.become_follower(term, None)
+            self._member.step_down(term)
         return is_over

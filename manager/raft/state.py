@@ -8,7 +8,7 @@ place of PySyncObj's private ``__x``.
 
 import _socket
 import socket
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from enum import IntEnum
 from typing import Any
 
@@ -18,7 +18,7 @@ from pysyncobj.version import VERSION
 
 from manager.raft.dependencies import RaftDependencies
 from manager.raft.journal_adapter import JournalAdapter
-from manager.raft.log import change_of
+from manager.raft.log import LogEntry, change_of
 from manager.raft.membership import Configuration, Configurations, unpack_configuration
 from manager.raft.rules import LogEnd
 from manager.raft.storage.snapshot_file import SnapshotMeta
@@ -60,7 +60,7 @@ class Member(SyncObj):
         self._voters: frozenset[str] = frozenset()
         self.on_role: Callable[[Role, Role], None] = lambda _before, _now: None
         self.on_members: Callable[[], None] = lambda: None
-        self._outbox, self._adapter = _Outbox(), JournalAdapter(journal, self.take)
+        self._outbox, self._adapter = _Outbox(), JournalAdapter(journal, self.take, self.cut_from)
         conf = SyncObjConf(
             autoTick=False, onStateChanged=self._role_changed, leaderFallbackTimeout=_NEVER
         )
@@ -154,11 +154,14 @@ class Member(SyncObj):
 
     # ----------------------------------------------------------------------------------- elections
 
-    def become_follower(self, term: int, leader: str | None) -> None:
-        """Becomes or stays a follower in ``term``, which is durable when this returns."""
+    def step_down(self, term: int) -> None:
+        """Becomes a follower without a leader in ``term``, which is durable when this returns.
+
+        PySyncObj has no such step: its answers carry no term, and it has no pre-vote.
+        """
         if term > self.term:
             self._SyncObj__setCurrentTerm(term, None)
-        self._SyncObj__raftLeader = None if leader is None else _Node(leader)
+        self._SyncObj__raftLeader = None
         self._SyncObj__setState(Role.FOLLOWER)
         self._adapter.sync_vote()
 
@@ -193,6 +196,29 @@ class Member(SyncObj):
         self.take(command, index, self.term)
         return index
 
+    def follow(self, leader: str, term: int) -> None:
+        """Lets PySyncObj accept a leader, as by an AppendEntries that says nothing about the log."""
+        self._handle(leader, {"type": "append_entries", "term": term, "commit_index": 0})
+
+    def append_entries(
+        self, previous: LogEnd, entries: Sequence[LogEntry], commit: int
+    ) -> tuple[bool, int]:
+        """Lets PySyncObj handle an AppendEntries of the present leader, without the entries that are here already.
+
+        Returns whether the logs match at ``previous``, and up to where they match, or else may match.
+        """
+        self._adapter.keeps_tail = not entries
+        message = {
+            "type": "append_entries",
+            "term": self.term,
+            "prevLogIdx": previous.index,
+            "prevLogTerm": previous.term,
+            "entries": entries,
+            "commit_index": commit,
+        }
+        ((_, answer),) = self._handle(self._SyncObj__raftLeader, message)
+        return answer["success"], answer["next_node_idx"] - 1
+
     def take(self, command: bytes, index: int, term: int) -> None:
         """Appends an entry."""
         self.journal.add(command, index, term)
@@ -205,7 +231,7 @@ class Member(SyncObj):
         """Truncates the log at ``index``, and reverts membership changes from there on.
 
         Raises:
-            BrokenPromiseError: one of them is committed.
+            SafetyViolationError: one of them is committed.
         """
         if not self.deps.rules.may_cut(index=index, commit=self.commit):
             raise SafetyViolationError(

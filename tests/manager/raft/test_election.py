@@ -78,7 +78,7 @@ async def test_a_vote_and_it_is_durable_when_it_is_told(
 
 async def test_who_hears_a_leader_holds_to_it() -> None:
     voter = Voter()
-    voter.member.become_follower(3, "c")
+    voter.member.follow("c", 3)
     voter.elections.leader_heard()
     assert voter.answers(ask(4, pre=True)) == [Vote(term=3, granted=False, pre=True)]
     assert voter.answers(ask(4)) == [Vote(term=3, granted=False)]
@@ -88,7 +88,7 @@ async def test_who_hears_a_leader_holds_to_it() -> None:
 
 async def test_who_lost_the_link_to_its_leader_holds_to_it_no_more() -> None:
     voter = Voter()
-    voter.member.become_follower(3, "c")
+    voter.member.follow("c", 3)
     voter.elections.leader_heard()
     voter.elections.leader_lost()
     assert voter.answers(ask(4, pre=True)) == [Vote(term=4, granted=True, pre=True)]
@@ -151,7 +151,7 @@ async def test_the_only_member_needs_to_ask_nobody() -> None:
 
 async def test_only_its_leader_makes_it_take_over() -> None:
     voter = Voter()
-    voter.member.become_follower(3, "c")
+    voter.member.follow("c", 3)
     voter.elections.on_take_over("b", TakeOver(term=3))
     voter.elections.on_take_over("c", TakeOver(term=2))
     assert voter.said() == []
