@@ -1,4 +1,4 @@
-"""Log replication on the leader: sends entries to followers and advances the commit index."""
+"""Log replication on the leader: sends entries to followers and checks their acknowledgements."""
 
 from manager.raft.membership import Peer, agreed, is_majority
 from manager.raft.progress import Progress, Stage
@@ -110,16 +110,12 @@ class Leader:
     # ----------------------------------------------------------------------------------- committing
 
     def advance_commit(self) -> None:
-        """Advances the commit index to what is durable on a majority."""
+        """Passes the valid acknowledgements to PySyncObj, with the leader's own once it is durable."""
         member, journal, rules = self._member, self._member.journal, self._deps.rules
-        matches = [progress.match for progress in self.peers.values() if progress.is_voter]
-        if member.is_member:
-            matches.append(rules.durable_index(durable=journal.durable, last=journal.last_index))
-        index = min(agreed(matches), journal.last_index)
-        if index > member.commit and rules.may_commit(
-            entry_term=journal.term_of(index), current_term=member.term
-        ):
-            member.commit_through(index)
+        durable = {peer: progress.match for peer, progress in self.peers.items()}
+        own = rules.durable_index(durable=journal.durable, last=journal.last_index)
+        durable[self._deps.me.member_id] = own
+        member.advance_commit(durable)
 
     def round_agreed(self) -> int:
         """The latest round that a majority has answered."""

@@ -72,10 +72,6 @@ class Rules:
         """Committed entries are never truncated."""
         return index > commit
 
-    def may_commit(self, *, entry_term: int, current_term: int) -> bool:
-        """A leader commits only entries of its own term directly, and all earlier ones with them."""
-        return entry_term == current_term
-
     # --------------------------------------------------------------------------------- membership
 
     def may_change_members(self, *, is_change_pending: bool, own_term_committed: bool) -> bool:

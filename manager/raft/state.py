@@ -1,14 +1,13 @@
-"""The state of one Raft member, kept by PySyncObj, and its transitions.
+"""One Raft member: PySyncObj's consensus core, with typed calls into it.
 
-The only module that knows PySyncObj. Of its 0.3.17 this uses the state (term, vote, role, leader, log, commit and
-applied index, the other nodes) and what it does when a leader is elected; what it breaks (durability, its tick, its
-messages, pickle, its membership) is replaced here and in the modules around. A method named ``_SyncObj__x`` takes the
-place of PySyncObj's private ``__x``.
+PySyncObj campaigns, grants and counts votes, matches and appends entries, and advances the commit index. Its messages
+are built here and its answers are held here, so that the callers can guard both (see README.md). No other module
+imports it. A name ``_SyncObj__x`` is its private ``__x``.
 """
 
 import _socket
 import socket
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from enum import IntEnum
 from typing import Any
 
@@ -242,8 +241,25 @@ class Member(SyncObj):
             self.configurations.cut_from(index)
             self._members_changed()
 
+    def advance_commit(self, durable: Mapping[str, int]) -> None:
+        """Lets PySyncObj commit as the leader, given up to where the log is durable on each member."""
+        known, has_news = self._SyncObj__raftMatchIndex, False
+        for member_id, index in durable.items():
+            if index > known.get(member_id, index):  # a learner is not among them
+                message = {
+                    "type": "next_node_idx",
+                    "next_node_idx": index + 1,
+                    "reset": False,
+                    "success": True,
+                }
+                self._outbox.deliver(member_id, message)
+                has_news = True
+        if has_news or self._has_new_nodes:
+            self._has_new_nodes = False
+            self._onTick()
+
     def commit_through(self, index: int) -> None:
-        """Advances the commit index."""
+        """Advances the commit index to that of a snapshot whose last entry is in the log."""
         if index > self.commit:
             self._SyncObj__raftCommitIndex = index
             self.journal.set_commit(index)
@@ -277,6 +293,7 @@ class Member(SyncObj):
         self._SyncObj__raftMatchIndex = {node: known.get(node, 0) for node in nodes}
         self._SyncObj__lastResponseTime = dict.fromkeys(nodes, 0.0)
         self._SyncObj__raftNextIndex = {}
+        self._has_new_nodes = True
 
     # ---------------------------------------------------------------------------- calls into PySyncObj
 

@@ -69,8 +69,6 @@ SAYS: dict[str, tuple[object, object]] = {
     "one of another term is": (RULES.is_conflict(own_term=3, term=4), True),
     "what is not committed may be cut": (RULES.may_cut(index=6, commit=5), True),
     "what is committed may not": (RULES.may_cut(index=5, commit=5), False),
-    "an entry of this term is committed": (RULES.may_commit(entry_term=4, current_term=4), True),
-    "one of an earlier term is not": (RULES.may_commit(entry_term=3, current_term=4), False),
     "a change may follow what is committed": (
         RULES.may_change_members(is_change_pending=False, own_term_committed=True),
         True,

@@ -15,6 +15,7 @@ from typing_extensions import override
 from common.errors import NotLeaderError
 from manager.raft.apply import Outcome
 from manager.raft.event_loop import RaftLoop
+from manager.raft.log import LogEntry
 from manager.raft.membership import Configuration, Configurations
 from manager.raft.membership_change import Membership
 from manager.raft.rules import LogEnd, Rules
@@ -59,12 +60,6 @@ class OldVotesCount(Rules):
     @override
     def counts_vote(self, *, term: int, **vote) -> bool:
         return super().counts_vote(term=vote["current_term"], **vote)
-
-
-class CommitsOldTermsByCounting(Rules):
-    @override
-    def may_commit(self, *, entry_term: int, current_term: int) -> bool:
-        return True
 
 
 class CutsWithoutConflict(Rules):
@@ -180,6 +175,17 @@ def votes_for_a_shorter_log(patch: pytest.MonkeyPatch) -> None:
 def vote_not_synced(patch: pytest.MonkeyPatch) -> None:
     """Term and vote reach the disk some time later."""
     patch.setattr(WriteAheadLog, "flush", lambda _self: None)
+
+
+def commits_old_terms(patch: pytest.MonkeyPatch) -> None:
+    """When PySyncObj counts replicas, every entry seems to be of the leader's term."""
+    real = Member._SyncObj__getEntries
+
+    def entries(self: Member, first: int, count: int | None = None) -> list[LogEntry]:
+        found = real(self, first, count)
+        return [(*entry[:2], self.term) for entry in found] if self.leads else found
+
+    patch.setattr(Member, "_SyncObj__getEntries", entries)
 
 
 def old_votes_count(patch: pytest.MonkeyPatch) -> None:
@@ -387,7 +393,7 @@ MUTANTS = (
     ),
     Mutant(
         name="commits old terms by counting",
-        rules=CommitsOldTermsByCounting(),
+        patch=commits_old_terms,
         scenario="an_entry_of_an_old_term",
         says="has applied|applied entry",
     ),
