@@ -17,8 +17,8 @@ class Follower:
 
     def __init__(self, member: Member, elections: Elections) -> None:
         self._member, self._deps, self._elections = member, member.deps, elections
-        self._term = 0
-        """The term of the following fields."""
+        self._term, self._leader = 0, ""
+        """The term of the following fields, and its leader."""
         self._match = 0
         """The log matches the leader's up to this index."""
         self._acknowledged = 0
@@ -43,6 +43,7 @@ class Follower:
             member.follow(sender, term)
         if self._term != term:
             self._term, self._match, self._acknowledged, self.round = term, 0, 0, 0
+        self._leader = sender
         self._elections.leader_heard()
         return True
 
@@ -56,7 +57,9 @@ class Follower:
             return
         verified = append.previous_index + len(append.entries)
         previous, new = self._without_known(append)
-        matches, index = self._member.append_entries(previous, new, min(append.commit, verified))
+        matches, index = self._member.append_entries(
+            self._leader, previous, new, min(append.commit, verified)
+        )
         if not matches:
             self._answer(match=self._before_term(index, previous.index), rejected=first)
             return

@@ -50,6 +50,11 @@ class SafetyViolationError(Exception):
 class Member(SyncObj):
     """The Raft state of one member. It does no I/O but the durable write of term and vote."""
 
+    _SyncObj__votedForNodeId: str | None
+    _SyncObj__raftLeader: "_Node | None"
+    _SyncObj__raftMatchIndex: dict[str, int]
+    _SyncObj__raftNextIndex: dict[str, int]
+
     def __init__(
         self, deps: RaftDependencies, journal: WriteAheadLog, snapshot: SnapshotMeta | None = None
     ) -> None:
@@ -57,6 +62,7 @@ class Member(SyncObj):
         self.deps, self.journal = deps, journal
         self.configurations = _configurations_of(snapshot)
         self._voters: frozenset[str] = frozenset()
+        self._has_new_nodes = False
         self.on_role: Callable[[Role, Role], None] = lambda _before, _now: None
         self.on_members: Callable[[], None] = lambda: None
         self._outbox, self._adapter = _Outbox(), JournalAdapter(journal, self.take, self.cut_from)
@@ -200,7 +206,7 @@ class Member(SyncObj):
         self._handle(leader, {"type": "append_entries", "term": term, "commit_index": 0})
 
     def append_entries(
-        self, previous: LogEnd, entries: Sequence[LogEntry], commit: int
+        self, leader: str, previous: LogEnd, entries: Sequence[LogEntry], commit: int
     ) -> tuple[bool, int]:
         """Lets PySyncObj handle an AppendEntries of the present leader, without the entries that are here already.
 
@@ -215,7 +221,7 @@ class Member(SyncObj):
             "entries": entries,
             "commit_index": commit,
         }
-        ((_, answer),) = self._handle(self._SyncObj__raftLeader, message)
+        ((_, answer),) = self._handle(leader, message)
         return answer["success"], answer["next_node_idx"] - 1
 
     def take(self, command: bytes, index: int, term: int) -> None:
