@@ -1,10 +1,10 @@
-"""Leader election: timeout, pre-vote, vote, campaign."""
+"""Leader election: the timeout and the pre-vote, and the guards around PySyncObj's campaign and votes."""
 
 import logging
 
 from manager.raft.membership import is_majority
 from manager.raft.rules import LogEnd
-from manager.raft.state import Member, Role
+from manager.raft.state import Member
 from manager.raft.transport.messages import AskVote, TakeOver, Vote
 
 _log = logging.getLogger("swarmd.raft.elections")
@@ -33,7 +33,11 @@ class Elections:
 
     def reset_deadline(self) -> None:
         """Restarts the election timeout."""
-        self.deadline = self._now() + self._member.election_timeout()
+        settings = self._deps.settings
+        timeout = self._deps.rng.uniform(
+            settings.election_seconds_min, settings.election_seconds_max
+        )
+        self.deadline = self._now() + timeout
 
     def _retry_soon(self) -> None:
         """After a tie, retries sooner than after a whole election timeout: there is no leader to wait for."""
@@ -74,9 +78,10 @@ class Elections:
         if not self._deps.rules.may_campaign(is_member=member.is_member):
             self._ask_whether_removed()
             return
-        member.become_follower(member.term, None)
+        member.step_down(member.term)
         if member.others and self._deps.rules.needs_pre_vote():
-            self._ask(member.term + 1, pre=True)
+            self._ballot = Ballot(member.term + 1, pre=True, own=self._deps.me.member_id)
+            self._ask_for_pre_votes()
         else:
             self.campaign()
 
@@ -87,85 +92,65 @@ class Elections:
         """
         member = self._member
         if self._deps.me.member_id in member.configuration.removed:
-            self._question(member.term + 1, pre=True)
+            self._ask_for_pre_votes()
 
     def campaign(self, *, forced: bool = False) -> None:
         """Starts an election in the next term."""
         self._retry_soon()
-        self._member.become_candidate()
-        _log.info("starting an election", extra={"term": self._member.term})
-        self._ask(self._member.term, pre=False, forced=forced)
+        member = self._member
+        _log.info("starting an election", extra={"term": member.term + 1})
+        self._ballot = Ballot(member.term + 1, pre=False, own=self._deps.me.member_id)
+        for other, term, end in member.campaign():
+            question = AskVote(term=term, last_index=end.index, last_term=end.term, forced=forced)
+            self._deps.links.send(other, question)
 
-    def _ask(self, term: int, *, pre: bool, forced: bool = False) -> None:
-        self._ballot = Ballot(term, pre=pre, own=self._deps.me.member_id)
-        self._question(term, pre=pre, forced=forced)
-        self._count()
-
-    def _question(self, term: int, *, pre: bool, forced: bool = False) -> None:
-        end = self._member.log_end
-        question = AskVote(
-            term=term, last_index=end.index, last_term=end.term, pre=pre, forced=forced
-        )
-        for other in self._member.others:
+    def _ask_for_pre_votes(self) -> None:
+        member, end = self._member, self._member.log_end
+        question = AskVote(term=member.term + 1, last_index=end.index, last_term=end.term, pre=True)
+        for other in member.others:
             self._deps.links.send(other, question)
 
     def on_vote(self, sender: str, vote: Vote) -> None:
-        """Counts a vote."""
+        """Counts a pre-vote, or passes a valid vote to PySyncObj."""
         member, ballot = self._member, self._ballot
         if not vote.granted:
             if vote.term > member.term and sender in member.voters:
-                member.become_follower(vote.term, None)
+                member.step_down(vote.term)
             return
         if ballot is None or vote.pre != ballot.pre:
             return
-        if self._deps.rules.counts_vote(
-            is_member=sender in member.voters, term=vote.term, current_term=ballot.term
+        if not self._deps.rules.counts_vote(
+            is_member=sender in member.voters,
+            is_repeated=sender in ballot.votes,
+            term=vote.term,
+            current_term=ballot.term,
         ):
-            ballot.votes.add(sender)
-            self._count()
-
-    def _count(self) -> None:
-        member, ballot = self._member, self._ballot
-        if ballot is None or not is_majority(ballot.votes, member.voters):
             return
-        self._ballot = None
-        if ballot.pre:
+        ballot.votes.add(sender)
+        if not ballot.pre:
+            member.count_vote(sender, vote.term)
+        elif is_majority(ballot.votes, member.voters):
+            self._ballot = None
             if ballot.term == member.term + 1 and not member.leads:
                 self.campaign()
-        elif ballot.term == member.term and member.role is Role.CANDIDATE:
-            member.become_leader()
 
     # -------------------------------------------------------------------------------------- voting
 
     def on_ask_vote(self, sender: str, question: AskVote) -> None:
         """Grants or refuses a vote. A granted vote is durable before it is sent."""
         member, rules = self._member, self._deps.rules
+        end = LogEnd(question.last_term, question.last_index)
         if rules.sticks_to_leader(hears_leader=self.hears_leader(), forced=question.forced):
-            self._answer(sender, question, granted=False)
-            return
-        granted = self._would_vote(sender, question)
-        if granted:
-            self._defer_to_candidate()
-        if not question.pre and question.term >= member.term:
-            if question.term > member.term:
-                member.become_follower(question.term, None, vote=sender if granted else "")
-            elif granted:
-                member.become_follower(member.term, None, vote=sender)
-            if granted:
+            granted = False
+        elif question.pre:
+            is_up_to_date = rules.is_log_up_to_date(candidate=end, voter=member.log_end)
+            if granted := question.term > member.term and is_up_to_date:
+                self._defer_to_candidate()
+        else:
+            is_repeated = (member.term, member.vote) == (question.term, sender)
+            if granted := is_repeated or member.request_vote(sender, question.term, end):
                 self.reset_deadline()
-        self._answer(sender, question, granted=granted)
-
-    def _would_vote(self, candidate: str, question: AskVote) -> bool:
-        member, rules = self._member, self._deps.rules
-        if question.term < member.term or (question.pre and question.term == member.term):
-            return False
-        vote = member.vote if question.term == member.term else ""
-        return rules.is_log_up_to_date(
-            candidate=LogEnd(question.last_term, question.last_index), voter=member.log_end
-        ) and (question.pre or rules.may_vote(vote=vote, candidate=candidate))
-
-    def _answer(self, sender: str, question: AskVote, *, granted: bool) -> None:
-        term = question.term if granted else self._member.term
+        term = question.term if granted else member.term
         self._deps.links.send(sender, Vote(term=term, granted=granted, pre=question.pre))
 
     def on_take_over(self, sender: str, message: TakeOver) -> None:

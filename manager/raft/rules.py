@@ -32,17 +32,15 @@ class Rules:
         """A member in contact with a leader refuses to vote, unless the leader itself requests the election."""
         return hears_leader and not forced
 
-    def may_vote(self, *, vote: str, candidate: str) -> bool:
-        """One vote per term. ``vote`` is the candidate that got this member's vote in that term; empty: none."""
-        return vote in ("", candidate)
-
     def is_log_up_to_date(self, *, candidate: LogEnd, voter: LogEnd) -> bool:
-        """A candidate gets a vote only if its log is at least as up to date as the voter's."""
+        """A candidate gets a pre-vote only if its log is at least as up to date as the voter's."""
         return candidate >= voter
 
-    def counts_vote(self, *, is_member: bool, term: int, current_term: int) -> bool:
-        """A vote counts if it comes from a member of the latest configuration, in the term of the election."""
-        return is_member and term == current_term
+    def counts_vote(
+        self, *, is_member: bool, is_repeated: bool, term: int, current_term: int
+    ) -> bool:
+        """A vote counts once, if it comes from a member of the latest configuration, in the term of the election."""
+        return is_member and not is_repeated and term == current_term
 
     def keeps_leading(self, *, hears_majority: bool) -> bool:
         """A leader without contact to a majority steps down (check quorum)."""
@@ -73,10 +71,6 @@ class Rules:
     def may_cut(self, *, index: int, commit: int) -> bool:
         """Committed entries are never truncated."""
         return index > commit
-
-    def may_commit(self, *, entry_term: int, current_term: int) -> bool:
-        """A leader commits only entries of its own term directly, and all earlier ones with them."""
-        return entry_term == current_term
 
     # --------------------------------------------------------------------------------- membership
 

@@ -20,9 +20,6 @@ SAYS: dict[str, tuple[object, object]] = {
         False,
     ),
     "who hears none is free": (RULES.sticks_to_leader(hears_leader=False, forced=False), False),
-    "the first to ask gets the vote": (RULES.may_vote(vote="", candidate="b"), True),
-    "and again": (RULES.may_vote(vote="b", candidate="b"), True),
-    "nobody else does": (RULES.may_vote(vote="a", candidate="b"), False),
     "a longer log knows enough": (
         RULES.is_log_up_to_date(candidate=LogEnd(2, 9), voter=LogEnd(2, 8)),
         True,
@@ -40,14 +37,17 @@ SAYS: dict[str, tuple[object, object]] = {
         True,
     ),
     "a member's vote in this term counts": (
-        RULES.counts_vote(is_member=True, term=4, current_term=4),
+        RULES.counts_vote(is_member=True, is_repeated=False, term=4, current_term=4),
         True,
     ),
     "one of another term does not": (
-        RULES.counts_vote(is_member=True, term=3, current_term=4),
+        RULES.counts_vote(is_member=True, is_repeated=False, term=3, current_term=4),
         False,
     ),
-    "a stranger's does not": (RULES.counts_vote(is_member=False, term=4, current_term=4), False),
+    "a stranger's does not": (
+        RULES.counts_vote(is_member=False, is_repeated=False, term=4, current_term=4),
+        False,
+    ),
     "a leader with a majority goes on": (RULES.keeps_leading(hears_majority=True), True),
     "one without steps down": (RULES.keeps_leading(hears_majority=False), False),
     "late is more than the bound": (RULES.is_late(seconds_late=2.0, seconds_max=1.0), True),
@@ -69,8 +69,6 @@ SAYS: dict[str, tuple[object, object]] = {
     "one of another term is": (RULES.is_conflict(own_term=3, term=4), True),
     "what is not committed may be cut": (RULES.may_cut(index=6, commit=5), True),
     "what is committed may not": (RULES.may_cut(index=5, commit=5), False),
-    "an entry of this term is committed": (RULES.may_commit(entry_term=4, current_term=4), True),
-    "one of an earlier term is not": (RULES.may_commit(entry_term=3, current_term=4), False),
     "a change may follow what is committed": (
         RULES.may_change_members(is_change_pending=False, own_term_committed=True),
         True,

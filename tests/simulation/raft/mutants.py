@@ -13,10 +13,10 @@ import pytest
 from typing_extensions import override
 
 from common.errors import NotLeaderError
-from manager.raft import election
 from manager.raft.apply import Outcome
 from manager.raft.event_loop import RaftLoop
-from manager.raft.membership import Configuration, Configurations, majority_of
+from manager.raft.log import LogEntry
+from manager.raft.membership import Configuration, Configurations
 from manager.raft.membership_change import Membership
 from manager.raft.rules import LogEnd, Rules
 from manager.raft.snapshot.create import SnapshotCreation
@@ -46,32 +46,20 @@ class OldAcknowledgementsCount(Rules):
 
 class StrangersVotesCount(Rules):
     @override
-    def counts_vote(self, *, is_member: bool, term: int, current_term: int) -> bool:
-        return term == current_term
+    def counts_vote(self, *, is_member: bool, **vote) -> bool:
+        return super().counts_vote(is_member=True, **vote)
+
+
+class RepeatedVotesCount(Rules):
+    @override
+    def counts_vote(self, *, is_repeated: bool, **vote) -> bool:
+        return super().counts_vote(is_repeated=False, **vote)
 
 
 class OldVotesCount(Rules):
     @override
-    def counts_vote(self, *, is_member: bool, term: int, current_term: int) -> bool:
-        return is_member
-
-
-class VotesTwice(Rules):
-    @override
-    def may_vote(self, *, vote: str, candidate: str) -> bool:
-        return True
-
-
-class VotesForWhoKnowsLess(Rules):
-    @override
-    def is_log_up_to_date(self, *, candidate: LogEnd, voter: LogEnd) -> bool:
-        return True
-
-
-class CommitsOldTermsByCounting(Rules):
-    @override
-    def may_commit(self, *, entry_term: int, current_term: int) -> bool:
-        return True
+    def counts_vote(self, *, term: int, **vote) -> bool:
+        return super().counts_vote(term=vote["current_term"], **vote)
 
 
 class CutsWithoutConflict(Rules):
@@ -159,34 +147,51 @@ class AppliesAgain(Registers):
         return super().apply(index, request_id, entry)
 
 
+def votes_twice(patch: pytest.MonkeyPatch) -> None:
+    """PySyncObj does not see the vote that was already cast."""
+    real = Member.request_vote
+
+    def request_vote(self: Member, candidate: str, term: int, end: LogEnd) -> bool:
+        self._SyncObj__votedForNodeId = None
+        return real(self, candidate, term, end)
+
+    patch.setattr(Member, "request_vote", request_vote)
+
+
+class PreVotesForAShorterLog(Rules):
+    @override
+    def is_log_up_to_date(self, *, candidate: LogEnd, voter: LogEnd) -> bool:
+        return True
+
+
+def votes_for_a_shorter_log(patch: pytest.MonkeyPatch) -> None:
+    """PySyncObj is told that the candidate's log is as long as its own."""
+    real = Member.request_vote
+    patch.setattr(
+        Member, "request_vote", lambda self, name, term, _end: real(self, name, term, self.log_end)
+    )
+
+
 def vote_not_synced(patch: pytest.MonkeyPatch) -> None:
     """Term and vote reach the disk some time later."""
     patch.setattr(WriteAheadLog, "flush", lambda _self: None)
 
 
-def duplicate_votes_count(patch: pytest.MonkeyPatch) -> None:
-    """Votes are counted, not voters."""
+def commits_old_terms(patch: pytest.MonkeyPatch) -> None:
+    """When PySyncObj counts replicas, every entry seems to be of the leader's term."""
+    real = Member._SyncObj__getEntries
 
-    class Votes(list[str]):
-        def add(self, voter: str) -> None:
-            self.append(voter)
+    def entries(self: Member, first: int, count: int | None = None) -> list[LogEntry]:
+        found = real(self, first, count)
+        return [(*entry[:2], self.term) for entry in found] if self.leads else found
 
-    class Ballot(election.Ballot):
-        def __init__(self, term: int, *, pre: bool, own: str) -> None:
-            super().__init__(term, pre=pre, own=own)
-            self.votes = Votes([own])  # type: ignore[assignment] # that is the mutation
-
-    patch.setattr(election, "Ballot", Ballot)
-    patch.setattr(
-        election, "is_majority", lambda votes, voters: len(votes) >= majority_of(len(voters))
-    )
+    patch.setattr(Member, "_SyncObj__getEntries", entries)
 
 
-def strangers_votes_count(patch: pytest.MonkeyPatch) -> None:
-    """Whoever votes is counted."""
-    patch.setattr(
-        election, "is_majority", lambda votes, voters: len(votes) >= majority_of(len(voters))
-    )
+def old_votes_count(patch: pytest.MonkeyPatch) -> None:
+    """PySyncObj, which checks the term too, is told that a vote is for this term."""
+    real = Member.count_vote
+    patch.setattr(Member, "count_vote", lambda self, voter, _term: real(self, voter, self.term))
 
 
 def configuration_only_when_committed(patch: pytest.MonkeyPatch) -> None:
@@ -197,6 +202,8 @@ def configuration_only_when_committed(patch: pytest.MonkeyPatch) -> None:
         "others",
         property(lambda self: sorted(self.voters - {self.deps.me.member_id})),
     )
+    real = Member.campaign
+    patch.setattr(Member, "campaign", lambda self: self._set_nodes() or real(self))
     patch.setattr(Member, "is_member", property(lambda self: self.deps.me.member_id in self.voters))
 
 
@@ -308,7 +315,7 @@ MUTANTS = (
         name="compacts before the snapshot is durable",
         patch=compacts_before_the_snapshot_is_durable,
         profile="power",
-        seeds=20,
+        seeds=100,
         says="there is no snapshot|the snapshot ends with|the log begins behind",
     ),
     Mutant(
@@ -320,32 +327,33 @@ MUTANTS = (
     # elections
     Mutant(
         name="votes twice",
-        rules=VotesTwice(),
+        patch=votes_twice,
         scenario="a_vote_that_is_forgotten",
         says="voted twice",
     ),
     Mutant(
         name="votes for who knows less",
-        rules=VotesForWhoKnowsLess(),
+        rules=PreVotesForAShorterLog(),
+        patch=votes_for_a_shorter_log,
         scenario="one_that_knows_less",
         says=_LOST,
     ),
     Mutant(
         name="votes of strangers count",
         rules=StrangersVotesCount(),
-        patch=strangers_votes_count,
         scenario="a_vote_of_a_stranger",
         says="elected by",
     ),
     Mutant(
         name="a vote counts as often as it comes",
-        patch=duplicate_votes_count,
+        rules=RepeatedVotesCount(),
         scenario="a_vote_that_comes_again",
         says="elected by",
     ),
     Mutant(
         name="votes of an old term count",
         rules=OldVotesCount(),
+        patch=old_votes_count,
         scenario="votes_of_an_old_term",
         says="both lead|two leaders|elected by",
     ),
@@ -385,7 +393,7 @@ MUTANTS = (
     ),
     Mutant(
         name="commits old terms by counting",
-        rules=CommitsOldTermsByCounting(),
+        patch=commits_old_terms,
         scenario="an_entry_of_an_old_term",
         says="has applied|applied entry",
     ),
