@@ -5,7 +5,7 @@ from collections import deque
 from collections.abc import AsyncGenerator, Mapping
 from dataclasses import dataclass, field
 
-from common.clock import Clock
+from common.system.clock import Clock
 
 HISTORY_MAX = 1024
 """Events kept for ``since``."""

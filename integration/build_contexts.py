@@ -6,7 +6,7 @@ import re
 from dataclasses import dataclass
 from pathlib import Path
 
-from common.dockerignore import parse_dockerignore
+from common.images.dockerignore import parse_dockerignore
 
 DIRECTORIES = ("src", "docs", "node_modules", ".git", "a b", "ü")
 FILES = (".env", "a.log", "main.c", "README.md", "x+y", "#notes", "keep", "é.txt")

@@ -11,11 +11,11 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Never
 
-from common.clock import SystemClock
 from common.errors import NotFoundError
 from common.events import EventLog
 from common.ids import container_id_source, system_random
-from common.image_reference import Reference, parse_reference
+from common.images.reference import Reference, parse_reference
+from common.system.clock import SystemClock
 from tests.support.archives import chunks, directory, docker_archive, entry, file, symlink, tar
 from tests.support.fake_machinery import FakeNetworks
 from worker.build.builder import BuilderPaths, ImageBuilder

@@ -9,9 +9,9 @@ from collections.abc import Coroutine, Mapping
 from pathlib import Path
 from typing import Self, TypeVar
 
-from common.clock import Clock
-from common.data_path import mac_of
+from common.network.data_path import mac_of
 from common.protocol.network_records import NodeRecord, Record
+from common.system.clock import Clock
 from integration.links import run
 from worker.kernel.nft.nftables import Netfilter
 from worker.kernel.syscalls import CLONE_NEWNET, setns

@@ -11,7 +11,7 @@ from typing import Any
 
 import zstandard
 
-from common.oci import OCI_CONFIG, OCI_INDEX, OCI_MANIFEST
+from common.images.oci import OCI_CONFIG, OCI_INDEX, OCI_MANIFEST
 from worker.images.manifest import ARCHITECTURES
 
 Descriptor = dict[str, Any]

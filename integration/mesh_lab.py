@@ -15,9 +15,8 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import TypeVar
 
-from common.clock import SystemClock
-from common.data_path import mac_of, mesh_network
 from common.model.network import IpamConfig, Network, NetworkSpec
+from common.network.data_path import mac_of, mesh_network
 from common.protocol.network_records import (
     EndpointRecord,
     NetworkRecord,
@@ -25,6 +24,7 @@ from common.protocol.network_records import (
     Record,
     record_key,
 )
+from common.system.clock import SystemClock
 from integration.network_lab import leave_the_real_host, published_ports, sh
 from worker.balancer.port_owners import PortOwners
 from worker.balancer.routing_mesh import RoutingMesh

@@ -15,7 +15,7 @@ from contextlib import ExitStack, asynccontextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from common.clock import SystemClock
+from common.system.clock import SystemClock
 from worker.balancer.published_ports import PublishedPorts
 from worker.balancer.userland_proxy.client import UserlandProxy
 from worker.kernel.namespaces import create_network_namespace, in_network_namespace_at

@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from common.driver_options import VNI_OPTION
+from common.network.driver_options import VNI_OPTION
 from integration.conftest import lone_host
 from integration.host import CLIENT_ADDRESS, Host, wait_for
 

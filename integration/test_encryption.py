@@ -15,10 +15,9 @@ from pathlib import Path
 import pytest
 from typing_extensions import override
 
-from common.clock import SystemClock
-from common.data_path import WIREGUARD_PORTS, mac_of
 from common.model.container_spec import Driver
 from common.model.network import IpamConfig, Network, NetworkSpec
+from common.network.data_path import WIREGUARD_PORTS, mac_of
 from common.protocol.network_records import (
     EndpointRecord,
     NetworkRecord,
@@ -26,6 +25,7 @@ from common.protocol.network_records import (
     Record,
     record_key,
 )
+from common.system.clock import SystemClock
 from integration.encrypted_hosts import NETNS, PREFIX, EncryptedHost, Wire, in_namespace
 from integration.host import wait_for
 from integration.links import run

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from common.clock import SystemClock
+from common.system.clock import SystemClock
 from integration import former_release
 from integration.host import REPOSITORY
 from worker.balancer.userland_proxy.client import UserlandProxy
@@ -22,10 +22,13 @@ HERE = "127.0.0.1"
 LEAD = """
 import asyncio, sys
 from pathlib import Path
-from common.clock import SystemClock
 from common.model.endpoint import Protocol
 from worker.balancer.table import Backend, PublishedPort
 
+try:
+    from common.system.clock import SystemClock
+except ImportError:  # both earlier releases
+    from common.clock import SystemClock
 try:
     from worker.balancer.userland_proxy.client import UserlandProxy
 except ImportError:  # the former release

@@ -14,8 +14,8 @@ import pytest
 from cli.swarmctl.credentials.config_file import ConfigFile
 from cli.swarmctl.credentials.store import CredentialStore, server_of
 from common.engine_client.client import ApiError
-from common.image_reference import parse_reference
-from common.registry_auth import AUTH_HEADER, encode_credentials
+from common.images.reference import parse_reference
+from common.images.registry_auth import AUTH_HEADER, encode_credentials
 from integration.cluster import Cluster, lab
 from integration.host import Host, wait_for
 from integration.image_layouts import Layout

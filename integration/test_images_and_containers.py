@@ -13,11 +13,10 @@ from pathlib import Path
 
 import pytest
 
-from common.clock import SystemClock
 from common.errors import InvalidInputError
 from common.events import EventLog
 from common.ids import container_id_source, system_random
-from common.image_reference import parse_reference
+from common.images.reference import parse_reference
 from common.model.container_spec import (
     ContainerSpec,
     HealthConfig,
@@ -25,6 +24,7 @@ from common.model.container_spec import (
     MountType,
     VolumeOptions,
 )
+from common.system.clock import SystemClock
 from tests.support.archives import chunks, directory, docker_archive, entry, file, symlink, tar
 from tests.support.fake_machinery import FakeNetworks
 from worker.containers.assembly import EngineBackends

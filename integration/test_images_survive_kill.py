@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from common.clock import SystemClock
 from common.events import EventLog
+from common.system.clock import SystemClock
 from worker.images.store import ImageStore
 
 ROUNDS = 12
@@ -17,10 +17,10 @@ FILES = 40
 WRITER = textwrap.dedent(
     """
     import asyncio, sys
-    from common.clock import SystemClock
+    from common.system.clock import SystemClock
     from common.events import EventLog
     from tests.support.archives import chunks, docker_archive, file, tar
-    from common.image_reference import parse_reference
+    from common.images.reference import parse_reference
     from tests.support.fake_registries import FakeRegistries
     from worker.images.manifest import own_platform
     from worker.images.pull import Puller

@@ -11,8 +11,8 @@ from pathlib import Path
 
 import pytest
 
-from common.clock import SystemClock
 from common.protocol.network_records import Record, ServiceRecord
+from common.system.clock import SystemClock
 from integration.host import wait_for
 from integration.overlay_lab import (
     WAIT_SECONDS_MAX,

@@ -15,10 +15,10 @@ from pathlib import Path
 
 import pytest
 
-from common.clock import SystemClock
 from common.model.container_spec import Driver
 from common.model.endpoint import Protocol
 from common.model.network import NetworkSpec
+from common.system.clock import SystemClock
 from integration.network_lab import (
     HOST_ADDRESS,
     HOST_ADDRESS6,

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from common.data_path import mesh_address
+from common.network.data_path import mesh_address
 from integration.mesh_lab import INGRESS, World, in_world
 from integration.network_lab import ask, open_in, serving, sh
 from integration.test_mesh import HIDDEN, MESH, PRESERVED, answers, clean, service, the_ingress

@@ -13,7 +13,7 @@ import pytest
 import pytest_asyncio
 
 from common.errors import ForbiddenError, InvalidInputError, NotFoundError, SwarmdError
-from common.image_reference import parse_reference
+from common.images.reference import parse_reference
 from common.model.container_spec import Mount, MountType, VolumeOptions
 from integration.trees_lab import BUSYBOX, Lab, chunks, lab, unpacked
 from tests.support.archives import directory, entry, file, hardlink, symlink, tar

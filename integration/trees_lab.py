@@ -14,10 +14,10 @@ from pathlib import Path
 from typing import Any
 
 from cli.lab.processes import arguments_of
-from common.clock import SystemClock
 from common.events import EventLog
 from common.ids import container_id_source, system_random
 from common.model.container_spec import ContainerSpec, Mount
+from common.system.clock import SystemClock
 from tests.support.archives import directory, docker_archive, entry, file, symlink, tar
 from tests.support.fake_machinery import FakeNetworks
 from worker.containers.assembly import Assembler, EngineBackends

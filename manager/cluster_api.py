@@ -9,11 +9,8 @@ from typing import Any, Final
 
 from aiohttp import web
 
-from common.addresses import ip_address
 from common.aio.isolated_task import run_isolated
-from common.clock import Clock
 from common.engine_api.http import json_response
-from common.engine_json import parse
 from common.errors import (
     ConflictError,
     ForbiddenError,
@@ -23,7 +20,9 @@ from common.errors import (
     SwarmdError,
     UnavailableError,
 )
+from common.model.engine_json import parse
 from common.model.node import Role
+from common.network.addresses import ip_address
 from common.pki.identity import PeerIdentity
 from common.protocol import byte_stream
 from common.protocol.byte_stream import ByteStream
@@ -31,6 +30,7 @@ from common.protocol.channel import Channel
 from common.protocol.stream import FramedStream
 from common.protocol.tls_channel import MANAGER_END, PROTOCOL, manager_end
 from common.protocol.upgrade import accept, host_and_port, serve
+from common.system.clock import Clock
 from manager.ca.removed_nodes import is_removed, removal
 from manager.cluster_listener import (
     Access,

@@ -21,7 +21,6 @@ from aiohttp import web
 from aiohttp.web_protocol import RequestHandler
 
 from common.aio.background import BackgroundTasks
-from common.clock import Clock, SystemClock
 from common.engine_api.application import status_of
 from common.engine_api.http import json_response
 from common.errors import (
@@ -42,6 +41,7 @@ from common.protocol.acceptor import (
 )
 from common.protocol.http_server import HttpServer
 from common.protocol.stream import FramedStream
+from common.system.clock import Clock, SystemClock
 
 KEEPALIVE_SECONDS: Final = 15.0
 """How long a connection may take to send the headers of a request."""

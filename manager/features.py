@@ -7,11 +7,11 @@ from contextlib import asynccontextmanager
 from dataclasses import dataclass, replace
 from typing import Final
 
-from common.clock import Clock
 from common.errors import ForbiddenError, StaleVersionError
 from common.features import SUPPORTED, is_enabled, reported_features
 from common.model.cluster import Cluster
 from common.model.node import Node, NodeState, Role
+from common.system.clock import Clock
 from common.version import VERSION
 from manager.raft.membership import RaftStatus
 from manager.store.changes import Update

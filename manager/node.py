@@ -9,13 +9,13 @@ from typing import Never
 from common.aio.backoff import delays
 from common.aio.gather import first_error
 from common.aio.isolated_task import run_isolated
-from common.clock import Clock
 from common.errors import NoLeaderError, SwarmdError, UnavailableError
 from common.ids import id_source
-from common.image_reference import Reference
+from common.images.reference import Reference
 from common.model.node import ManagerStatus, Reachability
 from common.protocol.channel import Channel
 from common.protocol.upgrade import StreamTarget
+from common.system.clock import Clock
 from manager.ca.root_rotation_loop import RootRotationLoop
 from manager.control.registry import run_loops
 from manager.dispatcher.assignments.networks import ExpectedRecords

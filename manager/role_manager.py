@@ -6,9 +6,9 @@ from collections.abc import Collection, Iterable, Mapping
 from typing import Never, Protocol
 
 from common.aio.doorbell import Doorbell
-from common.clock import Clock
 from common.errors import NotFoundError, SwarmdError
 from common.model.node import Node, Role
+from common.system.clock import Clock
 from manager.raft.membership import Peer, RaftStatus
 from manager.store.store import Store
 from manager.store.watch import Changed, Watch, WatchLaggedError

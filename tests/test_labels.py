@@ -17,8 +17,8 @@ from common.errors import InvalidInputError
 from common.labels import table, values
 from common.labels.table import LABELS, Target
 from common.labels.validation import find_label
-from common.run_options import RunOptions
-from common.service_labels import PullPolicy
+from common.services.run_options import RunOptions
+from common.services.service_labels import PullPolicy
 from manager.api.nodes import parse_node_spec
 from manager.api.parse.network_spec import cluster_spec_of
 from manager.api.parse.service_spec import parse_service_spec

@@ -14,8 +14,8 @@ SOURCES = sorted(path for package in PACKAGES for path in (ROOT / package).rglob
 ONLY_IMPORTER = {
     "pysyncobj": "manager/raft/state.py",
     "pyroute2": "worker/kernel/net/netlink.py",
-    "msgpack": "common/codec.py",
-    "re2": "common/regex.py",
+    "msgpack": "common/encoding/codec.py",
+    "re2": "common/text/regex.py",
 }
 """A library without types is imported in the one module that gives it types."""
 NEVER_IMPORTED = {"pickle", "marshal", "shelve"}

@@ -14,20 +14,20 @@ from typing import TYPE_CHECKING, Never, Self
 from aiohttp import web
 
 from common.aio.doorbell import Doorbell
-from common.clock import Clock
 from common.engine_api.facts import EngineFacts
 from common.engine_api.network_report import NetworkReport
 from common.errors import SwarmdError, SystemFailureError
 from common.events import EventLog
-from common.files import replace_durably
 from common.ids import container_id_source, id_source
-from common.image_lookup import ImageLookup
-from common.image_reference import Reference
+from common.images.lookup import ImageLookup
+from common.images.reference import Reference
+from common.images.registry_auth import decode_credentials
 from common.model.network import Network
 from common.model.node import NodeDescription, TlsInfo
 from common.model.resources import GenericResource
-from common.registry_auth import decode_credentials
-from common.service_labels import PullPolicy
+from common.services.service_labels import PullPolicy
+from common.system.clock import Clock
+from common.system.files import replace_durably
 from worker.agent.agent import Agent, AgentDependencies
 from worker.agent.container_config import SERVICE_ID_LABEL
 from worker.agent.disk import Disk

@@ -23,7 +23,7 @@ from cli.lab.programs import environment, inside, run
 from cli.lab.wait import wait_for
 from common.engine_client.client import ApiError, CannotConnectError, Client
 from common.errors import SystemFailureError
-from common.stopwatch import Stopwatch
+from common.system.stopwatch import Stopwatch
 
 PIECE_BYTES = 64 * 1024
 LOOK_AGAIN_SECONDS = 0.1

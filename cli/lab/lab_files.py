@@ -25,7 +25,7 @@ from pathlib import Path
 from cli.lab.programs import kept_open
 from cli.lab.wait import TooLateError, wait_for
 from common.errors import ConflictError, InvalidInputError, NotFoundError, SystemFailureError
-from common.files import replace_durably
+from common.system.files import replace_durably
 
 SWITCH = "switch"
 """The name that is locked, like a host's, to recreate the switch."""

@@ -7,7 +7,7 @@ from pathlib import Path
 
 from cli.lab.processes import kill
 from cli.lab.programs import run
-from common.stopwatch import Stopwatch
+from common.system.stopwatch import Stopwatch
 
 CGROUP_SECONDS_MAX = 5.0
 """How long removing a cgroup is retried after its processes were killed."""

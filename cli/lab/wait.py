@@ -4,7 +4,7 @@ from collections.abc import Callable
 from typing import TypeVar
 
 from common.errors import UnavailableError
-from common.stopwatch import Stopwatch
+from common.system.stopwatch import Stopwatch
 
 T = TypeVar("T")
 PAUSE_SECONDS = 0.02

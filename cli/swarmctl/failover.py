@@ -4,7 +4,7 @@ from collections.abc import Callable
 from typing import Final, TypeVar
 
 from cli.swarmctl.client import ApiError, CannotConnectError
-from common.stopwatch import Stopwatch
+from common.system.stopwatch import Stopwatch
 
 FAILOVER_SECONDS: Final = 60.0
 """How long the swarm may have no leader, or swarmd may be unreachable."""

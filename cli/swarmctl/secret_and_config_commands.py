@@ -15,7 +15,7 @@ from cli.swarmctl.flags.command_line import Group
 from cli.swarmctl.flags.filters import filter_option, format_option, query, quiet_option
 from cli.swarmctl.output import formatting
 from cli.swarmctl.output.table import each, exit_on_failure, inspect_each, show_list
-from common.stopwatch import now
+from common.system.stopwatch import now
 
 READ_BYTES_MAX = 1024 * 1024
 """Bytes read of a file: more than swarmd accepts, so that swarmd reports the error."""

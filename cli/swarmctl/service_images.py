@@ -8,7 +8,7 @@ import click
 from cli.swarmctl.client import ApiError, Client, LostConnectionError
 from cli.swarmctl.flags.flag_tables import Spec
 from common.errors import InvalidInputError
-from common.image_reference import parse_reference
+from common.images.reference import parse_reference
 from common.labels.table import PULL
 
 REGISTRY_SECONDS_MAX: Final = 60.0

@@ -17,7 +17,7 @@ from cli.swarmctl.failover import FAILOVER_SECONDS, RETRY_SECONDS, UNAVAILABLE, 
 from cli.swarmctl.flags.flag_tables import Spec
 from cli.swarmctl.output.job_text import job_kind, last_run
 from cli.swarmctl.volume_copies import NOT_FOUND
-from common.stopwatch import Stopwatch
+from common.system.stopwatch import Stopwatch
 
 ATTEMPTS_MAX: Final = 8
 _OUT_OF_SEQUENCE: Final = "update out of sequence"

@@ -11,9 +11,9 @@ import click
 
 from cli.swarmctl.output import formatting
 from cli.swarmctl.output.display import drawing
+from common.encoding.saved_cluster import SavedCluster, SavedHead
 from common.errors import SwarmdError
-from common.files import sync_directory
-from common.saved_cluster import SavedCluster, SavedHead
+from common.system.files import sync_directory
 
 NEW_SUFFIX = ".new"
 """Suffix of a file that is not complete yet."""

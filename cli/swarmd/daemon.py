@@ -16,12 +16,12 @@ from cli.swarmd.node.swarm_node import SwarmNode
 from cli.swarmd.options import RELOADABLE, Options, parse_arguments
 from cli.swarmd.pidfile import PidFile
 from cli.swarmd.service_manager import READY, STOPPING, ServiceManager, unix_sockets
-from common.clock import SystemClock
 from common.engine_api.application import engine_application
 from common.errors import SwarmdError
 from common.events import EventLog
 from common.ids import system_random
-from common.log import set_up_logging
+from common.system.clock import SystemClock
+from common.system.log import set_up_logging
 from common.version import VERSION
 from manager.api import routes as cluster_routes
 from manager.api.node_proxy import node_proxy

@@ -12,8 +12,8 @@ import uvloop
 from cli.swarmd.daemon import Daemon
 from cli.swarmd.options import parse_arguments
 from common.errors import SwarmdError
-from common.log import set_up_logging
-from common.process_limits import raise_open_files_limit, tune_garbage_collection
+from common.system.log import set_up_logging
+from common.system.process_limits import raise_open_files_limit, tune_garbage_collection
 
 log = logging.getLogger("swarmd")
 

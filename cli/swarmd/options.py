@@ -22,12 +22,12 @@ from cli.swarmd.registry_options import (
     proxy_of,
     split_proxies,
 )
-from common.addresses import ip_network
 from common.errors import InvalidInputError
-from common.generic_resources import generic_resources
-from common.log import LEVELS
 from common.model.resources import GenericResource
-from common.numbers import digits, whole
+from common.network.addresses import ip_network
+from common.services.generic_resources import generic_resources
+from common.system.log import LEVELS
+from common.text.numbers import digits, whole
 from common.version import VERSION
 from worker.build.cache import DEFAULT_SIZE, cache_size
 from worker.images.registry.settings import (

@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from common.errors import InvalidInputError
-from common.numbers import digits
+from common.text.numbers import digits
 from worker.images.registry.hosts import host_url
 from worker.images.registry.settings import (
     CONFIG_PATH,

@@ -4,7 +4,7 @@ import asyncio
 from collections.abc import Callable
 
 from common.aio.gather import run_alongside
-from common.clock import Clock
+from common.system.clock import Clock
 
 
 class Broadcast:

@@ -2,7 +2,7 @@
 
 import asyncio
 
-from common.clock import Clock
+from common.system.clock import Clock
 
 
 class Doorbell:

@@ -4,8 +4,8 @@ import json
 from collections.abc import Callable, Collection, Iterable, Mapping
 from dataclasses import dataclass, field
 
-from common import regex
 from common.errors import InvalidInputError
+from common.text import regex
 
 FILTERS_CHARACTERS_MAX = 64 * 1024
 VALUES_MAX = 128

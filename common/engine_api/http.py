@@ -9,9 +9,9 @@ from typing import Any, TypeVar
 from aiohttp import web
 
 from common.engine_api.filters import Filters, parse_filters
-from common.engine_json import INT64_MAX, INT64_MIN, NANOSECONDS, from_rfc3339, ns_of_rfc3339
 from common.errors import InvalidInputError, TooLargeError
-from common.numbers import seconds
+from common.model.engine_json import INT64_MAX, INT64_MIN, NANOSECONDS, from_rfc3339, ns_of_rfc3339
+from common.text.numbers import seconds
 
 T = TypeVar("T")
 

@@ -5,7 +5,7 @@ from collections.abc import Callable, Collection, Iterable
 from typing import Final
 
 from common.errors import InvalidInputError
-from common.image_reference import Reference
+from common.images.reference import Reference
 
 PATTERNS_MAX: Final = 200
 CHARACTERS_MAX: Final = 10_000

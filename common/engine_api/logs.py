@@ -11,8 +11,8 @@ from aiohttp import web
 
 from common.engine_api.application import requested_version
 from common.engine_api.http import flag, moment_ns
-from common.engine_json import rfc3339_of_ns
 from common.errors import InvalidInputError
+from common.model.engine_json import rfc3339_of_ns
 
 RAW_STREAM = "application/vnd.docker.raw-stream"
 MULTIPLEXED_STREAM = "application/vnd.docker.multiplexed-stream"

@@ -5,7 +5,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Final
 
-from common import codec
+from common.encoding import codec
 from common.protocol.network_records import Record
 
 REPORT_PATH: Final = "/swarmd/networks/report"

@@ -5,12 +5,12 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field, replace
 from typing import Any, Final
 
-from common.driver_options import IPV4_OPTION, IPV6_OPTION, is_on
-from common.engine_json import parse
 from common.errors import ForbiddenError, InvalidInputError
-from common.matches import listed
+from common.model.engine_json import parse
 from common.model.fields import called
 from common.model.network import GATEWAY_NETWORK, NODE_NETWORKS, OVERLAY, SWARM, IpamConfig, Network
+from common.network.driver_options import IPV4_OPTION, IPV6_OPTION, is_on
+from common.text.matches import listed
 
 PREDEFINED: Final = NODE_NETWORKS | {"default", GATEWAY_NETWORK}
 NAME_MAX_CHARACTERS: Final = 255

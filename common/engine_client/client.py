@@ -10,7 +10,7 @@ from typing import Any, Protocol
 from common.engine_client import http1
 from common.engine_client.duplex import UPGRADE_HEADERS, Duplex
 from common.engine_client.http1 import ProtocolError, Response, quoted
-from common.plain_text import plain
+from common.text.plain_text import plain
 
 CONNECT_TIMEOUT_SECONDS = 30.0
 CHUNK_BYTES = 64 * 1024

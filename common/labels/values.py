@@ -4,7 +4,7 @@ import re
 from collections.abc import Callable
 from typing import Any, Final, NamedTuple
 
-from common.numbers import digits, seconds
+from common.text.numbers import digits, seconds
 
 _INTEGER: Final = r"\d{1,9}"
 _CPU_SET: Final = r"\d+(-\d+)?(,\d+(-\d+)?)*"

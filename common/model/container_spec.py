@@ -202,4 +202,4 @@ class ContainerSpec:
     capability_drop: tuple[str, ...] = ()
     ulimits: tuple[Ulimit, ...] = ()
     registry_auth: str = field(default="", repr=False, metadata=NOT_IN_JSON)
-    """Credentials for the image's registry: the value of ``X-Registry-Auth`` (``common.registry_auth``)."""
+    """Credentials for the image's registry: the value of ``X-Registry-Auth`` (``common.images.registry_auth``)."""

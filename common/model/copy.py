@@ -2,7 +2,7 @@
 
 from typing import Any, TypeVar
 
-from common.dataclass_codegen import copier_of
+from common.encoding.dataclass_codegen import copier_of
 
 T = TypeVar("T")
 

@@ -63,7 +63,7 @@ class HostPort(PortConfig):
     """A port of mode host at one address of the host.
 
     It is shown, and never asked for: clients that drop the address would open the port to everyone.
-    ``common.host_ports`` has the label that asks for it. The address is no field of ``PortConfig``, for nodes of both
+    ``network.host_ports`` has the label that asks for it. The address is no field of ``PortConfig``, for nodes of both
     releases compare checksums of records that have ports.
     """
 

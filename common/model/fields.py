@@ -1,6 +1,6 @@
 """The names and units of the model's fields in the Engine API's JSON.
 
-The model is one schema with two encodings (``common.codec``: msgpack; ``common.engine_json``: the API's JSON).
+The model is one schema with two encodings (``encoding.codec``: msgpack; ``model.engine_json``: the API's JSON).
 A field's JSON name is its own name in CamelCase (``stop_signal`` -> ``StopSignal``, ``node_id`` -> ``NodeID``);
 where Docker's differs, ``called`` says it. Durations and moments are seconds (float) here; ``Seconds`` is an
 integer of nanoseconds and ``Timestamp`` an RFC 3339 string in JSON.

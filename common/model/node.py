@@ -134,7 +134,7 @@ class Node(Stored):
     status: NodeStatus = field(default_factory=NodeStatus)
     number: int = field(default=0, metadata=NOT_IN_JSON)
     """Of no other node at the same time, 1 to 32,766; 0 until the allocator, which writes it, has looked. Addresses of
-    the node within the data path follow from it (``common.data_path``)."""
+    the node within the data path follow from it (``common.network.data_path``)."""
     spec_version: int = field(default=0, metadata=NOT_IN_JSON)
     """Raft index at which ``spec`` was last written; 0: not since the store keeps it."""
     has_abandoned_volumes: bool = field(default=False, metadata=NOT_IN_JSON)

@@ -4,7 +4,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from enum import StrEnum
 
-from common.codec import tagged
+from common.encoding.codec import tagged
 from common.model.endpoint import Endpoint, EndpointSpec
 from common.model.fields import NOT_IN_JSON, Timestamp
 from common.model.meta import Stored
@@ -223,7 +223,7 @@ class Service(Stored):
     job_status: JobStatus | None = None
     """Set for every service that runs to completion, also for a migration whose mode is not a job mode."""
     revisions: tuple[Revision, ...] = field(default=(), metadata=NOT_IN_JSON)
-    """Oldest first. Empty if release 0.1.0 wrote the service: read them through ``common.revisions``."""
+    """Oldest first. Empty if release 0.1.0 wrote the service: read them through ``common.services.revisions``."""
     rollout: Rollout = field(default_factory=Rollout, metadata=NOT_IN_JSON)
     undo_spec: ServiceSpec | None = field(default=None, metadata=NOT_IN_JSON)
     """The spec before the last change, if that created no revision."""

@@ -71,7 +71,7 @@ class NetworkAttachmentSpec:
 class TaskSpec:
     """What a task is to be (Engine API ``TaskTemplate``). Shared by all tasks of one service version."""
 
-    __interned__ = True  # common.codec: equal bytes decode to the same object
+    __interned__ = True  # common.encoding.codec: equal bytes decode to the same object
 
     container_spec: ContainerSpec | None = None
     resources: ResourceRequirements | None = None

@@ -7,9 +7,9 @@ from pathlib import Path
 from typing import Final
 
 from common.errors import SystemFailureError
-from common.files import NEW_SUFFIX, replace_durably, sync_directory
 from common.pki.lock import Lock
 from common.pki.tls_contexts import client_context, server_context
+from common.system.files import NEW_SUFFIX, replace_durably, sync_directory
 
 ROOT_FILE: Final = "swarm-root-ca.crt"
 CERTIFICATE_FILE: Final = "swarm-node.crt"

@@ -25,7 +25,7 @@ import struct
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from common.codec import tagged
+from common.encoding.codec import tagged
 from common.model.placement import Platform
 
 PROTOCOL_OF_IMAGES = 5
@@ -195,7 +195,7 @@ class ImageFound:
     is_cached: bool = False
     is_missing: bool = False
     is_conflict: bool = False
-    """As in ``common.image_lookup.ImageLookup``."""
+    """As in ``common.images.lookup.ImageLookup``."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

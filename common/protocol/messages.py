@@ -8,9 +8,9 @@ has at most one unacknowledged ``Report``, and at most ``LOG_WINDOW`` unacknowle
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 
-from common.codec import tagged
-from common.engine_json import in_nanoseconds
+from common.encoding.codec import tagged
 from common.model.config import Config
+from common.model.engine_json import in_nanoseconds
 from common.model.fields import Timestamp
 from common.model.node import NodeDescription, Role
 from common.model.secret import Secret
@@ -213,7 +213,7 @@ class HeartbeatTaken:
 class Assignments:
     """The node's assignment set: complete (``applies_to`` 0), or the changes since message ``applies_to``."""
 
-    __shared__ = "records"  # common.codec: thousands of nodes are told the same
+    __shared__ = "records"  # common.encoding.codec: thousands of nodes are told the same
 
     applies_to: int
     results_in: int

@@ -9,7 +9,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Final
 
-from common.codec import tagged
+from common.encoding.codec import tagged
 from common.model.cluster import DEFAULT_DATA_PATH_PORT
 from common.model.endpoint import EndpointMode, PortConfig
 from common.model.network import Network

@@ -8,7 +8,7 @@ import hashlib
 from collections.abc import Iterable, Mapping
 from typing import Final
 
-from common.codec import encode
+from common.encoding.codec import encode
 from common.protocol.network_records import Record, network_of
 
 SUM_BYTES: Final = 32

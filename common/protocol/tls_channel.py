@@ -4,7 +4,7 @@ import asyncio
 from collections import deque
 from typing import Any, Final, TypeVar, cast
 
-from common.codec import CodecError, decode, encode
+from common.encoding.codec import CodecError, decode, encode
 from common.errors import TooLargeError
 from common.protocol.channel import CHANNEL_QUEUE_MAX, ChannelClosedError
 from common.protocol.messages import FromAgent, FromManager, Message

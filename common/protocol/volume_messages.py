@@ -8,7 +8,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Final
 
-from common.codec import tagged
+from common.encoding.codec import tagged
 from common.model.volume import MovePhase, MoveProgress, VolumeFacts
 
 PROTOCOL_OF_VOLUMES: Final = 6

@@ -24,13 +24,12 @@ import uvloop
 from typing_extensions import override
 
 from common.aio.backoff import delays
-from common.codec import decode, encode
+from common.encoding.codec import decode, encode
 from common.model.node import Role
 from common.model.task import Task, TaskState, TaskStatus
 from common.pki.authority import trust_in
 from common.pki.identity import MANAGER_NAME
 from common.pki.tls_contexts import client_context
-from common.process_limits import raise_open_files_limit, tune_garbage_collection
 from common.protocol.messages import (
     PROTOCOL_VERSION,
     REPORTS_PER_MESSAGE_MAX,
@@ -50,6 +49,7 @@ from common.protocol.record_checksums import sums_of
 from common.protocol.stream import ALIVE, FrameSplitter, length_prefix
 from common.protocol.tls_channel import FROM_MANAGER_BYTES_MAX, PROTOCOL, SILENCE_SECONDS
 from common.protocol.upgrade import host_and_port
+from common.system.process_limits import raise_open_files_limit, tune_garbage_collection
 from integration.bench.dispatcher_cluster import (
     agent_address,
     agent_id,

@@ -4,12 +4,12 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-from common.clock import SystemClock
 from common.model.node import NodeDescription, Role, TlsInfo
 from common.model.placement import Platform
 from common.model.resources import Resources
 from common.pki.authority import Root, new_request, new_root, sign
 from common.pki.identity import PeerIdentity
+from common.system.clock import SystemClock
 from manager.raft.membership import Peer
 
 CLUSTER_ID: Final = "cluster0"

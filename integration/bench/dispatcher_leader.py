@@ -20,7 +20,6 @@ from typing import Any
 
 import uvloop
 
-from common.clock import SystemClock
 from common.errors import StaleVersionError
 from common.ids import container_id_source, id_source
 from common.model.cluster import Cluster, RootCa
@@ -31,9 +30,10 @@ from common.model.service import Replicated, Service, ServiceSpec
 from common.model.task import ContainerStatus, Task, TaskSpec, TaskState, TaskStatus
 from common.pki.authority import trust_in
 from common.pki.tls_contexts import client_context, server_context
-from common.process_limits import raise_open_files_limit, tune_garbage_collection
 from common.protocol.stream import FramedStream, StreamBounds
 from common.protocol.upgrade import StreamTarget, dial
+from common.system.clock import SystemClock
+from common.system.process_limits import raise_open_files_limit, tune_garbage_collection
 from integration.bench.dispatcher_cluster import (
     CLUSTER_ID,
     agent_address,

@@ -19,8 +19,8 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
-from common.clock import SystemClock
-from common.engine_json import NANOSECONDS, rfc3339
+from common.model.engine_json import NANOSECONDS, rfc3339
+from common.system.clock import SystemClock
 from integration.bench.engine import Engine
 from integration.bench.growth import Growth
 from integration.bench.processes import cpu_seconds

@@ -32,11 +32,11 @@ from urllib.parse import quote
 import uvloop
 
 from common.aio.gather import gather_all
-from common.clock import SystemClock
 from common.events import EventLog
-from common.image_reference import parse_reference
-from common.oci import ImageManifest, parse_manifest
-from common.registry_auth import ANONYMOUS
+from common.images.oci import ImageManifest, parse_manifest
+from common.images.reference import parse_reference
+from common.images.registry_auth import ANONYMOUS
+from common.system.clock import SystemClock
 from integration.bench import processes
 from integration.bench.engine import Engine, EngineError
 from integration.bench.fresh_process import in_fresh_process

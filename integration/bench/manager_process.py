@@ -18,7 +18,6 @@ from typing import Any
 import uvloop
 from aiohttp import web
 
-from common.clock import SystemClock
 from common.engine_api.application import engine_application
 from common.events import EventLog
 from common.ids import id_source
@@ -31,9 +30,10 @@ from common.model.network import Network, NetworkSpec
 from common.model.secret import Secret, SecretSpec
 from common.model.service import Replicated, Service, ServiceSpec
 from common.model.task import Task, TaskSpec, TaskState, TaskStatus
-from common.process_limits import tune_garbage_collection
 from common.protocol.stream import FramedStream, StreamBounds
 from common.protocol.upgrade import StreamTarget
+from common.system.clock import SystemClock
+from common.system.process_limits import tune_garbage_collection
 from integration.bench.told import obey
 from manager.api import routes, tell_swarm_events
 from manager.node import Manager

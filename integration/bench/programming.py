@@ -15,7 +15,7 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import Final
 
-from common.data_path import mac_of
+from common.network.data_path import mac_of
 from common.protocol.network_records import (
     EndpointRecord,
     NodeRecord,

@@ -18,14 +18,14 @@ from typing import Any
 
 import uvloop
 
-from common.clock import SystemClock
-from common.codec import encode
+from common.encoding.codec import encode
 from common.errors import UnavailableError
 from common.ids import id_source
 from common.model.container_spec import ContainerSpec
 from common.model.service import Service, ServiceSpec
 from common.model.task import TaskSpec
-from common.process_limits import tune_garbage_collection
+from common.system.clock import SystemClock
+from common.system.process_limits import tune_garbage_collection
 from integration.bench.raft_links import listening_links, peer
 from manager.raft.dependencies import RaftDependencies
 from manager.raft.log import REQUEST_ID_BYTES

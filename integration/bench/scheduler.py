@@ -12,14 +12,14 @@ import time
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
-from common.clock import SystemClock
 from common.ids import container_id_source, id_source
 from common.model.container_spec import ContainerSpec
 from common.model.node import Node, NodeDescription, NodeSpec, NodeState, NodeStatus
 from common.model.placement import Placement, PlacementPreference, Platform, SpreadOver
 from common.model.resources import ResourceRequirements, Resources
 from common.model.task import ContainerStatus, Task, TaskSpec, TaskState, TaskStatus
-from common.process_limits import tune_garbage_collection
+from common.system.clock import SystemClock
+from common.system.process_limits import tune_garbage_collection
 from integration.bench.fresh_process import in_fresh_process, pss_bytes
 from integration.bench.rows import Row, row
 from manager.scheduler.loop import run_scheduler

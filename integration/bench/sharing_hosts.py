@@ -15,7 +15,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from common.service_labels import PULL, PullPolicy
+from common.services.service_labels import PULL, PullPolicy
 from integration.bench.rows import Peer, Row, row
 from integration.cluster import Cluster, lab
 from integration.host import Host, wait_for, wait_until_gone

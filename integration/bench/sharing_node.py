@@ -13,15 +13,15 @@ from typing import Never
 
 from typing_extensions import override
 
-from common.clock import Clock
 from common.errors import SwarmdError, UnavailableError
 from common.ids import id_source
-from common.image_reference import Reference
-from common.oci import Descriptor, ImageManifest, digest_of, parse_manifest
+from common.images.oci import Descriptor, ImageManifest, digest_of, parse_manifest
+from common.images.reference import Reference
+from common.images.registry_auth import ANONYMOUS, Credentials
 from common.protocol.byte_stream import ByteStream
 from common.protocol.channel import Channel
 from common.protocol.image_messages import BlobSource, HeldImage, ImageAnswer, layer_key
-from common.registry_auth import ANONYMOUS, Credentials
+from common.system.clock import Clock
 from worker.agent.image_requests import ImageRequests
 from worker.images.blobs import Blobs
 from worker.images.held import Held

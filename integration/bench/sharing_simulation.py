@@ -15,15 +15,15 @@ from typing import Any, Final, cast
 
 from typing_extensions import override
 
-from common.codec import decode, encode
+from common.encoding.codec import decode, encode
 from common.errors import NotFoundError
-from common.image_reference import Reference, parse_reference
+from common.images.oci import OCI_CONFIG, OCI_MANIFEST, digest_of
+from common.images.reference import Reference, parse_reference
 from common.model.node import Node
 from common.model.task import Task, TaskState, TaskStatus
-from common.oci import OCI_CONFIG, OCI_MANIFEST, digest_of
-from common.process_limits import tune_garbage_collection
 from common.protocol.image_messages import FindBlob, FindImage, ImageAnswer, ImageRequest
 from common.protocol.messages import FromAgent, FromManager, Message
+from common.system.process_limits import tune_garbage_collection
 from integration.bench.sharing_node import LATENCY_SECONDS, Link, SimulatedNode, Surroundings
 from manager.images.sharing import AgentSession, ImageSharing
 from manager.store.state import State

@@ -12,13 +12,13 @@ from collections.abc import Awaitable, Callable, Iterator
 from dataclasses import dataclass
 from typing import TypeVar
 
-from common.codec import encode
+from common.encoding.codec import encode
 from common.ids import container_id_source, id_source
 from common.model.container_spec import ContainerSpec
 from common.model.node import Node
 from common.model.service import Replicated, Service, ServiceSpec
 from common.model.task import ContainerStatus, Task, TaskSpec, TaskState, TaskStatus
-from common.process_limits import tune_garbage_collection
+from common.system.process_limits import tune_garbage_collection
 from integration.bench.fresh_process import in_fresh_process, pss_bytes
 from integration.bench.rows import Row, row
 from manager.raft.log import REQUEST_ID_BYTES, REQUESTS_REMEMBERED

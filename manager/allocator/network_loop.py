@@ -7,13 +7,13 @@ import logging
 from collections.abc import Collection, Iterable, Sequence
 from dataclasses import replace
 
-from common.driver_options import VNI_MAX, requested_vnis
 from common.errors import InvalidInputError
 from common.model.cluster import Cluster
 from common.model.network import OVERLAY, Network
 from common.model.node import Node
 from common.model.service import Service
 from common.model.task import Task
+from common.network.driver_options import VNI_MAX, requested_vnis
 from manager.allocator.address_book import has_released
 from manager.allocator.ingress import awaits_ingress, missing_ingress
 from manager.allocator.subnet_book import SubnetBook

@@ -4,8 +4,8 @@ import logging
 from collections.abc import Iterable
 from dataclasses import replace
 
-from common.data_path import NODE_NUMBER_MAX
 from common.model.node import Node
+from common.network.data_path import NODE_NUMBER_MAX
 from manager.store.changes import Update
 from manager.store.state import State
 from manager.store.verdict import NewId, Verdict

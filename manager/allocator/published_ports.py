@@ -6,10 +6,10 @@ from dataclasses import replace
 from functools import cached_property
 from typing import Protocol as Port
 
-from common.host_ports import ports_at_of
 from common.model.endpoint import EndpointSpec, PortConfig, Protocol, PublishMode
 from common.model.service import Service, ServiceSpec, UpdateState
 from common.model.task import Task, TaskState
+from common.network.host_ports import ports_at_of
 
 DYNAMIC_PORT_MIN = 30000
 DYNAMIC_PORT_MAX = 32767

@@ -5,8 +5,8 @@ import ipaddress
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 
-from common.addresses import ip_address, ip_network
 from common.model.network import IpamConfig, Network, NetworkSpec
+from common.network.addresses import ip_address, ip_network
 from manager.store.taken import Subnet, Taken, parsed
 
 IPV6_SUBNET_SIZE = 64

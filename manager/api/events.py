@@ -10,19 +10,19 @@ from typing import Any, Never
 
 from aiohttp import web
 
-from common.clock import Clock
 from common.engine_api.filters import Filters
 from common.engine_api.http import filters, moment_ns
 from common.engine_api.streaming import while_connected
-from common.engine_json import NANOSECONDS, in_nanoseconds
 from common.errors import InvalidInputError
 from common.events import Event, EventLog
 from common.model.config import Config
+from common.model.engine_json import NANOSECONDS, in_nanoseconds
 from common.model.network import Network
 from common.model.node import Node
 from common.model.secret import Secret
 from common.model.service import Replicated, Service
-from common.revisions import current_revision
+from common.services.revisions import current_revision
+from common.system.clock import Clock
 from manager.api.service_uses import is_image
 from manager.store.changes import StoredObject
 from manager.store.store import Store

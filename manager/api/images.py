@@ -9,7 +9,7 @@ from aiohttp import web
 from common.engine_api.http import filters, flag, json_response
 from common.engine_api.image_patterns import name_selector
 from common.errors import InvalidInputError, NoLeaderError
-from common.image_reference import Reference
+from common.images.reference import Reference
 from manager.api.interfaces import RunningManager, SwarmNode
 from manager.api.manager_access import manager_of
 from manager.api.node_proxy import proxied

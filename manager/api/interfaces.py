@@ -9,7 +9,7 @@ from common.engine_api.facts import EngineFacts
 from common.engine_api.filters import Filters
 from common.engine_api.network_report import NetworkReport
 from common.engine_api.network_request import WireNetwork
-from common.image_lookup import ImageLookup
+from common.images.lookup import ImageLookup
 from common.model.cluster import ClusterSpec, RootCa
 from common.model.network import Network
 from common.model.node import Availability, ManagerStatus

@@ -4,13 +4,13 @@ from typing import Any, Final
 
 from aiohttp import web
 
-from common import depends_on
-from common.clock import Clock
 from common.engine_api.http import integer, json_response, read_json
 from common.errors import InvalidInputError
 from common.features import JOBS
-from common.jobs import JOB_LABELS, is_job_mode, last_run
 from common.model.service import ServiceSpec
+from common.services import depends_on
+from common.services.jobs import JOB_LABELS, is_job_mode, last_run
+from common.system.clock import Clock
 from manager.api.interfaces import SwarmNode
 from manager.api.manager_access import manager_of, state_of
 from manager.api.render.jobs import render_run

@@ -9,16 +9,16 @@ from typing import Any
 from aiohttp import web
 
 from common.aio.isolated_task import run_isolated
-from common.clock import Clock
 from common.engine_api.http import integer
 from common.engine_api.logs import LogOptions, LogResponse, log_options
 from common.engine_api.streaming import while_connected
-from common.engine_json import in_nanoseconds
 from common.errors import NoLeaderError, NotFoundError, NotLeaderError, SwarmdError
-from common.jobs import is_of_run
+from common.model.engine_json import in_nanoseconds
 from common.model.service import Run, Service
 from common.model.task import Task, TaskSpec
 from common.protocol.messages import LogLine
+from common.services.jobs import is_of_run
+from common.system.clock import Clock
 from manager.api.interfaces import LogReader, LogSelection, RunningManager, SwarmNode
 from manager.api.manager_access import has_leader, manager_of
 from manager.logbroker.broker import INCOMPLETE

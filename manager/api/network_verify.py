@@ -16,12 +16,12 @@ from typing import Any, Final
 
 from aiohttp import web
 
-from common.clock import Clock
 from common.engine_api.http import json_response
 from common.engine_api.network_report import REPORT_PATH, NetworkReport, from_json
 from common.errors import SwarmdError, UnavailableError
 from common.model.node import Node, NodeState
 from common.protocol.byte_stream import ByteStream
+from common.system.clock import Clock
 from manager.api.interfaces import ExpectedRecords, LocalEngine, RunningManager, SwarmNode
 from manager.api.manager_access import manager_of
 

@@ -9,8 +9,6 @@ from typing import Any
 
 from aiohttp import web
 
-from common.clock import Clock
-from common.driver_options import BRIDGE_DRIVER, VNI_OPTION, ignored_options, requested_vnis
 from common.engine_api.filters import Filters, name_filter
 from common.engine_api.http import (
     filters,
@@ -39,6 +37,8 @@ from common.model.network import (
 )
 from common.model.service import Service, UpdateState
 from common.model.task import SHORT_ID_LENGTH, Task
+from common.network.driver_options import BRIDGE_DRIVER, VNI_OPTION, ignored_options, requested_vnis
+from common.system.clock import Clock
 from manager.allocator.subnets import SubnetsError, check_ipam, subnet_conflict
 from manager.api.interfaces import LocalEngine, SwarmNode
 from manager.api.manager_access import manager_of

@@ -5,8 +5,6 @@ from typing import Any, Final
 
 from aiohttp import web
 
-from common.clock import Clock
-from common.disconnect import STOP_AFTER_LABEL, is_leased
 from common.engine_api.http import (
     filters,
     flag,
@@ -15,13 +13,15 @@ from common.engine_api.http import (
     json_response,
     parse_body,
 )
-from common.engine_json import parse
 from common.errors import InvalidInputError, StaleVersionError
 from common.features import reported_features
 from common.labels.validation import check_node_labels
 from common.model.cluster import Cluster
+from common.model.engine_json import parse
 from common.model.node import Availability, ManagerStatus, Node, NodeSpec, NodeState, Role
 from common.model.task import Task, TaskState
+from common.services.disconnect import STOP_AFTER_LABEL, is_leased
+from common.system.clock import Clock
 from manager.api.filters import NODE_FILTERS, check_node_filters, shows_node
 from manager.api.interfaces import SwarmNode
 from manager.api.manager_access import can_lose, manager_of, state_of

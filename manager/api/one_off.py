@@ -6,14 +6,14 @@ from typing import Any
 
 from aiohttp import web
 
-from common.clock import Clock
-from common.codec import encode
+from common.encoding.codec import encode
 from common.engine_api.http import json_response, read_json
-from common.engine_json import parse
 from common.errors import InvalidInputError, TooLargeError
 from common.features import JOBS
 from common.ids import id_source
+from common.model.engine_json import parse
 from common.model.service import Service
+from common.system.clock import Clock
 from manager.api.interfaces import LocalEngine, SwarmNode
 from manager.api.manager_access import manager_of
 from manager.api.parse.raw import body_object, member

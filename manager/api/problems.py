@@ -5,9 +5,9 @@ from typing import Any, Final
 
 from aiohttp import web
 
-from common.clock import Clock
 from common.engine_api.http import filters, json_response
 from common.errors import NoLeaderError
+from common.system.clock import Clock
 from manager.api.interfaces import RunningManager, SwarmNode
 from manager.api.manager_access import has_leader, manager_of, takes_stale
 from manager.health.problem import Problem

@@ -6,18 +6,18 @@ from typing import Any
 
 from aiohttp import web
 
-from common.clock import Clock
-from common.depends_on import known_dependencies
 from common.engine_api.http import flag, json_response
 from common.errors import ConflictError, InvalidInputError
 from common.features import ROLLOUTS, is_enabled
-from common.jobs import Kind, kind_of, pending_run
 from common.labels.table import UPDATE_ACTION
 from common.labels.values import Action, parse_action
 from common.model.node import node_name
 from common.model.service import Service, ServiceSpec
-from common.revisions import current_revision, last_good_revision
-from common.rollout_labels import SERVICE_LABELS
+from common.services.depends_on import known_dependencies
+from common.services.jobs import Kind, kind_of, pending_run
+from common.services.revisions import current_revision, last_good_revision
+from common.services.rollout_labels import SERVICE_LABELS
+from common.system.clock import Clock
 from manager.api.interfaces import SwarmNode
 from manager.api.manager_access import manager_of, state_of
 from manager.api.render.revisions import render_revisions

@@ -5,9 +5,9 @@ from collections.abc import Awaitable, Callable, Iterable
 
 from aiohttp import web
 
-from common.clock import Clock
 from common.events import EventLog
 from common.labels.values import ACTIONS
+from common.system.clock import Clock
 from manager.api.events import Events
 from manager.api.images import Images
 from manager.api.interfaces import LocalEngine, SwarmNode

@@ -1,9 +1,9 @@
 """Checks a service's spec against the rest of the swarm: ports, leases, dependencies, secrets and configs."""
 
-from common.depends_on import known_dependencies
-from common.disconnect import STOP_AFTER_LABEL, stop_after_seconds
 from common.errors import InvalidInputError
 from common.model.service import ServiceSpec
+from common.services.depends_on import known_dependencies
+from common.services.disconnect import STOP_AFTER_LABEL, stop_after_seconds
 from manager.allocator.published_ports import port_conflict, requested_ports
 from manager.api.parse.references import check_named_exist
 from manager.orchestrator.dependencies import circle

@@ -9,18 +9,18 @@ from typing import Final
 
 from aiohttp import web
 
-from common.clock import Clock
 from common.engine_api.application import requested_version
 from common.errors import ConflictError, InvalidInputError, UnavailableError
 from common.features import ROLLOUTS, is_enabled
-from common.image_lookup import ImageLookup, unresolved_warning
-from common.image_reference import is_image_reference, parse_reference
+from common.images.lookup import ImageLookup, unresolved_warning
+from common.images.reference import is_image_reference, parse_reference
+from common.images.registry_auth import AUTH_HEADER, decode_credentials
 from common.labels.table import PULL
 from common.model.image_tag import ImageTag
 from common.model.service import PinnedImage, Service, ServiceSpec
 from common.model.task import with_registry_auth
-from common.registry_auth import AUTH_HEADER, decode_credentials
-from common.revisions import current_revision
+from common.services.revisions import current_revision
+from common.system.clock import Clock
 from manager.api.interfaces import LocalEngine, RunningManager
 from manager.images.tags import overrides_registry
 from manager.orchestrator.spec_changes import auth_of, image_of

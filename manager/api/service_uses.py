@@ -7,7 +7,7 @@ from common.errors import InvalidInputError
 from common.model.container_spec import MountType
 from common.model.network import NODE_NETWORKS
 from common.model.service import Service
-from common.numbers import digits
+from common.text.numbers import digits
 from manager.store.indexes import configs_of, networks_of, secrets_of
 from manager.store.state import State
 

@@ -10,7 +10,6 @@ from typing import Any
 
 from aiohttp import web
 
-from common.clock import Clock
 from common.engine_api.filters import Filters
 from common.engine_api.http import (
     filters,
@@ -28,7 +27,6 @@ from common.errors import (
     SwarmdError,
 )
 from common.ids import id_source
-from common.jobs import is_of_run, last_run
 from common.labels.table import UPDATE_ACTION
 from common.labels.values import Action
 from common.model.node import NodeState
@@ -42,8 +40,10 @@ from common.model.service import (
     ServiceSpec,
 )
 from common.model.task import TaskState
-from common.random_names import unused_name
-from common.wording import and_more
+from common.services.jobs import is_of_run, last_run
+from common.system.clock import Clock
+from common.text.random_names import unused_name
+from common.text.wording import and_more
 from manager.allocator.service_networks import lacks_virtual_ips
 from manager.api.filters import SERVICE_FILTERS, check_service_filters, shows_service
 from manager.api.interfaces import LocalEngine, RunningManager, SwarmNode

@@ -7,10 +7,10 @@ from typing import IO
 
 from aiohttp import web
 
-from common.clock import Clock
+from common.encoding.saved_cluster import SavedCluster, SavedClusterError, SavedHead, pack_saved
 from common.engine_api.http import json_response
 from common.errors import InvalidInputError, NotFoundError, TooLargeError, UnavailableError
-from common.saved_cluster import SavedCluster, SavedClusterError, SavedHead, pack_saved
+from common.system.clock import Clock
 from manager.api.interfaces import LocalState, SavedState, SwarmNode
 from manager.api.manager_access import manager_of, swarm_exists
 from manager.api.parse.cluster_spec import parse_init_request

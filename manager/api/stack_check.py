@@ -11,7 +11,6 @@ from typing import Any, Final
 from aiohttp import web
 from typing_extensions import override
 
-from common.driver_options import ignored_options
 from common.engine_api.http import MAX_JSON_BODY_BYTES, json_response, parse_json
 from common.engine_api.network_request import parse_network
 from common.errors import ConflictError, InvalidInputError, SwarmdError, TooLargeError
@@ -24,7 +23,8 @@ from common.model.secret import Secret
 from common.model.service import Service
 from common.model.stack import STACK_LABEL
 from common.model.task import Task
-from common.template import Facts, expand_spec
+from common.network.driver_options import ignored_options
+from common.services.template import Facts, expand_spec
 from manager.api.interfaces import LocalEngine, SwarmNode
 from manager.api.jobs import check_job_feature
 from manager.api.manager_access import state_of

@@ -8,13 +8,13 @@ from typing import Any, Final
 
 from aiohttp import web
 
-from common.clock import Clock
 from common.engine_api.http import flag, integer, json_response
-from common.engine_json import rfc3339
 from common.errors import ConflictError, InvalidInputError, NotFoundError
 from common.ids import id_source
+from common.model.engine_json import rfc3339
 from common.model.service import Outcome
 from common.model.stack import Release
+from common.system.clock import Clock
 from manager.api.interfaces import SwarmNode
 from manager.api.manager_access import manager_of, state_of
 from manager.api.rollouts import require_feature

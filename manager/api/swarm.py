@@ -6,9 +6,7 @@ from dataclasses import replace
 
 from aiohttp import web
 
-from common.clock import Clock
 from common.engine_api.http import flag, integer, json_response, read_json
-from common.engine_json import parse
 from common.errors import (
     ConflictError,
     NotFoundError,
@@ -17,9 +15,11 @@ from common.errors import (
     UnavailableError,
 )
 from common.model.cluster import Cluster, ClusterSpec, RootCa
+from common.model.engine_json import parse
 from common.model.node import ManagerStatus, NodeState, Reachability
 from common.pki.lock import Lock
 from common.pki.tokens import new_token
+from common.system.clock import Clock
 from manager.api.interfaces import LocalState, SwarmNode
 from manager.api.manager_access import has_leader, manager_of, state_of, swarm_exists
 from manager.api.parse import no_effect

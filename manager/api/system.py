@@ -4,11 +4,11 @@ from typing import Any
 
 from aiohttp import web
 
-from common.clock import Clock
 from common.engine_api.filters import BOOLEANS
 from common.engine_api.http import filters, json_response
 from common.errors import NoLeaderError, UnavailableError
 from common.events import EventLog
+from common.system.clock import Clock
 from manager.api.interfaces import LocalEngine, LocalState, RunningManager, SwarmNode
 from manager.api.manager_access import has_leader
 from manager.api.parse import no_effect

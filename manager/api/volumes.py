@@ -8,14 +8,14 @@ from typing import Any, Final
 
 from aiohttp import web
 
-from common.clock import Clock
 from common.engine_api.http import json_response, read_json
-from common.engine_json import parse
 from common.errors import ConflictError, InvalidInputError, NotFoundError
 from common.ids import id_source
+from common.model.engine_json import parse
 from common.model.fields import called
 from common.model.node import node_name
 from common.model.volume import MovePhase, VolumeCopy, VolumeMove
+from common.system.clock import Clock
 from manager.api.interfaces import SwarmNode
 from manager.api.manager_access import manager_of, state_of
 from manager.api.parse.raw import body_object

@@ -8,12 +8,12 @@ from typing import Final
 
 from aiohttp import web
 
-from common.clock import Clock
 from common.engine_api.http import json_response
-from common.engine_json import parse
 from common.errors import ForbiddenError, UnavailableError
+from common.model.engine_json import parse
 from common.model.node import Role
 from common.pki.identity import PeerIdentity
+from common.system.clock import Clock
 from manager.ca.removed_nodes import is_removed
 from manager.ca.root_rotation import certificate_role
 from manager.ca.roots import ca_cluster, sign_certificate, trust_of

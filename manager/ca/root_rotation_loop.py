@@ -7,12 +7,12 @@ from contextlib import suppress
 from dataclasses import replace
 from typing import Final, Never
 
-from common.clock import Clock
 from common.errors import StaleVersionError
 from common.model.cluster import Cluster, RootCa
 from common.model.node import Node
 from common.pki.tokens import new_token
 from common.protocol.messages import NodeTold
+from common.system.clock import Clock
 from manager.ca.root_rotation import completed, next_turn, node_told_for, nodes_behind
 from manager.ca.roots import issuer_key, trust_of
 from manager.store.changes import Update

@@ -9,9 +9,7 @@ from typing import Final
 
 from aiohttp import web
 
-from common.clock import Clock
 from common.engine_api.http import json_response
-from common.engine_json import parse
 from common.errors import (
     ConflictError,
     ForbiddenError,
@@ -19,6 +17,7 @@ from common.errors import (
 )
 from common.ids import ID_LENGTH
 from common.model.cluster import Cluster, RootCa
+from common.model.engine_json import parse
 from common.model.node import (
     Availability,
     Node,
@@ -30,6 +29,7 @@ from common.model.node import (
 )
 from common.pki.identity import PeerIdentity
 from common.pki.tokens import TOKEN_CHARACTERS_MAX, is_same_token
+from common.system.clock import Clock
 from manager.ca.removed_nodes import is_removed
 from manager.ca.renewals import RENEW, Renewals
 from manager.ca.roots import ca_cluster, sign_certificate

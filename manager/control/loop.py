@@ -11,8 +11,8 @@ from collections.abc import Collection, Hashable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Generic, Never, Protocol, TypeVar
 
-from common.clock import Clock
 from common.errors import StaleVersionError, SwarmdError, TooLargeError
+from common.system.clock import Clock
 from manager.control.work_queue import WorkQueue
 from manager.store.changes import KINDS, Change, StoredObject
 from manager.store.state import State

@@ -5,8 +5,8 @@ import random  # noqa: TID251 - only named as a type
 from collections.abc import Iterable
 from typing import Any, Never
 
-from common.clock import Clock
 from common.ids import id_source
+from common.system.clock import Clock
 from manager.allocator.loop import AllocatorLoop
 from manager.allocator.network_loop import NetworkLoop
 from manager.allocator.node_numbers import NodeNumberLoop

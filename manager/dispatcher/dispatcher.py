@@ -7,8 +7,7 @@ from collections.abc import AsyncGenerator, Callable, Iterable, Sequence
 from typing import Final, Never
 
 from common.aio.isolated_task import run_isolated
-from common.clock import Clock
-from common.codec import encode
+from common.encoding.codec import encode
 from common.errors import NodeNotConnectedError, NotLeaderError, SwarmdError, UnavailableError
 from common.ids import id_source
 from common.model.cluster import Cluster
@@ -27,6 +26,7 @@ from common.protocol.messages import (
     SessionRefused,
     TaskReport,
 )
+from common.system.clock import Clock
 from manager.dispatcher.assignments.network_records import RecordTable, Touched
 from manager.dispatcher.endpoint_drain import EndpointDrain
 from manager.dispatcher.leadership_check import LeadershipCheck

@@ -5,9 +5,9 @@ import logging
 from collections.abc import Callable, Iterable, Mapping
 from typing import Never, Protocol
 
-from common.clock import Clock
 from common.model.node import NodeState
 from common.model.task import Task, TaskState
+from common.system.clock import Clock
 from manager.dispatcher.drain_rounds import DrainRounds
 from manager.store.state import State
 

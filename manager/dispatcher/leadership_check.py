@@ -9,8 +9,8 @@ import logging
 from collections.abc import Callable
 from typing import Final, Never, Protocol
 
-from common.clock import Clock
 from common.errors import NotLeaderError, UnavailableError
+from common.system.clock import Clock
 
 ROUND_SECONDS_MIN: Final = 0.05
 """The pause between two rounds; calls in between share the next one."""

@@ -5,10 +5,10 @@ import math
 from collections.abc import Callable, Container, Sequence
 from typing import Final, Never
 
-from common.clock import Clock
 from common.errors import NotLeaderError, SwarmdError
 from common.model.cluster import DEFAULT_HEARTBEAT_SECONDS
 from common.model.node import NodeState
+from common.system.clock import Clock
 from manager.dispatcher.heartbeat import Heartbeats
 from manager.dispatcher.status_reports import node_state, orphans
 from manager.dispatcher.status_writer import StatusUpdate, StatusWriter

@@ -5,8 +5,7 @@ from collections.abc import Collection, Mapping
 from dataclasses import dataclass
 from typing import Final
 
-from common.addresses import ip_address
-from common.codec import encode
+from common.encoding.codec import encode
 from common.errors import InvalidInputError, NotFoundError, SwarmdError, UnavailableError
 from common.model.task import (
     ATTACHMENT,
@@ -17,6 +16,7 @@ from common.model.task import (
     TaskState,
     TaskStatus,
 )
+from common.network.addresses import ip_address
 from common.protocol.messages import ATTACHMENTS_AT_ONCE_MAX, AttachNetwork, NetworkAttached
 from manager.dispatcher.status_writer import StatusUpdate
 from manager.store.changes import Change, Create, Delete

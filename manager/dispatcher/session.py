@@ -5,7 +5,6 @@ from collections import deque
 from collections.abc import Callable, Iterable, Sequence
 from typing import Final, Never, Protocol
 
-from common.clock import Clock
 from common.errors import InvalidInputError, NotLeaderError, SwarmdError, UnavailableError
 from common.model.node import NodeDescription
 from common.protocol.channel import Channel
@@ -52,6 +51,7 @@ from common.protocol.volume_messages import (
     SendVolumes,
     VolumeInventory,
 )
+from common.system.clock import Clock
 from manager.dispatcher.assignments.assignment_set import AssignmentSet, AssignmentSource
 from manager.dispatcher.assignments.network_records import Before
 from manager.dispatcher.log_streams import LogStreams

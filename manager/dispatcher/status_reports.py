@@ -3,11 +3,11 @@
 from collections.abc import Callable, Iterable
 from typing import Final
 
-from common.addresses import ip_interface
-from common.codec import encode
+from common.encoding.codec import encode
 from common.model.copy import changed
 from common.model.node import Node, NodeDescription, NodeState, NodeStatus
 from common.model.task import NetworkAttachment, Task, TaskState, TaskStatus
+from common.network.addresses import ip_interface
 from common.protocol.messages import TaskReport
 from manager.dispatcher.network_attachments import ATTACH_REQUEST_BYTES_MAX
 from manager.dispatcher.status_writer import StatusUpdate

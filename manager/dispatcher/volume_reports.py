@@ -17,7 +17,7 @@ from common.model.volume import (
     copy_id,
 )
 from common.protocol.volume_messages import MoveReports, VolumeInventory
-from common.service_volumes import is_volume_name
+from common.services.service_volumes import is_volume_name
 from manager.dispatcher.status_reports import TEXT_CHARS_MAX
 from manager.dispatcher.status_writer import StatusUpdate
 from manager.store.changes import Change, Create, Delete, Update

@@ -17,11 +17,11 @@ from typing import Final
 
 from aiohttp import web
 
-from common.clock import Clock
 from common.errors import SwarmdError, UnavailableError
 from common.protocol.stream import FramedStream, StreamBounds
 from common.protocol.tls_channel import AGENT_END, MANAGER_END, PROTOCOL
 from common.protocol.upgrade import StreamTarget, accept, serve
+from common.system.clock import Clock
 from manager.cluster_listener import Caller, closed_when_expired
 
 PASS_ON: Final = "X-Swarmd-Pass-On"  # noqa: S105 - the name of a header

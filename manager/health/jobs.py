@@ -2,10 +2,10 @@
 
 from collections.abc import Iterator
 
-from common.jobs import is_of_run, is_per_node, last_run, pending_run
 from common.model.service import JobStatus, Outcome, RunCause, Service
 from common.model.task import Task
-from common.revisions import current_revision
+from common.services.jobs import is_of_run, is_per_node, last_run, pending_run
+from common.services.revisions import current_revision
 from manager.health.problem import ObjectType, Problem, hostname
 from manager.orchestrator.slots import age, has_failed, is_running, is_unschedulable, is_wanted
 from manager.store.state import State

@@ -5,8 +5,8 @@ from dataclasses import replace
 from typing import Final
 
 from common.errors import InvalidInputError
-from common.image_lookup import PLATFORM_CHARS_MAX
-from common.image_reference import is_digest
+from common.images.lookup import PLATFORM_CHARS_MAX
+from common.images.reference import is_digest
 from common.model.placement import Platform
 from common.protocol.image_messages import (
     IMAGES_PER_MESSAGE_MAX,

@@ -6,18 +6,18 @@ from dataclasses import replace
 from typing import Final, TypeVar
 
 from common.aio.key_locks import KeyLocks
-from common.clock import Clock
-from common.constraints import runs_on
 from common.errors import ConflictError, ForbiddenError, SwarmdError, UnavailableError
 from common.features import ROLLOUTS, is_enabled
-from common.image_reference import Reference, parse_reference
+from common.images.oci import ImageIndex, parse_manifest
+from common.images.reference import Reference, parse_reference
 from common.model.node import Role, node_name
 from common.model.placement import Platform
 from common.model.service import PinnedImage
 from common.model.task import Task, TaskState
-from common.oci import ImageIndex, parse_manifest
 from common.protocol.image_messages import NOT_FOR_WORKERS, FindImage, ImageFound
-from common.task_image import task_image
+from common.services.constraints import runs_on
+from common.services.task_image import task_image
+from common.system.clock import Clock
 from manager.images.catalog import Catalog
 from manager.images.grants import Grant, Grants, needs_image
 from manager.images.interfaces import LeaderStore

@@ -10,11 +10,11 @@ from typing import Final, Never
 from zlib import crc32
 
 from common.aio.doorbell import Doorbell
-from common.clock import Clock
-from common.constraints import node_satisfies, parse_constraints, runs_on
 from common.model.node import Availability, Node, NodeState, Role
 from common.model.placement import Placement
 from common.protocol.image_messages import HeldImage
+from common.services.constraints import node_satisfies, parse_constraints, runs_on
+from common.system.clock import Clock
 from manager.images.catalog import Catalog, digests_of
 from manager.images.copies import Copies, keepers
 from manager.images.needs import SERVICES_PER_TURN, Needs

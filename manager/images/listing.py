@@ -6,7 +6,7 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from common.errors import InvalidInputError
-from common.image_reference import Reference, parse_reference
+from common.images.reference import Reference, parse_reference
 from common.model.node import Node, NodeState
 from common.protocol.image_messages import HeldImage
 from manager.images.catalog import Catalog

@@ -5,9 +5,9 @@ from dataclasses import dataclass
 from typing import Final
 
 from common.errors import InvalidInputError
-from common.image_lookup import placement_platforms
+from common.images.lookup import placement_platforms
+from common.images.oci import ImageIndex, digest_of, parse_manifest
 from common.model.placement import Platform
-from common.oci import ImageIndex, digest_of, parse_manifest
 from common.protocol.image_messages import MANIFEST_BYTES_MAX
 
 BYTES_MAX: Final = 64 * 1024 * 1024

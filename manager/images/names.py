@@ -4,7 +4,7 @@ from collections.abc import Collection, Iterable
 from dataclasses import dataclass
 
 from common.errors import ConflictError
-from common.image_reference import Reference
+from common.images.reference import Reference
 from common.model.image_tag import ImageTag
 from common.protocol.image_messages import HeldImage
 

@@ -7,12 +7,12 @@ from functools import lru_cache
 from typing import Final
 
 from common.errors import InvalidInputError
-from common.image_reference import Reference, id_prefix, parse_reference
+from common.images.reference import Reference, id_prefix, parse_reference
 from common.model.image_tag import ImageTag
 from common.model.placement import Placement
 from common.model.service import Outcome, Revision, Service
 from common.protocol.image_messages import HeldImage
-from common.revisions import (
+from common.services.revisions import (
     current_revision,
     last_good_revision,
     revision_of_task,

@@ -5,13 +5,13 @@ from collections.abc import Awaitable, Callable
 from typing import Final
 
 from common.aio.key_locks import KeyLocks
-from common.clock import Clock
 from common.errors import ConflictError, NotFoundError, UnavailableError
 from common.features import ROLLOUTS, is_enabled
 from common.model.service import PinnedImage, Revision, Service
 from common.model.task import Task
-from common.revisions import revision_of_task
-from common.task_image import follows_tag
+from common.services.revisions import revision_of_task
+from common.services.task_image import follows_tag
+from common.system.clock import Clock
 from manager.images.interfaces import LeaderStore
 from manager.orchestrator import transitions
 from manager.store.changes import Update

@@ -13,7 +13,7 @@ from typing import Final
 from weakref import WeakValueDictionary
 
 from common.errors import ForbiddenError, InvalidInputError, UnavailableError
-from common.image_reference import is_digest
+from common.images.reference import is_digest
 from common.protocol.image_messages import SendBlob
 from common.protocol.stream import FramedStream
 from manager.forwarding.node_tunnel import ANSWER_SECONDS_MAX, OPEN_SECONDS_MAX, DialBacks

@@ -9,12 +9,12 @@ from math import inf
 from typing import Final, TypeVar
 
 from common.aio.key_locks import KeyLocks
-from common.clock import Clock
 from common.errors import ConflictError, NotFoundError, SwarmdError, UnavailableError
-from common.image_reference import DEFAULT_DOMAIN, Reference
+from common.images.reference import DEFAULT_DOMAIN, Reference
 from common.model.image_tag import ImageTag
 from common.model.node import Node, Role, node_name
 from common.protocol.image_messages import IS_NOWHERE, HeldImage
+from common.system.clock import Clock
 from manager.images.catalog import Catalog
 from manager.images.manifests import Manifest, Manifests, read_manifest
 from manager.images.names import NamedImage, image_named, is_in_registry, made_there, not_outdated
@@ -61,7 +61,7 @@ class Resolved:
     """No registry has it."""
     warning: str = ""
     is_cached: bool = False
-    """As in ``common.image_lookup.ImageLookup``."""
+    """As in ``common.images.lookup.ImageLookup``."""
 
 
 class ImageResolver:

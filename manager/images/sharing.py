@@ -9,7 +9,6 @@ from random import Random  # noqa: TID251 - only named as a type
 from typing import Any, Final, Never, Protocol
 
 from common.aio.key_locks import KeyLocks
-from common.clock import Clock
 from common.errors import (
     ConflictError,
     ForbiddenError,
@@ -47,7 +46,8 @@ from common.protocol.image_messages import (
     layer_key,
     unpack_keys,
 )
-from common.revisions import current_revision
+from common.services.revisions import current_revision
+from common.system.clock import Clock
 from manager.images.catalog import Catalog, check_size
 from manager.images.downloads import Downloads
 from manager.images.finder import LOOK_AGAIN_SECONDS, ImageFinder, NotForWorkersError

@@ -10,7 +10,7 @@ from heapq import nsmallest
 from typing import Final
 
 from common.errors import InvalidInputError
-from common.image_reference import DEFAULT_DOMAIN, is_digest, parse_reference
+from common.images.reference import DEFAULT_DOMAIN, is_digest, parse_reference
 from common.model.image_tag import ImageTag
 from common.model.node import Node, Role
 from common.protocol.image_messages import TAG_CHANGES_PER_MESSAGE_MAX, TagChange

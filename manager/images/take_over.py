@@ -4,8 +4,8 @@ from collections.abc import Mapping
 from math import inf
 from typing import Final
 
-from common.clock import Clock
 from common.model.node import Node, NodeState
+from common.system.clock import Clock
 
 TOLD_SECONDS_MAX: Final = 5.0
 """After a change of leader. Most agents come to a new one within this time; those of former releases tell nothing."""

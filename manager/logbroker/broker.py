@@ -6,12 +6,12 @@ from collections.abc import AsyncGenerator, Callable, Sequence
 from contextlib import aclosing
 from typing import Final, Protocol
 
-from common.clock import Clock
-from common.engine_json import NANOSECONDS
 from common.errors import NotLeaderError, SwarmdError, UnavailableError
 from common.ids import IdSource, id_source
+from common.model.engine_json import NANOSECONDS
 from common.model.task import Task, TaskState
 from common.protocol.messages import LogLine, LogRequest
+from common.system.clock import Clock
 from manager.logbroker.follow import NodeFollower
 from manager.store.store import Store
 from manager.store.watch import WatchLaggedError

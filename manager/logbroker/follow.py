@@ -5,11 +5,11 @@ from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import replace
 from typing import Final
 
-from common.clock import Clock
-from common.engine_json import NANOSECONDS, in_nanoseconds
 from common.errors import NodeNotConnectedError, NotLeaderError, SwarmdError
 from common.ids import IdSource
+from common.model.engine_json import NANOSECONDS, in_nanoseconds
 from common.protocol.messages import LogLine, LogRequest
+from common.system.clock import Clock
 from manager.logbroker.positions import Positions
 from manager.store.state import State
 

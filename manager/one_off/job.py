@@ -24,15 +24,15 @@ from common.model.service import (
 )
 from common.model.stack import STACK_LABEL
 from common.model.task import NetworkAttachmentConfig, Task, TaskState, shown_slot
-from common.revisions import (
+from common.services.revisions import (
     awaits_promotion,
     current_revision,
     last_good_revision,
     revision_of_task,
     spec_of,
 )
-from common.task_image import own_build
-from common.template import Facts, expand_spec
+from common.services.task_image import own_build
+from common.services.template import Facts, expand_spec
 from manager.one_off.loop import is_one_off
 from manager.one_off.placement import node_with_volumes
 from manager.orchestrator import transitions

@@ -6,8 +6,8 @@ from common.errors import ConflictError
 from common.model.node import Availability, Node, NodeState, node_name
 from common.model.service import Service
 from common.model.task import Task, TaskState
-from common.service_volumes import NamedVolume, mounts_volumes
-from common.wording import and_more
+from common.services.service_volumes import NamedVolume, mounts_volumes
+from common.text.wording import and_more
 from manager.store.state import State
 from manager.volumes.anchors import Anchor, Bond, anchor_of_claim, anchor_without_claim
 from manager.volumes.claims import is_missing, pinned_volumes, suits, user_of

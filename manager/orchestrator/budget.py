@@ -16,14 +16,14 @@ from common.model.node import NodeState, is_open
 from common.model.policies import UpdateOrder
 from common.model.service import Outcome
 from common.model.task import ReplaceReason, Task, TaskState
-from common.revisions import (
+from common.services.revisions import (
     awaits_promotion,
     current_revision,
     is_paused,
     is_under_way,
     is_unfinished,
 )
-from common.rollout_labels import drain_started_at
+from common.services.rollout_labels import drain_started_at
 from manager.orchestrator.node_loss import is_leaving
 from manager.orchestrator.restart import start_at
 from manager.orchestrator.slots import (

@@ -11,7 +11,7 @@ from common.model.node import Availability, Node
 from common.model.resources import GenericResource, Resources
 from common.model.service import Outcome, Service
 from common.model.task import Task, TaskState
-from common.revisions import current_revision
+from common.services.revisions import current_revision
 from manager.orchestrator.node_loss import UNSUITABLE
 from manager.orchestrator.slots import age
 from manager.orchestrator.tasks import satisfies_placement

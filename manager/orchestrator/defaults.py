@@ -2,13 +2,13 @@
 
 from dataclasses import replace
 
-from common.jobs import is_job_mode
 from common.model.container_spec import ContainerSpec, DnsConfig
 from common.model.placement import Placement
 from common.model.policies import RestartPolicy, UpdateConfig
 from common.model.resources import ResourceRequirements
 from common.model.service import ServiceSpec
 from common.model.task import TaskSpec
+from common.services.jobs import is_job_mode
 
 STOP_GRACE_PERIOD_SECONDS = 10.0
 RESTART_DELAY_SECONDS = 5.0

@@ -7,12 +7,12 @@ services that they depend on are started, healthy or completed. Tasks that run a
 from collections.abc import Callable, Collection, Iterable, Mapping
 from typing import Protocol
 
-from common.depends_on import Condition, Dependency, known_dependencies
-from common.jobs import Kind, is_of_run, kind_of, last_run, pending_run, slot_count
 from common.model.node import Node
 from common.model.service import Outcome, Service
 from common.model.task import Task, TaskState, was_refused
-from common.revisions import current_revision, is_paused, is_under_way
+from common.services.depends_on import Condition, Dependency, known_dependencies
+from common.services.jobs import Kind, is_of_run, kind_of, last_run, pending_run, slot_count
+from common.services.revisions import current_revision, is_paused, is_under_way
 from manager.orchestrator.runs import have_all_completed
 from manager.orchestrator.slots import ended_by_itself, is_running, is_wanted
 from manager.orchestrator.tasks import is_dirty

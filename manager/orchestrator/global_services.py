@@ -4,7 +4,7 @@ from collections.abc import Collection, Iterable
 
 from common.model.node import Availability, Node, NodeState
 from common.model.service import Global
-from common.revisions import current_revision, is_under_way
+from common.services.revisions import current_revision, is_under_way
 from manager.orchestrator.node_loss import takes_no_tasks
 from manager.orchestrator.restart import is_settled
 from manager.orchestrator.rollout import advance

@@ -4,10 +4,10 @@ from collections.abc import Collection
 from dataclasses import replace
 from typing import Final
 
-from common.codec import encode
+from common.encoding.codec import encode
 from common.model.service import Outcome, Replicated, Revision, Service, ServiceSpec
 from common.model.task import Task, with_registry_auth
-from common.revisions import current_revision, last_good_revision, revisions_of
+from common.services.revisions import current_revision, last_good_revision, revisions_of
 from manager.orchestrator.slots import age, has_failed, is_running, is_wanted
 from manager.orchestrator.spec_changes import auth_of
 from manager.orchestrator.tasks import configured_monitor_seconds, update_config

@@ -2,9 +2,9 @@
 
 from collections.abc import Iterable, Mapping
 
-from common.jobs import is_of_run
 from common.model.service import Run
 from common.model.task import Task, TaskState
+from common.services.jobs import is_of_run
 from manager.orchestrator.slots import has_ended, is_wanted
 
 

@@ -5,8 +5,13 @@ from dataclasses import dataclass, replace
 from itertools import islice
 from typing import Final
 
-from common.disconnect import must_end_first
-from common.jobs import (
+from common.labels.table import JOB_TIMEOUT, UPDATE_DEADLINE
+from common.model.node import Node, NodeState, node_name
+from common.model.policies import RestartCondition, RestartPolicy
+from common.model.service import Outcome, ReplicatedJob, Run, Service
+from common.model.task import Task, TaskState, slot_name, was_refused
+from common.services.disconnect import must_end_first
+from common.services.jobs import (
     Kind,
     is_job_mode,
     is_of_run,
@@ -16,13 +21,8 @@ from common.jobs import (
     slot_count,
     timeout_seconds,
 )
-from common.labels.table import JOB_TIMEOUT, UPDATE_DEADLINE
-from common.model.node import Node, NodeState, node_name
-from common.model.policies import RestartCondition, RestartPolicy
-from common.model.service import Outcome, ReplicatedJob, Run, Service
-from common.model.task import Task, TaskState, slot_name, was_refused
-from common.revisions import current_revision, revision_numbered, spec_of
-from common.rollout_labels import drain_deadline
+from common.services.revisions import current_revision, revision_numbered, spec_of
+from common.services.rollout_labels import drain_deadline
 from manager.orchestrator import runs
 from manager.orchestrator.global_services import takes_task
 from manager.orchestrator.job_progress import JobProgress

@@ -6,9 +6,9 @@ Until then such a task stays wanted on its node, and its slot gets no replacemen
 from collections.abc import Collection, Iterable
 from dataclasses import dataclass
 
-from common.disconnect import silence_seconds_until_stopped
 from common.model.node import Node, NodeState
 from common.model.task import Task
+from common.services.disconnect import silence_seconds_until_stopped
 from manager.orchestrator.node_loss import orphaned
 from manager.orchestrator.slots import has_ended, was_assigned
 from manager.store.changes import Change

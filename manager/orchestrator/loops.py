@@ -2,14 +2,14 @@
 
 from collections.abc import Iterable
 
-from common.clock import Clock
-from common.disconnect import is_leased
 from common.model.cluster import DEFAULT_TASK_HISTORY, Cluster
 from common.model.node import Node
 from common.model.service import Service
 from common.model.task import Task, TaskState
 from common.model.volume import VolumeCopy
-from common.revisions import is_under_way
+from common.services.disconnect import is_leased
+from common.services.revisions import is_under_way
+from common.system.clock import Clock
 from manager.orchestrator import (
     constraint_enforcer,
     lease_expiry,

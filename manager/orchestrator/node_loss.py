@@ -2,14 +2,14 @@
 
 from collections.abc import Mapping
 
-from common.disconnect import is_leased, stays_while_down
 from common.model.node import Availability, Node, NodeState, node_name
 from common.model.policies import RestartCondition, UpdateOrder
 from common.model.service import Service
 from common.model.task import Task, TaskState, TaskStatus
-from common.rollout_labels import drain_deadline, drain_started_at
-from common.service_volumes import volumes_of_task
-from common.wording import and_more
+from common.services.disconnect import is_leased, stays_while_down
+from common.services.rollout_labels import drain_deadline, drain_started_at
+from common.services.service_volumes import volumes_of_task
+from common.text.wording import and_more
 from manager.orchestrator.slots import ServiceView, has_ended, is_running, is_wanted, was_assigned
 from manager.orchestrator.tasks import satisfies_placement, update_order
 from manager.store.changes import ObserveTask

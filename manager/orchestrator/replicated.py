@@ -4,11 +4,11 @@ from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, replace
 from itertools import count, islice
 
-from common.codec import encode
-from common.disconnect import must_end_first
+from common.encoding.codec import encode
 from common.model.service import Replicated
 from common.model.task import Task, TaskState
-from common.revisions import is_under_way
+from common.services.disconnect import must_end_first
+from common.services.revisions import is_under_way
 from manager.orchestrator.restart import is_settled
 from manager.orchestrator.rollout import advance
 from manager.orchestrator.slot_reconciler import (

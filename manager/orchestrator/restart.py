@@ -9,11 +9,11 @@ A task that its node refused is no failure of the service: it is replaced at onc
 
 from collections.abc import Iterable, Mapping, Sequence
 
-from common.disconnect import must_end_first
 from common.model.cluster import DEFAULT_TASK_HISTORY
 from common.model.node import Node, is_open
 from common.model.policies import RestartCondition, RestartPolicy
 from common.model.task import Task, TaskState, was_refused
+from common.services.disconnect import must_end_first
 from manager.orchestrator.node_loss import will_report_stop
 from manager.orchestrator.slots import Slot, age, ended_by_itself
 from manager.store.verdict import NEVER

@@ -10,7 +10,7 @@ from common.model.node import NodeState
 from common.model.policies import FailureAction
 from common.model.service import Outcome, Service, UpdateState
 from common.model.task import Task, TaskState, was_refused
-from common.revisions import (
+from common.services.revisions import (
     awaits_promotion,
     current_revision,
     is_under_way,

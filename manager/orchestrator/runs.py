@@ -8,7 +8,10 @@ from dataclasses import replace
 from typing import Final
 
 from common.errors import ConflictError, InvalidInputError
-from common.jobs import (
+from common.labels.table import SCHEDULE, SCHEDULE_TIMEZONE
+from common.model.service import JobStatus, Outcome, Rollout, Run, RunCause, Service
+from common.model.task import Task, TaskState
+from common.services.jobs import (
     Kind,
     is_job_mode,
     is_labelled_migration,
@@ -19,11 +22,8 @@ from common.jobs import (
     replaces_overlapping,
     slot_count,
 )
-from common.labels.table import SCHEDULE, SCHEDULE_TIMEZONE
-from common.model.service import JobStatus, Outcome, Rollout, Run, RunCause, Service
-from common.model.task import Task, TaskState
-from common.revisions import current_revision, revision_numbered, revisions_of
-from common.schedule import next_instant
+from common.services.revisions import current_revision, revision_numbered, revisions_of
+from common.services.schedule import next_instant
 from manager.orchestrator.history import REASON_LENGTH_MAX
 from manager.orchestrator.slots import age, has_failed, is_running
 from manager.orchestrator.spec_changes import does_same_work

@@ -3,9 +3,7 @@
 from collections.abc import Iterable
 from dataclasses import replace
 
-from common.disconnect import must_end_first
 from common.features import JOBS, is_enabled
-from common.jobs import is_job_mode, is_labelled_migration, is_per_node, last_run, pending_run
 from common.labels.table import DEPENDS_ON
 from common.model.cluster import Cluster
 from common.model.node import Availability, Node, NodeState
@@ -13,7 +11,15 @@ from common.model.policies import RestartCondition, UpdateOrder
 from common.model.service import Outcome, Replicated, RunCause, Service
 from common.model.task import Task, TaskState
 from common.model.volume import VolumeCopy, VolumeMove, VolumeUser
-from common.revisions import current_revision, is_under_way
+from common.services.disconnect import must_end_first
+from common.services.jobs import (
+    is_job_mode,
+    is_labelled_migration,
+    is_per_node,
+    last_run,
+    pending_run,
+)
+from common.services.revisions import current_revision, is_under_way
 from manager.orchestrator import global_services, jobs, replicated, runs
 from manager.orchestrator.changed_slots import ChangedSlots
 from manager.orchestrator.dependencies import awaits_completion

@@ -12,12 +12,12 @@ from common.model.node import Node
 from common.model.policies import UpdateOrder
 from common.model.service import Outcome
 from common.model.task import Task, TaskState
-from common.revisions import (
+from common.services.revisions import (
     awaits_promotion,
     current_revision,
     is_paused,
 )
-from common.rollout_labels import drain_deadline
+from common.services.rollout_labels import drain_deadline
 from manager.orchestrator.node_loss import is_leaving, is_lost, takes_no_tasks
 from manager.orchestrator.restart import should_restart, start_at
 from manager.orchestrator.slots import (

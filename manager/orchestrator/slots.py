@@ -6,8 +6,8 @@ from dataclasses import dataclass
 from common.model.node import Node
 from common.model.service import Revision, Service
 from common.model.task import Task, TaskSpec, TaskState
-from common.revisions import last_good_revision, spec_of
-from common.rollout_labels import update_deadline_seconds
+from common.services.revisions import last_good_revision, spec_of
+from common.services.rollout_labels import update_deadline_seconds
 from manager.orchestrator.tasks import is_dirty
 from manager.volumes.placed_tasks import PlacedTasks
 

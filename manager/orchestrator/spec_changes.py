@@ -7,7 +7,7 @@ from common.model.container_spec import ContainerSpec
 from common.model.endpoint import EndpointSpec
 from common.model.service import ServiceSpec
 from common.model.task import TaskSpec, with_registry_auth
-from common.wording import and_more
+from common.text.wording import and_more
 from manager.orchestrator.defaults import task_template_with_defaults, with_defaults
 
 _NO_CONTAINER = ContainerSpec()

@@ -3,11 +3,11 @@
 from collections.abc import Iterable
 from dataclasses import replace
 
-from common.disconnect import must_end_first
 from common.model.policies import UpdateOrder
 from common.model.service import Outcome, Revision
 from common.model.task import Replacement, ReplaceReason, Task, TaskState
-from common.revisions import (
+from common.services.disconnect import must_end_first
+from common.services.revisions import (
     awaits_promotion,
     current_revision,
     is_paused,
@@ -16,7 +16,7 @@ from common.revisions import (
     revision_of_task,
     spec_of,
 )
-from common.volume_labels import keeps_anonymous_volumes
+from common.services.volume_labels import keeps_anonymous_volumes
 from manager.orchestrator.node_loss import is_leaving, why_stopped
 from manager.orchestrator.restart import should_restart, start_at
 from manager.orchestrator.slots import (

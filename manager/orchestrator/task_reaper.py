@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from common.model.node import Node
 from common.model.service import Outcome, Service
 from common.model.task import Task, TaskState
-from common.revisions import current_revision, is_unfinished
+from common.services.revisions import current_revision, is_unfinished
 from manager.orchestrator.jobs import ATTEMPTS_MAX
 from manager.orchestrator.restart import last_refusals, policy_of
 from manager.orchestrator.slots import (

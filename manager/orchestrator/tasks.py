@@ -3,13 +3,13 @@
 from collections.abc import Callable
 from dataclasses import replace
 
-from common.constraints import node_satisfies, parse_constraints
 from common.model.endpoint import EndpointSpec
 from common.model.node import Node
 from common.model.policies import UpdateConfig, UpdateOrder
 from common.model.service import Outcome, Revision, Service
 from common.model.task import Task, TaskSpec, TaskState, TaskStatus, with_registry_auth
-from common.revisions import current_revision, is_rollback, revision_of_task, spec_of
+from common.services.constraints import node_satisfies, parse_constraints
+from common.services.revisions import current_revision, is_rollback, revision_of_task, spec_of
 
 COMPARED_MAX = 1024
 """The cache size for comparisons of specs."""

@@ -9,7 +9,6 @@ from dataclasses import replace
 from typing import Final
 
 from common.errors import ConflictError, InvalidInputError, NotImplementedHereError
-from common.jobs import is_labelled_migration
 from common.labels.table import UPDATE_MESSAGE
 from common.model.service import (
     Outcome,
@@ -22,7 +21,8 @@ from common.model.service import (
     UpdateStatus,
 )
 from common.model.task import Task, TaskState
-from common.revisions import (
+from common.services.jobs import is_labelled_migration
+from common.services.revisions import (
     awaits_promotion,
     current_revision,
     is_paused,
@@ -34,7 +34,7 @@ from common.revisions import (
     revisions_of,
     spec_of,
 )
-from common.rollout_labels import canary_count, promote_after_seconds
+from common.services.rollout_labels import canary_count, promote_after_seconds
 from manager.orchestrator import runs
 from manager.orchestrator.history import amended, closed, trimmed
 from manager.orchestrator.slots import has_failed, is_wanted

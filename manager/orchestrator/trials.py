@@ -7,10 +7,10 @@ that ``tries`` returns.
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 
-from common.disconnect import stop_grace_seconds
 from common.model.policies import RestartCondition
 from common.model.task import ReplaceReason, Task, TaskState, was_refused
-from common.revisions import current_revision, is_under_way
+from common.services.disconnect import stop_grace_seconds
+from common.services.revisions import current_revision, is_under_way
 from manager.orchestrator.restart import REFUSALS_MAX, is_passed_on, is_settled, policy_of
 from manager.orchestrator.slots import (
     ServiceView,

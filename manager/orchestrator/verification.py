@@ -3,7 +3,7 @@
 from common.model.node import NodeState
 from common.model.service import Outcome, Replicated, Service
 from common.model.task import Task
-from common.revisions import current_revision, is_unfinished
+from common.services.revisions import current_revision, is_unfinished
 from manager.orchestrator import transitions
 from manager.orchestrator.slots import ServiceView, is_running, is_unschedulable, is_wanted
 from manager.orchestrator.tasks import configured_monitor_seconds, is_allocated, update_config

@@ -6,7 +6,7 @@ import random  # noqa: TID251 - only named as a type
 from collections.abc import Callable
 from dataclasses import dataclass, field
 
-from common.clock import Clock
+from common.system.clock import Clock
 from manager.raft.io_thread import ThreadWorker, Worker
 from manager.raft.log import StateMachine
 from manager.raft.membership import Peer

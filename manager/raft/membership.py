@@ -4,7 +4,7 @@ from bisect import bisect_right
 from collections.abc import Collection, Iterable
 from dataclasses import dataclass, replace
 
-from common.codec import decode, encode, tagged
+from common.encoding.codec import decode, encode, tagged
 from common.errors import ConflictError, NotFoundError
 
 MEMBER_ID_DIGITS = 16

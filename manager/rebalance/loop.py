@@ -8,7 +8,7 @@ from common.labels.table import REBALANCE
 from common.model.node import Node, is_open
 from common.model.service import Service
 from common.model.task import ReplaceReason, Task
-from common.revisions import current_revision
+from common.services.revisions import current_revision
 from manager.orchestrator.slots import has_ended, has_failed, is_running, is_wanted
 from manager.orchestrator.trials import reason_of
 from manager.rebalance.planner import plan

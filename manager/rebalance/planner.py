@@ -9,14 +9,14 @@ from collections.abc import Collection, Iterator
 from dataclasses import dataclass, replace
 from typing import Final
 
-from common.constraints import attribute
 from common.model.container_spec import MountType
 from common.model.node import Node
 from common.model.policies import RestartCondition
 from common.model.service import Replicated, Service
 from common.model.task import Task
-from common.revisions import is_unfinished
-from common.volume_labels import keeps_anonymous_volumes
+from common.services.constraints import attribute
+from common.services.revisions import is_unfinished
+from common.services.volume_labels import keeps_anonymous_volumes
 from manager.orchestrator.restart import policy_of
 from manager.orchestrator.slots import (
     has_ended,

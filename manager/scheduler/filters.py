@@ -9,11 +9,11 @@ from typing import Protocol
 
 from typing_extensions import override
 
-from common.constraints import Constraint, node_satisfies, parse_constraints, runs_on
 from common.features import supports
-from common.host_ports import overlap, port_text
 from common.model.node import HOST_ADDRESSES, Availability, Node, NodeState, Plugin
 from common.model.placement import Platform
+from common.network.host_ports import overlap, port_text
+from common.services.constraints import Constraint, node_satisfies, parse_constraints, runs_on
 from manager.scheduler.node_load import NodeLoad
 from manager.scheduler.requirements import HostPortKey, Requirement
 from manager.volumes.location import Location

@@ -6,10 +6,10 @@ from collections.abc import Collection, Iterator, Sequence
 from typing import Never
 
 from common.aio.isolated_task import run_isolated
-from common.clock import Clock
 from common.errors import ConflictError, NotFoundError, UnavailableError
 from common.model.node import Node
 from common.model.task import Task
+from common.system.clock import Clock
 from manager.scheduler.scheduler import Decision, Scheduler
 from manager.scheduler.volume_tasks import VOLUME_KINDS
 from manager.store.changes import Change, ExplainTask

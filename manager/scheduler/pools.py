@@ -12,7 +12,7 @@ from collections import OrderedDict
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Generic, TypeVar
 
-from common.constraints import attribute
+from common.services.constraints import attribute
 from manager.scheduler.filters import Filter, load_filters, site_filters
 from manager.scheduler.node_load import NodeLoad
 from manager.scheduler.requirements import Requirement, Site

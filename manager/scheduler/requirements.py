@@ -6,15 +6,15 @@ from dataclasses import dataclass, field, replace
 
 from typing_extensions import override
 
-from common.constraints import Constraint, attribute, parse_constraints
 from common.features import JOBS, VOLUMES
-from common.host_ports import ports_at_of
 from common.model.endpoint import PortConfig, Protocol, PublishMode
 from common.model.node import OVERLAYS, Node, Plugin
 from common.model.placement import Placement, Platform
 from common.model.resources import Resources
 from common.model.task import Task, TaskSpec
-from common.volume_labels import keeps_anonymous_volumes
+from common.network.host_ports import ports_at_of
+from common.services.constraints import Constraint, attribute, parse_constraints
+from common.services.volume_labels import keeps_anonymous_volumes
 from manager.volumes.location import ANYWHERE, Location
 
 REQUIREMENTS_MAX = 4096

@@ -6,7 +6,7 @@ from dataclasses import dataclass, replace
 
 from common.model.node import Node
 from common.model.task import Task, TaskState
-from common.service_volumes import mounts_volumes
+from common.services.service_volumes import mounts_volumes
 from manager.scheduler.cluster import Cluster
 from manager.scheduler.decide import decide, decide_preassigned, decide_preferred
 from manager.scheduler.explain import Explanation, explain, explain_preassigned

@@ -7,7 +7,7 @@ from common.model.node import Node
 from common.model.service import Service
 from common.model.task import Task, TaskState
 from common.model.volume import VolumeCopy, VolumeMove
-from common.service_volumes import mounts_volumes, volumes_of_task
+from common.services.service_volumes import mounts_volumes, volumes_of_task
 from manager.store.changes import StoredObject
 from manager.store.indexes import ObjectsByKeys
 from manager.store.state import State

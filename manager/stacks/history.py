@@ -4,11 +4,11 @@ from collections.abc import Collection, Iterable, Iterator, Sequence
 from dataclasses import replace
 from typing import Final
 
-from common.codec import encode
+from common.encoding.codec import encode
 from common.errors import InvalidInputError
 from common.model.service import Outcome, Revision, Service, ServiceSpec
 from common.model.stack import STACK_LABEL, Member, Release
-from common.revisions import (
+from common.services.revisions import (
     current_revision,
     is_paused,
     is_under_way,

@@ -5,14 +5,14 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Final
 
-from common.jobs import Kind, is_of_run, kind_of, last_run
 from common.model.node import Node, NodeState
 from common.model.policies import RestartCondition
 from common.model.service import Outcome, Replicated, Service
 from common.model.stack import Member, Release
 from common.model.task import Task, TaskState, was_refused
-from common.revisions import current_revision, is_paused, is_under_way, revision_numbered
-from common.rollout_labels import update_deadline_seconds
+from common.services.jobs import Kind, is_of_run, kind_of, last_run
+from common.services.revisions import current_revision, is_paused, is_under_way, revision_numbered
+from common.services.rollout_labels import update_deadline_seconds
 from manager.orchestrator.dependencies import waits_for, waits_for_update
 from manager.orchestrator.restart import is_passed_on, last_refusals, policy_of
 from manager.orchestrator.slots import age, has_ended, has_failed, is_running, is_wanted

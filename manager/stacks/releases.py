@@ -7,7 +7,7 @@ from typing import Final
 from common.errors import ConflictError, InvalidInputError, NotFoundError
 from common.model.service import Outcome, Service
 from common.model.stack import STACK_LABEL, Member, Release, Stack
-from common.revisions import current_revision, revision_numbered
+from common.services.revisions import current_revision, revision_numbered
 from manager.stacks.history import (
     History,
     history_of,

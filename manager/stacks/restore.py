@@ -4,12 +4,12 @@ from collections.abc import Sequence
 from dataclasses import replace
 from typing import Final
 
-from common.codec import encode
+from common.encoding.codec import encode
 from common.model.network import NODE_NETWORKS
 from common.model.service import Outcome, Service, ServiceSpec
 from common.model.stack import STACK_LABEL, Member, Release
 from common.model.task import with_registry_auth
-from common.revisions import current_revision, is_paused, revision_numbered, spec_of
+from common.services.revisions import current_revision, is_paused, revision_numbered, spec_of
 from manager.orchestrator import runs, transitions
 from manager.orchestrator.spec_changes import Difference, auth_of, difference
 from manager.stacks.history import History, numbered, objects_of, saved_spec, services_of

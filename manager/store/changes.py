@@ -8,7 +8,7 @@ the hot path contain only the fields that their writer owns.
 from collections.abc import Mapping
 from dataclasses import dataclass
 
-from common.codec import tagged
+from common.encoding.codec import tagged
 from common.model.cluster import Cluster
 from common.model.config import Config
 from common.model.endpoint import PortConfig

@@ -6,8 +6,6 @@ from operator import attrgetter
 from types import MappingProxyType
 from typing import Generic, TypeVar
 
-from common.depends_on import known_dependencies
-from common.host_ports import ports_at_of
 from common.model.config import Config
 from common.model.endpoint import Protocol, PublishMode
 from common.model.meta import Stored
@@ -15,6 +13,8 @@ from common.model.network import Network
 from common.model.secret import Secret
 from common.model.service import Service
 from common.model.task import Task
+from common.network.host_ports import ports_at_of
+from common.services.depends_on import known_dependencies
 
 Key = TypeVar("Key")
 S = TypeVar("S", bound=Stored)

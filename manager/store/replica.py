@@ -4,7 +4,7 @@ from collections import deque
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
 
-from common.codec import decode, encode
+from common.encoding.codec import decode, encode
 from common.errors import (
     ConflictError,
     InvalidInputError,

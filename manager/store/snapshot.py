@@ -12,7 +12,7 @@ import zlib
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 
-from common.codec import CodecError, decode, encode
+from common.encoding.codec import CodecError, decode, encode
 from common.errors import InvalidInputError
 from common.model.config import Config
 from common.model.copy import changed
@@ -27,7 +27,7 @@ from manager.store.state import State
 from manager.store.watch import Changed
 
 FORMAT = 1
-"""Increased when an old reader would misread the format; new tables and fields do not need it (``common.codec``)."""
+"""Increased when an old reader would misread the format; new tables and fields do not need it (``encoding.codec``)."""
 PART_BYTES = 256 * 1024
 """The size of a part."""
 BLOB_BYTES = 48 * 1024

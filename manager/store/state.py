@@ -4,7 +4,6 @@ from collections.abc import Collection, Iterable, Iterator, Mapping
 from typing import TypeVar
 
 from common.errors import InvalidInputError, NotFoundError
-from common.matches import listed
 from common.model.cluster import Cluster
 from common.model.config import Config
 from common.model.endpoint import Protocol
@@ -17,6 +16,7 @@ from common.model.service import Service
 from common.model.stack import Release, Stack
 from common.model.task import Task, TaskState, slot_name, task_name
 from common.model.volume import VolumeCopy, VolumeMove
+from common.text.matches import listed
 from manager.store.changes import StoredObject
 from manager.store.indexes import (
     AttachmentTasks,

@@ -4,9 +4,9 @@ import asyncio
 import random  # noqa: TID251 - only named as a type
 from collections.abc import Iterator, Sequence
 
-from common.clock import Clock
-from common.codec import encode
+from common.encoding.codec import encode
 from common.errors import NoLeaderError, OutcomeUnknownError, TooLargeError, UnavailableError
+from common.system.clock import Clock
 from manager.raft.log import REQUEST_ID_BYTES, Applied, Apply, Log, check_size
 from manager.store.changes import Change, Entry, StoredObject
 from manager.store.replica import Replica, raise_if_refused

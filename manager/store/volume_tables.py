@@ -4,7 +4,7 @@ from collections.abc import Collection, Mapping
 
 from common.model.service import Service
 from common.model.volume import VolumeCopy, VolumeMove, VolumeUser, copy_id
-from common.service_volumes import slot_keys, slot_of_volume, volume_keys
+from common.services.service_volumes import slot_keys, slot_of_volume, volume_keys
 from manager.store.indexes import ObjectsByKey, ObjectsByKeys
 
 

@@ -3,11 +3,11 @@
 from collections.abc import Collection, Iterator
 from dataclasses import replace
 
-from common.host_ports import ports_at_of
-from common.jobs import slot_count
 from common.model.node import Node, NodeState
 from common.model.service import Service
 from common.model.task import TaskState
+from common.network.host_ports import ports_at_of
+from common.services.jobs import slot_count
 from manager.scheduler.filters import all_filters
 from manager.scheduler.node_load import NodeLoad
 from manager.scheduler.requirements import Requirement, requirement_from

@@ -6,8 +6,8 @@ from itertools import islice
 from common.labels.table import DRAIN_DEADLINE
 from common.model.node import Availability, Node, NodeSpec, NodeState, node_name
 from common.model.volume import MoveCause
-from common.volume_labels import DRAIN_VOLUMES, leaves_volumes
-from common.wording import and_more
+from common.services.volume_labels import DRAIN_VOLUMES, leaves_volumes
+from common.text.wording import and_more
 from manager.store.state import State
 from manager.volume_moves.planner import can_use_other_copies, plan
 from manager.volumes.claims import is_evacuated

@@ -6,7 +6,7 @@ from common.model.node import Node
 from common.model.service import Service
 from common.model.task import Task, TaskState
 from common.model.volume import VolumeCopy, VolumeMove
-from common.service_volumes import mounts_volumes
+from common.services.service_volumes import mounts_volumes
 from manager.store.state import State
 from manager.store.verdict import NewId, Verdict
 from manager.store.watch import Changed

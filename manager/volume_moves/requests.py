@@ -6,8 +6,8 @@ from dataclasses import replace
 from common.errors import ConflictError, InvalidInputError, NotFoundError
 from common.model.node import Node, node_name
 from common.model.volume import MoveCause, Staleness, StaleReason, VolumeCopy, VolumeUser, copy_id
-from common.service_volumes import slot_of_volume, volumes_of_service
-from common.wording import and_more
+from common.services.service_volumes import slot_of_volume, volumes_of_service
+from common.text.wording import and_more
 from manager.store.changes import Change, Create, Update
 from manager.store.state import State
 from manager.volume_moves import transitions

@@ -9,7 +9,6 @@ Until DONE the source has the only current copies; from then on the target has.
 from collections.abc import Iterator
 from dataclasses import replace
 
-from common.disconnect import stop_grace_seconds
 from common.model.node import NodeState, node_name
 from common.model.volume import (
     MoveCause,
@@ -21,6 +20,7 @@ from common.model.volume import (
     VolumeMove,
     copy_id,
 )
+from common.services.disconnect import stop_grace_seconds
 from manager.store.changes import Change, Create, Delete, Update
 from manager.store.state import State
 from manager.store.verdict import Verdict

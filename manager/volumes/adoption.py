@@ -7,7 +7,7 @@ from common.model.node import Availability
 from common.model.service import Service
 from common.model.task import Task, TaskState
 from common.model.volume import VolumeUser
-from common.service_volumes import mounts_volumes, volumes_of_service
+from common.services.service_volumes import mounts_volumes, volumes_of_service
 from manager.store.changes import Change, ClaimVolume, Update
 from manager.store.state import State
 from manager.store.verdict import Verdict

@@ -4,13 +4,13 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, replace
 from enum import Enum, auto
 
-from common.host_ports import ports_at_of
 from common.model.endpoint import PortConfig, PublishMode
 from common.model.service import Service
 from common.model.task import Task, TaskSpec, TaskState
 from common.model.volume import VolumeCopy
-from common.service_volumes import NamedVolume
-from common.wording import and_more
+from common.network.host_ports import ports_at_of
+from common.services.service_volumes import NamedVolume
+from common.text.wording import and_more
 from manager.store.state import State
 from manager.volumes.claims import (
     DOWN,

@@ -14,10 +14,10 @@ from common.protocol.volume_messages import (
     MoveImage,
     VolumeAssignments,
 )
-from common.revisions import last_good_revision, spec_of
-from common.service_labels import PULL
-from common.service_volumes import volume_keys, volumes_of_task
-from common.task_image import task_image
+from common.services.revisions import last_good_revision, spec_of
+from common.services.service_labels import PULL
+from common.services.service_volumes import volume_keys, volumes_of_task
+from common.services.task_image import task_image
 from manager.store.state import State
 from manager.store.watch import Changed
 from manager.volumes.claims import follows_volumes, live_users, pinned_volume, tasks_mounting

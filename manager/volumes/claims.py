@@ -3,17 +3,22 @@
 from collections.abc import Collection, Iterator
 from dataclasses import dataclass, replace
 
-from common.constraints import node_satisfies, parse_constraints, runs_on
-from common.disconnect import REPLACE_LABEL, STOP_AFTER_LABEL
 from common.features import VOLUMES, is_enabled
-from common.jobs import is_per_node, slot_count
 from common.model.node import Availability, Node, NodeState, node_name
 from common.model.service import ReplicatedJob, Service
 from common.model.task import Task, TaskSpec, TaskState
 from common.model.volume import VolumeCopy, VolumeMove, VolumeUser
-from common.revisions import is_paused, last_good_revision, spec_of
-from common.service_volumes import NamedVolume, slot_of_volume, volumes_of_service, volumes_of_task
-from common.volume_labels import is_pinned, leaves_volumes
+from common.services.constraints import node_satisfies, parse_constraints, runs_on
+from common.services.disconnect import REPLACE_LABEL, STOP_AFTER_LABEL
+from common.services.jobs import is_per_node, slot_count
+from common.services.revisions import is_paused, last_good_revision, spec_of
+from common.services.service_volumes import (
+    NamedVolume,
+    slot_of_volume,
+    volumes_of_service,
+    volumes_of_task,
+)
+from common.services.volume_labels import is_pinned, leaves_volumes
 from manager.store.state import State
 
 DOWN, DRAINED = "down", "drained"

@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from common.model.node import Node
 from common.model.service import Service
 from common.model.volume import VolumeCopy, VolumeUser
-from common.service_volumes import volumes_of_service
+from common.services.service_volumes import volumes_of_service
 from manager.store.state import State
 from manager.volumes.claims import LiveUser, has_options, live_users, suits
 

@@ -8,8 +8,8 @@ from common.model.node import Node, NodeState, node_name
 from common.model.service import Service
 from common.model.task import Task
 from common.model.volume import MoveCause, MovePhase, VolumeCopy
-from common.service_volumes import NamedVolume, volumes_of_service, volumes_of_task
-from common.wording import and_more
+from common.services.service_volumes import NamedVolume, volumes_of_service, volumes_of_task
+from common.text.wording import and_more
 from manager.store.changes import ClaimVolume
 from manager.store.state import State
 from manager.volumes.anchors import Anchor, Bond, anchor_of_claim, anchor_without_claim

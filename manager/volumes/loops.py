@@ -7,7 +7,7 @@ from common.model.node import Node
 from common.model.service import Service
 from common.model.task import Task
 from common.model.volume import VolumeCopy
-from common.service_volumes import mounts_volumes, volumes_of_task
+from common.services.service_volumes import mounts_volumes, volumes_of_task
 from manager.store.state import State
 from manager.store.verdict import NewId, Verdict
 from manager.store.watch import Changed

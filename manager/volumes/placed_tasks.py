@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from common.model.service import Service
 from common.model.task import Task
 from common.model.volume import VolumeCopy, VolumeMove, VolumeUser
-from common.service_volumes import volumes_of_service
+from common.services.service_volumes import volumes_of_service
 from manager.store.state import State
 from manager.store.watch import Changed
 from manager.volumes.claims import (

@@ -2,14 +2,14 @@
 
 from collections.abc import Iterable, Iterator
 
-from common.constraints import parse_constraints
-from common.jobs import Kind, kind_of
 from common.model.node import Node, node_name
 from common.model.service import Replicated, Service
 from common.model.volume import VolumeCopy
-from common.service_volumes import NamedVolume, volumes_of_service
-from common.volume_labels import PIN, keeps_anonymous_volumes
-from common.wording import and_more
+from common.services.constraints import parse_constraints
+from common.services.jobs import Kind, kind_of
+from common.services.service_volumes import NamedVolume, volumes_of_service
+from common.services.volume_labels import PIN, keeps_anonymous_volumes
+from common.text.wording import and_more
 from manager.store.state import State
 from manager.volumes.claims import (
     follows_volumes,

@@ -14,8 +14,8 @@ from typing import Any, TypeVar
 
 from common.aio.gather import first_error
 from common.errors import UnavailableError
+from common.images.oci import digest_of
 from common.model.task import TaskState
-from common.oci import digest_of
 from common.protocol.image_messages import (
     BlobFound,
     FindBlob,

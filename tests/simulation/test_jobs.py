@@ -7,13 +7,13 @@ from dataclasses import replace
 
 import pytest
 
-from common.jobs import is_of_run, last_run, pending_run
 from common.labels.table import DEPENDS_ON, MIGRATION
 from common.model.node import Availability, NodeState
 from common.model.policies import RestartPolicy
 from common.model.service import GlobalJob, Outcome, ReplicatedJob, Service, ServiceSpec
 from common.model.task import Task, TaskState
-from common.revisions import current_revision
+from common.services.jobs import is_of_run, last_run, pending_run
+from common.services.revisions import current_revision
 from tests.simulation.test_seeds import seeds
 from tests.support.builders import template
 from tests.support.world import container_of, world

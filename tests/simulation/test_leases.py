@@ -12,13 +12,13 @@ from pathlib import Path
 
 import pytest
 
-from common.disconnect import REPLACE_LABEL, STOP_AFTER_LABEL
 from common.model.container_spec import ContainerSpec, Mount
 from common.model.node import Availability
 from common.model.placement import Placement
 from common.model.policies import RestartPolicy
 from common.model.service import Replicated, Service, ServiceSpec
 from common.model.task import Task, TaskSpec
+from common.services.disconnect import REPLACE_LABEL, STOP_AFTER_LABEL
 from manager.store.changes import Create, Update
 from tests.simulation.leases import LeasedCluster, leased_cluster
 from tests.support.fake_clock import settle

@@ -19,8 +19,8 @@ from common.model.placement import Placement
 from common.model.policies import FailureAction, UpdateConfig, UpdateOrder
 from common.model.service import Outcome, Replicated, Service, ServiceSpec
 from common.model.task import Task, TaskState
-from common.revisions import awaits_promotion, current_revision, is_under_way
-from common.rollout_labels import drain_deadline
+from common.services.revisions import awaits_promotion, current_revision, is_under_way
+from common.services.rollout_labels import drain_deadline
 from manager.rebalance.planner import plan
 from tests.simulation.invariants import check_settled
 from tests.simulation.test_seeds import SlowAgents, seeds

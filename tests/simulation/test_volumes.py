@@ -12,7 +12,6 @@ from dataclasses import replace
 import pytest
 
 from common.errors import SwarmdError
-from common.jobs import pending_run
 from common.model.container_spec import ContainerSpec
 from common.model.node import Availability, NodeState
 from common.model.placement import Placement
@@ -20,7 +19,8 @@ from common.model.policies import UpdateConfig, UpdateOrder
 from common.model.service import Replicated, ReplicatedJob, Service, ServiceSpec
 from common.model.task import Task, TaskSpec, TaskState
 from common.model.volume import MovePhase
-from common.volume_labels import DRAIN_VOLUMES, WAIT
+from common.services.jobs import pending_run
+from common.services.volume_labels import DRAIN_VOLUMES, WAIT
 from manager.store.changes import Delete
 from manager.volume_moves import requests, transitions
 from tests.simulation.invariants import check_settled

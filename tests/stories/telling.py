@@ -5,8 +5,6 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass, replace
 from typing import Any
 
-from common.depends_on import LABEL as DEPENDS_ON
-from common.disconnect import REPLACE_LABEL, STOP_AFTER_LABEL
 from common.errors import SwarmdError
 from common.labels import table
 from common.labels.table import DRAIN_DEADLINE
@@ -23,8 +21,10 @@ from common.model.policies import (
 )
 from common.model.service import Global, GlobalJob, Replicated, ReplicatedJob, ServiceSpec
 from common.model.task import Task, TaskState, with_registry_auth
-from common.revisions import revisions_of, spec_of
-from common.volume_labels import PIN
+from common.services.depends_on import LABEL as DEPENDS_ON
+from common.services.disconnect import REPLACE_LABEL, STOP_AFTER_LABEL
+from common.services.revisions import revisions_of, spec_of
+from common.services.volume_labels import PIN
 from manager.health.jobs import job_problems
 from manager.orchestrator import runs
 from manager.orchestrator.spec_changes import image_of

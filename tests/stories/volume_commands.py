@@ -5,7 +5,7 @@ from common.model.container_spec import Driver, Mount, VolumeOptions
 from common.model.node import Availability
 from common.model.task import TaskState
 from common.model.volume import MovePhase
-from common.volume_labels import DRAIN_VOLUMES, PIN, WAIT
+from common.services.volume_labels import DRAIN_VOLUMES, PIN, WAIT
 from manager.volume_moves import requests, transitions
 from manager.volumes.problems import copy_state, services_of, volume_problems
 from manager.volumes.warnings import abandonment_warnings, service_warnings

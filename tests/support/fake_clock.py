@@ -15,7 +15,7 @@ async def settle(turns: int = TURNS) -> None:
 
 
 class FakeClock:
-    """A ``common.clock.Clock``: ``await clock.advance(25)`` instead of sleeping."""
+    """A ``common.system.clock.Clock``: ``await clock.advance(25)`` instead of sleeping."""
 
     def __init__(self, now: float = 1_000.0) -> None:
         self._now = now
@@ -60,7 +60,7 @@ class FakeClock:
 
 
 class FakeBootClock:
-    """A ``common.clock.BootClock`` of a machine whose clock may differ from others, and that may be started again."""
+    """A ``system.clock.BootClock`` of a machine whose clock may differ from others, and that may be started again."""
 
     def __init__(self, clock: FakeClock, *, ahead: float = 0.0, rate: float = 1.0) -> None:
         self._clock, self._ahead, self._rate = clock, ahead, rate

@@ -17,7 +17,7 @@ from common.model.volume import (
     VolumeMove,
 )
 from common.protocol.volume_messages import AssignedMove, MoveReports, VolumeInventory
-from common.service_volumes import volumes_of_task
+from common.services.service_volumes import volumes_of_task
 from manager.dispatcher.volume_reports import inventory_updates, progress_updates
 from manager.store.state import State
 from manager.store.verdict import NewId, Verdict

@@ -4,7 +4,7 @@ import asyncio
 from collections.abc import Callable
 from dataclasses import dataclass, field
 
-from common.service_labels import PullPolicy
+from common.services.service_labels import PullPolicy
 
 
 @dataclass(frozen=True)

@@ -5,9 +5,9 @@ from collections.abc import Collection, Mapping, Sequence
 from contextlib import nullcontext
 from dataclasses import dataclass, field
 
-from common.clock import Clock
 from common.errors import InvalidInputError, NotFoundError
 from common.model.container_spec import Mount
+from common.system.clock import Clock
 from worker.images.config import ResolvedImage
 from worker.network.attachment import DEFAULT_JOIN, Attachment, Join, Sandbox
 from worker.runtime.bundle import (

@@ -6,16 +6,16 @@ from collections import Counter
 from collections.abc import AsyncGenerator, Callable, Sequence
 from dataclasses import dataclass, field
 
-from common.clock import Clock
 from common.errors import NotFoundError, UnauthorizedError, UnavailableError
-from common.oci import (
+from common.images.oci import (
     DOCKER_CONFIG,
     DOCKER_LAYER_GZIP,
     DOCKER_LIST,
     DOCKER_MANIFEST,
     Descriptor,
 )
-from common.registry_auth import ANONYMOUS
+from common.images.registry_auth import ANONYMOUS
+from common.system.clock import Clock
 from tests.support.archives import digest
 from worker.api.transfers import Transfers
 from worker.images.manifest import architecture

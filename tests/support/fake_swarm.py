@@ -6,14 +6,13 @@ from typing import Any
 
 from typing_extensions import override
 
-from common.clock import Clock
-from common.codec import encode
+from common.encoding.codec import encode
 from common.engine_api.facts import EngineFacts
 from common.engine_api.filters import Filters
 from common.engine_api.network_report import NetworkReport
 from common.engine_api.network_request import WireNetwork
 from common.errors import InvalidInputError, NoLeaderError, UnavailableError
-from common.image_lookup import ImageLookup
+from common.images.lookup import ImageLookup
 from common.model.cluster import Cluster
 from common.model.network import Network
 from common.model.node import (
@@ -28,6 +27,7 @@ from common.model.node import (
 )
 from common.protocol.byte_stream import ByteStream
 from common.protocol.messages import LogLine
+from common.system.clock import Clock
 from manager.api.interfaces import InitRequest, JoinRequest, LocalState, LogSelection, SavedState
 from manager.dispatcher.assignments.networks import ExpectedRecords
 from manager.images.catalog import Catalog

@@ -13,10 +13,10 @@ from ssl import SSLContext
 
 from aiohttp import web
 
-from common.clock import Clock
-from common.image_reference import Reference, parse_reference
-from common.oci import OCI_CONFIG, OCI_LAYER_GZIP, OCI_MANIFEST, Descriptor
-from common.registry_auth import Credentials
+from common.images.oci import OCI_CONFIG, OCI_LAYER_GZIP, OCI_MANIFEST, Descriptor
+from common.images.reference import Reference, parse_reference
+from common.images.registry_auth import Credentials
+from common.system.clock import Clock
 from tests.support.fake_clock import HastyClock
 from worker.images.registry.client import Registries
 from worker.images.registry.settings import RegistrySettings

@@ -8,11 +8,10 @@ from contextlib import asynccontextmanager
 from dataclasses import dataclass, field, replace
 from typing import TypeVar
 
-from common.clock import Clock
 from common.errors import NotFoundError, UnavailableError
-from common.image_reference import Reference
+from common.images.oci import digest_of
+from common.images.reference import Reference
 from common.model.node import Node, Role
-from common.oci import digest_of
 from common.protocol.image_messages import (
     HeldImage,
     HeldImages,
@@ -23,6 +22,7 @@ from common.protocol.image_messages import (
     layer_key,
     pack_keys,
 )
+from common.system.clock import Clock
 from manager.images.sharing import ImageSharing
 from manager.store.apply import effects
 from manager.store.changes import Change, Entry

@@ -3,8 +3,14 @@
 import json
 from collections.abc import Sequence
 
-from common.image_reference import parse_reference
-from common.oci import DOCKER_CONFIG, DOCKER_LAYER_GZIP, DOCKER_LIST, DOCKER_MANIFEST, digest_of
+from common.images.oci import (
+    DOCKER_CONFIG,
+    DOCKER_LAYER_GZIP,
+    DOCKER_LIST,
+    DOCKER_MANIFEST,
+    digest_of,
+)
+from common.images.reference import parse_reference
 from common.protocol.image_messages import HeldImage
 
 

@@ -9,12 +9,12 @@ from typing import Any
 
 from aiohttp import web
 
-from common.clock import SystemClock
 from common.engine_api.network_request import find_network
 from common.errors import ForbiddenError
 from common.events import EventLog
 from common.model.container_spec import ContainerSpec, Driver
 from common.model.network import IpamConfig, Network, NetworkSpec
+from common.system.clock import SystemClock
 from tests.support.api_client import Client, api_client
 from tests.support.archives import directory, docker_archive, file, tar
 from tests.support.fake_builder import FakeBuilder

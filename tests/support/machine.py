@@ -4,8 +4,8 @@ from pathlib import Path
 from typing import Any
 
 from common.events import EventLog
-from common.health_probes import ProbeTarget
 from common.model.container_spec import ContainerSpec
+from common.services.health_probes import ProbeTarget
 from tests.support.fake_clock import FakeClock
 from tests.support.fake_machinery import FakeImages, FakeNetworks, FakeRuntime, FakeVolumes
 from tests.support.fake_ports import FakePorts

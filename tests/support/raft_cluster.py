@@ -6,8 +6,8 @@ from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
 from typing import Any
 
-from common.clock import SystemClock
-from common.codec import pack_plain, unpack_plain
+from common.encoding.codec import pack_plain, unpack_plain
+from common.system.clock import SystemClock
 from manager.raft.dependencies import RaftDependencies
 from manager.raft.membership import Peer
 from manager.raft.replicated_log import ReplicatedLog

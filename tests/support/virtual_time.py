@@ -31,7 +31,7 @@ class _Loop(asyncio.SelectorEventLoop):
 
 
 class VirtualClock:
-    """A ``common.clock.Clock`` of the running loop."""
+    """A ``common.system.clock.Clock`` of the running loop."""
 
     def now(self) -> float:
         return asyncio.get_running_loop().time()

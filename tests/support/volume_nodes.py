@@ -7,7 +7,6 @@ from contextlib import asynccontextmanager
 from pathlib import Path
 
 from common.aio.isolated_task import run_whole
-from common.clock import Clock, SystemClock
 from common.errors import UnavailableError
 from common.events import EventLog
 from common.model.container_spec import Mount, MountType
@@ -21,6 +20,7 @@ from common.protocol.volume_messages import (
     VolumeAssignments,
     VolumeInventory,
 )
+from common.system.clock import Clock, SystemClock
 from tests.support.stream_pairs import stream_pair
 from worker.agent.volume_sync import VolumeSync
 from worker.volumes.local import LocalVolumes

@@ -16,7 +16,7 @@ from common.model.container_spec import ContainerSpec
 from common.model.node import Availability, Node, NodeState
 from common.model.service import Outcome, PinnedImage, Replicated, Service, ServiceSpec
 from common.model.task import Task, TaskState, TaskStatus
-from common.revisions import current_revision, is_under_way, is_unfinished
+from common.services.revisions import current_revision, is_under_way, is_unfinished
 from manager.api.rollouts import acted, changes_of
 from manager.control.loop import run_loop
 from manager.control.registry import run_loops

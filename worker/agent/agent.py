@@ -9,11 +9,11 @@ from pathlib import Path
 from typing import Never
 
 from common.aio.doorbell import Doorbell
-from common.clock import BootClock, Clock, SystemBootClock
 from common.errors import SwarmdError
 from common.ids import id_source
 from common.model.node import NodeDescription
 from common.model.task import Task, TaskState, TaskStatus
+from common.system.clock import BootClock, Clock, SystemBootClock
 from worker.agent.assignments import AssignmentSet, reconcile
 from worker.agent.dataplane_sync import DataplaneSync, NoDataplane
 from worker.agent.exclusion import Exclusion, ResourceUser

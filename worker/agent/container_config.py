@@ -5,18 +5,18 @@ from dataclasses import replace
 from posixpath import normpath
 
 from common.errors import InvalidInputError
-from common.generic_resources import is_device_kind
-from common.jobs import is_labelled_migration
 from common.model.container_spec import HealthConfig
 from common.model.endpoint import PortConfig, PublishMode
 from common.model.network import NODE_NETWORKS
 from common.model.node import NodeDescription
 from common.model.resources import GenericResource, ResourceRequirements
 from common.model.task import NetworkAttachment, Task, task_name
-from common.run_options import Device, run_options
-from common.task_image import task_image
-from common.template import expand_spec, facts_of
-from common.volume_labels import keeps_anonymous_volumes
+from common.services.generic_resources import is_device_kind
+from common.services.jobs import is_labelled_migration
+from common.services.run_options import Device, run_options
+from common.services.task_image import task_image
+from common.services.template import expand_spec, facts_of
+from common.services.volume_labels import keeps_anonymous_volumes
 from worker.containers.record import (
     Container,
     ContainerConfig,

@@ -6,11 +6,11 @@ from collections.abc import Collection, Mapping
 from types import MappingProxyType
 from typing import Final, Never
 
-from common.clock import Clock
 from common.errors import SwarmdError
 from common.protocol.channel import Channel
 from common.protocol.messages import Applied
 from common.protocol.network_records import NetworkRecord, Record
+from common.system.clock import Clock
 from worker.agent.interfaces import Dataplane
 
 RETRY_SECONDS: Final = 2.0

@@ -7,7 +7,7 @@ from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import Final, Never
 
-from common.clock import Clock
+from common.system.clock import Clock
 
 LOOK_SECONDS: Final = 20.0
 ANSWER_SECONDS_MAX: Final = 30.0

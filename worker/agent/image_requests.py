@@ -9,7 +9,6 @@ from typing import Final, Never, Protocol, TypeVar
 
 from common.aio.doorbell import Doorbell
 from common.aio.gather import run_alongside
-from common.clock import Clock
 from common.errors import SwarmdError, UnavailableError
 from common.ids import IdSource
 from common.protocol.channel import Channel
@@ -44,6 +43,7 @@ from common.protocol.image_messages import (
     layer_key,
     pack_keys,
 )
+from common.system.clock import Clock
 from worker.agent.tag_reporter import TagReporter
 from worker.images.held import Held
 

@@ -5,7 +5,7 @@ from typing import Protocol
 
 from common.model.endpoint import PortConfig
 from common.protocol.network_records import Record
-from common.service_labels import PullPolicy
+from common.services.service_labels import PullPolicy
 from worker.balancer.table import Backend, PortFault, PublishedPort
 from worker.containers.logs import LogQuery, LogRecord
 from worker.containers.record import Container, ContainerConfig, ContainerFile

@@ -4,7 +4,7 @@ import asyncio
 from typing import Final
 
 from common.errors import SwarmdError
-from common.plain_text import plain
+from common.text.plain_text import plain
 from worker.agent.interfaces import Containers
 from worker.containers.logs import LogQuery
 

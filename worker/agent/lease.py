@@ -11,11 +11,11 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-from common.clock import BootClock
-from common.codec import CodecError, decode, encode
-from common.disconnect import stop_after_seconds, stop_grace_seconds
-from common.files import NEW_SUFFIX
+from common.encoding.codec import CodecError, decode, encode
 from common.model.task import Task
+from common.services.disconnect import stop_after_seconds, stop_grace_seconds
+from common.system.clock import BootClock
+from common.system.files import NEW_SUFFIX
 
 LOOK_SECONDS: Final = 0.5
 """How often leases are checked: so they also expire soon after the machine was suspended."""

@@ -5,8 +5,8 @@ from collections import deque
 from collections.abc import AsyncGenerator, Awaitable, Callable, Mapping
 from typing import Final
 
-from common.engine_json import NANOSECONDS
 from common.errors import SwarmdError, TooLargeError
+from common.model.engine_json import NANOSECONDS
 from common.protocol.channel import Channel
 from common.protocol.messages import (
     LOG_BATCH_BYTES_MAX,

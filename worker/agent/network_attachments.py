@@ -9,7 +9,6 @@ import logging
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Final
 
-from common.clock import Clock
 from common.errors import InvalidInputError, NotFoundError, SwarmdError, UnavailableError
 from common.model.task import (
     ATTACHMENT,
@@ -25,6 +24,7 @@ from common.protocol.messages import (
     DetachNetwork,
     NetworkAttached,
 )
+from common.system.clock import Clock
 from worker.agent.container_config import joins_of
 from worker.agent.dataplane_sync import DataplaneSync
 from worker.agent.reporter import Reporter

@@ -5,10 +5,10 @@ import logging
 from collections.abc import Collection, Sequence
 from typing import Final, Never
 
-from common.clock import Clock
 from common.errors import ConflictError, SwarmdError
-from common.host_ports import overlap
 from common.model.endpoint import PortConfig
+from common.network.host_ports import overlap
+from common.system.clock import Clock
 from worker.agent.interfaces import PublishedPorts
 from worker.agent.published import LiveTask, published_ports
 from worker.balancer.table import Backend, PortFault, PublishedPort

@@ -3,9 +3,9 @@
 from collections.abc import Iterable
 from dataclasses import dataclass
 
-from common.host_ports import ports_at_of
 from common.model.endpoint import PortConfig, PublishMode
 from common.model.task import Task, TaskState
+from common.network.host_ports import ports_at_of
 from worker.balancer.table import Backend, Key, PublishedPort
 
 

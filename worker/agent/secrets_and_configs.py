@@ -8,7 +8,6 @@ from dataclasses import dataclass, field
 from typing import Literal, NamedTuple
 
 from common.errors import InvalidInputError
-from common.file_targets import FileTargetError, target_path
 from common.model.config import Config
 from common.model.container_spec import (
     ConfigReference,
@@ -17,7 +16,8 @@ from common.model.container_spec import (
     SecretReference,
 )
 from common.model.secret import Secret
-from common.template import Facts, Functions, as_text, expand, expand_file
+from common.services.file_targets import FileTargetError, target_path
+from common.services.template import Facts, Functions, as_text, expand, expand_file
 from worker.containers.record import ContainerFile
 
 PERMISSIONS = 0o777

@@ -10,8 +10,6 @@ from typing import Final, Never, Protocol
 from common.aio.backoff import delays
 from common.aio.doorbell import Doorbell
 from common.aio.isolated_task import run_isolated
-from common.clock import Clock
-from common.connection_errors import reason_of
 from common.errors import SwarmdError, UnavailableError
 from common.model.cluster import DEFAULT_HEARTBEAT_SECONDS
 from common.model.node import NodeDescription
@@ -51,6 +49,8 @@ from common.protocol.messages import (
 )
 from common.protocol.record_checksums import sums_of
 from common.protocol.volume_messages import SendVolumes, VolumeAssignments
+from common.system.clock import Clock
+from common.text.connection_errors import reason_of
 from worker.agent.assignments import AssignmentSet, SequenceGapError, receive
 from worker.agent.dataplane_sync import DataplaneSync
 from worker.agent.image_requests import ImageRequests

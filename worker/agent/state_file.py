@@ -15,10 +15,10 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-from common.codec import CodecError, decode, encode, tagged
-from common.files import NEW_SUFFIX
+from common.encoding.codec import CodecError, decode, encode, tagged
 from common.model.task import Task, TaskStatus
 from common.protocol.network_records import Record, record_key
+from common.system.files import NEW_SUFFIX
 
 COMPACT_RECORDS_MIN: Final = 1000
 """The file is compacted once it has this many obsolete entries, and more of them than current ones."""

@@ -6,9 +6,9 @@ from itertools import islice
 from typing import Final, Never, Protocol
 
 from common.aio.doorbell import Doorbell
-from common.clock import Clock
 from common.errors import SwarmdError
 from common.protocol.image_messages import TAG_CHANGES_PER_MESSAGE_MAX, TagChange, TagsChanged
+from common.system.clock import Clock
 from worker.images.pending_tags import PendingTag, PendingTags
 
 WAIT_SECONDS_MAX: Final = 30.0

@@ -13,7 +13,6 @@ a final state stays. Messages and errors are Docker's, since users and tools rea
 from dataclasses import dataclass, replace
 from typing import Final
 
-from common.disconnect import stop_grace_seconds
 from common.model.task import (
     ContainerStatus,
     NetworkAttachment,
@@ -22,6 +21,7 @@ from common.model.task import (
     TaskState,
     TaskStatus,
 )
+from common.services.disconnect import stop_grace_seconds
 from worker.containers.record import Container, ContainerState, Health
 
 RETRY_SECONDS: Final = 1.0

@@ -7,17 +7,17 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Final, Never
 
-from common.clock import Clock
-from common.disconnect import is_leased
 from common.errors import ConflictError, SwarmdError, UnavailableError
 from common.model.container_spec import ContainerSpec
 from common.model.endpoint import HostPort, PortConfig, PublishMode
 from common.model.node import NodeDescription
 from common.model.task import PortStatus, Task, TaskState, TaskStatus
-from common.rollout_labels import update_deadline_seconds
-from common.service_labels import PullPolicy, drain_seconds, pull_policy
-from common.task_image import follows_tag, task_image
-from common.template import facts_of
+from common.services.disconnect import is_leased
+from common.services.rollout_labels import update_deadline_seconds
+from common.services.service_labels import PullPolicy, drain_seconds, pull_policy
+from common.services.task_image import follows_tag, task_image
+from common.services.template import facts_of
+from common.system.clock import Clock
 from worker.agent.container_config import container_of, with_host_ports, with_slot_volumes
 from worker.agent.dataplane_sync import DataplaneSync
 from worker.agent.exclusion import Exclusion

@@ -5,7 +5,6 @@ import logging
 from collections.abc import Callable, Iterable
 from typing import TYPE_CHECKING, Final, Never
 
-from common.clock import Clock
 from common.errors import ConflictError, NotFoundError, SwarmdError
 from common.model.volume import MoveProgress
 from common.protocol.byte_stream import ByteStream
@@ -19,7 +18,8 @@ from common.protocol.volume_messages import (
     VolumeAssignments,
     VolumeInventory,
 )
-from common.service_labels import PullPolicy
+from common.services.service_labels import PullPolicy
+from common.system.clock import Clock
 from worker.agent.interfaces import Images
 from worker.volumes.assigned import is_active
 from worker.volumes.inventory import Inventory

@@ -9,12 +9,12 @@ from functools import partial
 
 from aiohttp import web
 
-from common.clock import Clock
 from common.engine_api.filters import Filters
 from common.engine_api.http import filters, flag, integer, json_response, moment_of
-from common.engine_json import rfc3339
 from common.errors import ConflictError, InvalidInputError, SwarmdError
 from common.events import EventLog
+from common.model.engine_json import rfc3339
+from common.system.clock import Clock
 from worker.api.build_progress import SHORT, ClassicText, StepEvents, build_failure
 from worker.api.build_session import BuildSessions, ClientSession
 from worker.api.buildkit.endpoints import BuildKitEndpoints

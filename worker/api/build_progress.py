@@ -12,7 +12,7 @@ from dataclasses import dataclass, field
 from typing import Any, Final
 
 from common.errors import SwarmdError
-from common.oci import digest_of
+from common.images.oci import digest_of
 from worker.api.progress import ProgressLines
 from worker.build.interfaces import BuildFailedError, Step
 from worker.images.progress import Message, moved

@@ -26,7 +26,7 @@ from aiohttp import web
 
 from common.engine_api.hijack import Hijacked, hijack, hijacked_response
 from common.errors import ConflictError, InvalidInputError, UnavailableError
-from common.registry_auth import Credentials
+from common.images.registry_auth import Credentials
 from worker.api.ssh_agents import SshAgents
 
 SECRET_BYTES_MAX: Final = 500 * 1024

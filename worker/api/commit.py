@@ -7,7 +7,7 @@ from aiohttp import web
 
 from common.engine_api.http import flag, json_response, read_json
 from common.errors import InvalidInputError
-from common.image_reference import Reference, parse_reference
+from common.images.reference import Reference, parse_reference
 from worker.api.render.container import shown_healthcheck
 from worker.build.changes import committed_settings
 from worker.build.threads import in_dockerfile_thread

@@ -5,13 +5,13 @@ from contextlib import aclosing, suppress
 
 from aiohttp import web
 
-from common.clock import Clock
 from common.engine_api.filters import Filters
 from common.engine_api.http import filters, flag, integer, json_list_response, json_response
 from common.engine_api.logs import LogOptions, LogResponse, log_options
 from common.engine_api.streaming import while_connected
 from common.errors import NotFoundError
 from common.ids import CONTAINER_ID_LENGTH
+from common.system.clock import Clock
 from worker.api.container_filters import FILTERS, ContainerFilter
 from worker.api.render.container import ContainerView, render_container, render_container_summary
 from worker.containers.engine import LocalEngine

@@ -12,8 +12,8 @@ from common.engine_api.detach_keys import detach_sequence
 from common.engine_api.hijack import Hijacked, hijack, hijacked_response
 from common.engine_api.http import json_response, read_json
 from common.engine_api.logs import STDERR, frame
-from common.engine_json import parse
 from common.errors import InvalidInputError, SwarmdError
+from common.model.engine_json import parse
 from worker.api.attach import stream_type
 from worker.api.lifecycle import terminal_size
 from worker.api.parse.create import console_size

@@ -10,11 +10,11 @@ from typing import Any
 
 from aiohttp import web
 
-from common.clock import Clock
 from common.engine_api.filters import Filters
 from common.engine_api.http import filters, flag, moment_of
 from common.engine_api.image_patterns import name_selector
 from common.errors import InvalidInputError
+from common.system.clock import Clock
 from worker.api.render.image import render_image_summary, render_manifests
 from worker.images.store import Image, ImageStore
 

@@ -6,11 +6,11 @@ from contextlib import aclosing
 
 from aiohttp import web
 
-from common.clock import Clock
 from common.engine_api.http import filters, flag, json_list_response, json_response, moment_of
 from common.errors import InvalidInputError, NotImplementedHereError, SwarmdError
-from common.image_reference import Reference, parse_reference
-from common.oci import parse_platform
+from common.images.oci import parse_platform
+from common.images.reference import Reference, parse_reference
+from common.system.clock import Clock
 from worker.api.image_list import boolean_filter, manifests_of
 from worker.api.progress import failure
 from worker.api.render.image import render_history, render_image

@@ -4,10 +4,10 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Protocol
 
-from common.clock import Clock
 from common.events import EventLog
 from common.ids import IdSource
 from common.model.network import Network, NetworkSpec
+from common.system.clock import Clock
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

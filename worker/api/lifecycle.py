@@ -7,7 +7,6 @@ from typing import Any, Final
 
 from aiohttp import web
 
-from common.clock import Clock
 from common.engine_api.filters import Filters
 from common.engine_api.http import (
     filters,
@@ -19,9 +18,10 @@ from common.engine_api.http import (
     read_json,
 )
 from common.engine_api.streaming import while_connected
-from common.engine_json import parse
 from common.errors import ConflictError, InvalidInputError, NotFoundError, NotImplementedHereError
-from common.oci import Platform, fits, parse_platform
+from common.images.oci import Platform, fits, parse_platform
+from common.model.engine_json import parse
+from common.system.clock import Clock
 from worker.api.parse.create import ImageFacts, creation_of, read_create
 from worker.api.parse.node import Node
 from worker.api.parse.resources import update_of

@@ -10,7 +10,6 @@ from common.engine_api.filters import Filters
 from common.engine_api.http import json_response, moment_of
 from common.engine_api.network_report import REPORT_PATH, NetworkReport, to_json
 from common.engine_api.network_request import WireIpam, WireNetwork
-from common.engine_json import ZERO_TIME, render, rfc3339
 from common.errors import (
     ConflictError,
     ForbiddenError,
@@ -18,6 +17,7 @@ from common.errors import (
     NotFoundError,
 )
 from common.model.container_spec import Driver
+from common.model.engine_json import ZERO_TIME, render, rfc3339
 from common.model.network import IpamOptions, Network, NetworkSpec
 from worker.api.interfaces import ApiDependencies, NodeNetworks
 from worker.api.parse.joins import connect_of, disconnect_of, join_of

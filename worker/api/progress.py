@@ -8,9 +8,9 @@ from aiohttp import web
 
 from common.aio.doorbell import Doorbell
 from common.aio.gather import gather_all
-from common.clock import Clock
 from common.engine_api.streaming import while_connected
 from common.errors import SwarmdError
+from common.system.clock import Clock
 from worker.images.progress import Message, ProgressCallback
 
 INTERVAL_SECONDS: Final = 0.1

@@ -4,8 +4,8 @@ from dataclasses import dataclass
 
 from aiohttp import web
 
-from common.clock import Clock
 from common.events import EventLog
+from common.system.clock import Clock
 from worker.api.archive import Archive
 from worker.api.attach import Attach
 from worker.api.build import Builds

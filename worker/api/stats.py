@@ -7,10 +7,10 @@ from typing import Final
 
 from aiohttp import web
 
-from common.clock import Clock
 from common.engine_api.http import flag, json_response
 from common.engine_api.streaming import while_connected
 from common.errors import ConflictError, NotFoundError
+from common.system.clock import Clock
 from worker.api.render.stats import (
     Interface,
     Sample,

@@ -4,8 +4,8 @@ from typing import Any
 
 from aiohttp import web
 
-from common.clock import Clock
 from common.errors import InvalidInputError, NotFoundError
+from common.system.clock import Clock
 from worker.api.build import render_cache_record
 from worker.api.containers import container_sizes
 from worker.api.image_list import large_json_response, layer_users, shared_sizes

@@ -5,7 +5,6 @@ from typing import Any, Protocol
 
 from aiohttp import web
 
-from common.clock import Clock
 from common.engine_api.filters import Filters
 from common.engine_api.http import filters, integer, json_response, read_json
 from common.errors import (
@@ -15,15 +14,16 @@ from common.errors import (
     SwarmdError,
     UnauthorizedError,
 )
-from common.image_reference import Reference, is_digest, parse_reference
-from common.oci import Platform, parse_oci_platform, parse_platform
-from common.registry_auth import (
+from common.images.oci import Platform, parse_oci_platform, parse_platform
+from common.images.reference import Reference, is_digest, parse_reference
+from common.images.registry_auth import (
     ANONYMOUS,
     AUTH_HEADER,
     Credentials,
     credentials_of,
     decode_credentials,
 )
+from common.system.clock import Clock
 from worker.api.image_list import boolean_filter
 from worker.api.progress import respond_with_progress
 from worker.api.render.image import render_platform

@@ -7,9 +7,9 @@ from typing import Final
 
 from aiohttp import web
 
-from common.clock import Clock
 from common.engine_api.http import json_response
 from common.errors import ConflictError, NotFoundError
+from common.system.clock import Clock
 from worker.api.archive import send_archive
 from worker.containerfs.helper import a_helper
 from worker.containerfs.messages import TreeOrder, Work

@@ -9,9 +9,9 @@ from aiohttp import web
 from common.engine_api.application import requested_version
 from common.engine_api.filters import Filters, name_filter
 from common.engine_api.http import filters, flag, json_response, read_json
-from common.engine_json import parse, rfc3339
 from common.errors import InvalidInputError, NotFoundError, NotImplementedHereError
 from common.model.container_spec import Driver
+from common.model.engine_json import parse, rfc3339
 from worker.volumes.assigned import AssignedVolumes
 from worker.volumes.local import LocalVolumes, Volume
 

@@ -4,8 +4,8 @@ from collections import defaultdict
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from typing import NamedTuple
 
-from common.data_path import stand_in_text
 from common.model.endpoint import PortConfig, Protocol, PublishMode
+from common.network.data_path import stand_in_text
 from common.protocol.network_records import EndpointRecord, NetworkRecord, Record, ServiceRecord
 from worker.balancer.table import Backend, PublishedPort, key_of
 from worker.balancer.unreachable_nodes import SuspectedEndpoint

@@ -7,9 +7,9 @@ import asyncio
 from collections.abc import Callable, Collection, Iterable, Sequence
 from typing import Protocol as Interface
 
-from common.clock import Clock
-from common.host_ports import port_text
 from common.model.endpoint import PortConfig
+from common.network.host_ports import port_text
+from common.system.clock import Clock
 from worker.balancer.table import (
     Backend,
     Key,

@@ -21,10 +21,10 @@ from functools import partial
 from types import TracebackType
 from typing import Self, TypeVar
 
-from common.clock import Clock
 from common.errors import SwarmdError, SystemFailureError
-from common.host_ports import port_text
 from common.model.endpoint import Protocol
+from common.network.host_ports import port_text
+from common.system.clock import Clock
 from worker.balancer.rules import (
     CHAIN_PREFIXES,
     Table,

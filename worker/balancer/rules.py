@@ -13,8 +13,8 @@ from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
 
-from common.host_ports import EVERYWHERE4, EVERYWHERE6
 from common.model.endpoint import ClientAddress, Protocol
+from common.network.host_ports import EVERYWHERE4, EVERYWHERE6
 from worker.balancer.slots import chosen_slot
 from worker.balancer.table import Key, PublishedPort, key_of
 from worker.kernel.nft import elements

@@ -3,8 +3,8 @@
 from dataclasses import dataclass
 from typing import NamedTuple
 
-from common import host_ports
 from common.model.endpoint import ClientAddress, Protocol
+from common.network import host_ports
 
 Key = tuple[Protocol, int, str]
 """The key of a published port: protocol, number, and host address ("" for all addresses)."""

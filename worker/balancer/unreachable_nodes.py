@@ -9,7 +9,7 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, fields
 from itertools import islice
 
-from common.data_path import stand_in_text
+from common.network.data_path import stand_in_text
 from common.protocol.network_records import EndpointRecord, NetworkRecord, NodeRecord, Record
 
 ASKED_TASKS_MAX = 2

@@ -6,9 +6,9 @@ from dataclasses import dataclass
 from typing import Any, Final, Protocol
 
 from common.errors import NotFoundError, SwarmdError
-from common.image_reference import Reference, id_prefix, parse_reference
-from common.oci import Platform, fits
-from common.registry_auth import ANONYMOUS, Credentials
+from common.images.oci import Platform, fits
+from common.images.reference import Reference, id_prefix, parse_reference
+from common.images.registry_auth import ANONYMOUS, Credentials
 from worker.build.cache import key_of
 from worker.build.interfaces import BuildOptions, BuiltImage, ClientSecrets
 from worker.build.stage_state import DEFAULT_PATH

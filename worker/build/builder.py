@@ -10,10 +10,10 @@ from types import TracebackType
 from typing import Final, Self
 
 from common.aio.isolated_task import run_isolated
-from common.clock import Clock
 from common.errors import InvalidInputError, SystemFailureError
 from common.ids import IdSource
 from common.model.network import Network
+from common.system.clock import Clock
 from worker.build.add import Additions
 from worker.build.base_images import BaseImages, Puller, tree_of
 from worker.build.cache import BuildCache

@@ -16,10 +16,10 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final
 
-from common.clock import Clock
-from common.codec import decode, encode
+from common.encoding.codec import decode, encode
 from common.errors import InvalidInputError, SwarmdError
-from common.oci import DOCKER_LAYER_GZIP, Descriptor
+from common.images.oci import DOCKER_LAYER_GZIP, Descriptor
+from common.system.clock import Clock
 from worker.build.interfaces import CacheRecord
 
 log = logging.getLogger("swarmd.build")

@@ -8,8 +8,8 @@ from pathlib import Path
 from typing import Final
 
 from common.aio.key_locks import KeyLocks
-from common.clock import Clock
-from common.files import replace_durably
+from common.system.clock import Clock
+from common.system.files import replace_durably
 from worker.build.cache import ID_LENGTH, key_of
 from worker.build.copy_files import Copier, CopyRules
 from worker.build.interfaces import CacheRecord

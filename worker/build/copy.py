@@ -11,8 +11,8 @@ from functools import partial
 from pathlib import Path
 from typing import Final, Protocol
 
-from common.dockerignore import IgnoreRules
 from common.errors import InvalidInputError
+from common.images.dockerignore import IgnoreRules
 from worker.build.add import Additions, Part, check_checksum, is_remote
 from worker.build.cache import key_of
 from worker.build.copy_files import Copier, CopyRules, find_owner, mode_change

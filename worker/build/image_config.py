@@ -5,9 +5,9 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, Final
 
-from common.engine_json import rfc3339
 from common.errors import InvalidInputError
-from common.oci import Descriptor, Platform
+from common.images.oci import Descriptor, Platform
+from common.model.engine_json import rfc3339
 from worker.build.cache import Record
 from worker.images.limits import DEFAULT_LIMITS
 

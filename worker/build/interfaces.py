@@ -15,10 +15,10 @@ from pathlib import Path
 from typing import Protocol
 
 from common.errors import SwarmdError
-from common.image_reference import Reference
+from common.images.oci import Descriptor
+from common.images.reference import Reference
+from common.images.registry_auth import Credentials
 from common.model.container_spec import Ulimit
-from common.oci import Descriptor
-from common.registry_auth import Credentials
 from worker.runtime.bundle import CgroupLimits
 
 

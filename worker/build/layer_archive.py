@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import IO, Final
 
-from common.oci import DOCKER_LAYER_GZIP, Descriptor
+from common.images.oci import DOCKER_LAYER_GZIP, Descriptor
 from worker.build.copy_files import remove_entry
 from worker.build.mount_points import LowerLayers
 from worker.containerfs.layer import LayerRules, pack_layer

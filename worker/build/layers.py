@@ -7,9 +7,9 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 
 from common.aio.key_locks import KeyLocks
-from common.clock import Clock
 from common.errors import InvalidInputError
 from common.ids import IdSource
+from common.system.clock import Clock
 from worker.build.cache import BuildCache, Record, key_of
 from worker.build.layer_archive import LayerArchive, make_archive
 from worker.build.mount_points import LowerLayers, remove_mount_points

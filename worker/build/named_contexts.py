@@ -6,7 +6,7 @@ from dataclasses import replace
 from typing_extensions import override
 
 from common.errors import InvalidInputError
-from common.image_reference import parse_reference
+from common.images.reference import parse_reference
 from worker.build.dockerfile.instructions import Dockerfile
 from worker.build.interfaces import Context
 

@@ -6,7 +6,7 @@ from dataclasses import dataclass, replace
 from typing import Final
 
 from common.errors import InvalidInputError
-from common.oci import Platform, parse_platform
+from common.images.oci import Platform, parse_platform
 from worker.build.dockerfile.instructions import Copy, Dockerfile, Run, Stage
 from worker.build.dockerfile.words import Budget, expand
 from worker.build.interfaces import BuildOptions

@@ -9,11 +9,11 @@ from typing import Final
 
 from common.aio.gather import run_alongside
 from common.aio.isolated_task import run_whole
-from common.clock import Clock
 from common.engine_api.network_request import find_network
 from common.errors import InvalidInputError, SystemFailureError
 from common.model.container_spec import ContainerSpec
 from common.model.network import Network
+from common.system.clock import Clock
 from worker.build.interfaces import BuildFailedError, BuildOptions
 from worker.build.stage_state import RunCommand
 from worker.containers.assembly import Assembler, EngineBackends

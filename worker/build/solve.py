@@ -10,7 +10,7 @@ from typing import Any, Final
 
 from common.aio.gather import first_error
 from common.errors import InvalidInputError, NotFoundError, SwarmdError
-from common.oci import Platform, digest_of, fits
+from common.images.oci import Platform, digest_of, fits
 from worker.build.base_images import SCRATCH_IMAGE, BaseImage, BaseImages
 from worker.build.cache import BuildCache, Record, key_of
 from worker.build.copy import FileCopies

@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import TypeVar
 
-from common.oci import Descriptor
+from common.images.oci import Descriptor
 from worker.build.cache import key_of
 from worker.kernel.fs.overlay import mount_overlay
 from worker.kernel.fs.private_mounts import in_private_mounts

@@ -9,7 +9,7 @@ from contextlib import asynccontextmanager, suppress
 from pathlib import Path
 from typing import Any, Final
 
-from common.error_lines import error_of_text
+from common.encoding.error_lines import error_of_text
 from common.errors import SystemFailureError
 from worker.containerfs.messages import TreeOrder
 

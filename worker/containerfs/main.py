@@ -17,7 +17,7 @@ from typing import IO, Any, cast
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[2]))
 
-from common.error_lines import error_line
+from common.encoding.error_lines import error_line
 from common.errors import ForbiddenError, InvalidInputError, SwarmdError, SystemFailureError
 from worker.containerfs.container_root import Running, below, mounted
 from worker.containerfs.diff import write_changes, write_layer

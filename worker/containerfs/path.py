@@ -5,8 +5,8 @@ import stat
 from dataclasses import dataclass
 from typing import Any
 
-from common.engine_json import rfc3339
 from common.errors import InvalidInputError
+from common.model.engine_json import rfc3339
 
 PATH_BYTES_MAX = 4095
 _GO_BITS = (

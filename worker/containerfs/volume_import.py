@@ -11,7 +11,7 @@ import tarfile
 from contextlib import suppress
 from typing import IO, Final
 
-from common.codec import decode, encode
+from common.encoding.codec import decode, encode
 from common.errors import InvalidInputError, SystemFailureError
 from worker.containerfs.extract import entry_path
 from worker.containerfs.pax import metadata_of

@@ -7,8 +7,8 @@ from functools import partial
 from pathlib import Path
 
 from common.errors import ConflictError, InvalidInputError
-from common.etc_text import check_etc_text
 from common.model.container_spec import Mount, MountType
+from common.network.etc_text import check_etc_text
 from worker.containers.bundle import ETC_FILES, BundlePaths, bundle_of
 from worker.containers.defaults import hostname_of, joins_with_hostname, mounts_of
 from worker.containers.etc_files import host_network_hosts_text, hosts_text, resolv_conf_text

@@ -5,8 +5,8 @@ from dataclasses import dataclass
 from os.path import lexists, normpath
 from pathlib import Path
 
-from common.disconnect import stop_grace_seconds
 from common.model.container_spec import Mount, MountType
+from common.services.disconnect import stop_grace_seconds
 from worker.containers.defaults import hostname_of
 from worker.containers.log_drivers import facts_of, log_options_of
 from worker.containers.record import Container, ContainerFile, MountPoint

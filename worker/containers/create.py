@@ -8,7 +8,7 @@ from dataclasses import replace
 
 from common.errors import ConflictError, InvalidInputError
 from common.ids import IdSource
-from common.random_names import ADJECTIVES, NOUNS
+from common.text.random_names import ADJECTIVES, NOUNS
 from worker.containers.assembly import Assembler, EngineBackends
 from worker.containers.defaults import container_of, hostname_of
 from worker.containers.record import Container, ContainerConfig

@@ -4,8 +4,6 @@ from collections.abc import Mapping, Sequence
 from dataclasses import replace
 
 from common.errors import InvalidInputError, NotImplementedHereError
-from common.etc_text import check_etc_text
-from common.health_probes import KINDS, asked_by_labels, check_labels, target_of
 from common.model.container_spec import (
     ContainerSpec,
     HealthConfig,
@@ -14,6 +12,8 @@ from common.model.container_spec import (
 )
 from common.model.network import NODE_NETWORKS
 from common.model.task import SHORT_ID_LENGTH
+from common.network.etc_text import check_etc_text
+from common.services.health_probes import KINDS, asked_by_labels, check_labels, target_of
 from worker.containers.log_drivers import log_file_name, log_options_of
 from worker.containers.record import Container, ContainerConfig, ContainerFile
 from worker.containers.resources import disables_ipv6, joined, joins_of

@@ -11,11 +11,11 @@ from types import TracebackType
 from typing import Self
 
 from common.aio.background import BackgroundTasks
-from common.clock import Clock
 from common.errors import NotImplementedHereError, SystemFailureError
 from common.events import EventLog
 from common.ids import IdSource
 from common.model.endpoint import Protocol
+from common.system.clock import Clock
 from worker.containers.assembly import Assembler, EngineBackends
 from worker.containers.attach import Attacher
 from worker.containers.bundle import BundlePaths

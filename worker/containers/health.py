@@ -7,10 +7,10 @@ import socket
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass, replace
 
-from common.clock import Clock
 from common.errors import SwarmdError, SystemFailureError
-from common.health_probes import KINDS, ProbeTarget, target_of
 from common.model.container_spec import HealthConfig
+from common.services.health_probes import KINDS, ProbeTarget, target_of
+from common.system.clock import Clock
 from worker.containers.interfaces import Runtime
 from worker.containers.record import Container, Health, HealthStatus, Probe
 from worker.kernel.namespaces import in_network_namespace

@@ -9,9 +9,9 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from typing import Final
 
-from common import regex
 from common.errors import InvalidInputError, NotImplementedHereError
 from common.model.container_spec import Driver
+from common.text import regex
 from worker.containers.record import Container
 from worker.runtime.bundle import LogOptions
 

@@ -7,8 +7,8 @@ import asyncio
 from collections.abc import AsyncGenerator
 from contextlib import aclosing
 
-from common.clock import Clock
-from common.engine_json import in_nanoseconds
+from common.model.engine_json import in_nanoseconds
+from common.system.clock import Clock
 from worker.containers.logs import LogRecord
 from worker.containers.wait import Ended
 

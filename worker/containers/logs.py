@@ -8,8 +8,8 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import IO
 
-from common.clock import Clock
-from common.engine_json import in_nanoseconds, ns_of_rfc3339
+from common.model.engine_json import in_nanoseconds, ns_of_rfc3339
+from common.system.clock import Clock
 from worker.containers.log_drivers import LOCAL
 from worker.containers.log_search import DISORDER_NS, end_until, first_since
 from worker.runtime.bundle import LogOptions

@@ -5,10 +5,10 @@ import logging
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from dataclasses import replace
 
-from common.clock import Clock
 from common.errors import ConflictError, SwarmdError
-from common.host_ports import EVERYWHERE4, port_text
 from common.model.endpoint import Protocol
+from common.network.host_ports import EVERYWHERE4, port_text
+from common.system.clock import Clock
 from worker.balancer.table import Backend, Key, PortFault, PublishedPort, key_of, overlap
 from worker.containers.interfaces import HostPorts
 from worker.containers.record import Container, HostOptions, PortBinding

@@ -8,10 +8,10 @@ from weakref import WeakSet
 
 from typing_extensions import override
 
-from common.clock import Clock
 from common.errors import InvalidInputError, NotFoundError, SystemFailureError
 from common.events import EventLog
-from common.matches import listed
+from common.system.clock import Clock
+from common.text.matches import listed
 from worker.containers.record import Container, ContainerState
 from worker.containers.resources import networks_of
 from worker.containers.restart_policy import is_durable

@@ -4,8 +4,8 @@ import asyncio
 from contextlib import suppress
 from dataclasses import replace
 
-from common.clock import Clock
 from common.errors import ConflictError, NotFoundError, SwarmdError, SystemFailureError
+from common.system.clock import Clock
 from worker.containers.assembly import EngineBackends
 from worker.containers.lifecycle import Lifecycle
 from worker.containers.record import Container, ContainerState

@@ -10,9 +10,9 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Final
 
-from common.codec import CodecError, decode, encode
+from common.encoding.codec import CodecError, decode, encode
 from common.errors import SystemFailureError
-from common.files import sync_directory
+from common.system.files import sync_directory
 from worker.containers.record import Container
 from worker.kernel.fs.directory_trees import remove_tree
 

@@ -7,10 +7,10 @@ from pathlib import Path
 from types import MappingProxyType
 from typing import Protocol
 
-from common.clock import Clock
 from common.engine_api.network_report import NetworkReport
 from common.model.network import Network
 from common.protocol.network_records import NetworkRecord, Record
+from common.system.clock import Clock
 from worker.balancer.virtual_addresses import VirtualAddresses
 from worker.dataplane.failure_detector import detect_failures
 from worker.dataplane.reconciler import Dataplane, Part

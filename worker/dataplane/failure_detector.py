@@ -14,8 +14,8 @@ from contextlib import closing
 from dataclasses import dataclass, field
 from typing import Final, Never, Protocol
 
-from common.clock import Clock
-from common.data_path import stand_ins
+from common.network.data_path import stand_ins
+from common.system.clock import Clock
 from worker.balancer.rules import MESH_LINK
 from worker.kernel.net.icmp_echo import Echo
 
@@ -31,7 +31,7 @@ ASKED_AT_ONCE_MAX = 500
 """Nodes probed in one round; with more healthy nodes, each is probed less often."""
 _IPV6 = 6
 _STAND_INS: Final = stand_ins(ipaddress.IPv4Network("0.0.0.0/4"))
-"""The host's addresses for tasks on the ingress network (``common.data_path.stand_in``)."""
+"""The host's addresses for tasks on the ingress network (``common.network.data_path.stand_in``)."""
 _log = logging.getLogger(__name__)
 
 Peers = Mapping[str, Sequence[str]]

@@ -6,10 +6,10 @@ from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Never, Protocol
 
-from common.clock import Clock
 from common.engine_api.network_report import NetworkReport, digest
 from common.errors import SwarmdError, SystemFailureError
 from common.protocol.network_records import Record
+from common.system.clock import Clock
 from worker.balancer.unreachable_nodes import EffectiveRecords
 
 CHECK_SECONDS = 30.0

@@ -12,8 +12,8 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Final
 
-from common.data_path import NODE_NUMBER_MAX, mesh_address
 from common.errors import SystemFailureError
+from common.network.data_path import NODE_NUMBER_MAX, mesh_address
 from worker.kernel.namespaces import in_network_namespace
 from worker.kernel.net import links, neighbours, policy_routes
 from worker.kernel.net.interface_name import in_nft

@@ -12,9 +12,9 @@ from dataclasses import dataclass
 from typing import Any, Protocol, Self
 
 from common.aio.background import BackgroundTasks
-from common.clock import Clock
 from common.errors import SwarmdError, SystemFailureError
 from common.protocol.network_records import Record
+from common.system.clock import Clock
 from worker.dns.answers import Links
 from worker.dns.forwarding import SERVERS_MAX, Forwarder, HostServers, Route, is_address
 from worker.dns.messages import lowered

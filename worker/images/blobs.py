@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Final
 
 from common.errors import SystemFailureError
-from common.oci import MANIFEST_BYTES_MAX, digest_of
+from common.images.oci import MANIFEST_BYTES_MAX, digest_of
 
 PARTIAL_SECONDS_MAX: Final = 24 * 3600.0
 """How long a download that was broken off is kept."""

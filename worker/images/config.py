@@ -5,10 +5,10 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
-from common.engine_json import from_rfc3339, parse
 from common.errors import InvalidInputError
-from common.image_reference import is_digest
+from common.images.reference import is_digest
 from common.model.container_spec import HealthConfig
+from common.model.engine_json import from_rfc3339, parse
 from worker.images.archive import BadArchiveError
 
 Settings = dict[str, Any]

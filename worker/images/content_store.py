@@ -15,11 +15,11 @@ from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
 
-from common.codec import decode, encode
+from common.encoding.codec import decode, encode
 from common.errors import SwarmdError, SystemFailureError
-from common.files import replace_durably
-from common.image_reference import parse_reference
-from common.oci import ImageManifest, digest_of, parse_manifest
+from common.images.oci import ImageManifest, digest_of, parse_manifest
+from common.images.reference import parse_reference
+from common.system.files import replace_durably
 from worker.images.archive import BadArchiveError
 from worker.images.blobs import Blobs, digest_of_file
 from worker.images.config import ImageConfig

@@ -3,8 +3,8 @@
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 
-from common.image_lookup import placement_platforms
-from common.image_reference import is_digest
+from common.images.lookup import placement_platforms
+from common.images.reference import is_digest
 from common.protocol.image_messages import HeldImage, layer_key, told_names
 from worker.images.content_store import Index
 from worker.images.pending_tags import PendingTags

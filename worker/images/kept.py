@@ -5,8 +5,8 @@ from collections.abc import Awaitable, Callable, Sequence
 from typing import Final, Never
 
 from common.aio.doorbell import Doorbell
-from common.clock import Clock
 from common.errors import SwarmdError
+from common.system.clock import Clock
 from worker.images.store import Image
 
 AGAIN_SECONDS: Final = 30.0

@@ -4,7 +4,7 @@ from collections import defaultdict
 from collections.abc import Sequence
 
 from common.errors import InvalidInputError, NotFoundError
-from common.image_reference import Reference, id_prefix, is_digest, parse_reference
+from common.images.reference import Reference, id_prefix, is_digest, parse_reference
 from worker.images.content_store import Index, StoredImage
 
 

@@ -12,8 +12,15 @@ from dataclasses import dataclass
 from typing import IO, Any, cast
 
 from common.errors import InvalidInputError
-from common.image_reference import Reference, is_digest, parse_reference
-from common.oci import JSON_VALUES_MAX, Platform, check_json_size, digest_of, fits, layout_path
+from common.images.oci import (
+    JSON_VALUES_MAX,
+    Platform,
+    check_json_size,
+    digest_of,
+    fits,
+    layout_path,
+)
+from common.images.reference import Reference, is_digest, parse_reference
 from worker.images.archive import BadArchiveError, Meter, Window, entries
 from worker.images.config import ImageConfig, parse_config
 from worker.images.entry import safe_path

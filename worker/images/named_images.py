@@ -14,17 +14,17 @@ from common.errors import (
     UnauthorizedError,
     UnavailableError,
 )
-from common.image_lookup import ImageLookup, placement_platforms, unresolved_warning
-from common.image_reference import Reference, id_prefix, parse_reference
-from common.model import placement
-from common.oci import Descriptor, ImageIndex, ImageManifest, Platform, parse_manifest
-from common.protocol.image_messages import ONLY_ON_WORKERS, ImageFound
-from common.registry_auth import (
+from common.images.lookup import ImageLookup, placement_platforms, unresolved_warning
+from common.images.oci import Descriptor, ImageIndex, ImageManifest, Platform, parse_manifest
+from common.images.reference import Reference, id_prefix, parse_reference
+from common.images.registry_auth import (
     ANONYMOUS,
     Credentials,
     decode_credentials,
     encode_credentials,
 )
+from common.model import placement
+from common.protocol.image_messages import ONLY_ON_WORKERS, ImageFound
 from worker.images.platforms import platform_of
 from worker.images.progress import ProgressCallback, no_progress, status
 from worker.images.pull import Pulled, Puller, Registries, config_of
@@ -49,7 +49,7 @@ class Distribution:
     descriptor: Descriptor
     platforms: tuple[Platform, ...]
     warning: str = ""
-    """As in ``common.image_lookup.ImageLookup``."""
+    """As in ``common.images.lookup.ImageLookup``."""
 
 
 class NamedImages:

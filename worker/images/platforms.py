@@ -3,7 +3,7 @@
 from collections.abc import Sequence
 
 from common.errors import InvalidInputError, NotFoundError
-from common.oci import Platform, fits
+from common.images.oci import Platform, fits
 from worker.images.config import ImageConfig
 
 

@@ -16,8 +16,7 @@ from common.aio.gather import gather_all
 from common.aio.isolated_task import run_isolated
 from common.aio.key_locks import KeyLocks
 from common.errors import InvalidInputError, NotFoundError, SwarmdError, SystemFailureError
-from common.image_reference import Reference
-from common.oci import (
+from common.images.oci import (
     DOCKER_CONFIG,
     OCI_CONFIG,
     Descriptor,
@@ -30,7 +29,8 @@ from common.oci import (
     fits,
     parse_manifest,
 )
-from common.registry_auth import ANONYMOUS, Credentials
+from common.images.reference import Reference
+from common.images.registry_auth import ANONYMOUS, Credentials
 from worker.images.config import ImageConfig, parse_config
 from worker.images.content_store import NewImage, Workspace
 from worker.images.limits import Limits

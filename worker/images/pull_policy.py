@@ -13,18 +13,18 @@ from common.errors import (
     SwarmdError,
     UnavailableError,
 )
-from common.image_reference import (
+from common.images.reference import (
     DEFAULT_DOMAIN,
     Reference,
     id_prefix,
     is_image_reference,
     parse_reference,
 )
-from common.registry_auth import (
+from common.images.registry_auth import (
     Credentials,
     decode_credentials,
 )
-from common.service_labels import PullPolicy
+from common.services.service_labels import PullPolicy
 from worker.images.manifest import own_platform
 from worker.images.progress import PullSummary
 from worker.images.pull import Puller, Registries

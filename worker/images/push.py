@@ -8,9 +8,9 @@ from typing import Final, Protocol
 
 from common.aio.gather import gather_all
 from common.errors import InvalidInputError, NotFoundError
-from common.image_reference import Reference
-from common.oci import Descriptor, ImageManifest, Platform
-from common.registry_auth import ANONYMOUS, Credentials
+from common.images.oci import Descriptor, ImageManifest, Platform
+from common.images.reference import Reference
+from common.images.registry_auth import ANONYMOUS, Credentials
 from worker.images.platforms import check_provides
 from worker.images.progress import (
     Message,

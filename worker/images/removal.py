@@ -3,7 +3,7 @@
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass
 
-from common.image_reference import Reference, parse_reference
+from common.images.reference import Reference, parse_reference
 
 _SHORT = 12
 

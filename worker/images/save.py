@@ -10,8 +10,8 @@ from collections.abc import AsyncGenerator, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Final
 
-from common.image_reference import Reference, id_prefix, parse_reference
-from common.oci import OCI_INDEX, ImageManifest, Platform, digest_of, layout_path
+from common.images.oci import OCI_INDEX, ImageManifest, Platform, digest_of, layout_path
+from common.images.reference import Reference, id_prefix, parse_reference
 from worker.images.platforms import check_provides
 from worker.images.spool import pieces_of
 from worker.images.store import Image, ImageStore

@@ -20,12 +20,9 @@ from types import MappingProxyType
 from typing import IO, Any
 
 from common.aio.gather import gather_all
-from common.clock import Clock
-from common.engine_json import rfc3339
 from common.errors import ConflictError, InvalidInputError, SystemFailureError
 from common.events import EventLog
-from common.image_reference import Reference, id_prefix, parse_reference
-from common.oci import (
+from common.images.oci import (
     DOCKER_LAYER_GZIP,
     Descriptor,
     ImageManifest,
@@ -34,6 +31,9 @@ from common.oci import (
     manifest_of,
     parse_manifest,
 )
+from common.images.reference import Reference, id_prefix, parse_reference
+from common.model.engine_json import rfc3339
+from common.system.clock import Clock
 from worker.images.archive import BadArchiveError, bad_archive
 from worker.images.blobs import PARTIAL_SECONDS_MAX
 from worker.images.commit import committed_config

@@ -6,7 +6,7 @@ import logging
 from collections.abc import Sequence
 from typing import Final
 
-from common.data_path import mac_of
+from common.network.data_path import mac_of
 from worker.kernel.net.links import Interface
 from worker.network.attachment import Attachment, Join
 from worker.network.ipam import IpAddress, Subnet

@@ -7,9 +7,9 @@ from collections.abc import Collection, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
 
-from common.data_path import mac_of
 from common.errors import ConflictError
-from common.files import replace_durably
+from common.network.data_path import mac_of
+from common.system.files import replace_durably
 from worker.kernel.net import netlink
 from worker.kernel.net.interface_name import check_interface_name
 from worker.kernel.net.links import has_ipv6, ignore_router_advertisements, require_ipv6

@@ -6,8 +6,8 @@ from collections.abc import Collection, Mapping, Sequence
 from dataclasses import replace
 from itertools import islice
 
-from common.clock import Clock
 from common.errors import NotFoundError
+from common.system.clock import Clock
 from worker.kernel.net import links, veth
 from worker.kernel.net.netlink_socket import NetlinkSocket
 from worker.kernel.net.netns import NetworkNamespace

@@ -6,9 +6,9 @@ from collections.abc import Iterable, Mapping
 from pathlib import Path
 from typing import Final
 
-from common.addresses import ip_address
-from common.driver_options import IFNAME_OPTION, SYSCTLS_OPTION
 from common.errors import InvalidInputError
+from common.network.addresses import ip_address
+from common.network.driver_options import IFNAME_OPTION, SYSCTLS_OPTION
 from worker.kernel.namespaces import in_network_namespace
 from worker.kernel.net import links
 from worker.kernel.net.interface_name import is_interface_name

@@ -2,8 +2,11 @@
 
 from collections.abc import Collection, Sequence
 
-from common.data_path import mac_of
-from common.driver_options import (
+from common.errors import ForbiddenError, InvalidInputError, SystemFailureError
+from common.model.container_spec import Driver
+from common.model.network import IpamConfig, Network, NetworkSpec
+from common.network.data_path import mac_of
+from common.network.driver_options import (
     BRIDGE_DRIVER,
     ICC_OPTION,
     MASQUERADE_OPTION,
@@ -13,9 +16,6 @@ from common.driver_options import (
     host_binding,
     is_on,
 )
-from common.errors import ForbiddenError, InvalidInputError, SystemFailureError
-from common.model.container_spec import Driver
-from common.model.network import IpamConfig, Network, NetworkSpec
 from worker.kernel.net import netlink
 from worker.kernel.net.links import ignore_router_advertisements
 from worker.network.bridge import ALIAS, DEFAULT_MTU, Bridge, Host, is_ours

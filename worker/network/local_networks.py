@@ -7,9 +7,7 @@ from collections.abc import Collection, Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
 
-from common.clock import Clock
-from common.codec import CodecError, decode, encode
-from common.driver_options import BRIDGE_DRIVER
+from common.encoding.codec import CodecError, decode, encode
 from common.errors import (
     ForbiddenError,
     NotFoundError,
@@ -17,8 +15,10 @@ from common.errors import (
     SystemFailureError,
     UnavailableError,
 )
-from common.files import replace_durably, sync_directory
 from common.model.network import Network
+from common.network.driver_options import BRIDGE_DRIVER
+from common.system.clock import Clock
+from common.system.files import replace_durably, sync_directory
 from worker.kernel.net import netlink
 from worker.kernel.net.links import require_ipv6
 from worker.kernel.net.netlink_socket import NetlinkSocket

@@ -4,8 +4,16 @@ import ipaddress
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 
-from common.addresses import ip_address, ip_interface, ip_network
-from common.driver_options import (
+from common.errors import (
+    ConflictError,
+    ForbiddenError,
+    InvalidInputError,
+    NotFoundError,
+    NotImplementedHereError,
+)
+from common.model.network import MTU_OPTION, IpamConfig, Network, NetworkSpec
+from common.network.addresses import ip_address, ip_interface, ip_network
+from common.network.driver_options import (
     BRIDGE_DRIVER,
     ICC_OPTION,
     MACVLAN_DRIVER,
@@ -17,14 +25,6 @@ from common.driver_options import (
     ignored_options,
     is_on,
 )
-from common.errors import (
-    ConflictError,
-    ForbiddenError,
-    InvalidInputError,
-    NotFoundError,
-    NotImplementedHereError,
-)
-from common.model.network import MTU_OPTION, IpamConfig, Network, NetworkSpec
 from worker.kernel.net.interface_name import check_interface_name
 from worker.network.ipam import AddressPool, IpNetwork, Subnet, choose_subnet, own_subnet6
 from worker.network.network_table import NetworkTable, bridge_name

@@ -5,9 +5,9 @@ from bisect import bisect_left, insort
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
 
-from common.driver_options import BRIDGE_DRIVER, NAME_OPTION
 from common.engine_api.network_request import find_network
 from common.model.network import Network
+from common.network.driver_options import BRIDGE_DRIVER, NAME_OPTION
 from worker.network.ipam import AddressRange, IpNetwork, range_of
 
 

@@ -9,9 +9,9 @@ from dataclasses import dataclass, replace
 from functools import partial
 from typing import Never, TypeVar
 
-from common.clock import Clock
 from common.errors import SwarmdError, SystemFailureError, UnavailableError
 from common.model.network import Network, NetworkSpec
+from common.system.clock import Clock
 from worker.kernel.net import netlink
 from worker.kernel.nft.nftables import TABLE, Netfilter
 from worker.kernel.nft.watch import forward_changes

@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from common.errors import SystemFailureError
-from common.files import replace_durably
+from common.system.files import replace_durably
 
 PROC_SYS = Path("/proc/sys")
 FORWARDING = "net/ipv4/ip_forward"

@@ -9,8 +9,8 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Self
 
-from common.clock import Clock, SystemClock
 from common.errors import InvalidInputError, NotFoundError, SystemFailureError, UnavailableError
+from common.system.clock import Clock, SystemClock
 from worker.kernel.cgroup.detect import open_cgroups
 from worker.runtime import wire
 from worker.runtime.apparmor_profile import DEFAULT_PROFILE, AppArmor

@@ -6,9 +6,9 @@ from pathlib import Path
 
 from typing_extensions import override
 
-from common.clock import Clock
 from common.errors import ConflictError
-from common.process_limits import INITIAL_NOFILE_LIMIT
+from common.system.clock import Clock
+from common.system.process_limits import INITIAL_NOFILE_LIMIT
 from worker.runtime import wire
 from worker.shim import frames
 from worker.shim.client import Link, ProcessLostError, check_root

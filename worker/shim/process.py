@@ -12,8 +12,8 @@ from collections.abc import Iterable
 from pathlib import Path
 from typing import ClassVar
 
-from common.clock import Clock
 from common.errors import ConflictError, SwarmdError, SystemFailureError, UnavailableError
+from common.system.clock import Clock
 from worker.shim import frames
 from worker.shim.client import Link, ProcessLostError, check_root
 from worker.shim.scope import leave_service

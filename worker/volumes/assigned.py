@@ -10,10 +10,10 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 
 from common.aio.isolated_task import run_whole
-from common.codec import CodecError, decode, encode
-from common.files import replace_durably, sync_directory
+from common.encoding.codec import CodecError, decode, encode
 from common.model.volume import MovePhase
 from common.protocol.volume_messages import AssignedMove, AssignedVolume, VolumeAssignments
+from common.system.files import replace_durably, sync_directory
 from worker.volumes.volume import Volume
 
 NODE_REMOVED = "this node was removed from the swarm"

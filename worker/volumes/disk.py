@@ -11,8 +11,8 @@ from enum import Enum, auto
 from pathlib import Path
 from typing import Protocol
 
-from common.codec import CodecError, decode, encode
-from common.files import sync_directory
+from common.encoding.codec import CodecError, decode, encode
+from common.system.files import sync_directory
 from worker.kernel.fs.directory_trees import remove_tree
 from worker.kernel.fs.paths import sync_filesystem
 from worker.kernel.fs.private_mounts import in_private_mounts

@@ -8,11 +8,11 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from common.aio.isolated_task import run_whole
-from common.clock import Clock
 from common.errors import ConflictError, NotFoundError, UnavailableError
 from common.events import EventLog
 from common.ids import IdSource
 from common.model.container_spec import Driver, Mount
+from common.system.clock import Clock
 from worker.kernel.fs.directory_trees import tree_size
 from worker.volumes.disk import Content, Fill, Mounting, VolumeDisk
 from worker.volumes.fill import fill

@@ -10,9 +10,9 @@ from typing import TypeVar
 
 from common.aio.broadcast import Broadcast
 from common.aio.key_locks import KeyLocks
-from common.clock import Clock
 from common.errors import ConflictError, SwarmdError, SystemFailureError
 from common.events import EventLog
+from common.system.clock import Clock
 from worker.volumes.assigned import AssignedVolumes
 from worker.volumes.disk import VolumeDisk
 from worker.volumes.volume import Volume

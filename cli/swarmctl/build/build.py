@@ -20,8 +20,8 @@ from cli.swarmctl.build.secrets import BuildSecrets, SecretSession
 from cli.swarmctl.credentials.store import CredentialStore
 from common.engine_client.client import ApiError, Client
 from common.errors import SwarmdError
-from common.plain_text import plain
-from common.registry_auth import encode_credentials
+from common.images.registry_auth import encode_credentials
+from common.text.plain_text import plain
 
 REGISTRY_CONFIG_HEADER: Final = "X-Registry-Config"
 STDIN: Final = "-"

@@ -20,7 +20,7 @@ from cli.swarmctl.flags import arguments
 from cli.swarmctl.flags.command_line import NodeCommand, not_yet, without_effect
 from cli.swarmctl.flags.container_arguments import extra_host
 from cli.swarmctl.images.progress import checked, show_progress
-from common.image_reference import parse_reference
+from common.images.reference import parse_reference
 
 T = TypeVar("T")
 

@@ -8,8 +8,8 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final
 
-from common.dockerignore import IGNORE_FILE, IgnoreRules, parse_dockerignore
 from common.errors import InvalidInputError
+from common.images.dockerignore import IGNORE_FILE, IgnoreRules, parse_dockerignore
 
 DOCKERFILE: Final = "Dockerfile"
 OUTSIDE: Final = ".dockerfile.outside"

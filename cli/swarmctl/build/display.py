@@ -19,8 +19,8 @@ from typing import Any, Final, Protocol, TextIO
 from cli.swarmctl.output import formatting
 from cli.swarmctl.output.display import drawing
 from cli.swarmctl.terminal import terminal
-from common.plain_text import one_line, plain
-from common.stopwatch import Stopwatch
+from common.system.stopwatch import Stopwatch
+from common.text.plain_text import one_line, plain
 
 LINES_KEPT: Final = 200
 """Of a step's output, which are shown if it fails."""

@@ -26,8 +26,8 @@ from cli.swarmctl.flags.filters import task_options
 from cli.swarmctl.flags.flag_options import choice
 from cli.swarmctl.flags.moments import moment
 from cli.swarmctl.output.tasks import show_tasks
-from common.image_reference import parse_reference
-from common.stopwatch import Stopwatch
+from common.images.reference import parse_reference
+from common.system.stopwatch import Stopwatch
 
 _Function = TypeVar("_Function", bound=Callable[..., Any])
 

@@ -18,7 +18,7 @@ from cli.swarmctl.flags.filters import format_option, quiet_option
 from cli.swarmctl.flags.flag_options import Number, choice
 from cli.swarmctl.output.table import show_list
 from common.errors import SwarmdError, UnavailableError
-from common.stopwatch import Stopwatch
+from common.system.stopwatch import Stopwatch
 
 F = TypeVar("F", bound=Callable[..., Any])
 DEFAULT_NAME = "lab"

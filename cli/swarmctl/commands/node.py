@@ -14,8 +14,8 @@ from cli.swarmctl.flags.command_line import Group, as_click
 from cli.swarmctl.flags.flag_options import choice
 from cli.swarmctl.output import formatting
 from cli.swarmctl.output.table import each, exit_on_failure, inspect_each, show_warnings
-from common import volume_labels
 from common.labels.table import DRAIN_DEADLINE
+from common.services import volume_labels
 
 
 @click.group(cls=Group)

@@ -13,7 +13,7 @@ from cli.swarmctl.output.tasks import TaskNames
 from cli.swarmctl.output.volume_moves import Move, MoveScreen, is_active, volumes_of
 from cli.swarmctl.volume_copies import NOT_FOUND, volume_copies
 from common.labels.table import DRAIN_DEADLINE
-from common.stopwatch import Stopwatch
+from common.system.stopwatch import Stopwatch
 
 POLL_SECONDS = 0.5
 EXPLAIN_SECONDS: Final = 3.0

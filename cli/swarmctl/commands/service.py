@@ -33,10 +33,10 @@ from cli.swarmctl.output.service_text import pretty_service
 from cli.swarmctl.output.table import each, exit_on_failure, inspect_each
 from cli.swarmctl.service_images import RegistryError, pin, warn_if_unpinned, with_tag
 from cli.swarmctl.service_writes import Waiting, Written, create_service, update_service
-from common.image_reference import parse_reference
+from common.images.reference import parse_reference
 from common.labels.table import CANARY, UPDATE_ACTION
-from common.numbers import digits
-from common.stopwatch import now
+from common.system.stopwatch import now
+from common.text.numbers import digits
 
 
 @click.group(cls=Group)

@@ -13,7 +13,7 @@ from cli.swarmctl.output import formatting
 from cli.swarmctl.output.job_text import Json, duration, job_kind, last_run, next_run
 from cli.swarmctl.output.table import show_list
 from cli.swarmctl.service_writes import Waiting, Written, require_route
-from common.stopwatch import Stopwatch, now
+from common.system.stopwatch import Stopwatch, now
 
 RUN_COLUMNS: Final = {
     "Run": "RUN",

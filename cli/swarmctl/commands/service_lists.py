@@ -11,7 +11,7 @@ from cli.swarmctl.output import formatting
 from cli.swarmctl.output.job_text import completions, job_kind, last_run, list_note
 from cli.swarmctl.output.table import each, exit_on_failure, show_list
 from cli.swarmctl.output.tasks import show_tasks
-from common.stopwatch import now
+from common.system.stopwatch import now
 
 SERVICE_COLUMNS = {
     "ID": "ID",

@@ -19,7 +19,7 @@ from cli.swarmctl.service_writes import (
     restored_revision,
     write,
 )
-from common.stopwatch import now
+from common.system.stopwatch import now
 
 HISTORY_COLUMNS: Final = {
     "_Revision": "REVISION",

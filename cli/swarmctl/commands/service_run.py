@@ -10,7 +10,7 @@ from cli.swarmctl.client import current_client
 from cli.swarmctl.errors import CommandError
 from cli.swarmctl.flags import arguments
 from cli.swarmctl.flags.command_line import Command
-from common.stopwatch import Stopwatch
+from common.system.stopwatch import Stopwatch
 
 STOPS_AT_ARGUMENT: Final = {"allow_interspersed_args": False}
 _Function = TypeVar("_Function", bound=Callable[..., Any])

@@ -12,7 +12,7 @@ from cli.swarmctl.output import formatting
 from cli.swarmctl.output.display import echo
 from cli.swarmctl.output.table import show_list
 from cli.swarmctl.output.tasks import show_tasks
-from common.stopwatch import now
+from common.system.stopwatch import now
 
 _COLUMNS = {"Name": "NAME", "Services": "SERVICES"}
 _REVISIONS_SHOWN = 4

@@ -13,7 +13,7 @@ from cli.swarmctl.client import CannotConnectError, Client, current_client
 from cli.swarmctl.flags import arguments
 from cli.swarmctl.flags.command_line import not_yet
 from cli.swarmctl.output.live import LiveLines
-from common.stopwatch import Stopwatch
+from common.system.stopwatch import Stopwatch
 
 PEM_BYTES_MAX = 32 * 1024
 """Size limit of a certificate or key file."""

@@ -14,7 +14,7 @@ from cli.swarmctl.flags.filters import all_nodes_option, format_option
 from cli.swarmctl.output import formatting
 from cli.swarmctl.output.table import exit_on_failure, show_list, show_table
 from cli.swarmctl.prune import KINDS, ask, force_option, prune, prune_filter_option
-from common.stopwatch import now
+from common.system.stopwatch import now
 
 _COLUMNS = {
     "Type": "TYPE",

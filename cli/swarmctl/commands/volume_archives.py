@@ -12,7 +12,7 @@ import click
 from cli.swarmctl.client import ApiError, Client, LostConnectionError, current_client
 from cli.swarmctl.flags.command_line import NodeCommand
 from cli.swarmctl.images.archives import check_output, open_archive, write_archive
-from common.plain_text import plain
+from common.text.plain_text import plain
 
 _WARNINGS_HEADER = "X-Swarmd-Warnings"
 

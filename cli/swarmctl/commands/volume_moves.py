@@ -20,7 +20,7 @@ from cli.swarmctl.output.progress import wait_for_convergence
 from cli.swarmctl.output.table import show_warnings
 from cli.swarmctl.output.volume_moves import Move, MoveScreen, is_active, location, volumes_of
 from cli.swarmctl.volume_copies import NOT_FOUND, volume_copies
-from common.stopwatch import Stopwatch
+from common.system.stopwatch import Stopwatch
 
 POLL_SECONDS: Final = 0.2
 CANCEL_SECONDS: Final = 15.0

@@ -22,8 +22,8 @@ from cli.swarmctl.compose.project import Project, build_contexts
 from cli.swarmctl.compose.service_spec import ulimit
 from cli.swarmctl.compose.shared_volumes import constraints
 from cli.swarmctl.flags.filters import query
-from common.file_targets import SECRETS_DIRECTORY
-from common.image_reference import parse_reference
+from common.images.reference import parse_reference
+from common.services.file_targets import SECRETS_DIRECTORY
 
 Json = Any
 _DOCKERFILE: Final = "Dockerfile"

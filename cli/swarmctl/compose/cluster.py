@@ -19,10 +19,10 @@ from cli.swarmctl.flags.filters import query
 from cli.swarmctl.flags.service_files import with_ids
 from cli.swarmctl.output.job_text import last_run
 from cli.swarmctl.service_images import RegistryError, RegistryFacts, registry_facts
-from common.depends_on import Dependency, label_value
 from common.errors import NotFoundError
-from common.image_reference import parse_reference
-from common.service_labels import PULL, PullPolicy
+from common.images.reference import parse_reference
+from common.services.depends_on import Dependency, label_value
+from common.services.service_labels import PULL, PullPolicy
 
 REGISTRY_CALLS_MAX: Final = 8
 """Images that registries are asked about at the same time."""

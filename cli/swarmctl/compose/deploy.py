@@ -22,9 +22,9 @@ from cli.swarmctl.output.failure_report import failure_reason
 from cli.swarmctl.output.job_text import job_kind, last_run
 from cli.swarmctl.output.progress import POLL_SECONDS, VERIFY_SECONDS, Patience, able_nodes
 from cli.swarmctl.volume_copies import volume_copies
-from common.depends_on import Condition, Dependency
 from common.labels.table import PROMOTE_AFTER
-from common.stopwatch import Stopwatch
+from common.services.depends_on import Condition, Dependency
+from common.system.stopwatch import Stopwatch
 
 Result = TypeVar("Result")
 UNPLACED_SECONDS: Final = 60.0

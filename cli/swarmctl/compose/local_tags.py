@@ -14,9 +14,9 @@ from cli.swarmctl.compose.cluster import in_stack
 from cli.swarmctl.compose.stack import Json
 from cli.swarmctl.compose.volumes import NODE_TIMEOUT_SECONDS, NODES_QUERIED_MAX
 from cli.swarmctl.output.job_text import job_kind
-from common.image_reference import parse_reference
-from common.service_labels import PULL, PullPolicy
-from common.task_image import BUILT_IMAGE
+from common.images.reference import parse_reference
+from common.services.service_labels import PULL, PullPolicy
+from common.services.task_image import BUILT_IMAGE
 
 NODE_IMAGES: Final = "swarmctl.image-ids"
 """The label of ``stack deploy``. ``BUILT_IMAGE`` would pin tasks to an id that other nodes may not have."""

@@ -13,7 +13,7 @@ from cli.swarmctl.compose.watch import have_exited
 from cli.swarmctl.failover import Failover
 from cli.swarmctl.output.log_stream import StreamError, frames, split_details
 from cli.swarmctl.output.tasks import SlotNames
-from common.stopwatch import Stopwatch
+from common.system.stopwatch import Stopwatch
 
 LINES_MAX: Final = 4096
 """That wait to be shown, of all services."""

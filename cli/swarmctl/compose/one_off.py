@@ -19,7 +19,7 @@ from cli.swarmctl.compose.stack import Json, Stack
 from cli.swarmctl.flags.list_flags import query
 from cli.swarmctl.flags.service_files import with_ids
 from cli.swarmctl.output.job_text import job_kind
-from common.service_labels import PULL
+from common.services.service_labels import PULL
 
 
 class _Prerequisites(SelectionPlanner):

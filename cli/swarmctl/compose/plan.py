@@ -8,7 +8,7 @@ from typing import Any, Final
 from cli.swarmctl.compose.faults import Fault, Place
 from cli.swarmctl.compose.stack import NAMESPACE_LABEL, Json, Payload, Stack
 from cli.swarmctl.output.job_text import job_kind
-from common.engine_json import parse, render
+from common.model.engine_json import parse, render
 from common.model.service import ServiceSpec
 
 NOUNS: Final = ("network", "secret", "config", "service")

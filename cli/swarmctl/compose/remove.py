@@ -14,7 +14,7 @@ from cli.swarmctl.compose.shared_volumes import constraints
 from cli.swarmctl.compose.stack import Json
 from cli.swarmctl.output.job_text import job_kind
 from cli.swarmctl.output.progress import POLL_SECONDS
-from common.stopwatch import Stopwatch
+from common.system.stopwatch import Stopwatch
 
 GONE_SECONDS_MAX: Final = 600.0
 """How long tasks may take to stop; beyond it the command fails, and they go on stopping."""

@@ -29,8 +29,8 @@ from cli.swarmctl.failover import Failover
 from cli.swarmctl.output.job_text import job_kind
 from common.errors import SwarmdError
 from common.labels.table import MIGRATION
-from common.stopwatch import Stopwatch
-from common.task_image import BUILT_IMAGE
+from common.services.task_image import BUILT_IMAGE
+from common.system.stopwatch import Stopwatch
 
 LOCAL_HOSTS: Final = "unix://"
 """Only behind a socket of this machine has swarmd the files that are here."""

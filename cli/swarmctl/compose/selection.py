@@ -13,8 +13,8 @@ from cli.swarmctl.compose.plan import Action, Plan, Present, Step
 from cli.swarmctl.compose.project import Project, build_contexts
 from cli.swarmctl.compose.run import Options, Planner
 from cli.swarmctl.compose.stack import Json, Stack
-from common.depends_on import LABEL as DEPENDS_ON
-from common.depends_on import label_value
+from common.services.depends_on import LABEL as DEPENDS_ON
+from common.services.depends_on import label_value
 
 
 class SelectionPlanner(Planner):

@@ -10,14 +10,14 @@ from cli.swarmctl.compose.budget import Budget
 from cli.swarmctl.compose.mounts import local_binds, mounts_of
 from cli.swarmctl.compose.project import Project, is_job, mode_of
 from cli.swarmctl.flags import arguments
-from common.file_targets import SECRETS_DIRECTORY
-from common.host_ports import EVERYWHERE4, EVERYWHERE6, port_text
-from common.image_reference import parse_reference
+from common.images.reference import parse_reference
 from common.labels import table
 from common.model.container_spec import NO_ENTRYPOINT_LABEL
-from common.numbers import nanoseconds
-from common.service_labels import PULL
-from common.task_image import BUILT_IMAGE
+from common.network.host_ports import EVERYWHERE4, EVERYWHERE6, port_text
+from common.services.file_targets import SECRETS_DIRECTORY
+from common.services.service_labels import PULL
+from common.services.task_image import BUILT_IMAGE
+from common.text.numbers import nanoseconds
 
 Json = dict[str, Any]
 _NANO: Final = 10**9
@@ -337,7 +337,7 @@ def _container(
 
 
 def _run_labels(service: Mapping[str, Any]) -> dict[str, str]:
-    """What only our services have, as the labels of ``common.run_options``."""
+    """What only our services have, as the labels of ``common.services.run_options``."""
     found = {
         label: "true" if value is True else str(value)
         for label in table.LABELS

@@ -11,7 +11,7 @@ from cli.swarmctl.compose.faults import nearest, within_budget
 from cli.swarmctl.compose.kinds import Json, Spot, whole
 from cli.swarmctl.flags import arguments
 from cli.swarmctl.output import formatting
-from common.numbers import nanoseconds
+from common.text.numbers import nanoseconds
 
 PORTS_MAX: Final = 65_535
 _PORT: Final = re.compile(r"(\d{1,9})(?:-(\d{1,9}))?", re.ASCII)

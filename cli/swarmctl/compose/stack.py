@@ -13,9 +13,9 @@ from cli.swarmctl.compose.mounts import local_binds, with_inherited_volumes
 from cli.swarmctl.compose.project import Project, mode_of
 from cli.swarmctl.compose.service_spec import Placed, service_spec
 from cli.swarmctl.compose.support import BRIDGE_OPTIONS, unsupported
-from common.depends_on import LABEL as DEPENDS_ON
-from common.depends_on import Condition, Dependency, label_value
 from common.errors import InvalidInputError
+from common.services.depends_on import LABEL as DEPENDS_ON
+from common.services.depends_on import Condition, Dependency, label_value
 
 NAMESPACE_LABEL: Final = NAMESPACE
 IMAGE_LABEL: Final = "com.docker.stack.image"

@@ -13,7 +13,7 @@ from cli.swarmctl.compose.stack import Json
 from cli.swarmctl.flags.filters import query
 from cli.swarmctl.output.progress import POLL_SECONDS
 from cli.swarmctl.volume_copies import volume_copies
-from common.stopwatch import Stopwatch
+from common.system.stopwatch import Stopwatch
 
 NODES_QUERIED_MAX: Final = 32
 """Nodes that are queried without a record of a volume on them. The rest of a large swarm is known by its reports."""

@@ -25,7 +25,7 @@ from cli.swarmctl.output.failure_report import last_log_lines, run_log_lines
 from cli.swarmctl.output.formatting import seconds_of
 from cli.swarmctl.output.job_text import job_kind, last_run
 from cli.swarmctl.output.progress import POLL_SECONDS
-from common.stopwatch import Stopwatch
+from common.system.stopwatch import Stopwatch
 
 _UNPLACED = ("new", "pending")
 _WANTED = ("ready", "running")

@@ -20,7 +20,7 @@ from cli.swarmctl.output import formatting
 from cli.swarmctl.output.display import echo
 from cli.swarmctl.output.log_output import write_log
 from cli.swarmctl.output.table import exit_on_failure, inspect_each, show_list, show_table
-from common.stopwatch import now
+from common.system.stopwatch import now
 
 _COLUMNS = {
     "ID": "CONTAINER ID",

@@ -28,7 +28,7 @@ from cli.swarmctl.output.display import echo
 from cli.swarmctl.terminal.attach_loop import AttachOptions
 from cli.swarmctl.terminal.terminal import TERMINATING, SignalExitError
 from common.errors import SwarmdError
-from common.stopwatch import Stopwatch
+from common.system.stopwatch import Stopwatch
 
 RENEW_SECONDS: Final = 3.0
 """The managers remove a job whose client is silent for 15 seconds."""

@@ -24,7 +24,7 @@ from cli.swarmctl.output.display import echo
 from common.errors import InvalidInputError
 
 if TYPE_CHECKING:
-    from common.image_reference import Reference
+    from common.images.reference import Reference
 
 MAX_PROFILE_BYTES = 1024 * 1024
 """Size limit of a seccomp profile."""
@@ -237,7 +237,7 @@ def _create(client: Client, body: Spec, given: dict[str, Any]) -> str:
 
 def _is_missing(error: ApiError, image: str) -> bool:
     """Whether the image is missing on the node and can be pulled: not if it was given by id."""
-    from common.image_reference import id_prefix  # noqa: PLC0415 - rarely needed
+    from common.images.reference import id_prefix  # noqa: PLC0415 - rarely needed
 
     if error.status != _MISSING or "no such image" not in str(error).lower():
         return False
@@ -245,7 +245,7 @@ def _is_missing(error: ApiError, image: str) -> bool:
 
 
 def _pullable(image: str) -> "Reference":
-    from common.image_reference import parse_reference  # noqa: PLC0415 - rarely needed
+    from common.images.reference import parse_reference  # noqa: PLC0415 - rarely needed
 
     try:
         return parse_reference(image).tagged()

@@ -15,7 +15,7 @@ from cli.swarmctl.flags.flag_options import choice
 from cli.swarmctl.output import formatting
 from cli.swarmctl.output.display import drawing
 from cli.swarmctl.output.table import exit_on_failure, show_list
-from common.stopwatch import Stopwatch
+from common.system.stopwatch import Stopwatch
 
 EVERY_SECONDS = 1.0
 _COLUMNS = {

@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Any, Final, NamedTuple
 
 from common.errors import InvalidInputError
-from common.files import replacing
+from common.system.files import replacing
 
 CONFIG_BYTES_MAX: Final = 4 * 1024 * 1024
 _BYTE_ORDER_MARK: Final = "\ufeff"

@@ -5,8 +5,8 @@ import shutil
 from typing import Final
 
 from common.errors import InvalidInputError, SystemFailureError
-from common.plain_text import plain
-from common.registry_auth import ANONYMOUS, Credentials
+from common.images.registry_auth import ANONYMOUS, Credentials
+from common.text.plain_text import plain
 
 HELPER_SECONDS_MAX: Final = 15.0
 """Timeout of a helper; some prompt the user for a passphrase."""

@@ -16,7 +16,7 @@ from cli.swarmctl.credentials.config_file import (
 )
 from cli.swarmctl.credentials.helper import CredentialHelper
 from common.errors import InvalidInputError, SwarmdError
-from common.registry_auth import (
+from common.images.registry_auth import (
     ANONYMOUS,
     AUTH_HEADER,
     Credentials,

@@ -8,8 +8,8 @@ import os
 import re
 from typing import Any, Final
 
-from common import numbers
-from common.numbers import digits
+from common.text import numbers
+from common.text.numbers import digits
 
 _DECIMAL: Final = r"[+-]?(\d+\.?\d*|\.\d+)(e[+-]?\d{1,2})?"
 _FRACTION: Final = r"\d{1,19}/0*[1-9]\d{0,18}"

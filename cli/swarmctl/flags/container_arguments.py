@@ -9,7 +9,7 @@ from typing import Any
 
 from cli.swarmctl.flags.arguments import count, host_address, size, whole
 from cli.swarmctl.flags.csv_fields import key_values, split_fields
-from common.numbers import digits
+from common.text.numbers import digits
 
 _CDI_NAME = r"[A-Za-z0-9][\w.-]*(/[A-Za-z0-9][\w.-]*)=[\w.:-]+"
 _RESTART_NAMES = ("no", "always", "unless-stopped", "on-failure")

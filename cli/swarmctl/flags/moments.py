@@ -7,7 +7,7 @@ from typing import Final
 from cli.swarmctl.errors import wrong_usage
 from cli.swarmctl.flags import arguments
 from cli.swarmctl.flags.arguments import NANO
-from common.stopwatch import now
+from common.system.stopwatch import now
 
 _SECONDS: Final = re.compile(r"\d+(\.\d+)?", re.ASCII)
 _DATE: Final = re.compile(

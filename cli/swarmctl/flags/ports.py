@@ -7,7 +7,7 @@ from typing import Any, Final
 
 from cli.swarmctl.flags.arguments import boolean
 from cli.swarmctl.flags.csv_fields import key_values
-from common.numbers import digits
+from common.text.numbers import digits
 
 MAX_PORT: Final = 65535
 MAX_PORTS_IN_RANGE: Final = 1000

@@ -13,8 +13,8 @@ from cli.swarmctl.flags.filters import change_option
 from cli.swarmctl.images.progress import WatchedFile, checked
 from cli.swarmctl.images.transfer import platform_json
 from common.engine_client.client import messages
-from common.files import replacing
-from common.plain_text import plain
+from common.system.files import replacing
+from common.text.plain_text import plain
 
 
 @click.command(cls=NodeCommand)

@@ -25,8 +25,8 @@ from cli.swarmctl.flags.list_flags import (
 from cli.swarmctl.output import formatting
 from cli.swarmctl.output.display import echo
 from cli.swarmctl.output.table import exit_on_failure, inspect_each, show_list
-from common.plain_text import plain
-from common.stopwatch import now
+from common.system.stopwatch import now
+from common.text.plain_text import plain
 
 _COLUMNS: Final = {
     "Repository": "REPOSITORY",
@@ -221,7 +221,7 @@ def search(
 
 def _registry_of(term: str) -> str:
     """The registry that a search term starts with, or else Docker Hub."""
-    from common.image_reference import DEFAULT_DOMAIN, parse_reference  # noqa: PLC0415 - slow to load
+    from common.images.reference import DEFAULT_DOMAIN, parse_reference  # noqa: PLC0415 - slow to load
 
     return parse_reference(term).domain if "/" in term else DEFAULT_DOMAIN
 

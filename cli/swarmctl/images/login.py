@@ -9,9 +9,9 @@ import click
 from cli.swarmctl.client import ApiError, Client, current_client
 from cli.swarmctl.credentials.store import CredentialStore, server_of
 from cli.swarmctl.flags.command_line import Command
-from common.image_reference import DEFAULT_DOMAIN
-from common.plain_text import one_line, plain
-from common.registry_auth import Credentials
+from common.images.reference import DEFAULT_DOMAIN
+from common.images.registry_auth import Credentials
+from common.text.plain_text import one_line, plain
 
 PASSWORD_BYTES_MAX: Final = 64 * 1024
 """Size limit of a password from stdin; some registries use long tokens."""

@@ -12,8 +12,8 @@ import click
 from cli.swarmctl.output import formatting
 from cli.swarmctl.output.display import drawing
 from cli.swarmctl.terminal import terminal
-from common.plain_text import one_line, plain
-from common.stopwatch import Stopwatch
+from common.system.stopwatch import Stopwatch
+from common.text.plain_text import one_line, plain
 
 BAR_WIDTH, BAR_WIDTH_MIN = 50, 10
 SPEED_SECONDS: Final = 2.0

@@ -6,7 +6,7 @@ from cli.swarmctl.client import current_client
 from cli.swarmctl.flags.command_line import NodeCommand
 from cli.swarmctl.output.table import each, exit_on_failure
 from cli.swarmctl.prune import force_option, prune_filter_option, prune_one
-from common.image_reference import parse_reference
+from common.images.reference import parse_reference
 
 _UNUSED = "all images without at least one container associated to them"
 

@@ -11,7 +11,7 @@ from cli.swarmctl.client import Client, current_client
 from cli.swarmctl.credentials.store import authorized_if_possible
 from cli.swarmctl.flags.command_line import NodeCommand, without_effect
 from cli.swarmctl.images.progress import checked, show_progress
-from common.image_reference import DEFAULT_TAG, Reference, parse_reference
+from common.images.reference import DEFAULT_TAG, Reference, parse_reference
 
 _UNSIGNED: Final = "accepted for compatibility; signatures are never verified"
 _ONE_PLATFORM: Final = (

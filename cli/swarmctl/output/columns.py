@@ -3,7 +3,7 @@
 from collections.abc import Iterator, Sequence
 
 from cli.swarmctl.output.display import cut, width
-from common.plain_text import one_line
+from common.text.plain_text import one_line
 
 GAP, GAP_MIN = 3, 2
 WIDTH_MIN = 10

@@ -6,7 +6,7 @@ from enum import Enum
 from typing import Any
 
 from cli.swarmctl.output.formatting import progress
-from common.wording import and_more
+from common.text.wording import and_more
 
 GIVE_UP_AFTER_ATTEMPTS = 3
 """A slot whose task ran and failed this often, with none that runs, will not converge by waiting."""

@@ -11,7 +11,7 @@ import os
 import sys
 from typing import TextIO
 
-from common.plain_text import plain
+from common.text.plain_text import plain
 
 
 class _TerminalText(io.TextIOWrapper):

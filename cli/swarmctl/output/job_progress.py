@@ -15,7 +15,7 @@ from cli.swarmctl.output.job_text import Json, completions, job_kind, last_run, 
 from cli.swarmctl.output.progress import MAX_LINES, Screen, bar, poll_service
 from cli.swarmctl.output.progress_deadline import ProgressDeadline
 from common.labels.table import JOB_TIMEOUT
-from common.stopwatch import Stopwatch
+from common.system.stopwatch import Stopwatch
 
 LISTING_SECONDS_MIN: Final = 1.0
 LISTED_TASKS_PER_SECOND: Final = 50

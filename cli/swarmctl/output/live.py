@@ -5,7 +5,7 @@ from collections.abc import Iterable
 from typing import Any
 
 from cli.swarmctl.output.display import drawing
-from common.plain_text import one_line, plain
+from common.text.plain_text import one_line, plain
 
 
 class LiveLines:

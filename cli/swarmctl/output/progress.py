@@ -29,7 +29,7 @@ from cli.swarmctl.output.live import LiveLines
 from cli.swarmctl.output.progress_deadline import ProgressDeadline
 from cli.swarmctl.volume_copies import NOT_FOUND
 from common.labels.table import PROMOTE_AFTER
-from common.stopwatch import Stopwatch, now
+from common.system.stopwatch import Stopwatch, now
 
 POLL_SECONDS = 0.1
 VERIFY_SECONDS = 5.0

@@ -8,7 +8,7 @@ from cli.swarmctl.output.convergence import Task
 from cli.swarmctl.output.formatting import go_duration
 from cli.swarmctl.volume_copies import volume_copies
 from common.labels.table import UPDATE_DEADLINE
-from common.stopwatch import Stopwatch
+from common.system.stopwatch import Stopwatch
 
 MILESTONES_MAX: Final = 100_000
 """How many are remembered; a long pull adds one with each report."""

@@ -10,7 +10,7 @@ from cli.swarmctl.failover import FAILOVER_SECONDS, Failover
 from cli.swarmctl.flags.list_flags import query
 from cli.swarmctl.output.convergence import Task, judge_replicas, last_failure, runs
 from cli.swarmctl.output.progress_deadline import ProgressDeadline
-from common.stopwatch import Stopwatch
+from common.system.stopwatch import Stopwatch
 
 POLL_SECONDS: Final = 0.25
 Json = Mapping[str, Any]

@@ -7,7 +7,7 @@ from cli.swarmctl.client import ApiError, Client, current_client
 from cli.swarmctl.output import formatting
 from cli.swarmctl.output.formatting import seconds_of
 from cli.swarmctl.output.table import show_list
-from common.stopwatch import now
+from common.system.stopwatch import now
 
 _COLUMNS = {
     "ID": "ID",

@@ -8,11 +8,11 @@ from collections.abc import Callable
 from typing import Final, Never
 
 from common.aio.backoff import delays
-from common.clock import Clock
 from common.errors import SwarmdError, SystemFailureError
 from common.model.cluster import Cluster
 from common.pki.files import NodeFiles
 from common.pki.lock import Lock
+from common.system.clock import Clock
 from manager.raft.storage.key_file import KeyFile
 from manager.store.store import Store
 from manager.store.watch import Watch, WatchLaggedError

@@ -12,13 +12,13 @@ from typing import Final, Never
 from cli.swarmd.node.manager_client import ask, ask_any
 from common.aio.backoff import delays
 from common.aio.doorbell import Doorbell
-from common.clock import Clock
 from common.errors import SwarmdError, SystemFailureError, UnavailableError
 from common.model.node import Role, TlsInfo
 from common.pki.files import Credentials, Tls
 from common.pki.identity import PeerIdentity
 from common.pki.renewal import CertificateFacts, must_renew, renew_at
 from common.protocol.messages import NodeTold
+from common.system.clock import Clock
 from manager.ca.renewals import RENEW, Renewals
 
 CHECK_SECONDS: Final = 60.0

@@ -6,9 +6,9 @@ from contextlib import suppress
 from typing import Final, Never
 
 from cli.swarmd.node.state_directory import NodePaths
-from common.clock import Clock
 from common.errors import SystemFailureError
 from common.model.cluster import Cluster
+from common.system.clock import Clock
 from manager.features import downgrade_refusal
 from manager.store.store import Store
 from manager.store.watch import WatchLaggedError

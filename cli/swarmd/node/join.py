@@ -13,8 +13,6 @@ from cli.swarmd.node.manager_client import ask, ask_any
 from cli.swarmd.node.member_address import new_membership
 from cli.swarmd.node.state_directory import Membership
 from common.aio.backoff import delays
-from common.clock import Clock
-from common.engine_json import render
 from common.errors import (
     ForbiddenError,
     InvalidInputError,
@@ -22,8 +20,10 @@ from common.errors import (
     UnavailableError,
 )
 from common.features import SUPPORTED
+from common.model.engine_json import render
 from common.model.node import NodeDescription, Role
 from common.pki.files import Credentials, NodeFiles, Tls
+from common.system.clock import Clock
 from manager.api.interfaces import JoinRequest
 from manager.raft.membership import RaftStatus
 from manager.raft.replicated_log import ReplicatedLog

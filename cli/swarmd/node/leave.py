@@ -5,9 +5,9 @@ import logging
 from dataclasses import replace
 
 from cli.swarmd.node.state_directory import Membership
-from common.clock import Clock
 from common.errors import ConflictError, NotFoundError, SwarmdError, UnavailableError
 from common.model.node import Role
+from common.system.clock import Clock
 from manager.node import Manager
 from manager.store.changes import Update
 

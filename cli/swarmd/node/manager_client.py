@@ -6,10 +6,10 @@ from typing import Any, Final, TypeVar
 
 import aiohttp
 
-from common.connection_errors import reason_of
 from common.errors import ForbiddenError, InvalidInputError, SwarmdError, UnavailableError
 from common.pki.identity import MANAGER_NAME
 from common.protocol.upgrade import fields_of
+from common.text.connection_errors import reason_of
 
 ANSWER_BYTES_MAX: Final = 256 * 1024
 OK: Final = 200

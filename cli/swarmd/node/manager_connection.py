@@ -11,7 +11,6 @@ from functools import partial
 from typing import Final, Generic, Protocol, TypeVar
 
 from cli.swarmd.node.manager_client import MISDIRECTED
-from common.clock import Clock
 from common.errors import ForbiddenError, SwarmdError, UnavailableError
 from common.pki.files import Tls
 from common.pki.identity import PeerIdentity
@@ -29,6 +28,7 @@ from common.protocol.messages import (
 from common.protocol.stream import FramedStream, StreamBounds
 from common.protocol.tls_channel import AGENT_END, PROTOCOL, agent_end
 from common.protocol.upgrade import StreamTarget, UpgradeRefusedError, dial
+from common.system.clock import Clock
 from manager.cluster_api import DISPATCH
 from manager.forwarding.node_tunnel import CALL, OPEN_SECONDS_MAX, REACHED, TO
 from manager.forwarding.node_tunnel import PROTOCOL as BYTES

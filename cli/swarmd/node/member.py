@@ -29,7 +29,6 @@ from cli.swarmd.node.node_tunnel import NodeTunnel
 from cli.swarmd.node.peer_links import PeerLinks, SourceDialer
 from cli.swarmd.node.state_directory import Membership, NodePaths
 from common.aio.doorbell import Doorbell
-from common.clock import Clock
 from common.errors import (
     NotLeaderError,
     SwarmdError,
@@ -42,6 +41,7 @@ from common.pki.files import Tls
 from common.pki.identity import PeerIdentity
 from common.protocol.byte_stream import ByteStream
 from common.protocol.channel import Channel, local_channel
+from common.system.clock import Clock
 from manager.api import tell_swarm_events
 from manager.ca.renewals import Renewals
 from manager.ca.server import CaServer

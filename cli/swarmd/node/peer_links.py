@@ -10,7 +10,6 @@ from typing import Final, Never
 from aiohttp import web
 
 from cli.swarmd.node.addresses import with_port
-from common.clock import Clock
 from common.errors import ForbiddenError, SwarmdError, SystemFailureError
 from common.pki.files import Tls
 from common.pki.identity import PeerIdentity
@@ -18,6 +17,7 @@ from common.protocol.byte_stream import BOUNDS, ByteStream
 from common.protocol.image_messages import SendBlob
 from common.protocol.upgrade import StreamTarget, accept, dial, serve
 from common.protocol.volume_messages import SendVolumes
+from common.system.clock import Clock
 from manager.cluster_listener import (
     Access,
     Caller,

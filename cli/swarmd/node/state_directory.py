@@ -7,10 +7,10 @@ from pathlib import Path
 
 from cli.swarmd.node.addresses import with_port
 from cli.swarmd.node.autolock import NodeKeys
-from common.codec import CodecError, decode, encode
+from common.encoding.codec import CodecError, decode, encode
 from common.errors import SystemFailureError
-from common.files import replace_durably, sync_directory
 from common.pki.files import NodeFiles
+from common.system.files import replace_durably, sync_directory
 from manager.raft.storage.key_file import KEY_NAME, KeyFile
 
 SEGMENTS = "log-*"

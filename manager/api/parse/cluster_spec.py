@@ -6,9 +6,9 @@ from dataclasses import replace
 from itertools import combinations
 from typing import Any
 
-from common.engine_json import parse, render
 from common.errors import InvalidInputError, NotImplementedHereError
 from common.model.cluster import DEFAULT_DATA_PATH_PORT, ClusterSpec, EncryptionConfig
+from common.model.engine_json import parse, render
 from common.model.node import Availability
 from manager.api.interfaces import InitRequest, JoinRequest
 from manager.api.parse.raw import body_object, member

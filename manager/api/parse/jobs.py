@@ -3,11 +3,11 @@
 from typing import Final
 
 from common.errors import InvalidInputError
-from common.jobs import SCHEDULE_OPTIONS, is_job_mode, is_labelled_migration
 from common.labels.table import CANARY, JOB_TIMEOUT, MIGRATION, SCHEDULE
 from common.model.service import ServiceSpec
-from common.rollout_labels import canary_count
-from common.schedule import next_instant
+from common.services.jobs import SCHEDULE_OPTIONS, is_job_mode, is_labelled_migration
+from common.services.rollout_labels import canary_count
+from common.services.schedule import next_instant
 
 _USE_JOB_MODE: Final = "use --mode replicated-job or global-job"
 

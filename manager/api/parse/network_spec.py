@@ -2,8 +2,6 @@
 
 import ipaddress
 
-from common.addresses import ip_address, ip_network
-from common.driver_options import MACVLAN_DRIVER
 from common.engine_api.network_request import SUBNETS_MAX, WireIpam, WireNetwork
 from common.errors import ForbiddenError, InvalidInputError, NotFoundError, NotImplementedHereError
 from common.labels.table import Target
@@ -16,6 +14,8 @@ from common.model.network import (
     IpamOptions,
     NetworkSpec,
 )
+from common.network.addresses import ip_address, ip_network
+from common.network.driver_options import MACVLAN_DRIVER
 from manager.api.parse.annotations import check_labels
 
 MTU_MIN, MTU_MAX = 576, 65_535

@@ -3,17 +3,17 @@
 from collections.abc import Iterator
 from typing import Any, Final
 
-from common.constraints import attribute
-from common.driver_options import ENDPOINT_OPTIONS
-from common.engine_json import render
 from common.model.cluster import ClusterSpec, RaftConfig
 from common.model.config import ConfigSpec
 from common.model.container_spec import ContainerSpec, Mount, MountType
+from common.model.engine_json import render
 from common.model.network import NODE_NETWORKS
 from common.model.node import Node
 from common.model.secret import SecretSpec
 from common.model.service import ServiceSpec
 from common.model.task import TaskSpec
+from common.network.driver_options import ENDPOINT_OPTIONS
+from common.services.constraints import attribute
 from manager.api.parse.raw import member
 
 WARNINGS_MAX: Final = 16

@@ -5,8 +5,6 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import replace
 
 from common.errors import ForbiddenError, InvalidInputError, NotFoundError
-from common.etc_text import check_alias
-from common.file_targets import FILES_BYTES_MAX, FileTargetError, target_path
 from common.model.config import Config
 from common.model.container_spec import (
     ConfigReference,
@@ -18,6 +16,8 @@ from common.model.network import NODE_NETWORKS
 from common.model.secret import Secret
 from common.model.service import ServiceSpec
 from common.model.task import NetworkAttachmentConfig
+from common.network.etc_text import check_alias
+from common.services.file_targets import FILES_BYTES_MAX, FileTargetError, target_path
 from manager.store.state import State
 
 REFERENCES_MAX = 512

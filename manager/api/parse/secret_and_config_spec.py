@@ -3,11 +3,11 @@
 import re
 from typing import Any
 
-from common.engine_json import parse
 from common.errors import InvalidInputError, NotImplementedHereError
 from common.model.config import ConfigSpec
+from common.model.engine_json import parse
 from common.model.secret import SecretSpec
-from common.template import check_file
+from common.services.template import check_file
 from manager.api.parse.annotations import check_labels
 from manager.api.parse.raw import body_object
 

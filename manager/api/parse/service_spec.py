@@ -4,13 +4,8 @@ from collections.abc import Mapping
 from dataclasses import replace
 from typing import Any
 
-from common import depends_on
-from common.codec import encode
-from common.disconnect import STOP_AFTER_LABEL, check_replace, check_stop_after
-from common.engine_json import parse
+from common.encoding.codec import encode
 from common.errors import InvalidInputError, NotImplementedHereError, TooLargeError
-from common.host_ports import LABEL as HOST_PORTS
-from common.host_ports import ports_at
 from common.labels.table import CANARY
 from common.labels.validation import check_service_labels
 from common.model.endpoint import (
@@ -21,11 +16,16 @@ from common.model.endpoint import (
     Protocol,
     PublishMode,
 )
+from common.model.engine_json import parse
 from common.model.policies import UpdateConfig
 from common.model.service import Global, GlobalJob, Mode, Replicated, ReplicatedJob, ServiceSpec
-from common.rollout_labels import canary_count
-from common.service_labels import client_address_of
-from common.template import PLACEHOLDERS_MAX
+from common.network.host_ports import LABEL as HOST_PORTS
+from common.network.host_ports import ports_at
+from common.services import depends_on
+from common.services.disconnect import STOP_AFTER_LABEL, check_replace, check_stop_after
+from common.services.rollout_labels import canary_count
+from common.services.service_labels import client_address_of
+from common.services.template import PLACEHOLDERS_MAX
 from manager.api.parse.annotations import check_name
 from manager.api.parse.jobs import check_job
 from manager.api.parse.raw import body_object, member, with_member

@@ -6,18 +6,18 @@ import signal
 from collections.abc import Iterable, Sequence
 from dataclasses import replace
 
-from common import health_probes
-from common.constraints import parse_constraints
 from common.errors import InvalidInputError, NotImplementedHereError
-from common.etc_text import check_etc_text
-from common.image_reference import is_image_reference
+from common.images.reference import is_image_reference
 from common.labels.validation import check_mount_labels
 from common.model.container_spec import ContainerSpec, HealthConfig, Mount, MountType
 from common.model.placement import Placement
 from common.model.policies import RestartPolicy
 from common.model.resources import PIDS_MAX, Limit, ResourceRequirements, Resources
 from common.model.task import TaskSpec
-from common.run_options import run_options
+from common.network.etc_text import check_etc_text
+from common.services import health_probes
+from common.services.constraints import parse_constraints
+from common.services.run_options import run_options
 from manager.api.parse.references import check_references
 
 NANO_CPUS_MIN = 1_000_000

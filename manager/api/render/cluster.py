@@ -4,8 +4,8 @@ from dataclasses import replace
 from functools import lru_cache
 from typing import Any
 
-from common.engine_json import render
 from common.model.cluster import Cluster, RootCa
+from common.model.engine_json import render
 from manager.api.render.objects import head
 
 Json = dict[str, Any]

@@ -2,10 +2,10 @@
 
 from typing import Any
 
-from common.engine_json import rfc3339
-from common.jobs import Kind, is_job_mode, kind_of, last_run
+from common.model.engine_json import rfc3339
 from common.model.service import JobStatus, Outcome, Run, Service, UpdateState, UpdateStatus
-from common.revisions import current_revision
+from common.services.jobs import Kind, is_job_mode, kind_of, last_run
+from common.services.revisions import current_revision
 
 Json = dict[str, Any]
 

@@ -4,20 +4,20 @@ from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
-from common.driver_options import VNI_OPTION
-from common.engine_json import render, rfc3339
-from common.host_ports import ports_at_of
 from common.model.config import Config
 from common.model.container_spec import Driver
 from common.model.copy import changed
 from common.model.endpoint import PublishMode
+from common.model.engine_json import render, rfc3339
 from common.model.meta import Stored
 from common.model.network import Network
 from common.model.node import ManagerStatus, Node, NodeState
 from common.model.secret import Secret
 from common.model.service import Service, ServiceSpec, UpdateStatus
 from common.model.task import NetworkAttachment, Task, TaskSpec, TaskState, shown_slot, task_name
-from common.revisions import awaits_promotion, current_revision
+from common.network.driver_options import VNI_OPTION
+from common.network.host_ports import ports_at_of
+from common.services.revisions import awaits_promotion, current_revision
 from manager.allocator.service_networks import publishes_on_every_node
 from manager.api.filters import desired_state_of
 from manager.api.parse.service_spec import CONTAINER_RUNTIME

@@ -4,10 +4,10 @@ from collections import Counter
 from collections.abc import Iterable
 from typing import Any
 
-from common.engine_json import render, rfc3339
+from common.model.engine_json import render, rfc3339
 from common.model.service import Revision, Service
 from common.model.task import Task
-from common.revisions import revision_of_task, revisions_of, spec_of
+from common.services.revisions import revision_of_task, revisions_of, spec_of
 from manager.api.render.objects import service_spec
 from manager.orchestrator.slots import is_running
 from manager.orchestrator.spec_changes import image_of

@@ -4,7 +4,7 @@ from typing import Any
 
 from common.engine_api.application import API_VERSION, MIN_API_VERSION
 from common.engine_api.facts import EngineFacts
-from common.engine_json import render, rfc3339
+from common.model.engine_json import render, rfc3339
 from common.version import ENGINE_VERSION
 
 HUB, HUB_SERVER = "docker.io", "https://index.docker.io/v1/"

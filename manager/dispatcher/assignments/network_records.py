@@ -9,7 +9,6 @@ from dataclasses import replace
 from types import MappingProxyType
 from typing import Final
 
-from common.addresses import ip_address
 from common.errors import InvalidInputError
 from common.model.cluster import DEFAULT_DATA_PATH_PORT, Cluster
 from common.model.endpoint import ClientAddress, PortConfig, PublishMode
@@ -17,6 +16,7 @@ from common.model.network import Network
 from common.model.node import Node, NodeState
 from common.model.service import Service
 from common.model.task import SHORT_ID_LENGTH, NetworkAttachment, Task, TaskState, task_name
+from common.network.addresses import ip_address
 from common.protocol.network_records import (
     EndpointRecord,
     NetworkRecord,
@@ -27,8 +27,8 @@ from common.protocol.network_records import (
     record_key,
 )
 from common.protocol.record_checksums import RecordSum
-from common.service_labels import client_address_of, is_sticky
-from common.template import expand, facts_of
+from common.services.service_labels import client_address_of, is_sticky
+from common.services.template import expand, facts_of
 from manager.dispatcher.assignments.diffs import (
     RecordDiff,
     diff_records,

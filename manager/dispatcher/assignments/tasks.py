@@ -4,15 +4,15 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Final
 
-from common.codec import encode
-from common.image_reference import is_image_reference, parse_reference
+from common.encoding.codec import encode
+from common.images.reference import is_image_reference, parse_reference
 from common.model.config import Config
 from common.model.container_spec import Driver
 from common.model.copy import changed as changed_copy
 from common.model.secret import Secret
 from common.model.task import Task, TaskState, with_registry_auth
 from common.protocol.messages import TASKS_PER_MESSAGE_MAX, Assignments
-from common.task_image import task_image
+from common.services.task_image import task_image
 from manager.dispatcher.assignments.diffs import DependencyDiff, RecordDiff
 
 ASSIGNMENTS_BYTES_MAX: Final = 1024 * 1024

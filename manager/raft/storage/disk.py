@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Concatenate, ParamSpec, Protocol, TypeVar
 
 from common.errors import SystemFailureError
-from common.files import sync_directory
+from common.system.files import sync_directory
 
 FILE_MODE = 0o600
 DIRECTORY_MODE = 0o700

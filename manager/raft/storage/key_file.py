@@ -16,8 +16,8 @@ from pathlib import Path
 from typing import Final
 
 from common.errors import SystemFailureError, UnavailableError
-from common.files import NEW_SUFFIX, replace_durably, sync_directory
 from common.pki.lock import Lock, WrongKeyError
+from common.system.files import NEW_SUFFIX, replace_durably, sync_directory
 from manager.raft.storage.disk import describe_failure
 from manager.raft.storage.encryption import KEY_BYTES, SEALED_PREFIXES, Seal
 

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from functools import lru_cache
 from typing import Any
 
-from common.codec import CodecError, decode, encode, pack_plain, tagged, unpack_plain
+from common.encoding.codec import CodecError, decode, encode, pack_plain, tagged, unpack_plain
 from manager.raft.log import ENTRY_BYTES_MAX, LogEntry
 
 FRAME_BYTES_MAX = ENTRY_BYTES_MAX + 64 * 1024

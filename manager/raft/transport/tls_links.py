@@ -18,9 +18,7 @@ from typing import Final, Never
 from aiohttp import web
 
 from common.aio.backoff import delays
-from common.clock import Clock
-from common.codec import CodecError
-from common.connection_errors import reason_of
+from common.encoding.codec import CodecError
 from common.errors import (
     ConflictError,
     ForbiddenError,
@@ -32,6 +30,8 @@ from common.model.node import Role
 from common.pki.identity import PeerIdentity
 from common.protocol.stream import FramedStream, StreamBounds
 from common.protocol.upgrade import StreamTarget, UpgradeRefusedError, accept, dial, serve
+from common.system.clock import Clock
+from common.text.connection_errors import reason_of
 from manager.cluster_listener import Access, Caller, ClusterRoute
 from manager.raft.membership import MEMBER_ID_DIGITS, Peer, RaftStatus
 from manager.raft.transport.links import LINK_BUFFER_BYTES_MAX

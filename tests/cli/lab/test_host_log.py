@@ -5,7 +5,7 @@ from typing_extensions import override
 
 from cli.lab import host
 from cli.lab.host import follow, last_lines
-from common.stopwatch import Stopwatch
+from common.system.stopwatch import Stopwatch
 
 LINES = {
     "all": (b"a\nb\n", None, b"a\nb\n"),

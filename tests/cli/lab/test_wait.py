@@ -2,7 +2,7 @@ import pytest
 from typing_extensions import override
 
 from cli.lab.wait import TooLateError, wait_for
-from common.stopwatch import Stopwatch
+from common.system.stopwatch import Stopwatch
 
 
 class Still(Stopwatch):

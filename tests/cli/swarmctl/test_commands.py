@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from common.saved_cluster import SavedHead, pack_saved
+from common.encoding.saved_cluster import SavedHead, pack_saved
 from tests.cli.swarmctl.conftest import Run
 from tests.support.unix_api import Answer, UnixApi
 

@@ -22,11 +22,13 @@ EVERY = {
     "cli", "cli.swarmctl", "cli.swarmctl.client", "cli.swarmctl.command_table", "cli.swarmctl.errors",
     "cli.swarmctl.main",
     "cli.swarmctl.output", "cli.swarmctl.output.display", "common", "common.engine_client",
-    "common.engine_client.client", "common.engine_client.duplex", "common.engine_client.http1", "common.plain_text",
+    "common.engine_client.client", "common.engine_client.duplex", "common.engine_client.http1",
+    "common.text", "common.text.plain_text",
 }  # fmt: skip
 LISTS = {
     "cli.swarmctl.flags", "cli.swarmctl.flags.declared_command", "cli.swarmctl.flags.list_flags",
     "cli.swarmctl.output.columns", "cli.swarmctl.output.formatting", "cli.swarmctl.output.table",
+    "common.system",
 }  # fmt: skip
 COMMANDS = {
     "--help": {"cli.swarmctl.help_text"},
@@ -34,18 +36,18 @@ COMMANDS = {
         *LISTS, "cli.swarmctl.all_nodes", "cli.swarmctl.container_lookup", "cli.swarmctl.containers",
         "cli.swarmctl.containers.lists",
         "cli.swarmctl.flags.log_flags", "cli.swarmctl.output.log_output", "cli.swarmctl.output.log_stream",
-        "common.stopwatch",
+        "common.system.stopwatch",
     },
     "images": {
-        *LISTS, "cli.swarmctl.all_nodes", "cli.swarmctl.images", "cli.swarmctl.images.lists", "common.stopwatch",
+        *LISTS, "cli.swarmctl.all_nodes", "cli.swarmctl.images", "cli.swarmctl.images.lists", "common.system.stopwatch",
     },
     "service ls": {
         *LISTS, "cli.swarmctl.commands", "cli.swarmctl.commands.service_lists", "cli.swarmctl.flags.log_flags",
-        "cli.swarmctl.output.job_text", "cli.swarmctl.output.tasks", "common.stopwatch",
+        "cli.swarmctl.output.job_text", "cli.swarmctl.output.tasks", "common.system.stopwatch",
     },
     "node ls": {
         *LISTS, "cli.swarmctl.commands", "cli.swarmctl.commands.node_lists", "cli.swarmctl.output.tasks",
-        "common.stopwatch",
+        "common.system.stopwatch",
     },
 }  # fmt: skip
 """The modules of ours that each loads, beside ``EVERY``."""

@@ -8,7 +8,7 @@ import asyncio, random, sys
 from pathlib import Path
 
 import cli.swarmd.main
-from common.clock import SystemClock
+from common.system.clock import SystemClock
 from common.events import EventLog
 from worker.node import WorkerNode, WorkerOptions
 

@@ -4,7 +4,7 @@ import pytest
 
 from common.engine_api.filters import Filters, name_filter
 from common.errors import InvalidInputError
-from common.regex import CHARACTERS_MAX
+from common.text.regex import CHARACTERS_MAX
 
 NAMES = ("web", "web-2", "my.web", "db")
 

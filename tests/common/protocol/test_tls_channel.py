@@ -6,7 +6,7 @@ from collections.abc import Callable
 import pytest
 from typing_extensions import override
 
-from common.codec import encode
+from common.encoding.codec import encode
 from common.errors import TooLargeError
 from common.protocol.channel import CHANNEL_QUEUE_MAX, ChannelClosedError
 from common.protocol.messages import (

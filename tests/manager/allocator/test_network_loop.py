@@ -2,7 +2,6 @@ from dataclasses import replace
 
 import pytest
 
-from common.driver_options import VNI_OPTION
 from common.model.cluster import Cluster
 from common.model.container_spec import Driver
 from common.model.endpoint import Endpoint, VirtualIp
@@ -10,6 +9,7 @@ from common.model.network import IpamConfig, IpamOptions, Network, NetworkSpec
 from common.model.node import Engine, Node, NodeSpec, NodeState, NodeStatus, Role
 from common.model.task import NetworkAttachment, Task
 from common.model.task import TaskState as S
+from common.network.driver_options import VNI_OPTION
 from manager.allocator.ingress import ingress_network
 from manager.allocator.network_loop import FIRST_INGRESS, VNI_MIN, NetworkLoop, allocate_vni, vni_of
 from manager.store.changes import Delete

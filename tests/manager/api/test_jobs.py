@@ -6,12 +6,12 @@ from dataclasses import replace
 
 import pytest
 
-from common.depends_on import LABEL as DEPENDS_ON
 from common.features import JOBS, ROLLOUTS
 from common.ids import id_source
 from common.labels import table
 from common.model.stack import STACK_LABEL
 from common.model.task import ContainerStatus, TaskState, TaskStatus
+from common.services.depends_on import LABEL as DEPENDS_ON
 from manager.api.jobs import QUERIES_MAX
 from manager.orchestrator.service_loop import ServiceLoop
 from manager.stacks.loop import ReleaseLoop

@@ -6,9 +6,9 @@ from dataclasses import replace
 import pytest
 
 from common.engine_api.logs import STDERR, STDOUT, SYSTEM_ERROR, frame
-from common.engine_json import in_nanoseconds
 from common.errors import NotLeaderError, UnavailableError
 from common.model.container_spec import ContainerSpec
+from common.model.engine_json import in_nanoseconds
 from common.model.service import Service, ServiceSpec
 from common.model.task import Task, TaskSpec, TaskState
 from common.protocol.messages import LogLine

@@ -2,10 +2,10 @@
 
 import pytest
 
-from common.disconnect import STOP_AFTER_LABEL
 from common.errors import InvalidInputError
 from common.model.node import Node, NodeState, NodeStatus
 from common.model.task import Task, TaskState, TaskStatus
+from common.services.disconnect import STOP_AFTER_LABEL
 from manager.api.nodes import TASKS_WITH_NODE_MAX, check_may_go, removal
 from manager.store.changes import Delete, ObserveTask
 from manager.store.store import MAX_CHANGES_PER_ENTRY

@@ -8,7 +8,7 @@ import pytest
 
 from common.features import SUPPORTED
 from common.model.service import Service
-from common.revisions import current_revision, spec_of
+from common.services.revisions import current_revision, spec_of
 from manager.orchestrator import transitions
 from manager.orchestrator.history import REVISIONS_MAX
 from manager.orchestrator.spec_changes import auth_of

@@ -8,12 +8,12 @@ from typing import Any
 import pytest
 
 from common.features import ROLLOUTS
-from common.image_lookup import ImageLookup
+from common.images.lookup import ImageLookup
+from common.images.registry_auth import Credentials, encode_credentials
 from common.model.image_tag import ImageTag
 from common.model.placement import Platform
 from common.model.service import PinnedImage, ServiceSpec
 from common.protocol.image_messages import HeldImages
-from common.registry_auth import Credentials, encode_credentials
 from manager.api.events import events_of
 from manager.api.service_images import auth_of
 from manager.store.changes import Update

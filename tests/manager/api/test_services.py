@@ -13,7 +13,7 @@ from common.model.node import NodeState, NodeStatus
 from common.model.secret import Secret, SecretSpec
 from common.model.service import Global, Replicated, Service, ServiceSpec, UpdateState, UpdateStatus
 from common.model.task import NetworkAttachmentConfig, TaskSpec, TaskState
-from common.random_names import ADJECTIVES, NOUNS
+from common.text.random_names import ADJECTIVES, NOUNS
 from manager.api import services
 from manager.store.changes import Create, Delete, Update
 from tests.support.api_swarm import NOW, ApiSwarm, service_body, task_of

@@ -5,10 +5,10 @@ from collections.abc import Sequence
 
 import pytest
 
-from common.codec import encode
+from common.encoding.codec import encode
+from common.encoding.saved_cluster import SavedCluster, SavedHead, pack_saved
 from common.model.cluster import Cluster
 from common.model.node import Availability, Node
-from common.saved_cluster import SavedCluster, SavedHead, pack_saved
 from common.version import VERSION
 from manager.api import snapshots
 from manager.store.changes import Create, Entry, StoredObject

@@ -5,7 +5,7 @@ from dataclasses import replace
 import pytest
 
 from common.model.node import NodeState
-from common.volume_labels import KEEP_ANONYMOUS
+from common.services.volume_labels import KEEP_ANONYMOUS
 from manager.api.volumes import forget_on_removed_node
 from manager.store.changes import Update
 from tests.support.api_swarm import ApiSwarm, service_body

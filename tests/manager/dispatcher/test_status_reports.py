@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from common.engine_json import render
+from common.model.engine_json import render
 from common.model.node import Node, NodeDescription
 from common.model.task import ContainerStatus, NetworkAttachment, Task, TaskState, TaskStatus
 from common.protocol.messages import TaskReport

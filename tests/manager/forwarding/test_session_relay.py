@@ -11,7 +11,6 @@ from typing import Any, cast
 
 import pytest
 
-from common.clock import SystemClock
 from common.errors import NoLeaderError
 from common.model.node import Node, NodeSpec, Role
 from common.pki.identity import PeerIdentity
@@ -20,6 +19,7 @@ from common.protocol.messages import Heartbeat, HeartbeatTaken, Message
 from common.protocol.stream import FramedStream, StreamBounds
 from common.protocol.tls_channel import AGENT_END, PROTOCOL, TlsChannel, agent_end
 from common.protocol.upgrade import StreamTarget, UpgradeRefusedError, dial
+from common.system.clock import SystemClock
 from manager.cluster_api import DISPATCH, ManagerRoutes
 from manager.cluster_listener import ClusterListener
 from manager.forwarding import session_relay

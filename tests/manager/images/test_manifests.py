@@ -3,7 +3,7 @@
 import pytest
 
 from common.errors import SwarmdError
-from common.oci import digest_of
+from common.images.oci import digest_of
 from common.protocol.image_messages import MANIFEST_BYTES_MAX
 from manager.images.manifests import Manifests, read_manifest
 from tests.support.known_images import blob_digest, index_body, manifest_body

@@ -3,7 +3,7 @@
 import pytest
 
 from common.errors import NotFoundError, SwarmdError, UnavailableError
-from common.image_reference import Reference, parse_reference
+from common.images.reference import Reference, parse_reference
 from common.protocol.image_messages import IS_NOWHERE
 from manager.images.catalog import Catalog
 from manager.images.resolver import ImageResolver

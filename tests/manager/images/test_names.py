@@ -3,7 +3,7 @@
 import pytest
 
 from common.errors import ConflictError
-from common.image_reference import parse_reference
+from common.images.reference import parse_reference
 from common.protocol.image_messages import HeldImage
 from manager.images.names import NamedImage, image_named
 from tests.support.known_images import made, pulled

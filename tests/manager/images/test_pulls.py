@@ -6,8 +6,8 @@ from dataclasses import replace
 
 import pytest
 
+from common.images.oci import digest_of
 from common.model.node import Role
-from common.oci import digest_of
 from common.protocol.image_messages import (
     NOT_FOR_WORKERS,
     BlobFound,

@@ -5,11 +5,11 @@ from collections.abc import Awaitable, Callable
 from dataclasses import replace
 
 from common.features import ROLLOUTS
+from common.images.oci import digest_of
 from common.model.cluster import Cluster
 from common.model.service import Outcome, PinnedImage, Revision, Service
 from common.model.stack import Member, Release, Stack
 from common.model.task import TaskState
-from common.oci import digest_of
 from common.protocol.image_messages import (
     ChangeTags,
     FindImage,
@@ -22,7 +22,7 @@ from common.protocol.image_messages import (
     KeepImages,
     TagChange,
 )
-from common.service_labels import PULL
+from common.services.service_labels import PULL
 from manager.images.finder import UNHEARD_SECONDS_MAX
 from manager.images.keeping import PAUSE_SECONDS
 from manager.store.changes import Create, StoredObject

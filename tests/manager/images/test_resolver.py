@@ -9,9 +9,9 @@ from typing import Any
 import pytest
 
 from common.errors import ConflictError, NotFoundError, UnavailableError
-from common.image_reference import Reference, parse_reference
+from common.images.oci import digest_of
+from common.images.reference import Reference, parse_reference
 from common.model.node import Node, NodeSpec, Role
-from common.oci import digest_of
 from common.protocol.image_messages import HeldImage, HeldImages
 from manager.images.catalog import Catalog
 from manager.images.resolver import (

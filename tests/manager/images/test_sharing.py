@@ -7,9 +7,9 @@ from dataclasses import replace
 import pytest
 
 from common.errors import InvalidInputError
+from common.images.oci import digest_of
 from common.model.placement import Platform
 from common.model.task import Task, TaskState
-from common.oci import digest_of
 from common.protocol.image_messages import (
     REQUESTS_AT_ONCE_MAX,
     BlobFound,

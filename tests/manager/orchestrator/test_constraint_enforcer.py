@@ -2,11 +2,11 @@ from dataclasses import replace
 
 import pytest
 
-from common.generic_resources import generic_resources
 from common.model.node import Availability, Node
 from common.model.resources import ResourceRequirements, Resources
 from common.model.service import Service
 from common.model.task import Task, TaskState
+from common.services.generic_resources import generic_resources
 from manager.orchestrator.constraint_enforcer import NodeView, decide
 from manager.orchestrator.node_loss import UNSUITABLE
 from manager.store.changes import SetDesiredState

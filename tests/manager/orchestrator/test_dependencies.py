@@ -4,9 +4,9 @@ from types import SimpleNamespace
 
 import pytest
 
-from common.depends_on import LABEL
 from common.model.service import Replicated, Service, ServiceSpec, UpdateState, UpdateStatus
 from common.model.task import Task, TaskState, TaskStatus
+from common.services.depends_on import LABEL
 from manager.orchestrator.dependencies import WaitingServices, circle, waits_for
 
 RUNNING, SHUTDOWN = TaskState.RUNNING, TaskState.SHUTDOWN

@@ -4,9 +4,9 @@ from dataclasses import replace
 
 import pytest
 
-from common.disconnect import STOP_AFTER_LABEL, silence_seconds_until_stopped
 from common.model.node import Node, NodeState
 from common.model.task import Task, TaskState, TaskStatus
+from common.services.disconnect import STOP_AFTER_LABEL, silence_seconds_until_stopped
 from manager.orchestrator.lease_expiry import Silences, SilentNode, decide
 from manager.store.changes import ObserveTask
 from tests.support.builders import NOW, node, template

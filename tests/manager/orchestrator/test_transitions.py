@@ -6,14 +6,14 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from common.codec import encode
+from common.encoding.codec import encode
 from common.errors import InvalidInputError
 from common.model.endpoint import EndpointSpec, PortConfig
 from common.model.placement import Placement
 from common.model.policies import UpdateConfig
 from common.model.service import Outcome, PinnedImage, Replicated, UpdateState, UpdateStatus
 from common.model.task import with_registry_auth
-from common.revisions import current_revision, last_good_revision, revisions_of
+from common.services.revisions import current_revision, last_good_revision, revisions_of
 from manager.orchestrator import transitions
 from manager.orchestrator.defaults import with_defaults
 from manager.orchestrator.history import REVISIONS_MAX

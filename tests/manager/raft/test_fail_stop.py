@@ -17,7 +17,7 @@ CHILD_SECONDS_MAX = 30
 PROPOSER = """
     import asyncio, logging, random, sys
     from pathlib import Path
-    from common.clock import SystemClock
+    from common.system.clock import SystemClock
     from manager.raft.transport.links import NoLinks
     from manager.raft.membership import Peer
     from manager.raft.replicated_log import ReplicatedLog

@@ -6,8 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from common.clock import SystemClock
-from common.codec import pack_plain, unpack_plain
+from common.encoding.codec import pack_plain, unpack_plain
 from common.errors import (
     NotLeaderError,
     OutcomeUnknownError,
@@ -15,6 +14,7 @@ from common.errors import (
     TooLargeError,
     UnavailableError,
 )
+from common.system.clock import SystemClock
 from manager.raft.dependencies import RaftDependencies
 from manager.raft.log import ENTRY_BYTES_MAX
 from manager.raft.membership import Peer

@@ -8,7 +8,6 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from common.constraints import node_satisfies, parse_constraints
 from common.model.node import OVERLAYS, Availability, Node, NodeState
 from common.model.task import (
     NOT_STARTED,
@@ -19,6 +18,7 @@ from common.model.task import (
     TaskState,
     TaskStatus,
 )
+from common.services.constraints import node_satisfies, parse_constraints
 from manager.scheduler.cluster import Cluster
 from manager.scheduler.decide import decide_preassigned
 from tests.support.placing import (

@@ -11,7 +11,7 @@ from common.ids import id_source
 from common.model.policies import FailureAction, RestartCondition, RestartPolicy, UpdateConfig
 from common.model.service import Global, Outcome, Replicated, ServiceSpec
 from common.model.stack import STACK_LABEL, Release
-from common.revisions import current_revision
+from common.services.revisions import current_revision
 from manager.orchestrator import transitions
 from manager.orchestrator.slots import is_running
 from manager.orchestrator.spec_changes import image_of

@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from common.codec import encode
+from common.encoding.codec import encode
 from common.errors import (
     ConflictError,
     InvalidInputError,

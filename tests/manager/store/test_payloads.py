@@ -7,7 +7,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from common.codec import decode, encode
+from common.encoding.codec import decode, encode
 from common.errors import ConflictError, InvalidInputError, SwarmdError
 from common.model.config import Config
 from common.model.copy import changed

@@ -1,6 +1,6 @@
 import pytest
 
-from common.codec import CodecError, encode
+from common.encoding.codec import CodecError, encode
 from common.errors import ConflictError
 from common.model.node import Node
 from common.model.service import Service, ServiceSpec

@@ -9,7 +9,6 @@ from pathlib import Path
 
 import pytest
 
-from common.clock import SystemClock
 from common.errors import (
     ConflictError,
     NoLeaderError,
@@ -18,6 +17,7 @@ from common.errors import (
     UnavailableError,
 )
 from common.model.node import Node, NodeSpec
+from common.system.clock import SystemClock
 from manager.raft.dependencies import RaftDependencies
 from manager.raft.membership import Peer
 from manager.raft.replicated_log import ReplicatedLog

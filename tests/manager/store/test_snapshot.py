@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from common.codec import encode
+from common.encoding.codec import encode
 from common.model.cluster import Cluster
 from common.model.config import Config
 from common.model.node import Node

@@ -4,7 +4,6 @@ from typing import Any
 
 import pytest
 
-from common.clock import SystemClock
 from common.errors import (
     ConflictError,
     InvalidInputError,
@@ -16,6 +15,7 @@ from common.model.cluster import Cluster
 from common.model.node import Node, NodeDescription
 from common.model.service import Service, ServiceSpec
 from common.model.task import Task, TaskState
+from common.system.clock import SystemClock
 from manager.store.changes import AllocateTask, AssignTask, Create, Delete, SetDesiredState
 from manager.store.store import MAX_CHANGES_PER_ENTRY, Store, memory_store
 from manager.store.watch import WATCH_BACKLOG_MAX, Changed, WatchLaggedError

@@ -6,8 +6,8 @@ import sys
 import textwrap
 from pathlib import Path
 
-from common.clock import SystemClock
 from common.model.service import Service, ServiceSpec
+from common.system.clock import SystemClock
 from manager.raft.dependencies import RaftDependencies
 from manager.raft.membership import Peer
 from manager.raft.replicated_log import ReplicatedLog
@@ -24,7 +24,7 @@ CHILD_SECONDS_MAX = 30
 WRITER = """
     import asyncio, random, sys
     from pathlib import Path
-    from common.clock import SystemClock
+    from common.system.clock import SystemClock
     from common.model.service import Service, ServiceSpec
     from manager.raft.transport.links import NoLinks
     from manager.raft.membership import Peer

@@ -6,7 +6,7 @@ import pytest
 
 from common.errors import StaleVersionError
 from common.model.volume import MovePhase, Staleness, StaleReason, VolumeMove, VolumeUser
-from common.service_volumes import volumes_of_service
+from common.services.service_volumes import volumes_of_service
 from manager.store.changes import ClaimVolume, Delete
 from manager.store.snapshot import Copies, pack_snapshot, unpack_snapshot
 from tests.support.builders import NOW, applied

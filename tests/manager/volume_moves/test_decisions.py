@@ -17,7 +17,7 @@ from common.model.volume import (
     TransferStage,
     VolumeMove,
 )
-from common.volume_labels import DRAIN_VOLUMES
+from common.services.volume_labels import DRAIN_VOLUMES
 from manager.volume_moves import requests, transitions
 from manager.volume_moves.drains import with_spec
 from manager.volume_moves.planner import Plan, plan

@@ -374,7 +374,7 @@ def _in_thread(process: Process | None) -> Generator[None, None, None]:
 
 
 class VirtualClock:
-    """A ``common.clock.Clock`` on the loop. Time passes now and then while the code looks at it: so turns grow long."""
+    """A ``system.clock.Clock`` on the loop. Time passes now and then while the code looks at it: so turns grow long."""
 
     def __init__(self, loop: VirtualLoop, rng: random.Random) -> None:
         self._loop, self._rng = loop, rng

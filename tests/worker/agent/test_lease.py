@@ -4,9 +4,9 @@ from pathlib import Path
 
 import pytest
 
-from common.disconnect import STOP_AFTER_LABEL
 from common.model.container_spec import ContainerSpec
 from common.model.task import Task, TaskSpec
+from common.services.disconnect import STOP_AFTER_LABEL
 from tests.support.fake_clock import FakeBootClock, FakeClock
 from worker.agent.lease import KILL_LATE_SECONDS, LATE_SECONDS, Lease
 

@@ -7,7 +7,7 @@ import pytest
 from common.errors import NotFoundError, UnavailableError
 from common.labels.table import UPDATE_DEADLINE
 from common.model.task import TaskState
-from common.service_labels import PULL, PullPolicy
+from common.services.service_labels import PULL, PullPolicy
 from tests.support.agent_world import World
 from tests.support.fake_clock import settle
 from tests.support.fake_images import Asked

@@ -9,7 +9,7 @@ from common.errors import InvalidInputError
 from common.model.config import Config
 from common.model.container_spec import ContainerSpec, Driver, FileTarget, SecretReference
 from common.model.secret import Secret
-from common.template import Facts
+from common.services.template import Facts
 from tests.support.builders import config, secret, template_with
 from worker.agent.secrets_and_configs import EXPANDED_BYTES_MAX, SecretsAndConfigs
 from worker.containers.record import ContainerFile

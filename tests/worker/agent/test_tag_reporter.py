@@ -10,7 +10,7 @@ import pytest
 
 from common.events import EventLog
 from common.ids import id_source
-from common.image_reference import parse_reference
+from common.images.reference import parse_reference
 from common.protocol.channel import LocalChannel, local_channel
 from common.protocol.image_messages import (
     PROTOCOL_OF_IMAGES,

@@ -7,11 +7,11 @@ from pathlib import Path
 
 import pytest
 
-from common.disconnect import STOP_AFTER_LABEL
 from common.errors import InvalidInputError, SystemFailureError, UnavailableError
 from common.model.endpoint import PortConfig, PublishMode
 from common.model.node import NodeState
 from common.model.task import Task, TaskState
+from common.services.disconnect import STOP_AFTER_LABEL
 from manager.store.changes import Create, Delete
 from tests.support.agent_world import NODE, World
 from tests.support.builders import network, secret, template_with

@@ -14,8 +14,8 @@ from typing import Any
 
 import pytest
 
-from common.engine_json import json_name
 from common.model.container_spec import BindOptions, HealthConfig, TmpfsOptions, VolumeOptions
+from common.model.engine_json import json_name
 from tests.support.local_node import Node, local_node
 from worker.api.parse import wire
 from worker.containers.record import DeviceRequest, RestartPolicy

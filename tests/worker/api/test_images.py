@@ -8,7 +8,7 @@ import pytest
 
 from common.engine_api.image_patterns import name_selector
 from common.errors import InvalidInputError
-from common.image_reference import parse_reference
+from common.images.reference import parse_reference
 from common.model.container_spec import ContainerSpec
 from tests.support.archives import chunks, digest, docker_archive, file, tar
 from tests.support.local_node import Node, local_node

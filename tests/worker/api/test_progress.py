@@ -5,8 +5,8 @@ import json
 
 from aiohttp import web
 
-from common.clock import SystemClock
 from common.errors import UnavailableError
+from common.system.clock import SystemClock
 from tests.support.api_client import api_client
 from tests.support.local_node import until
 from worker.api.progress import respond_with_progress

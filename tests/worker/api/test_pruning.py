@@ -10,7 +10,7 @@ import pytest
 from aiohttp import web
 
 from common.events import EventLog
-from common.image_reference import parse_reference
+from common.images.reference import parse_reference
 from tests.support.api_client import Client, api_client
 from tests.support.archives import chunks, docker_archive, file, tar
 from tests.support.fake_clock import FakeClock

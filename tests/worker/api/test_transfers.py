@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from common.registry_auth import Credentials, encode_credentials
+from common.images.registry_auth import Credentials, encode_credentials
 from tests.support.archives import file, tar
 from tests.support.local_node import Node, local_node
 

@@ -3,7 +3,7 @@
 import json
 from typing import Any
 
-from common.oci import Descriptor, Platform
+from common.images.oci import Descriptor, Platform
 from worker.build.cache import Record
 from worker.build.image_config import HistoryEntry, image_config, steps_of
 

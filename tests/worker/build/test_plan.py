@@ -3,7 +3,7 @@
 import pytest
 
 from common.errors import InvalidInputError
-from common.oci import Platform
+from common.images.oci import Platform
 from worker.build.dockerfile.parser import parse_dockerfile
 from worker.build.interfaces import BuildOptions
 from worker.build.plan import Plan, plan

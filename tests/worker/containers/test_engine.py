@@ -7,7 +7,6 @@ from typing import Any
 
 import pytest
 
-from common.engine_json import rfc3339
 from common.errors import (
     ConflictError,
     InvalidInputError,
@@ -16,7 +15,6 @@ from common.errors import (
     SwarmdError,
     SystemFailureError,
 )
-from common.health_probes import ProbeTarget
 from common.model.container_spec import (
     ContainerSpec,
     Driver,
@@ -25,6 +23,8 @@ from common.model.container_spec import (
     MountType,
     SecretReference,
 )
+from common.model.engine_json import rfc3339
+from common.services.health_probes import ProbeTarget
 from tests.support.fake_clock import settle
 from tests.support.machine import IMAGE, Machine, restarting
 from worker.containers.engine import LocalEngine

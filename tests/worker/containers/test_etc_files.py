@@ -7,8 +7,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from common.errors import InvalidInputError
-from common.etc_text import check_etc_text
 from common.model.container_spec import ContainerSpec, DnsConfig
+from common.network.etc_text import check_etc_text
 from worker.containers.etc_files import host_network_hosts_text, hosts_text, resolv_conf_text
 from worker.network.attachment import Attachment, Sandbox
 from worker.network.builtin import BRIDGE_ID

@@ -7,8 +7,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from common.clock import SystemClock
-from common.engine_json import rfc3339
+from common.model.engine_json import rfc3339
+from common.system.clock import SystemClock
 from worker.containers import log_search, logs
 from worker.containers.logs import LogQuery, LogReader
 from worker.runtime.bundle import LogOptions

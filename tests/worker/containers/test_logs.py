@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from common.engine_json import rfc3339
+from common.model.engine_json import rfc3339
 from tests.support.fake_clock import FakeClock, settle
 from worker.containers import logs
 from worker.containers.logs import LogQuery, LogReader, LogRecord

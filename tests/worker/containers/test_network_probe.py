@@ -4,7 +4,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from common.health_probes import ProbeTarget
+from common.services.health_probes import ProbeTarget
 from worker.containers.health import OUTPUT_BYTES_MAX, request_of, verdict_of
 from worker.runtime.bundle import ExecResult
 

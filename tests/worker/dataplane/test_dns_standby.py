@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from common.clock import SystemClock
+from common.system.clock import SystemClock
 from tests.support.turned_loop import ring, turn
 from worker.balancer.userland_proxy.client import UserlandProxy
 from worker.balancer.userland_proxy.dns_sockets import QUESTIONS_MAX, NameSockets

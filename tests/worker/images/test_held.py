@@ -4,13 +4,13 @@ from pathlib import Path
 
 import pytest
 
-from common.clock import SystemClock
 from common.errors import UnavailableError
 from common.events import EventLog
-from common.image_reference import parse_reference
+from common.images.oci import ImageManifest, parse_manifest
+from common.images.reference import parse_reference
 from common.model.placement import Platform
-from common.oci import ImageManifest, parse_manifest
 from common.protocol.image_messages import HeldImage, layer_key
+from common.system.clock import SystemClock
 from tests.support.archives import chunks, docker_archive, file, tar
 from tests.support.fake_registries import FakeRegistries
 from tests.support.local_node import until

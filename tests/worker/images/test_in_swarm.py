@@ -6,14 +6,14 @@ from pathlib import Path
 
 import pytest
 
-from common.clock import SystemClock
 from common.errors import NotFoundError, SwarmdError, UnavailableError
 from common.events import EventLog
-from common.image_reference import Reference
-from common.oci import Descriptor
+from common.images.oci import Descriptor
+from common.images.reference import Reference
+from common.images.registry_auth import ANONYMOUS, Credentials
 from common.protocol.byte_stream import ByteStream
 from common.protocol.image_messages import IS_NOWHERE, BlobFound, ImageFound
-from common.registry_auth import ANONYMOUS, Credentials
+from common.system.clock import SystemClock
 from tests.support.archives import chunks, docker_archive, file, tar
 from tests.support.fake_registries import FakeRegistries
 from worker.images.named_images import NamedImages

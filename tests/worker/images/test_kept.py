@@ -7,7 +7,7 @@ from contextlib import asynccontextmanager
 import pytest
 
 from common.errors import UnavailableError
-from common.image_reference import parse_reference
+from common.images.reference import parse_reference
 from tests.support.fake_clock import FakeClock, settle
 from worker.images.config import ImageConfig
 from worker.images.content_store import StoredImage

@@ -9,10 +9,10 @@ from pathlib import Path
 import pytest
 import zstandard
 
-from common.clock import SystemClock
 from common.errors import InvalidInputError
 from common.events import EventLog
-from common.image_reference import parse_reference
+from common.images.reference import parse_reference
+from common.system.clock import SystemClock
 from tests.support.archives import (
     chunks,
     digest,

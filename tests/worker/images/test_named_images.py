@@ -5,12 +5,12 @@ from pathlib import Path
 
 import pytest
 
-from common.clock import SystemClock
 from common.errors import NotFoundError, SwarmdError, UnauthorizedError
 from common.events import EventLog
-from common.image_reference import parse_reference
+from common.images.reference import parse_reference
+from common.images.registry_auth import ANONYMOUS, Credentials, encode_credentials
 from common.protocol.image_messages import NOT_FOR_WORKERS, ImageFound
-from common.registry_auth import ANONYMOUS, Credentials, encode_credentials
+from common.system.clock import SystemClock
 from tests.support.archives import chunks, digest, docker_archive, file, tar
 from tests.support.fake_nodes import FakeManagers, FakeNode, FakeNodes
 from tests.support.fake_registries import FakeRegistries

@@ -14,7 +14,6 @@ from pathlib import Path
 import pytest
 import zstandard
 
-from common.clock import SystemClock
 from common.errors import (
     ConflictError,
     InvalidInputError,
@@ -24,9 +23,10 @@ from common.errors import (
     UnavailableError,
 )
 from common.events import EventLog
-from common.image_reference import parse_reference
-from common.oci import DOCKER_MANIFEST, ImageManifest, Platform
-from common.registry_auth import ANONYMOUS
+from common.images.oci import DOCKER_MANIFEST, ImageManifest, Platform
+from common.images.reference import parse_reference
+from common.images.registry_auth import ANONYMOUS
+from common.system.clock import SystemClock
 from tests.support.archives import chunks, digest, docker_archive, file, tar
 from tests.support.fake_registries import FakeRegistries
 from tests.support.local_node import until

@@ -6,13 +6,13 @@ from pathlib import Path
 
 import pytest
 
-from common.clock import SystemClock
 from common.errors import NotFoundError, UnavailableError
 from common.events import EventLog
-from common.image_lookup import ImageLookup
-from common.image_reference import parse_reference
+from common.images.lookup import ImageLookup
+from common.images.reference import parse_reference
 from common.protocol.image_messages import ImageFound
-from common.service_labels import PullPolicy
+from common.services.service_labels import PullPolicy
+from common.system.clock import SystemClock
 from tests.support.archives import chunks, digest, docker_archive, file, tar
 from tests.support.fake_nodes import FakeManagers, FakeNode, FakeNodes
 from tests.support.fake_registries import FakeRegistries

@@ -2,10 +2,10 @@
 
 from pathlib import Path
 
-from common.clock import SystemClock
 from common.events import EventLog
-from common.image_reference import parse_reference
-from common.registry_auth import ANONYMOUS
+from common.images.reference import parse_reference
+from common.images.registry_auth import ANONYMOUS
+from common.system.clock import SystemClock
 from tests.support.archives import chunks, docker_archive, file, tar
 from tests.support.fake_registries import FakeRegistries
 from worker.images.content_store import ContentStore

@@ -7,10 +7,10 @@ from pathlib import Path
 
 import pytest
 
-from common.clock import SystemClock
 from common.errors import ConflictError, NotFoundError
 from common.events import EventLog
-from common.image_reference import parse_reference
+from common.images.reference import parse_reference
+from common.system.clock import SystemClock
 from tests.support.archives import chunks, docker_archive, file, tar
 from tests.support.fake_registries import FakeRegistries
 from worker.images.content_store import ContentStore

@@ -12,11 +12,11 @@ from pathlib import Path
 
 import pytest
 
-from common.clock import SystemClock
-from common.codec import decode, encode
+from common.encoding.codec import decode, encode
 from common.errors import ConflictError, InvalidInputError, NotFoundError, SystemFailureError
 from common.events import EventLog
-from common.image_reference import parse_reference
+from common.images.reference import parse_reference
+from common.system.clock import SystemClock
 from tests.support.archives import (
     chunks,
     digest,

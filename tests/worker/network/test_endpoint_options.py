@@ -2,8 +2,8 @@
 
 import pytest
 
-from common.driver_options import IFNAME_OPTION, SYSCTLS_OPTION
 from common.errors import InvalidInputError
+from common.network.driver_options import IFNAME_OPTION, SYSCTLS_OPTION
 from worker.network.attachment import Join
 from worker.network.endpoint_options import (
     check_options,

@@ -8,7 +8,7 @@ from common.model.container_spec import ContainerSpec
 from common.model.node import NodeDescription
 from common.model.policies import UpdateOrder
 from common.model.task import Task, TaskSpec
-from common.volume_labels import KEEP_ANONYMOUS
+from common.services.volume_labels import KEEP_ANONYMOUS
 from tests.worker.volumes.test_local import mount, names_in, volumes_in
 from worker.agent.container_config import container_of, with_slot_volumes
 from worker.agent.exclusion import Exclusion, ResourceUser

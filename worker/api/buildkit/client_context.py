@@ -6,7 +6,7 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
-from common.dockerignore import IGNORE_FILE, IgnoreRules, parse_dockerignore
+from common.images.dockerignore import IGNORE_FILE, IgnoreRules, parse_dockerignore
 from worker.api.build_progress import internal_step
 from worker.build.context.synced import SyncedFiles
 from worker.build.interfaces import Progress

@@ -24,7 +24,6 @@ from grpclib.const import Cardinality, Handler, Status
 from grpclib.exceptions import GRPCError
 from grpclib.server import Stream
 
-from common.clock import Clock
 from common.errors import (
     ConflictError,
     InvalidInputError,
@@ -33,6 +32,7 @@ from common.errors import (
     SwarmdError,
     UnavailableError,
 )
+from common.system.clock import Clock
 from common.version import VERSION
 from worker.api.buildkit import messages_pb2 as pb
 from worker.api.buildkit.connection import serve

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 
 from aiohttp import web
 
-from common.clock import Clock
+from common.system.clock import Clock
 from worker.build.context.contexts import Contexts
 from worker.build.interfaces import Builder
 

@@ -15,9 +15,9 @@ from aiohttp import web
 from grpclib.exceptions import GRPCError
 
 from common.aio.gather import gather_all
-from common.clock import Clock
 from common.engine_api.streaming import while_connected
 from common.errors import ConflictError, SwarmdError, UnavailableError
+from common.system.clock import Clock
 from worker.api.buildkit import messages_pb2 as pb
 from worker.api.buildkit.options import FrontendOptions
 from worker.api.buildkit.session import ARRIVAL_SECONDS, SESSIONS_MAX, Session, Sessions

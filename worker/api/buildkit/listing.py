@@ -6,7 +6,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from typing import Final
 
-from common.dockerignore import IgnoreRules
+from common.images.dockerignore import IgnoreRules
 from worker.build.context.synced import FileEntry
 
 LINKS_MAX: Final = 40

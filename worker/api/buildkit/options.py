@@ -7,7 +7,7 @@ from typing import Final
 
 from common.errors import InvalidInputError, NotImplementedHereError
 from common.model.container_spec import Ulimit
-from common.numbers import digits
+from common.text.numbers import digits
 from worker.api.parse.build import with_outputs
 from worker.api.parse.build_outputs import Exporter, FileOutput, parse_outputs
 from worker.build.context.git import git_source

@@ -29,10 +29,10 @@ from grpclib.exceptions import GRPCError, ProtocolError, StreamTerminatedError
 from grpclib.server import Stream
 from h2.exceptions import StreamClosedError
 
-from common.dockerignore import IgnoreRules
 from common.errors import InvalidInputError, NotFoundError, TooLargeError, UnavailableError
-from common.image_reference import DEFAULT_DOMAIN
-from common.registry_auth import Credentials
+from common.images.dockerignore import IgnoreRules
+from common.images.reference import DEFAULT_DOMAIN
+from common.images.registry_auth import Credentials
 from worker.api.buildkit import messages_pb2 as pb
 from worker.api.buildkit.connection import ClientChannel, Tunnel, Upgraded
 from worker.api.buildkit.listing import Listing, bounded_excludes, resolve, without_ignored

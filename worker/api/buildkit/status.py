@@ -6,7 +6,7 @@ from collections import deque
 from collections.abc import AsyncIterator, Sequence
 from typing import Final
 
-from common.clock import Clock
+from common.system.clock import Clock
 from worker.api.build_progress import internal_step
 from worker.api.buildkit import messages_pb2 as pb
 from worker.build.interfaces import Step

@@ -12,7 +12,7 @@ from typing import Final
 from google.protobuf.message import DecodeError
 
 from common.errors import ConflictError, NotImplementedHereError
-from common.oci import digest_of
+from common.images.oci import digest_of
 from worker.api.buildkit import messages_pb2 as pb
 from worker.build.interfaces import BuiltImage
 

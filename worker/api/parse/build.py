@@ -7,11 +7,11 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Any, Final, Protocol, TypeVar
 
-from common.engine_json import parse
 from common.errors import InvalidInputError, NotImplementedHereError
-from common.image_reference import DEFAULT_DOMAIN, Reference, parse_reference
+from common.images.reference import DEFAULT_DOMAIN, Reference, parse_reference
+from common.images.registry_auth import Credentials, credentials_of
 from common.model.container_spec import Ulimit
-from common.registry_auth import Credentials, credentials_of
+from common.model.engine_json import parse
 from worker.api.parse.build_outputs import Exporter, FileOutput, Outputs, parse_outputs
 from worker.api.parse.resources import check_resources
 from worker.api.parse.wire import WireResources

@@ -9,10 +9,7 @@ from dataclasses import dataclass, field
 from posixpath import normpath
 from typing import Any, Final
 
-from common.addresses import ip_address
-from common.engine_json import parse
 from common.errors import InvalidInputError, NotImplementedHereError
-from common.etc_text import is_word
 from common.model.container_spec import (
     ContainerSpec,
     DnsConfig,
@@ -20,6 +17,9 @@ from common.model.container_spec import (
     HealthConfig,
     Privileges,
 )
+from common.model.engine_json import parse
+from common.network.addresses import ip_address
+from common.network.etc_text import is_word
 from worker.api.parse.joins import joins_of
 from worker.api.parse.links import with_linked_containers
 from worker.api.parse.mounts import inherited_anonymous_volumes, mounts_of

@@ -5,11 +5,11 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass, replace
 from typing import Any, Final
 
-from common.addresses import ip_address
-from common.engine_json import parse
 from common.errors import ForbiddenError, InvalidInputError
-from common.etc_text import check_alias
+from common.model.engine_json import parse
 from common.model.network import Network
+from common.network.addresses import ip_address
+from common.network.etc_text import check_alias
 from worker.api.parse.links import links_of
 from worker.api.parse.wire import WireConnect, WireCreate, WireDisconnect, WireEndpoint
 from worker.containers.network_connect import NETWORKS_MAX

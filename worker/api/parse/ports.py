@@ -4,8 +4,8 @@ import re
 from collections.abc import Iterable, Mapping
 from typing import Final
 
-from common.addresses import ip_address
 from common.errors import InvalidInputError, NotImplementedHereError
+from common.network.addresses import ip_address
 from worker.api.parse.wire import WirePortBinding
 from worker.containers.record import PortBinding
 

@@ -2,7 +2,7 @@
 
 from collections.abc import Iterator, Mapping
 
-from common.driver_options import ENDPOINT_OPTIONS
+from common.network.driver_options import ENDPOINT_OPTIONS
 from worker.api.parse.node import Node
 from worker.api.parse.wire import WireCreate, WireEndpoint
 from worker.containers.bundle import SHM_BYTES

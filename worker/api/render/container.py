@@ -6,9 +6,9 @@ from dataclasses import dataclass, field
 from posixpath import normpath
 from typing import Any
 
-from common.engine_json import render, rfc3339
-from common.host_ports import EVERYWHERE4, EVERYWHERE6
 from common.model.container_spec import HealthConfig, MountType
+from common.model.engine_json import render, rfc3339
+from common.network.host_ports import EVERYWHERE4, EVERYWHERE6
 from worker.api.render.endpoint import endpoint_id, render_networks
 from worker.api.render.host_config import render_host_config
 from worker.containers.defaults import hostname_of

@@ -3,7 +3,7 @@
 import json
 from typing import Any, Final
 
-from common.engine_json import render
+from common.model.engine_json import render
 from worker.api.parse.links import links_of
 from worker.containers.record import Container, HostOptions, PortBinding
 from worker.network.builtin import BRIDGE

@@ -3,8 +3,8 @@
 from collections.abc import Iterator, Sequence
 from typing import Any
 
-from common.engine_json import from_rfc3339, rfc3339
-from common.oci import ImageManifest, Platform
+from common.images.oci import ImageManifest, Platform
+from common.model.engine_json import from_rfc3339, rfc3339
 from worker.images.platforms import platform_of
 from worker.images.store import Image
 

@@ -4,7 +4,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any, Final
 
-from common.engine_json import ZERO_TIME, rfc3339
+from common.model.engine_json import ZERO_TIME, rfc3339
 from worker.containers.record import Container
 from worker.runtime.bundle import Usage
 

@@ -9,9 +9,9 @@ from typing import Any, cast
 
 from typing_extensions import override
 
-from common.clock import Clock
 from common.errors import InvalidInputError
 from common.model.endpoint import Protocol
+from common.system.clock import Clock
 from worker.balancer.table import Backend, Key, PublishedPort
 from worker.balancer.userland_proxy import wire
 from worker.shim import frames

@@ -17,8 +17,8 @@ from pathlib import Path
 from typing import Final
 
 from common.aio.gather import run_alongside
-from common.clock import SystemClock
 from common.errors import SystemFailureError
+from common.system.clock import SystemClock
 from worker.build.context.download import Downloaded, download
 from worker.build.context.files import DOCKERFILE, TEXT_BYTES_MAX, Files, Prepared, take_named
 from worker.build.context.git import git_archive, git_source

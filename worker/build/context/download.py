@@ -10,8 +10,8 @@ from urllib.parse import urlsplit
 
 import aiohttp
 
-from common.connection_errors import reason_of
 from common.errors import InvalidInputError, UnavailableError
+from common.text.connection_errors import reason_of
 from common.version import VERSION
 from worker.images.spool import spool
 

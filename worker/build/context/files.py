@@ -9,8 +9,8 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final
 
-from common.dockerignore import IGNORE_FILE, IgnoreRules, parse_dockerignore
 from common.errors import InvalidInputError, TooLargeError
+from common.images.dockerignore import IGNORE_FILE, IgnoreRules, parse_dockerignore
 from worker.images.spool import in_thread
 from worker.kernel.fs.directory_trees import walk
 from worker.kernel.fs.paths import open_in_root

@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-from common.clock import Clock
+from common.system.clock import Clock
 from worker.build.cache import ID_LENGTH, key_of
 from worker.build.context.files import Prepared
 from worker.build.interfaces import CacheRecord

@@ -13,7 +13,7 @@ from typing import Any, Final
 
 from common.errors import InvalidInputError
 from common.model.container_spec import HealthConfig
-from common.numbers import digits, seconds
+from common.text.numbers import digits, seconds
 from worker.build.dockerfile import instructions as of
 from worker.build.dockerfile.instructions import (
     Arg,

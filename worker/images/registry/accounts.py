@@ -10,8 +10,8 @@ from typing import Any, Final
 from yarl import URL
 
 from common.errors import InvalidInputError, NotImplementedHereError
-from common.image_reference import DEFAULT_DOMAIN
-from common.registry_auth import ANONYMOUS, Credentials
+from common.images.reference import DEFAULT_DOMAIN
+from common.images.registry_auth import ANONYMOUS, Credentials
 from worker.images.registry.authorization import Access, TokenRefusedError, basic
 from worker.images.registry.challenge import choose, parse_challenges
 from worker.images.registry.errors import InvalidAnswerError

@@ -11,8 +11,8 @@ from urllib.parse import urlencode
 
 from yarl import URL
 
-from common.clock import Clock
-from common.registry_auth import ANONYMOUS, Credentials
+from common.images.registry_auth import ANONYMOUS, Credentials
+from common.system.clock import Clock
 from worker.images.registry.bounded_cache import BoundedCache
 from worker.images.registry.challenge import Challenge, choose, scopes_for
 from worker.images.registry.errors import InvalidAnswerError

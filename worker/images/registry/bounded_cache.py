@@ -3,7 +3,7 @@
 from collections.abc import Hashable
 from typing import Generic, TypeVar
 
-from common.clock import Clock
+from common.system.clock import Clock
 
 K = TypeVar("K", bound=Hashable)
 V = TypeVar("V")

@@ -7,8 +7,8 @@ from http import HTTPStatus
 from typing import Final
 
 from common.errors import NotFoundError
-from common.image_reference import Reference
-from common.oci import Descriptor, ImageIndex, parse_manifest
+from common.images.oci import Descriptor, ImageIndex, parse_manifest
+from common.images.reference import Reference
 from worker.images.registry.authorization import Access
 from worker.images.registry.errors import InvalidAnswerError
 from worker.images.registry.hosts import Host

@@ -11,17 +11,17 @@ from typing import Any, Final, Self, TypeVar
 import aiohttp
 
 from common.aio.key_locks import KeyLocks
-from common.clock import Clock
 from common.errors import InvalidInputError
-from common.image_reference import Reference, is_digest
-from common.oci import (
+from common.images.oci import (
     MANIFEST_BYTES_MAX,
     MANIFEST_TYPES,
     Descriptor,
     digest_of,
     parse_manifest,
 )
-from common.registry_auth import ANONYMOUS, Credentials
+from common.images.reference import Reference, is_digest
+from common.images.registry_auth import ANONYMOUS, Credentials
+from common.system.clock import Clock
 from worker.images.registry.accounts import Accounts, credentials_for
 from worker.images.registry.authorization import Access
 from worker.images.registry.bounded_cache import BoundedCache

@@ -8,10 +8,10 @@ from typing import Final
 
 import aiohttp
 
-from common.clock import Clock
 from common.errors import SwarmdError
-from common.image_reference import Reference
-from common.oci import Descriptor
+from common.images.oci import Descriptor
+from common.images.reference import Reference
+from common.system.clock import Clock
 from worker.images.registry.authorization import Access
 from worker.images.registry.errors import InvalidAnswerError, RegistryUnavailableError
 from worker.images.registry.hosts import PULL, Host

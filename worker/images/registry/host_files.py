@@ -6,8 +6,8 @@ import threading
 from pathlib import Path
 from typing import Final
 
-from common.clock import Clock
 from common.errors import InvalidInputError
+from common.system.clock import Clock
 from worker.images.registry.bounded_cache import BoundedCache
 from worker.images.registry.hosts import HOSTS_FILE, Host, Tls, hosts_of
 from worker.images.registry.settings import RegistrySettings

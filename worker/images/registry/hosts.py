@@ -9,7 +9,7 @@ from typing import Any, Final
 from yarl import URL
 
 from common.errors import InvalidInputError
-from common.image_reference import DEFAULT_DOMAIN
+from common.images.reference import DEFAULT_DOMAIN
 
 HUB: Final = URL("https://registry-1.docker.io/v2")
 HOSTS_MAX: Final = 32

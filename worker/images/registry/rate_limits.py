@@ -5,7 +5,7 @@ from collections.abc import Hashable
 from dataclasses import dataclass
 from typing import Final
 
-from common.clock import Clock
+from common.system.clock import Clock
 from worker.images.registry.bounded_cache import BoundedCache
 from worker.images.registry.errors import RateLimitedError
 from worker.images.registry.responses import RETRY_AFTER_SECONDS_MAX, Refusal, rate_limit_error

@@ -11,9 +11,9 @@ import aiohttp
 from yarl import URL
 
 from common.aio.backoff import delays
-from common.clock import Clock
 from common.errors import SwarmdError
-from common.image_reference import Reference
+from common.images.reference import Reference
+from common.system.clock import Clock
 from worker.images.registry.authorization import Access, Authorization, TokenRefusedError
 from worker.images.registry.bounded_cache import BoundedCache
 from worker.images.registry.challenge import Challenge, parse_challenges

@@ -10,7 +10,7 @@ from email.utils import parsedate_to_datetime
 from http import HTTPStatus
 from typing import Any, Final
 
-from common.image_reference import Reference
+from common.images.reference import Reference
 from worker.images.registry.errors import (
     AccessDeniedError,
     LoginRequiredError,

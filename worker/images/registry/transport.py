@@ -18,7 +18,7 @@ from multidict import CIMultiDict
 from typing_extensions import override
 from yarl import URL
 
-from common.clock import Clock
+from common.system.clock import Clock
 from common.version import VERSION
 from worker.images.registry.bounded_cache import BoundedCache
 from worker.images.registry.errors import InvalidAnswerError, RegistryUnavailableError

@@ -10,8 +10,8 @@ from urllib.parse import quote
 import aiohttp
 from yarl import URL
 
-from common.image_reference import Reference
-from common.oci import Descriptor
+from common.images.oci import Descriptor
+from common.images.reference import Reference
 from worker.images.registry.authorization import Access, TokenRefusedError
 from worker.images.registry.challenge import pull_scope
 from worker.images.registry.errors import InvalidAnswerError, RegistryUnavailableError

@@ -9,11 +9,11 @@ from typing import Final, Self
 
 import aiohttp
 
-from common.clock import Clock
-from common.connection_errors import reason_of
 from common.errors import SwarmdError, UnavailableError
 from common.protocol.byte_stream import ByteStream
 from common.protocol.image_messages import BlobSource
+from common.system.clock import Clock
+from common.text.connection_errors import reason_of
 from worker.images.sharing.interfaces import SlowError, UnreachableError
 
 PATH: Final = "/blobs"

@@ -5,10 +5,10 @@ from dataclasses import dataclass, field
 
 from typing_extensions import override
 
-from common.image_reference import Reference
-from common.oci import Descriptor, parse_manifest
+from common.images.oci import Descriptor, parse_manifest
+from common.images.reference import Reference
+from common.images.registry_auth import ANONYMOUS, Credentials
 from common.protocol.image_messages import ImageFound
-from common.registry_auth import ANONYMOUS, Credentials
 from worker.images.pull import Registries
 from worker.images.sharing.interfaces import ImageManagers, NodeBlobs
 from worker.images.sharing.reader import ReadAhead

@@ -3,8 +3,8 @@
 import re
 from typing import Final
 
-from common.clock import Clock
 from common.errors import InvalidInputError
+from common.system.clock import Clock
 
 DEFAULT_RATE: Final = "100MB"
 BURST_SECONDS: Final = 0.05

@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from common.errors import UnavailableError
-from common.oci import Descriptor
+from common.images.oci import Descriptor
 from common.protocol.image_messages import BlobSource
 from worker.images.sharing.interfaces import PIECE_BYTES, NodeBlobs, SlowError, UnreachableError
 

@@ -9,7 +9,6 @@ from typing import Final
 
 from aiohttp import web
 
-from common.clock import Clock
 from common.errors import (
     ForbiddenError,
     InvalidInputError,
@@ -17,8 +16,9 @@ from common.errors import (
     SwarmdError,
     UnavailableError,
 )
-from common.image_reference import is_digest
+from common.images.reference import is_digest
 from common.protocol.byte_stream import ByteStream
+from common.system.clock import Clock
 from worker.images.readable import ReadableBlob, ReadableBlobs
 from worker.images.sharing.client import AVAILABLE, DIGEST
 from worker.images.sharing.interfaces import PIECE_BYTES, ImageManagers

@@ -8,10 +8,10 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from common.errors import NotFoundError, SwarmdError, UnavailableError
-from common.image_reference import Reference
-from common.oci import Descriptor, digest_of, parse_manifest
+from common.images.oci import Descriptor, digest_of, parse_manifest
+from common.images.reference import Reference
+from common.images.registry_auth import ANONYMOUS, Credentials
 from common.protocol.image_messages import BlobSource, ImageFound
-from common.registry_auth import ANONYMOUS, Credentials
 from worker.images.pull import Registries
 from worker.images.registry.client import Manifest
 from worker.images.sharing.interfaces import ImageManagers, NodeBlobs

@@ -25,7 +25,7 @@ sys.path.insert(0, str(Path(__file__).resolve().parents[3]))
 
 from typing_extensions import override
 
-from common.error_lines import error_line
+from common.encoding.error_lines import error_line
 from common.errors import SwarmdError, SystemFailureError
 from worker.images.archive import Window
 from worker.images.compression import gzip_compressor, is_compressed, load_decompressors

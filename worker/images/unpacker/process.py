@@ -14,7 +14,7 @@ from types import TracebackType
 from typing import Any, Final, Self
 
 from common.aio.gather import run_alongside
-from common.error_lines import error_of, error_of_text
+from common.encoding.error_lines import error_of, error_of_text
 from common.errors import SystemFailureError
 from worker.images.limits import Limits
 

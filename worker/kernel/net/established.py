@@ -4,7 +4,7 @@ from collections.abc import Iterable
 from pathlib import Path
 from typing import Final
 
-from common.clock import Clock
+from common.system.clock import Clock
 
 LOOK_SECONDS: Final = 0.02
 LOOK_SECONDS_MAX: Final = 0.25

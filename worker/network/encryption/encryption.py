@@ -11,11 +11,11 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Final, Never
 
-from common.clock import Clock
-from common.data_path import WIREGUARD_OVERHEAD, WIREGUARD_PORTS, mesh_address, mesh_network
 from common.errors import SwarmdError, SystemFailureError
-from common.files import replace_durably
+from common.network.data_path import WIREGUARD_OVERHEAD, WIREGUARD_PORTS, mesh_address, mesh_network
 from common.protocol.network_records import NodeRecord, Record
+from common.system.clock import Clock
+from common.system.files import replace_durably
 from worker.kernel.namespaces import (
     create_network_namespace,
     in_network_namespace,

@@ -5,7 +5,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Final, Protocol
 
-from common.data_path import mesh_address
+from common.network.data_path import mesh_address
 from common.protocol.network_records import NetworkRecord, NodeRecord, Record
 from worker.network.encryption.keys import slot_of
 

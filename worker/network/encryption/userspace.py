@@ -12,8 +12,8 @@ import struct
 from pathlib import Path
 from typing import Final
 
-from common.clock import Clock
 from common.errors import SystemFailureError
+from common.system.clock import Clock
 from worker.kernel.net import links
 from worker.kernel.net.netlink_socket import Message, NetlinkSocket, u32
 from worker.network.encryption.keys import public_of

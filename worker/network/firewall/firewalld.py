@@ -11,7 +11,7 @@ from collections.abc import Collection, Iterable
 from pathlib import Path
 
 from common.errors import SystemFailureError
-from common.files import replace_durably
+from common.system.files import replace_durably
 
 PROGRAM = "firewall-cmd"
 PROGRAM_SECONDS_MAX = 60

@@ -5,8 +5,8 @@ from collections.abc import Collection, Mapping, Sequence
 from enum import IntEnum
 from typing import NamedTuple
 
-from common.data_path import mesh_address
 from common.model.network import OVERLAY, Network
+from common.network.data_path import mesh_address
 from common.protocol.network_records import (
     EndpointRecord,
     NetworkRecord,

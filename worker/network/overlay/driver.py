@@ -3,8 +3,8 @@
 import ipaddress
 from collections.abc import Collection, Mapping
 
-from common.data_path import mesh_network
 from common.errors import InvalidInputError
+from common.network.data_path import mesh_network
 from worker.kernel.net import links, veth, vxlan
 from worker.kernel.net.netns import NetworkNamespace
 from worker.network.attachment import Attachment, Join

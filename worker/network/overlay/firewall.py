@@ -3,7 +3,7 @@
 import ipaddress
 from collections.abc import Collection, Iterable, Sequence
 
-from common.data_path import stand_ins
+from common.network.data_path import stand_ins
 from worker.kernel.nft.nftables import TABLE, Netfilter, lacks
 
 INPUT = "overlay-input"

@@ -1,6 +1,6 @@
 """The host's link into the ingress network, through which published ports reach tasks on all nodes.
 
-The host reaches tasks by stand-in addresses (``common.data_path.stand_in``), since the tasks' own may be in use on its
+The host reaches tasks by stand-in addresses (``network.data_path.stand_in``), since the tasks' own may be in use on its
 LAN. The network's namespace translates them.
 """
 
@@ -9,8 +9,8 @@ import os
 from collections.abc import Sequence
 from pathlib import Path
 
-from common.data_path import mesh_network, stand_in, stand_ins
 from common.errors import ConflictError
+from common.network.data_path import mesh_network, stand_in, stand_ins
 from worker.kernel.namespaces import in_network_namespace
 from worker.kernel.net import links, neighbours, vxlan
 from worker.kernel.net.neighbours import Entry, Table

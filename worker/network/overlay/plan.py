@@ -3,8 +3,8 @@
 import ipaddress
 from dataclasses import dataclass
 
-from common.data_path import VXLAN_OVERHEAD, WIREGUARD_OVERHEAD, mac_of, mesh_address
 from common.model.network import CHECKSUM_OPTION, MTU_OPTION, Network
+from common.network.data_path import VXLAN_OVERHEAD, WIREGUARD_OVERHEAD, mac_of, mesh_address
 from common.protocol.network_records import NetworkRecord, NodeRecord
 from worker.kernel.net.links import MTU_MIN_IPV6
 from worker.kernel.net.vxlan import Address, Interface, Vxlan

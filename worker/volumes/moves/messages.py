@@ -10,7 +10,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Final, TypeVar
 
-from common.codec import CodecError, decode, encode
+from common.encoding.codec import CodecError, decode, encode
 from common.errors import InvalidInputError, UnavailableError
 from common.protocol.byte_stream import ByteStream
 

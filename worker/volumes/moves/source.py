@@ -7,11 +7,11 @@ from typing import Final, Never
 
 from common.aio.gather import run_alongside
 from common.aio.isolated_task import run_isolated
-from common.clock import Clock
 from common.errors import ConflictError, ForbiddenError, SwarmdError, UnavailableError
 from common.model.volume import MovePhase, MoveProgress
 from common.protocol.byte_stream import ByteStream
 from common.protocol.volume_messages import AssignedMove
+from common.system.clock import Clock
 from worker.volumes.assigned import is_active
 from worker.volumes.local import LocalVolumes
 from worker.volumes.moves.messages import (

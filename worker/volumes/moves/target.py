@@ -9,12 +9,12 @@ from typing import Any, Final, Protocol
 
 from common.aio.gather import run_alongside
 from common.aio.isolated_task import run_isolated
-from common.clock import Clock
-from common.connection_errors import reason_of
 from common.errors import ConflictError, SwarmdError, SystemFailureError, UnavailableError
 from common.model.volume import MovePhase, MoveProgress, TransferStage
 from common.protocol.byte_stream import ByteStream
 from common.protocol.volume_messages import AssignedMove, MoveImage
+from common.system.clock import Clock
+from common.text.connection_errors import reason_of
 from worker.volumes.local import LocalVolumes, Volume
 from worker.volumes.moves.messages import (
     ACKNOWLEDGEMENT,

@@ -18,8 +18,8 @@ from typing import Any, Final
 
 sys.path.append(str(Path(__file__).resolve().parents[3]))
 
-from common.codec import CodecError
-from common.error_lines import error_line
+from common.encoding.codec import CodecError
+from common.encoding.error_lines import error_line
 from common.errors import InvalidInputError, SwarmdError, SystemFailureError
 from worker.volumes.transfer import inodes, messages
 from worker.volumes.transfer.limits import limit_process

@@ -9,7 +9,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from typing import Final
 
-from common.codec import decode, encode, tagged
+from common.encoding.codec import decode, encode, tagged
 from common.errors import InvalidInputError, UnavailableError
 
 COPY: Final = b"c"

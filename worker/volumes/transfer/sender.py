@@ -12,7 +12,7 @@ from typing import Final
 from xxhash import xxh3_128, xxh3_128_digest
 
 from common.errors import ConflictError, TooLargeError
-from common.stopwatch import Stopwatch, now
+from common.system.stopwatch import Stopwatch, now
 from worker.kernel.fs.directory_trees import DEPTH_MAX, GONE
 from worker.kernel.fs.filesystems import tracks_mapped_writes
 from worker.kernel.fs.paths import sync_filesystem

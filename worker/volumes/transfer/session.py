@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import Any, Final, Protocol, Self
 
 from common.aio.gather import run_alongside
-from common.error_lines import error_of_text
+from common.encoding.error_lines import error_of_text
 from common.errors import SwarmdError, UnavailableError
 from worker.volumes.transfer.messages import COPY, FINISH
 

@@ -6,7 +6,7 @@ import pytest
 from typing_extensions import override
 
 from cli.swarmctl.build.display import Screen, Steps
-from common.stopwatch import Stopwatch
+from common.system.stopwatch import Stopwatch
 
 
 class Time(Stopwatch):

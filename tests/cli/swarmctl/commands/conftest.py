@@ -1,6 +1,6 @@
 import pytest
 
-from common.stopwatch import Stopwatch
+from common.system.stopwatch import Stopwatch
 
 
 @pytest.fixture

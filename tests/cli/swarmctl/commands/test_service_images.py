@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from common.registry_auth import decode_credentials
+from common.images.registry_auth import decode_credentials
 from tests.cli.swarmctl.conftest import Run
 from tests.support.unix_api import Answer, UnixApi
 

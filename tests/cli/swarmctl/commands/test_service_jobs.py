@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from cli.swarmctl.output.job_progress import LISTED_TASKS_PER_SECOND
-from common.stopwatch import Stopwatch
+from common.system.stopwatch import Stopwatch
 from tests.cli.swarmctl.conftest import Run
 from tests.support.unix_api import Answer, UnixApi
 

@@ -7,7 +7,7 @@ import pytest
 
 from cli.swarmctl.failover import FAILOVER_SECONDS
 from cli.swarmctl.output.volume_moves import MoveScreen
-from common.stopwatch import Stopwatch
+from common.system.stopwatch import Stopwatch
 from tests.cli.swarmctl.conftest import Run
 from tests.support.unix_api import Answer, UnixApi
 

@@ -14,7 +14,7 @@ from cli.swarmctl.compose.faults import FaultyFileError, key_text
 from cli.swarmctl.compose.kinds import ListOf, MapOf, Object, Pairs, Text
 from cli.swarmctl.compose.service_spec import Placed
 from cli.swarmctl.compose.stack import stack_of
-from common.engine_json import parse
+from common.model.engine_json import parse
 from common.model.service import ServiceSpec
 
 DESCRIPTIVE = {

@@ -6,7 +6,7 @@ from cli.swarmctl.compose.plan import Difference, Plan, Present, plan
 from cli.swarmctl.compose.service_spec import Placed
 from cli.swarmctl.compose.stack import Stack, stack_of
 from cli.swarmctl.compose.text import plan_text
-from common.engine_json import parse, render
+from common.model.engine_json import parse, render
 from common.model.service import ServiceSpec
 from tests.cli.swarmctl.compose.conftest import SERVICE, Folder
 

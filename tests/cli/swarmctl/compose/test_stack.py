@@ -10,7 +10,7 @@ from cli.swarmctl.compose.mounts import with_deployed_binds
 from cli.swarmctl.compose.service_spec import Placed
 from cli.swarmctl.compose.stack import stack_of
 from cli.swarmctl.compose.support import REFUSED, WARNED
-from common.engine_json import parse
+from common.model.engine_json import parse
 from common.model.service import ServiceSpec
 from tests.cli.swarmctl.compose.conftest import SERVICE, Folder
 

@@ -11,7 +11,7 @@ from cli.swarmctl.credentials.config_file import CONFIG_BYTES_MAX, ConfigFile, c
 from cli.swarmctl.credentials.helper import CredentialHelper
 from cli.swarmctl.credentials.store import HUB_SERVER, CredentialStore, server_of
 from common.errors import InvalidInputError, SystemFailureError
-from common.registry_auth import ANONYMOUS, Credentials
+from common.images.registry_auth import ANONYMOUS, Credentials
 
 A_B = "YTpi"  # a:b
 HOST = "reg.example:5000"

@@ -11,7 +11,7 @@ import pytest
 from typing_extensions import override
 
 from cli.swarmctl.images.progress import FailedError, WatchedFile, show_progress
-from common.stopwatch import Stopwatch
+from common.system.stopwatch import Stopwatch
 from tests.cli.swarmctl.images.test_layers import layer
 
 DIGEST = {"status": "Digest: sha256:1"}

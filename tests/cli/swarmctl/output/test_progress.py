@@ -7,7 +7,7 @@ from typing_extensions import override
 
 from cli.swarmctl.client import CannotConnectError, Client
 from cli.swarmctl.output.progress import RECONNECT_SECONDS, STUCK_SECONDS, wait_for_convergence
-from common.stopwatch import Stopwatch
+from common.system.stopwatch import Stopwatch
 
 Look = dict[str, Any] | type[BaseException]
 

@@ -8,7 +8,7 @@ import pytest
 
 from cli.swarmd.node.enabled_features import RETRY_SECONDS, follow_features
 from cli.swarmd.node.state_directory import NEEDS_0_2_0, Membership, NodePaths
-from common.codec import decode
+from common.encoding.codec import decode
 from common.errors import SystemFailureError
 from common.features import SUPPORTED
 from common.model.cluster import Cluster

@@ -2,7 +2,7 @@
 
 import pytest
 
-from common.image_reference import is_image_reference
+from common.images.reference import is_image_reference
 
 DIGEST = "@sha256:" + "a" * 64
 CASES = {

@@ -10,9 +10,9 @@ from typing import Any
 from hypothesis import given
 from hypothesis import strategies as st
 
-from common.engine_json import json_fields, parse, render
 from common.model.cluster import ClusterSpec
 from common.model.container_spec import FileTarget
+from common.model.engine_json import json_fields, parse, render
 from common.model.node import NodeSpec
 from common.model.service import ServiceSpec
 from common.model.task import TaskSpec

@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from common.codec import decode, encode
+from common.encoding.codec import decode, encode
 from common.model.config import Config
 from common.model.secret import Secret
 from common.model.task import Task, TaskSpec, TaskState, TaskStatus

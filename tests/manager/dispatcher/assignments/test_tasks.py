@@ -4,7 +4,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from common.codec import encode
+from common.encoding.codec import encode
 from common.model.container_spec import ContainerSpec
 from common.model.task import Task, TaskSpec, TaskState, TaskStatus, with_registry_auth
 from common.protocol.messages import TASKS_PER_MESSAGE_MAX

@@ -4,7 +4,7 @@ from typing import get_args
 
 import pytest
 
-from common.codec import CodecError
+from common.encoding.codec import CodecError
 from manager.raft.log import ENTRY_BYTES_MAX
 from manager.raft.transport.messages import (
     FRAME_BYTES_MAX,

@@ -4,7 +4,7 @@ import stat
 
 import pytest
 
-from common.dockerignore import IgnoreRules
+from common.images.dockerignore import IgnoreRules
 from worker.api.buildkit.listing import bounded_excludes, resolve, without_ignored
 from worker.build.context.synced import FileEntry
 

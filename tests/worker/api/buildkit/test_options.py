@@ -3,7 +3,7 @@
 import pytest
 
 from common.errors import InvalidInputError, NotImplementedHereError
-from common.image_reference import parse_reference
+from common.images.reference import parse_reference
 from common.model.container_spec import Ulimit
 from worker.api.buildkit.options import FrontendOptions, frontend_options
 from worker.api.parse.build_outputs import FileOutput

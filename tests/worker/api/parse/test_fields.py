@@ -8,8 +8,8 @@ from dataclasses import fields
 
 import pytest
 
-from common.engine_json import json_name
 from common.model.container_spec import BindOptions, HealthConfig, TmpfsOptions, VolumeOptions
+from common.model.engine_json import json_name
 from worker.api.parse import wire
 from worker.containers.record import DeviceRequest, RestartPolicy
 

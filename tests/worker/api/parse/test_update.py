@@ -4,8 +4,8 @@ from typing import Any
 
 import pytest
 
-from common.engine_json import parse
 from common.errors import InvalidInputError, NotImplementedHereError, SwarmdError
+from common.model.engine_json import parse
 from worker.api.parse.resources import update_of
 from worker.api.parse.wire import WireUpdate
 from worker.containers.record import RestartPolicy

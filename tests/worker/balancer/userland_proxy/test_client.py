@@ -14,8 +14,8 @@ from pathlib import Path
 
 import pytest
 
-from common.clock import SystemClock
 from common.model.endpoint import Protocol
+from common.system.clock import SystemClock
 from worker.balancer.table import Backend, Key, PublishedPort
 from worker.balancer.userland_proxy.client import UserlandProxy
 from worker.balancer.userland_proxy.main import KEPT

@@ -7,8 +7,8 @@ import pytest
 from aiohttp import web
 
 from common.errors import InvalidInputError, NotImplementedHereError, UnauthorizedError
-from common.oci import OCI_INDEX, OCI_MANIFEST
-from common.registry_auth import Credentials
+from common.images.oci import OCI_INDEX, OCI_MANIFEST
+from common.images.registry_auth import Credentials
 from tests.support.faulty_registry import (
     PASSWORD,
     USER,

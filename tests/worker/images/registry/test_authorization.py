@@ -6,7 +6,7 @@ import pytest
 from aiohttp import web
 
 from common.errors import SystemFailureError, UnauthorizedError
-from common.registry_auth import Credentials
+from common.images.registry_auth import Credentials
 from tests.support.fake_clock import HastyClock
 from tests.support.faulty_registry import (
     ANN,

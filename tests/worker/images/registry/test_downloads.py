@@ -8,7 +8,7 @@ import pytest
 from aiohttp import web
 
 from common.errors import NotFoundError, SystemFailureError, UnauthorizedError, UnavailableError
-from common.oci import Descriptor
+from common.images.oci import Descriptor
 from tests.support.fake_clock import HastyClock, settle
 from tests.support.faulty_registry import (
     ANN,

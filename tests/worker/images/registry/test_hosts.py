@@ -10,7 +10,7 @@ import pytest
 from aiohttp import web
 
 from common.errors import InvalidInputError, SystemFailureError, UnavailableError
-from common.image_reference import parse_reference
+from common.images.reference import parse_reference
 from tests.support.fake_clock import HastyClock
 from tests.support.faulty_registry import (
     ANN,

@@ -12,7 +12,7 @@ from common.errors import (
     SystemFailureError,
     UnavailableError,
 )
-from common.oci import (
+from common.images.oci import (
     DOCKER_MANIFEST,
     MANIFEST_BYTES_MAX,
     MANIFEST_TYPES,

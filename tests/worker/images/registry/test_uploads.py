@@ -15,8 +15,8 @@ from common.errors import (
     UnauthorizedError,
     UnavailableError,
 )
-from common.oci import OCI_LAYER_GZIP, OCI_MANIFEST, Descriptor
-from common.registry_auth import Credentials
+from common.images.oci import OCI_LAYER_GZIP, OCI_MANIFEST, Descriptor
+from common.images.registry_auth import Credentials
 from tests.support.faulty_registry import (
     ANN,
     HURRIED,

@@ -9,13 +9,13 @@ from pathlib import Path
 import pytest
 from aiohttp import web
 
-from common.clock import SystemClock
 from common.errors import UnavailableError
 from common.events import EventLog
-from common.image_reference import parse_reference
+from common.images.oci import ImageManifest, parse_manifest
+from common.images.reference import parse_reference
 from common.model.node import Role
-from common.oci import ImageManifest, parse_manifest
 from common.protocol.image_messages import BlobFound, BlobSource, ImageFound
+from common.system.clock import SystemClock
 from manager.cluster_listener import Access, Caller, ClusterListener, ClusterRoute
 from tests.support.archives import digest, file, tar
 from tests.support.fake_nodes import FakeManagers, FakeNodes

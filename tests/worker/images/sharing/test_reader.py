@@ -6,7 +6,7 @@ from contextlib import aclosing
 
 import pytest
 
-from common.oci import Descriptor
+from common.images.oci import Descriptor
 from tests.support.archives import digest
 from tests.support.fake_clock import settle
 from tests.support.fake_nodes import FakeNode, FakeNodes, source

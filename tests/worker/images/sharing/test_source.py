@@ -6,12 +6,12 @@ from pathlib import Path
 
 import pytest
 
-from common.clock import SystemClock
 from common.errors import NotFoundError, SwarmdError, UnavailableError
 from common.events import EventLog
-from common.image_reference import parse_reference
-from common.oci import Descriptor, ImageManifest, parse_manifest
+from common.images.oci import Descriptor, ImageManifest, parse_manifest
+from common.images.reference import parse_reference
 from common.protocol.image_messages import ImageFound
+from common.system.clock import SystemClock
 from tests.support.archives import digest, file, tar
 from tests.support.fake_nodes import FakeManagers, FakeNode, FakeNodes
 from tests.support.fake_registries import FakeRegistries

@@ -1,0 +1,1 @@
+"""Serialization of model objects, errors and saved swarms."""

@@ -1,0 +1,1 @@
+"""Image references, manifests, registry credentials and ignore rules."""

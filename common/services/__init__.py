@@ -1,0 +1,1 @@
+"""Queries and settings of services and their tasks. Pure."""

@@ -1,0 +1,111 @@
+"""What happens to a service's tasks on a node that has lost its managers. Pure; used by agents and managers.
+
+By default the task keeps running, and is replaced on another node once its node is down; the surplus copy stops when
+the node is back. A task with a volume is not replaced while its node is down: its data is there, and it may still write
+to it. The label ``swarmd.disconnect.replace`` changes either. A service with ``swarmd.disconnect.stop-after`` never has
+two copies: the agent stops the task after it has had no manager for that long (a lease), and managers replace the task
+only after the lease and the stop grace period have expired for certain.
+
+The agent's lease starts when it sent the last message that a confirmed leader answered; the managers' period starts
+when they saw the node down, which is later. Each side uses its own clock: times of two machines are never compared.
+"""
+
+from collections.abc import Mapping
+from typing import Final
+
+from common.errors import InvalidInputError
+from common.labels import table
+from common.model.container_spec import ContainerSpec, MountType
+from common.model.task import Task, TaskState
+from common.text.numbers import seconds
+
+STOP_AFTER_LABEL: Final = table.DISCONNECT_STOP_AFTER.name
+REPLACE_LABEL: Final = table.DISCONNECT_REPLACE.name
+"""Whether managers replace a task whose node is down: "true" or "false"."""
+STOP_GRACE_SECONDS_MAX: Final = 3600.0
+"""Longest stop grace period of a service with a lease."""
+DEFAULT_STOP_GRACE_SECONDS: Final = 10.0
+SLACK_SECONDS: Final = 10.0
+"""Tolerance for delays of the agent, including draining of ports and killing."""
+CLOCK_DRIFT: Final = 0.001
+"""Tolerated relative drift between two clocks, far above that of working hardware."""
+
+
+def stop_after_seconds(labels: Mapping[str, str]) -> float | None:
+    """How long tasks of a service with these labels may run without a manager; None is unlimited."""
+    text = labels.get(STOP_AFTER_LABEL)
+    return None if text is None else seconds(text)
+
+
+def check_stop_after(labels: Mapping[str, str], container: ContainerSpec | None) -> None:
+    """Validates the stop grace period of a service with ``swarmd.disconnect.stop-after``.
+
+    Raises:
+        InvalidInputError: it is too long.
+    """
+    if STOP_AFTER_LABEL in labels and stop_grace_seconds(container) > STOP_GRACE_SECONDS_MAX:
+        raise InvalidInputError(
+            f"a service with {STOP_AFTER_LABEL} must stop within {STOP_GRACE_SECONDS_MAX / 3600:g}h"
+        )
+
+
+def check_replace(labels: Mapping[str, str]) -> None:
+    """Validates ``swarmd.disconnect.replace``.
+
+    Raises:
+        InvalidInputError: the service has a lease, too.
+    """
+    if REPLACE_LABEL in labels and STOP_AFTER_LABEL in labels:
+        raise InvalidInputError(
+            f"{REPLACE_LABEL} and {STOP_AFTER_LABEL} exclude each other",
+            hint=f"a task with {STOP_AFTER_LABEL} is replaced once it has surely stopped",
+        )
+
+
+def writes_to_volume(task: Task) -> bool:
+    """Whether the task has a writable named volume."""
+    container = task.spec.container_spec
+    return container is not None and any(
+        mount.type is MountType.VOLUME and mount.source and not mount.read_only
+        for mount in container.mounts
+    )
+
+
+def must_end_first(task: Task) -> bool:
+    """Whether the next task of the slot must wait for this one to end, as long as its node is up."""
+    return is_leased(task) or writes_to_volume(task)
+
+
+def stays_while_down(task: Task) -> bool:
+    """Whether the task stays assigned to its node while that is down.
+
+    A task with a lease does until the lease has expired; otherwise the replace label decides, or a volume.
+    """
+    if is_leased(task):
+        return True
+    if task.status.state <= TaskState.ASSIGNED:
+        return False
+    said = task.service_labels.get(REPLACE_LABEL)
+    if said is not None:
+        return said == "false"
+    return writes_to_volume(task)
+
+
+def stop_grace_seconds(container: ContainerSpec | None) -> float:
+    """The stop grace period of a container."""
+    grace = container.stop_grace_period_seconds if container is not None else None
+    return DEFAULT_STOP_GRACE_SECONDS if grace is None else grace
+
+
+def is_leased(task: Task) -> bool:
+    """Whether the task has a lease."""
+    return STOP_AFTER_LABEL in task.service_labels
+
+
+def silence_seconds_until_stopped(task: Task) -> float | None:
+    """After how long without contact to its node the task has certainly stopped; None if never certain."""
+    after = stop_after_seconds(task.service_labels)
+    if after is None:
+        return None
+    grace = stop_grace_seconds(task.spec.container_spec)
+    return (after + grace) * (1 + CLOCK_DRIFT) + SLACK_SECONDS

@@ -1,0 +1,147 @@
+"""The named volumes that a service mounts, as far as managers can know them. Pure."""
+
+import re
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass
+from typing import Final
+
+from common.errors import InvalidInputError
+from common.model.container_spec import Driver, Mount, MountType, VolumeOptions
+from common.model.service import ReplicatedJob, Service
+from common.model.task import Task, TaskSpec, slot_name
+from common.model.volume import options_digest
+from common.services.template import Facts, expand
+from common.services.volume_labels import is_pinned
+
+_ANY_SLOT: Final = "#"
+"""Stands for the slot in the name of a volume; no real name contains it."""
+_PER_NODE_OR_TASK: Final = re.compile(r"\{\{-?\s*\.(Node\.|Task\.(ID|Name))")
+_NAME: Final = re.compile(r"[a-zA-Z0-9][a-zA-Z0-9_.-]{1,254}")
+_NO_OPTIONS: Final = VolumeOptions()
+_LOCAL: Final = Driver()
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class NamedVolume:
+    """A named volume of one slot."""
+
+    name: str
+    writes: bool
+    is_per_slot: bool
+    """Its name contains ``{{.Task.Slot}}``."""
+    options_digest: str
+    """Of the driver options that the mount asks for; "" without any."""
+    labels: Mapping[str, str]
+
+    @property
+    def is_pinned(self) -> bool:
+        """Whether the mount lets tasks follow the volume."""
+        return is_pinned(self.labels)
+
+
+def mounts_volumes(spec: TaskSpec) -> bool:
+    """Whether the spec has a named volume."""
+    container = spec.container_spec
+    return (
+        container is not None and bool(container.mounts) and any(map(_is_named, container.mounts))
+    )
+
+
+def volumes_of_service(service: Service, slot: int) -> list[NamedVolume]:
+    """The volumes of a slot by the present spec. Names that depend on the node or the task are left out."""
+    return _volumes(service.spec.task_template, _facts(service, str(slot - _offset(service))))
+
+
+def volumes_of_task(task: Task) -> list[NamedVolume]:
+    """The volumes of a task, like ``volumes_of_service``."""
+    if not mounts_volumes(task.spec):
+        return []
+    facts = Facts(
+        service_id=task.service_id,
+        service_name=task.service_name,
+        service_labels=task.service_labels,
+        task_slot=slot_name(task),
+    )
+    return _volumes(task.spec, facts)
+
+
+def is_volume_name(name: str) -> bool:
+    """Whether a node would accept the name."""
+    return bool(_NAME.fullmatch(name))
+
+
+def volume_keys(service: Service) -> list[str]:
+    """The keys under which an index finds the service: names, and for a name with a slot the text up to it."""
+    return ["".join(name.partition(_ANY_SLOT)[:2]) for name in _any_slot_names(service)]
+
+
+def slot_keys(name: str) -> list[str]:
+    """The ``volume_keys`` of services for which the name could be that of a slot."""
+    return [name[:start] + _ANY_SLOT for start, char in enumerate(name) if char in "0123456789"]
+
+
+def slot_of_volume(service: Service, name: str) -> int | None:
+    """The slot whose own volume has this name, by ``{{.Task.Slot}}``; None if there is none."""
+    for template in _any_slot_names(service):
+        first, *rest = map(re.escape, template.split(_ANY_SLOT))
+        if rest and (
+            found := re.fullmatch(first + "(0|[1-9][0-9]{0,8})" + r"(?:\1)".join(rest), name)
+        ):
+            return int(found[1]) + _offset(service) or None
+    return None
+
+
+def _offset(service: Service) -> int:
+    """Names count the slots of a job from 0."""
+    return int(isinstance(service.spec.mode, ReplicatedJob))
+
+
+def _any_slot_names(service: Service) -> list[str]:
+    spec = service.spec.task_template
+    if not mounts_volumes(spec):
+        return []
+    return [volume.name for volume in _volumes(spec, _facts(service, _ANY_SLOT))]
+
+
+def _facts(service: Service, slot: str) -> Facts:
+    spec = service.spec
+    return Facts(
+        service_id=service.id, service_name=spec.name, service_labels=spec.labels, task_slot=slot
+    )
+
+
+def _is_named(mount: Mount) -> bool:
+    return mount.type is MountType.VOLUME and bool(mount.source)
+
+
+def _volumes(spec: TaskSpec, facts: Facts) -> list[NamedVolume]:
+    """Each name once; a writable mount counts before a read-only one."""
+    found: dict[str, NamedVolume] = {}
+    for volume in _mounted(spec, facts):
+        if volume.name not in found or volume.writes:
+            found[volume.name] = volume
+    return list(found.values())
+
+
+def _mounted(spec: TaskSpec, facts: Facts) -> Iterator[NamedVolume]:
+    for mount in filter(_is_named, spec.container_spec.mounts if spec.container_spec else ()):
+        if _PER_NODE_OR_TASK.search(mount.source):
+            continue
+        options = mount.volume_options or _NO_OPTIONS
+        driver = options.driver_config or _LOCAL
+        try:
+            name = expand(mount.source, facts)
+            expanded = {key: expand(value, facts) for key, value in driver.options.items()}
+        except InvalidInputError:  # the agent rejects the task with this error
+            continue
+        if not is_volume_name(
+            name.replace(_ANY_SLOT, "1") if facts.task_slot == _ANY_SLOT else name
+        ):
+            continue
+        yield NamedVolume(
+            name=name,
+            writes=not mount.read_only,
+            is_per_slot=".Task.Slot" in mount.source and name != mount.source,
+            options_digest=options_digest(expanded),
+            labels=options.labels,
+        )

@@ -1,0 +1,1 @@
+"""The clock, files, logging and limits of a process."""

@@ -1,0 +1,1 @@
+"""Numbers and patterns as users write them, and text for messages."""
