@@ -129,9 +129,9 @@ integration() {
     fi
     # Hosts of their own wait most of the time: three files at once, the longest first (integration/conftest.py). What
     # acts on this host itself then has it alone.
-    "$venv/bin/pytest" -q integration --ignore integration/test_quickstart.py --numprocesses 3 --dist loadfile \
+    "$venv/bin/pytest" -q integration --ignore integration/hosts/test_quickstart.py --numprocesses 3 --dist loadfile \
         --no-loadscope-reorder
-    "$venv/bin/pytest" -q integration/test_quickstart.py
+    "$venv/bin/pytest" -q integration/hosts/test_quickstart.py
 }
 
 bench() {

@@ -22,8 +22,8 @@ from time import perf_counter
 from integration.bench.engine import API, REQUEST_SECONDS, Engine, EngineError
 from integration.bench.rows import QUICK_VARIABLE, Peer, Row, row
 from integration.bench.service import PEER_SOCKET
-from integration.cluster import lab
-from integration.host import Host
+from integration.support.cluster import lab
+from integration.support.host import Host
 
 CLIENTS, SAMPLES = (1, 16), 5
 REQUESTS, QUICK_REQUESTS = 400, 32

@@ -22,9 +22,9 @@ from pathlib import Path
 from integration.bench.engine import Engine, EngineError
 from integration.bench.rows import QUICK_VARIABLE, Peer, Row, row
 from integration.bench.service import PEER_SOCKET
-from integration.build_world import box_archive
-from integration.host import Host
-from integration.links import run
+from integration.support.build_world import box_archive
+from integration.support.host import Host
+from integration.support.links import run
 
 MEMORY = Path("/dev/shm")
 SAMPLES, QUICK_SAMPLES = 5, 1

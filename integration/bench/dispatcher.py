@@ -28,7 +28,7 @@ from integration.bench.dispatcher_cluster import make_root, peer
 from integration.bench.processes import busy_seconds
 from integration.bench.rows import QUICK_VARIABLE, Row, row
 from integration.bench.told import Told
-from integration.links import inside, run
+from integration.support.links import inside, run
 
 MIB = 1 << 20
 

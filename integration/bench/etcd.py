@@ -19,8 +19,8 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 
 from integration.bench.rows import Peer
-from integration.host import REPOSITORY, wait_for
-from integration.links import inside
+from integration.support.host import REPOSITORY, wait_for
+from integration.support.links import inside
 
 HOST, FIRST_PORT, PORTS_PER_MEMBER = "127.0.0.1", 42300, 2
 VALUE_BYTES = 250

@@ -26,8 +26,8 @@ from integration.bench.growth import Growth
 from integration.bench.processes import cpu_seconds
 from integration.bench.rows import QUICK_VARIABLE
 from integration.bench.service import IMAGE, WAITS_FOR_SIGTERM, archive_of_busybox
-from integration.host import REPOSITORY, Host
-from integration.links import inside, run
+from integration.support.host import REPOSITORY, Host
+from integration.support.links import inside, run
 from worker.containers.logs import LogQuery, LogReader
 from worker.runtime.bundle import LogOptions
 

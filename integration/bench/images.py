@@ -42,10 +42,10 @@ from integration.bench.engine import Engine, EngineError
 from integration.bench.fresh_process import in_fresh_process
 from integration.bench.rows import QUICK_VARIABLE, Peer, Row, row
 from integration.bench.service import PEER_SOCKET
-from integration.host import Host
-from integration.image_layouts import Layout
-from integration.links import inside, run
-from integration.registries import Registry, running
+from integration.support.host import Host
+from integration.support.image_layouts import Layout
+from integration.support.links import inside, run
+from integration.support.registries import Registry, running
 from worker.images.limits import DEFAULT_LIMITS
 from worker.images.progress import no_progress
 from worker.images.pull import Puller, _Source

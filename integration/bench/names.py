@@ -21,7 +21,7 @@ import uvloop
 
 from common.protocol.network_records import EndpointRecord, Record, ServiceRecord, record_key
 from integration.bench.rows import QUICK_VARIABLE, Peer, Row, row
-from integration.host import REPOSITORY
+from integration.support.host import REPOSITORY
 from worker.dns.forwarding import HostServers
 from worker.dns.name_servers import NameServers, NameServerSpec
 from worker.dns.names import LocalEndpoint

@@ -16,10 +16,10 @@ from typing import Final
 
 from integration.bench import names, programming
 from integration.bench.rows import QUICK_VARIABLE, Peer, Row, row
-from integration.cluster import Cluster, lab
-from integration.host import REPOSITORY, Host
-from integration.links import inside, run
-from integration.network_cluster import Place, create, places, virtual_ip
+from integration.support.cluster import Cluster, lab
+from integration.support.host import REPOSITORY, Host
+from integration.support.links import inside, run
+from integration.support.network_cluster import Place, create, places, virtual_ip
 
 PAIRS, QUICK_PAIRS = 7, 1
 SECONDS, QUICK_SECONDS = 1.5, 0.3

@@ -24,7 +24,7 @@ from common.protocol.network_records import (
     record_key,
 )
 from integration.bench.rows import QUICK_VARIABLE, Peer, Row, row
-from integration.overlay_lab import OverlayHost, Switch, endpoint, join, keyed, network
+from integration.support.overlay_lab import OverlayHost, Switch, endpoint, join, keyed, network
 from worker.balancer.virtual_addresses import VirtualAddresses
 
 NETWORK: Final = "net"

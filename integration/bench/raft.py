@@ -24,8 +24,8 @@ from integration.bench import snapshot
 from integration.bench.etcd import Etcd, etcd
 from integration.bench.raft_links import write_certificates
 from integration.bench.rows import Row, row
-from integration.host import REPOSITORY, wait_for
-from integration.links import inside, run
+from integration.support.host import REPOSITORY, wait_for
+from integration.support.links import inside, run
 
 MANAGERS, USUAL = (1, 3, 5), 3
 BYTES, BATCH = 250, 200

@@ -31,7 +31,7 @@ from integration.bench.service import (
     archive_of_busybox,
 )
 from integration.bench.told import Told
-from integration.host import Host
+from integration.support.host import Host
 from worker.kernel.cgroup.interface import find_hierarchies
 from worker.runtime.bundle import Bundle, LogOptions, RootFs
 from worker.runtime.capabilities import DEFAULT_CAPABILITIES

@@ -27,7 +27,7 @@ from typing import Any
 from integration.bench import processes
 from integration.bench.engine import Engine, kill_task, wait
 from integration.bench.rows import Peer, Row, row
-from integration.host import Host
+from integration.support.host import Host
 
 POLL_SECONDS = 0.002
 POLL_MANY_SECONDS = 0.02

@@ -17,11 +17,11 @@ from typing import Any
 
 from common.services.service_labels import PULL, PullPolicy
 from integration.bench.rows import Peer, Row, row
-from integration.cluster import Cluster, lab
-from integration.host import Host, wait_for, wait_until_gone
-from integration.image_layouts import Layout
-from integration.links import inside, run
-from integration.registries import Registry, running
+from integration.support.cluster import Cluster, lab
+from integration.support.host import Host, wait_for, wait_until_gone
+from integration.support.image_layouts import Layout
+from integration.support.links import inside, run
+from integration.support.registries import Registry, running
 from tests.support.archives import directory, entry, file, symlink, tar
 
 MB = 10**6

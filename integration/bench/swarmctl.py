@@ -16,7 +16,7 @@ from typing import Final
 
 from integration.bench.engine import Engine
 from integration.bench.rows import QUICK_VARIABLE, Peer, Row, row
-from integration.host import Host
+from integration.support.host import Host
 
 SAMPLES: Final = 20
 COMMANDS: Final = ("--help", "ps", "images", "service ls", "node ls", "stack ls")

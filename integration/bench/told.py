@@ -11,7 +11,7 @@ from collections.abc import Awaitable, Callable, Sequence
 from pathlib import Path
 from typing import Any
 
-from integration.host import REPOSITORY
+from integration.support.host import REPOSITORY
 
 LINE_BYTES_MAX = 1 << 24
 """Of one line: the latencies of a whole run are one."""

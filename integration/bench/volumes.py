@@ -21,8 +21,8 @@ from cli.lab.programs import inside
 from integration.bench import processes
 from integration.bench.rows import QUICK_VARIABLE, Peer, Row, row
 from integration.bench.service import archive_of_busybox
-from integration.cluster import Cluster, lab
-from integration.host import Host, run, wait_for
+from integration.support.cluster import Cluster, lab
+from integration.support.host import Host, run, wait_for
 
 MIB = 1 << 20
 PAGE = 4096

@@ -9,9 +9,9 @@ import tempfile
 import tomllib
 from pathlib import Path
 
-from integration.host import REPOSITORY
-from integration.links import run
 from integration.real_hosts.image import SUITE
+from integration.support.host import REPOSITORY
+from integration.support.links import run
 
 TESTS = {"integration", "tests", "docs", "test.sh"}
 DISK_SIZE = "1G"

@@ -10,7 +10,7 @@ import subprocess
 import tempfile
 from pathlib import Path
 
-from integration.links import run
+from integration.support.links import run
 
 SUITE = "bookworm"
 SOURCES = (Path("/etc/apt/sources.list.d/debian.sources"), Path("/etc/apt/sources.list"))

@@ -18,9 +18,9 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from integration.host import wait_for
-from integration.links import run
 from integration.real_hosts.image import Image
+from integration.support.host import wait_for
+from integration.support.links import run
 
 NETWORK = "10.77.0"
 SAVED_NUMBER = 1

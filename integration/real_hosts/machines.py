@@ -10,10 +10,10 @@ from pathlib import Path
 from types import TracebackType
 from typing import Self
 
-from integration.host import REPOSITORY
 from integration.real_hosts import carried
 from integration.real_hosts.image import Image
 from integration.real_hosts.machine import Machine, Saved
+from integration.support.host import REPOSITORY
 
 PLACE = REPOSITORY / ".venv/real-hosts"
 OUTSIDE_PORT = 8000

@@ -1,7 +1,7 @@
 from pathlib import Path
 
-from integration.history import Recorder, acknowledged, operations_of, read_history
-from integration.linearizability import Operation, Read, Swap, check
+from integration.support.history import Recorder, acknowledged, operations_of, read_history
+from integration.support.linearizability import Operation, Read, Swap, check
 
 
 def facts(one: Operation) -> tuple[object, ...]:

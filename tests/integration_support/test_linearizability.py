@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from integration.linearizability import (
+from integration.support.linearizability import (
     Action,
     Operation,
     Outcome,

@@ -10,7 +10,7 @@ import pytest
 from common.engine_api.network_request import parse_network
 from common.errors import SwarmdError
 from common.model.cluster import ClusterSpec
-from integration.engine_types import Types
+from integration.support.engine_types import Types
 from manager.api import services
 from manager.api.nodes import parse_node_spec
 from manager.api.parse.cluster_spec import parse_cluster_spec

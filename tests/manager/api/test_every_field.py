@@ -13,7 +13,7 @@ from typing import Any
 import pytest
 
 from common.features import JOBS, ROLLOUTS
-from integration.engine_types import Types
+from integration.support.engine_types import Types
 from tests.manager.api.test_jobs import enable
 from tests.manager.api.test_swarm import with_root
 from tests.support.api_swarm import ApiSwarm, service_body

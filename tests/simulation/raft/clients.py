@@ -8,7 +8,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from common.errors import UnavailableError
-from integration.linearizability import (
+from integration.support.linearizability import (
     Action,
     Operation,
     Outcome,

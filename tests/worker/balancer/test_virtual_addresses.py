@@ -1,4 +1,4 @@
-"""What virtual addresses wait for; what the kernel makes of them is tried in integration/test_mesh.py."""
+"""What virtual addresses wait for; what the kernel makes of them is tried in integration/networks/test_mesh.py."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""The rules of a task's way back; that they work is shown in integration/test_mesh.py."""
+"""The rules of a task's way back; that they work is shown in integration/networks/test_mesh.py."""
 
 import sys
 

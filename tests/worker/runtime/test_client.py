@@ -1,4 +1,4 @@
-"""The client against a supervisor of a few lines; the real one is tested in integration/test_runtime.py."""
+"""The client against a supervisor of a few lines; the real one is tested in integration/containers/test_runtime.py."""
 
 import asyncio
 import os

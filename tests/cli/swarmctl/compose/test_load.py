@@ -1,12 +1,12 @@
 """What a file means: the traps of YAML, faults with their lines, and ordinary variants. The specification itself is
-compared with the real program (integration/test_compose_model.py)."""
+compared with the real program (integration/stacks/test_compose_model.py)."""
 
 import pytest
 
 from cli.swarmctl.compose.document import VALUES_MAX
 from cli.swarmctl.compose.load import Request, merged
 from cli.swarmctl.compose.text import project_text
-from integration.compose_cases import CASES, ENVIRONMENT
+from integration.support.compose_cases import CASES, ENVIRONMENT
 from tests.cli.swarmctl.compose.conftest import SERVICE, Folder
 
 AS_MEANT = {

@@ -1,4 +1,4 @@
-"""A node's keys on its disk and among the managers; what real devices do is tried in integration/test_encryption.py."""
+"""A node's keys on its disk and among the managers; what real devices do is tried in the integration tests."""
 
 import stat
 from pathlib import Path

@@ -1,0 +1,1 @@
+"""swarmctl, Docker's clients and the Engine API."""

@@ -1,0 +1,1 @@
+"""The runtime, confinement and lifecycle of containers."""

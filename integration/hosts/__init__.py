@@ -1,0 +1,1 @@
+"""The daemon, the installer, the lab, the benchmarks and the manual."""

@@ -1,0 +1,247 @@
+"""``install.sh``: what it puts where, below a directory that stands for a host; systemd itself reads the unit."""
+
+import os
+import shlex
+import shutil
+import subprocess
+from pathlib import Path
+
+import pytest
+
+from common.features import SUPPORTED
+from integration.support.host import REPOSITORY
+from integration.support.links import run
+
+SCRIPT = REPOSITORY / "install.sh"
+UNIT = "etc/systemd/system/swarmd.service"
+INSTALL_SECONDS_MAX = 900
+"""It asks a registry of Python packages, which may be slow."""
+
+
+@pytest.fixture(scope="module")
+def root(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """A host with swarmd installed over releases that were there before, and with settings of its own."""
+    root = tmp_path_factory.mktemp("host")
+    releases = root / "opt/swarmd/releases"
+    for name in ("0.0.1-20200101000000", "0.0.2-20210101000000", "0.0.3-20220101000000"):
+        (releases / name / "share").mkdir(parents=True)
+    (root / "opt/swarmd/current").symlink_to("releases/0.0.3-20220101000000")
+    (root / "etc/swarmd").mkdir(parents=True)
+    (root / "etc/swarmd/swarmd.yaml").write_text("log-level: debug\n")
+    run(SCRIPT, "--root", root, seconds=INSTALL_SECONDS_MAX)
+    return root
+
+
+def test_the_new_release_is_current_and_the_one_before_is_kept(root: Path) -> None:
+    current, previous = (
+        (root / "opt/swarmd" / name).readlink() for name in ("current", "previous")
+    )
+    assert previous == Path("releases/0.0.3-20220101000000")
+    kept = {Path("releases", path.name) for path in (root / "opt/swarmd/releases").iterdir()}
+    assert kept == {current, previous}
+
+
+def test_its_programs_run_from_where_they_will_be(root: Path) -> None:
+    for name in ("swarmd", "swarmctl"):
+        link = root / "usr/local/bin" / name
+        assert link.readlink() == Path(f"/opt/swarmd/current/bin/{name}")
+        first = (root / "opt/swarmd/current/bin" / name).read_text().splitlines()[0]
+        assert first.startswith("#!/opt/swarmd/releases/")
+    python = root / "opt/swarmd/current/bin/python"
+    for module in ("cli.swarmd.main", "cli.swarmctl.main"):
+        assert "usage" in run(python, "-m", module, "--help", cwd="/").stdout.lower()
+
+
+def test_settings_that_are_there_are_kept(root: Path) -> None:
+    assert (root / "etc/swarmd/swarmd.yaml").read_text() == "log-level: debug\n"
+
+
+def test_systemd_takes_the_units(root: Path, tmp_path: Path) -> None:
+    text = (root / UNIT).read_text()
+    assert "ExecStart=/opt/swarmd/current/bin/swarmd\n" in text
+    unit = tmp_path / "swarmd.service"  # systemd looks whether the program is there
+    unit.write_text(text.replace("/opt/swarmd/current/bin/swarmd\n", "/bin/true\n"))
+    sockets = sorted((root / "opt/swarmd/current/share").glob("*.socket"))
+    assert [path.name for path in sockets] == ["swarmd-docker.socket", "swarmd.socket"]
+    for socket in sockets:
+        shutil.copy(socket, tmp_path)
+    done = run("systemd-analyze", "verify", *sorted(tmp_path.iterdir()))
+    assert not done.stdout + done.stderr
+
+
+DOCKER_SOCKETS = {
+    "nobody asked for it on a disk that is prepared for another host": ([], "", False),
+    "it is asked for": (["--docker-socket"], "", True),
+    "it stays at an upgrade": ([], "regular", True),
+    "nor does an upgrade bring back what was refused": ([], "masked", False),
+    "it is given up": (["--no-docker-socket"], "regular", False),
+}
+
+
+@pytest.mark.parametrize("name", DOCKER_SOCKETS)
+def test_whether_the_path_of_dockers_socket_is_swarmds(name: str, tmp_path: Path) -> None:
+    options, before, expected = DOCKER_SOCKETS[name]
+    unit = tmp_path / "etc/systemd/system/swarmd-docker.socket"
+    unit.parent.mkdir(parents=True)
+    if before == "regular":
+        unit.write_text("[Socket]\n")
+    elif before == "masked":
+        unit.symlink_to("/dev/null")
+    _install_units(tmp_path, *options)
+    assert unit.is_file() == expected
+    assert not expected or "ListenStream=/run/docker.sock" in unit.read_text()
+    assert (unit.parent / "swarmd.socket").is_file()
+
+
+def test_where_docker_is_its_socket_is_left_alone(tmp_path: Path) -> None:
+    dockerd = tmp_path / "usr/bin/dockerd"
+    dockerd.parent.mkdir(parents=True)
+    dockerd.touch()
+    _install_units(tmp_path)
+    assert not (tmp_path / "etc/systemd/system/swarmd-docker.socket").exists()
+    refused = _install("--docker-socket", "--root", str(tmp_path))
+    assert refused.returncode == 1
+    assert "Docker is installed" in refused.stderr
+
+
+def _install_units(root: Path, *options: str) -> None:
+    """Puts a release's units in place, as the last step of an installation does, without building one."""
+    shutil.copytree(REPOSITORY / "examples/host", root / "opt/swarmd/releases/new/share")
+    script = SCRIPT.read_text().replace('\n"$what"\n', "\ninstall_units releases/new\n")
+    assert "install_units releases/new" in script
+    run("sh", "-c", script, "install.sh", *options, "--root", root, cwd=REPOSITORY)
+
+
+def test_what_swarmd_may_not_load_is_loaded_before_it(root: Path, tmp_path: Path) -> None:
+    """The command itself runs, with a stand-in for modprobe and for the kernel's settings."""
+    text = (root / UNIT).read_text()
+    assert "CAP_SYS_MODULE" in text
+    command = next(line for line in text.splitlines() if line.startswith("ExecStartPre=-+"))
+    settings = tmp_path / "bridge"
+    modprobe = tmp_path / "modprobe"
+    modprobe.write_text(
+        f'#!/bin/sh\n[ "$*" = br_netfilter ] && mkdir "{settings}" && echo 1 >"{settings}/bridge-nf-call-iptables"\n'
+    )
+    modprobe.chmod(0o755)
+    words = shlex.split(command.removeprefix("ExecStartPre=-+"))
+    words = [word.replace("/proc/sys/net/bridge", str(settings)) for word in words]
+    path = f"{tmp_path}:{os.environ['PATH']}"
+    subprocess.run(words, env={"PATH": path}, check=True)
+    assert (settings / "bridge-nf-call-iptables").read_text() == "0\n"
+
+
+def test_containers_outlive_swarmd_and_inherit_nothing_that_would_hinder_them(root: Path) -> None:
+    """Whatever makes a mount namespace or a seccomp filter is inherited by every container."""
+    settings = dict(
+        line.split("=", 1)
+        for line in (root / UNIT).read_text().splitlines()
+        if "=" in line and not line.startswith("#")
+    )
+    assert settings["KillMode"] == "process"
+    assert settings["Delegate"] == "yes"
+    assert settings["RuntimeDirectoryPreserve"] == "yes"
+    inherited = (
+        "Protect",
+        "Private",
+        "Restrict",
+        "SystemCall",
+        "ReadOnly",
+        "Inaccessible",
+        "NoNew",
+        "Lock",
+    )
+    assert not [name for name in settings if name.startswith(inherited)]
+
+
+def test_the_release_lists_its_features(root: Path) -> None:
+    assert (root / "opt/swarmd/current/share/features").read_text().split() == list(SUPPORTED)
+
+
+def _upgraded_host(root: Path, files: dict[str, str]) -> None:
+    """A host that was upgraded from a release without features, with these files below ``root``."""
+    for link, name in (("previous", "0.1.0-1"), ("current", "0.2.0-2")):
+        release = root / "opt/swarmd/releases" / name
+        shutil.copytree(REPOSITORY / "examples/host", release / "share")
+        (release / "bin").mkdir()
+        (release / "bin/swarmd").touch(0o755)
+        (root / "opt/swarmd" / link).symlink_to(f"releases/{name}")
+    for path, text in {"opt/swarmd/current/share/features": "volumes\n", **files}.items():
+        (root / path).parent.mkdir(parents=True, exist_ok=True)
+        (root / path).write_text(text)
+
+
+NODE = {"var/lib/swarmd/swarm/node": ""}
+MANAGER = {**NODE, "var/lib/swarmd/swarm/raft/features": "volumes\n"}
+REFUSED = "has enabled features that releases/0.1.0-1 lacks: volumes."
+WARNED = "volumes cannot be moved to or from this node"
+ROLLBACKS = {
+    "outside of a swarm": ({}, ""),
+    "a worker, or a manager before the last one is upgraded": (NODE, WARNED),
+    "a manager": (MANAGER, REFUSED),
+    "a manager with its own data root": (
+        {"etc/swarmd/swarmd.yaml": "data-root: /srv\n", "srv/swarm/raft/features": "volumes\n"},
+        REFUSED,
+    ),
+    "to a release with the feature": (
+        {**MANAGER, "opt/swarmd/previous/share/features": "volumes\n"},
+        "",
+    ),
+}
+
+
+@pytest.mark.parametrize(("files", "expected"), ROLLBACKS.values(), ids=ROLLBACKS)
+def test_rollback_says_what_it_cannot_undo(
+    files: dict[str, str], expected: str, tmp_path: Path
+) -> None:
+    _upgraded_host(tmp_path, files)
+    done = _install("rollback", "--root", str(tmp_path))
+    said = [text for text in (REFUSED, WARNED) if text in done.stdout + done.stderr]
+    assert said == ([expected] if expected else [])
+    current = (tmp_path / "opt/swarmd/current").readlink().name
+    assert (done.returncode, current) == ((1, "0.2.0-2") if expected == REFUSED else (0, "0.1.0-1"))
+
+
+@pytest.mark.parametrize(("files", "current"), [(NODE, "0.1.0-1"), (MANAGER, "0.2.0-2")])
+def test_a_failed_upgrade_is_undone_only_if_the_previous_release_can_read_the_log(
+    files: dict[str, str], current: str, tmp_path: Path
+) -> None:
+    """The build and systemd are stand-ins; only the previous release starts."""
+    _upgraded_host(tmp_path, files)
+    (tmp_path / "opt/swarmd/previous").replace(tmp_path / "opt/swarmd/current")
+    stand_ins = """
+        build_release() { release=releases/0.2.0-2; directory=$(opt)/$release; }
+        has_systemd() { true; }
+        systemctl() { true; }
+        journalctl() { true; }
+        restart() { [ "$(release_of current)" = releases/0.1.0-1 ]; }
+        install
+    """
+    script = SCRIPT.read_text().replace('\n"$what"\n', stand_ins)
+    assert stand_ins in script
+    done = run("sh", "-c", script, "install.sh", "--root", tmp_path, cwd=REPOSITORY, check=False)
+    assert done.returncode == 1
+    assert (REFUSED in done.stderr) == (files is MANAGER)
+    assert (tmp_path / "opt/swarmd/current").readlink().name == current
+
+
+def test_rollback_and_uninstall(root: Path) -> None:
+    """Last in this file: it takes away what the other tests look at."""
+    refused = _install("rollback", "--root", str(root))
+    assert refused.returncode == 1  # the release before is an empty directory: nothing to put back
+    assert "no release to go back to" in refused.stderr
+    assert (root / "opt/swarmd/current").readlink() != Path("releases/0.0.3-20220101000000")
+    done = _install("uninstall", "--root", str(root))
+    assert done.returncode == 0, done.stderr
+    left = sorted(str(path.relative_to(root)) for path in root.rglob("*") if not path.is_dir())
+    assert left == ["etc/swarmd/swarmd.yaml"]
+    assert "not installed" in _install("uninstall", "--root", str(root)).stderr
+    assert _install("uninstall", "--purge", "--root", str(root)).returncode == 1
+
+
+@pytest.mark.parametrize("words", [("sideways",), ("install", "--what"), ("--root", "relative")])
+def test_wrong_words_are_refused(words: tuple[str, ...]) -> None:
+    assert _install(*words).returncode in (1, 2)
+
+
+def _install(*words: str) -> subprocess.CompletedProcess[str]:
+    return run(SCRIPT, *words, check=False, seconds=INSTALL_SECONDS_MAX)

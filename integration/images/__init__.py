@@ -1,0 +1,1 @@
+"""Image storage, registries and sharing between nodes."""

@@ -1,0 +1,1 @@
+"""Raft, roles, certificates and the loss of nodes."""

@@ -1,0 +1,107 @@
+"""Hosts that lose their power under load, at default settings: the others lead to the tasks that are left."""
+
+import os
+import time
+from collections.abc import Iterator
+
+import pytest
+
+from integration.support.cluster import Cluster, lab
+from integration.support.host import Load, wait_for
+from integration.support.network_cluster import places, verify, virtual_ip
+
+MANAGERS, WORKERS = ("m1", "m2", "m3"), ("w1",)
+FAILED_SECONDS_MAX = 3.0
+"""From a host's end to the last request that fails."""
+PATIENCE_SECONDS = 1.0
+"""Of each request."""
+WATCHED_SECONDS = 10.0
+"""After a host's end: a node is called down later than that."""
+
+SPOKEN_SECONDS = 2.0
+"""In which each kept connection is used again."""
+
+
+@pytest.fixture(scope="module")
+def cluster() -> Iterator[Cluster]:
+    """With a task of the service on each host, published and on a network of its own."""
+    with lab(f"swarmd-h{os.getpid()}", (*MANAGERS, *WORKERS)) as made:
+        made.start()
+        made.form(MANAGERS, WORKERS)
+        for host in made.hosts.values():
+            host.import_hello("1")
+        manager = made["m1"]
+        manager.docker("network", "create", "-d", "overlay", "app")
+        manager.docker(
+            "service", "create", "--detach", "--name", "web", "--mode", "global",
+            "--network", "app", "--publish", "8080:80", "hello:1",
+        )  # fmt: skip
+        manager.wait_running("web")
+        verify(made)
+        yield made
+
+
+def failed_seconds(load: Load, since: float) -> float:
+    """How long after a moment the last request was sent that failed."""
+    sent = [float(failure.split()[0]) for failure in load.failures]
+    assert load.requests > 100
+    assert all(moment > since - PATIENCE_SECONDS for moment in sent), load.failures
+    return max((moment - since for moment in sent), default=0.0)
+
+
+def lose(cluster: Cluster, lost: str) -> dict[str, float]:
+    """Cuts a host's power, and tells how long requests fail at another: at its published port, and by its network."""
+    asked = next(name for name in MANAGERS if name != lost)
+    address = virtual_ip(cluster, "web", "app")
+    here = next(place for place in places(cluster, "web") if place.node == asked)
+    host = cluster[asked]
+    with (
+        host.load(seconds=PATIENCE_SECONDS) as published,
+        host.load_from_container(here.pid, address, 80, seconds=PATIENCE_SECONDS) as within,
+    ):
+        cut_at = time.time()
+        cluster.power_cut(lost)
+        time.sleep(WATCHED_SECONDS)
+    return {
+        "published": failed_seconds(published, cut_at),
+        "within": failed_seconds(within, cut_at),
+    }
+
+
+def test_a_false_alarm_costs_no_connection(cluster: Cluster) -> None:
+    """A cable that is unplugged for a moment: long enough to be noticed, too short to be down."""
+    manager = cluster["m1"]
+    manager.docker(
+        "service", "create", "--detach", "--name", "kept", "--mode", "global", "--publish",
+        "8082:80", "--no-healthcheck", "--stop-grace-period", "1s", "--entrypoint", "nc",
+        "hello:1", "-ll", "-p", "80", "-e", "cat",
+    )  # fmt: skip
+    manager.wait_running("kept")
+    verify(cluster)
+
+    def said(words: str) -> bool:
+        return any("plane" in line and words in line for line in manager.tail(400).splitlines())
+
+    with manager.load(8082, connections=2 * len(cluster.hosts), kept=True) as load:
+        cluster.cut("w1")
+        wait_for("it to be suspected", lambda: said("does not answer"))
+        cluster.heal("w1")
+        wait_for("it to answer again", lambda: said("answers again"))
+        time.sleep(SPOKEN_SECONDS)
+    assert load.failures == []
+    assert load.result["pages"].keys() == {"again"}
+    manager.docker("service", "rm", "kept")
+
+
+def test_requests_fail_for_less_than_three_seconds_when_a_worker_is_lost(cluster: Cluster) -> None:
+    found = lose(cluster, "w1")
+    print(found)
+    assert max(found.values()) < FAILED_SECONDS_MAX
+
+
+def test_requests_fail_for_less_than_three_seconds_when_the_leader_is_lost(
+    cluster: Cluster,
+) -> None:
+    found = lose(cluster, cluster.leader())
+    print(found)
+    assert max(found.values()) < FAILED_SECONDS_MAX

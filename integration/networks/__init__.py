@@ -1,0 +1,1 @@
+"""Bridges, overlays, names and published ports."""

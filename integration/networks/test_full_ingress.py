@@ -1,0 +1,68 @@
+"""The ingress network gets further subnets while services run on it, also on nodes of the former release."""
+
+import os
+import tempfile
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from integration.support import former_release
+from integration.support.cluster import Cluster, lab
+from integration.support.host import NOT_PULLED, wait_for
+
+REPLICAS = 12
+"""More than an ingress network of 8 addresses has for tasks."""
+
+
+@pytest.fixture
+def cluster() -> Iterator[Cluster]:
+    """A manager with small networks and, if git's history has it, a worker of the former release."""
+    with (
+        tempfile.TemporaryDirectory(prefix="swarmd-former-") as place,
+        lab(f"swarmd-i{os.getpid()}", hosts=("m1", "w1")) as made,
+    ):
+        if not former_release.why_missing():
+            made["w1"].release = former_release.unpack(Path(place))
+        made.start()
+        manager = made["m1"]
+        manager.ctl(
+            "swarm", "init", "--advertise-addr", manager.address,
+            "--default-addr-pool", "10.20.0.0/16", "--default-addr-pool-mask-length", "29",
+        )  # fmt: skip
+        token = manager.ctl("swarm", "join-token", "--quiet", "worker").stdout.strip()
+        made["w1"].ctl("swarm", "join", "--token", token, f"{manager.address}:2377")
+        for host in made.hosts.values():
+            host.import_hello("1")
+        yield made
+
+
+def subnets(cluster: Cluster) -> list[str]:
+    [ingress] = cluster["m1"].engine.get("/networks", filters='{"name": ["^ingress$"]}')
+    return [config["Subnet"] for config in ingress["IPAM"]["Config"]]
+
+
+def test_more_tasks_than_the_first_subnet_has_addresses_are_reached(cluster: Cluster) -> None:
+    manager = cluster["m1"]
+    assert subnets(cluster) == ["10.20.0.0/29"]
+    manager.create_hello(*NOT_PULLED)
+    assert "replica 1" in manager.page()
+    with manager.load() as load:
+        manager.ctl("service", "scale", "--detach", f"hello={REPLICAS}")
+        manager.wait_running("hello", least=REPLICAS)
+        manager.wait_networks()
+    assert load.failures == []
+    assert subnets(cluster)[:2] == ["10.20.0.0/29", "10.20.0.16/28"]
+    addresses = {
+        address
+        for task in manager.running("hello")
+        for attachment in task["NetworksAttachments"]
+        for address in attachment["Addresses"]
+    }
+    assert len(addresses) == REPLICAS
+    for host in cluster.hosts.values():
+        pages = set[str]()
+        wait_for(
+            "every task to answer",
+            lambda host=host, pages=pages: pages.add(host.page()) or len(pages) == REPLICAS,
+        )

@@ -1,0 +1,1 @@
+"""Services, updates, jobs and secrets."""

@@ -1,0 +1,1 @@
+"""Hosts, clusters, images and clients for the integration tests, chaos runs and benchmarks."""

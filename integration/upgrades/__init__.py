@@ -1,0 +1,1 @@
+"""Data and swarms of earlier releases."""
