@@ -164,14 +164,23 @@ def without_revision(service):
     return {k: v for k, v in service.items() if k not in ("SwarmdRollout", "Version", "UpdatedAt")}
 
 
+def without_empty(value: Any) -> Any:
+    """JSON without empty and zero fields: release 0.1.0 sent some that Docker omits."""
+    if isinstance(value, list):
+        return [without_empty(item) for item in value]
+    if isinstance(value, dict):
+        return {key: without_empty(item) for key, item in value.items() if item}
+    return value
+
+
 def test_everything_is_there_and_goes_on(upgraded: Upgraded) -> None:
     assert upgraded.failures == []
     assert images_of(upgraded.host) == upgraded.images
     assert {"hello:1", "hello:2", "app:1", "team/app:1", "made:1"} <= upgraded.images.keys()
     assert containers_of(upgraded.host) == upgraded.containers
-    services = upgraded.host.engine.get("/services")
-    assert list(map(without_revision, services)) == list(map(without_revision, upgraded.services))
-    assert upgraded.host.tasks("hello") == upgraded.tasks
+    services, before = upgraded.host.engine.get("/services"), without_empty(upgraded.services)
+    assert [*map(without_revision, without_empty(services))] == [*map(without_revision, before)]
+    assert without_empty(upgraded.host.tasks("hello")) == without_empty(upgraded.tasks)
 
 
 def test_containers_are_used_as_before(upgraded: Upgraded) -> None:
@@ -258,7 +267,8 @@ def test_a_saved_swarm_is_restored(upgraded: Upgraded) -> None:
         elsewhere.address,
         str(upgraded.saved_swarm),
     )
-    assert elsewhere.engine.get("/services")[0]["Spec"] == upgraded.services[0]["Spec"]
+    restored = elsewhere.engine.get("/services")[0]["Spec"]
+    assert without_empty(restored) == without_empty(upgraded.services[0]["Spec"])
     elsewhere.ctl("node", "rm", "--force", "m1")
     elsewhere.wait_running("hello", least=2)
     container = elsewhere.running("hello")[0]["Status"]["ContainerStatus"]["ContainerID"]
