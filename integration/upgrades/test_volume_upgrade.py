@@ -9,7 +9,7 @@ from integration.support.stateful import MANAGERS
 
 def test_the_leader_is_upgraded_first_and_the_databases_worker_last() -> None:
     if reason := former_release.why_missing(former_release.PREVIOUS):
-        pytest.skip(f"the previous release is not available: {reason}")
+        pytest.skip(f"the previous release is not in git's history here: {reason}")
     upgrade(
         workers=("w1",),
         history=("m2", "w1"),
