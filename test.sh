@@ -10,7 +10,7 @@ export PIP_RETRIES="${PIP_RETRIES:-10}" PIP_DEFAULT_TIMEOUT="${PIP_DEFAULT_TIMEO
 
 usage() {
     cat <<END
-usage: ./test.sh [all | lint | unit | integration [PYTEST ARGS…]]
+usage: ./test.sh [all | lint | unit [PYTEST ARGS…] | integration [PYTEST ARGS…]]
        ./test.sh bench [NAME…] [--quick] [--json FILE]
                                                   measures; the figures never make it fail
        ./test.sh chaos [--rounds N] [--seed S] [--only PART]
@@ -98,18 +98,22 @@ lint() {
         integration/real_hosts/traces.sh
 }
 
-unit() {
-    need python3
-    need_python
-    say "unit tests"
-    "$venv/bin/pytest" -q tests --numprocesses 2
-}
-
 names_a_test() {
     for argument in "$@"; do
         [ ! -e "${argument%%::*}" ] || return 0
     done
     return 1
+}
+
+unit() {
+    need python3
+    need_python
+    say "unit tests"
+    if [ $# -gt 0 ]; then
+        "$venv/bin/pytest" -q "$@"
+    else
+        "$venv/bin/pytest" -q tests --numprocesses 2
+    fi
 }
 
 integration() {
@@ -171,7 +175,7 @@ what=${1:-all}
 case $what in
     all) lint; unit; integration ;;
     lint) lint ;;
-    unit) unit ;;
+    unit) unit "$@" ;;
     integration) integration "$@" ;;
     bench) bench "$@" ;;
     chaos) chaos "$@" ;;
