@@ -310,9 +310,13 @@ def test_sdk_runs_containers(sdk: docker.DockerClient) -> None:
     out: Any = output
     assert (code, out) == (2, (b"out\n", b"err\n"))
     assert container.exec_run("echo tty", tty=True).output == b"tty\r\n"
+    container.reload()
+    gateway = container.attrs["NetworkSettings"]["Networks"]["bridge"]["Gateway"]
+    before: Any = container.stats(stream=False, one_shot=True)
+    assert container.exec_run(["ping", "-c", "1", gateway]).exit_code == 0
     stats: Any = container.stats(stream=False)
     assert stats["cpu_stats"]["cpu_usage"]["total_usage"] > 0
-    assert stats["networks"]["eth0"]["rx_packets"] >= 0
+    assert stats["networks"]["eth0"]["rx_packets"] > before["networks"]["eth0"]["rx_packets"]
     assert container.top()["Titles"][0] == "UID"
     container.pause()
     container.reload()

@@ -3,8 +3,6 @@ import subprocess
 import tarfile
 from pathlib import Path
 
-import pytest
-
 from cli.lab import images
 
 ROOT = Path(__file__).resolve().parents[3]
@@ -26,12 +24,8 @@ def members(archive: bytes) -> dict[str, tuple[bytes, int, str, bytes, float]]:
 
 
 def test_holds_the_same_files_as_the_example() -> None:
-    try:
-        built = subprocess.run(
-            [ROOT / "examples/hello/build.sh"], capture_output=True, check=True
-        ).stdout
-    except subprocess.CalledProcessError as error:
-        pytest.skip(error.stderr.decode())
+    script = ROOT / "examples/hello/build.sh"
+    built = subprocess.run([script], stdout=subprocess.PIPE, check=True).stdout
     assert members(images.archive()) == members(built)
 
 

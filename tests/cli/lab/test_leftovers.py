@@ -1,3 +1,4 @@
+import subprocess
 from pathlib import Path
 
 from cli.lab import leftovers
@@ -45,5 +46,7 @@ def test_kills_what_is_below_a_group_of_version_2_at_once(tmp_path: Path) -> Non
 
 
 def test_never_kills_a_process_that_is_not_in_the_group(tmp_path: Path) -> None:
-    (tmp_path / "cgroup.procs").write_text("1\n")  # a stale answer: the process is in another one
-    leftovers.kill_group(tmp_path, "/swarmd-lab-there-is-none-m1")
+    with subprocess.Popen(["cat"], stdin=subprocess.PIPE, stdout=subprocess.PIPE) as other:
+        (tmp_path / "cgroup.procs").write_text(f"{other.pid}\n")  # stale: it is in another group
+        leftovers.kill_group(tmp_path, "/swarmd-lab-there-is-none-m1")
+        assert (other.communicate(b"alive")[0], other.returncode) == (b"alive", 0)
