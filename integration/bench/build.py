@@ -20,6 +20,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from integration.bench.engine import Engine, EngineError
+from integration.bench.optional_peer import if_it_runs
 from integration.bench.rows import QUICK_VARIABLE, Peer, Row, row
 from integration.bench.service import PEER_SOCKET
 from integration.support.build_world import box_archive
@@ -53,8 +54,8 @@ def measure() -> Iterator[Row]:
         builders = {"swarmd": stack.enter_context(_swarmd())}
         if path := os.environ.get(PEER_SOCKET, "").removeprefix("unix://"):
             builders["docker"] = stack.enter_context(_by_api(path))
-        if shutil.which("buildah"):
-            builders["buildah"] = stack.enter_context(_buildah())
+        if shutil.which("buildah") and (buildah := if_it_runs("buildah", _buildah(), stack)):
+            builders["buildah"] = buildah
         for kind in _kinds(count):
             taken: dict[str, list[float]] = {name: [] for name in builders}
             for _ in range(samples + 1):
@@ -154,6 +155,7 @@ def _buildah() -> Iterator[Builder]:
 
         try:
             buildah("pull", f"docker-archive:{place}/box.tar")
+            build({"Dockerfile": f"FROM {BASE}\nRUN true\n"})
             yield build
         finally:
             buildah("rm", "--all")

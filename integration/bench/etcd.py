@@ -18,6 +18,7 @@ import time
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 
+from integration.bench.optional_peer import if_it_runs
 from integration.bench.rows import Peer
 from integration.support.host import REPOSITORY, wait_for
 from integration.support.links import inside
@@ -55,9 +56,15 @@ class Etcd:
 def etcd(namespace: str, directory: Path, count: int) -> Iterator[Etcd]:
     """So many members with data in a directory."""
     program = shutil.which("etcd")
-    if program is None:
-        yield Etcd(namespace, is_there=False)
-        return
+    with contextlib.ExitStack() as stack:
+        found = program and if_it_runs(
+            "etcd", _members(program, namespace, directory, count), stack
+        )
+        yield found or Etcd(namespace, is_there=False)
+
+
+@contextlib.contextmanager
+def _members(program: str, namespace: str, directory: Path, count: int) -> Iterator[Etcd]:
     members: list[subprocess.Popen[bytes]] = []
     try:
         for number in range(count):

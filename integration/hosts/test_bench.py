@@ -86,12 +86,18 @@ def test_commands_are_measured_beside_those_of_docker(monkeypatch: pytest.Monkey
     assert all(row.value > 0 and row.peer == "docker" for row in rows.values())
 
 
-def test_builds_are_measured(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_builds_are_measured_although_a_peer_cannot_run(monkeypatch, tmp_path, capsys) -> None:
     monkeypatch.setenv(QUICK_VARIABLE, "1")
+    (tmp_path / "buildah").write_text("#!/bin/sh\necho no overlay here >&2; exit 125\n")
+    (tmp_path / "buildah").chmod(0o755)
+    monkeypatch.setenv("PATH", str(tmp_path), prepend=":")
     rows = {row.name: row.value for row in build.measure()}
     names = {"unchanged", "one file changed", "20 steps of RUN true", "copy 100 files"}
     assert rows.keys() == names
     assert min(rows.values()) > 0
+    reported = capsys.readouterr().err
+    assert "buildah is installed but cannot run" in reported
+    assert "no overlay here" in reported
 
 
 def test_what_one_more_object_costs_a_manager_is_measured(monkeypatch: pytest.MonkeyPatch) -> None:
