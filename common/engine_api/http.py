@@ -46,15 +46,18 @@ async def read_json(request: web.Request) -> Any:  # noqa: ANN401
     return await parse_body(request, _as_it_is)
 
 
-async def parse_body(request: web.Request, parse: Callable[[Any], T]) -> T:
+async def parse_body(
+    request: web.Request, parse: Callable[[Any], T], values_needed: Callable[[], int] | None = None
+) -> T:
     """Reads the body as ``read_json`` does, and passes it to ``parse``.
 
     ``parse`` must not use shared state: for a large body it runs in a thread, so that the event loop stays responsive.
+    The same goes for ``values_needed``, which is as of ``parse_json``.
     """
     body = await _read(request)
     if len(body) <= INLINE_BYTES_MAX:
         return parse(parse_json(body))
-    return await asyncio.to_thread(lambda: parse(parse_json(body)))
+    return await asyncio.to_thread(lambda: parse(parse_json(body, values_needed)))
 
 
 def _as_it_is(value: object) -> object:
@@ -76,11 +79,18 @@ async def _read(request: web.Request) -> bytearray:
     return body
 
 
-def parse_json(body: bytearray) -> Any:  # noqa: ANN401
-    """As ``read_json``, for a body that has been read."""
+def parse_json(body: bytearray, values_needed: Callable[[], int] | None = None) -> Any:  # noqa: ANN401
+    """As ``read_json``, for a body that has been read.
+
+    ``values_needed`` may raise the limit for the update of a large object; it is called only for a body over the limit.
+    """
     if not body.strip():
         return None
-    if len(body) > VALUES_MAX and _has_too_many_values(body):
+    if (
+        len(body) > VALUES_MAX
+        and _has_more_values(body, VALUES_MAX)
+        and (values_needed is None or _has_more_values(body, values_needed()))
+    ):
         raise TooLargeError(f"request body too large: over {VALUES_MAX} JSON values")
     value = _parsed(body)
     if len(body) > FIELD_BYTES_MAX and isinstance(value, dict):
@@ -88,14 +98,14 @@ def parse_json(body: bytearray) -> Any:  # noqa: ANN401
     return value
 
 
-def _has_too_many_values(body: bytearray) -> bool:
+def _has_more_values(body: bytearray, limit: int) -> bool:
     """Counts values before decoding: the decoder holds the interpreter's lock until it is done."""
-    if _count_values(body) <= VALUES_MAX:
+    if _count_values(body) <= limit:
         return False
     unescaped = body.replace(b"\\\\", b"").replace(b'\\"', b"")
-    quotes_max = 4 * VALUES_MAX  # a key and a string for each value
+    quotes_max = 4 * limit  # a key and a string for each value
     parts = unescaped.split(b'"', quotes_max + 1)
-    return len(parts) > quotes_max + 1 or _count_values(b"".join(parts[::2])) > VALUES_MAX
+    return len(parts) > quotes_max + 1 or _count_values(b"".join(parts[::2])) > limit
 
 
 def _count_values(text: bytes | bytearray) -> int:

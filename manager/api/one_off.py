@@ -16,6 +16,7 @@ from common.model.service import Service
 from common.system.clock import Clock
 from manager.api.interfaces import LocalEngine, SwarmNode
 from manager.api.manager_access import manager_of
+from manager.api.parse.limits import check_lists
 from manager.api.parse.raw import body_object, member
 from manager.api.parse.references import with_network_ids
 from manager.api.parse.service_spec import SPEC_MAX_BYTES, parse_service_spec
@@ -51,6 +52,7 @@ class OneOffs:
         else:
             service, warnings = await self._from_spec(request, raw_spec)
         job = one_off_job(store.state, service, command, self._new_id(), self._clock.now())
+        check_lists(job.spec, service.spec)
         check_task_template(job.spec.task_template)
         if len(encode(job.spec)) > SPEC_MAX_BYTES:
             raise TooLargeError(f"command too large: its job has over {SPEC_MAX_BYTES} bytes")
@@ -65,10 +67,10 @@ class OneOffs:
         It has the id, and so the slots, of the deployed service of that name, and keeps its registry credentials.
         """
         manager, own = manager_of(self._node), self._engine.own_networks
-        spec = parse_service_spec(raw)
+        deployed = manager.store.state.service_named(request.match_info["id"])
+        spec = parse_service_spec(raw, deployed.spec if deployed else None)
         if spec.name != request.match_info["id"]:
             raise InvalidInputError("the name in Spec must be the one in the path")
-        deployed = manager.store.state.service_named(spec.name)
         spec, warnings = await with_registry_facts(spec, request, self._engine, deployed)
         if deployed is None:
             image, about_image = await self._images.for_create(spec, manager)

@@ -6,6 +6,7 @@ import random  # noqa: TID251 - only named as a type
 from collections.abc import Callable, Collection, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
+from functools import partial
 from typing import Any
 
 from aiohttp import web
@@ -18,7 +19,6 @@ from common.engine_api.http import (
     json_list_response,
     json_response,
     parse_body,
-    read_json,
 )
 from common.errors import (
     ConflictError,
@@ -50,6 +50,7 @@ from manager.api.interfaces import LocalEngine, RunningManager, SwarmNode
 from manager.api.jobs import check_job_feature
 from manager.api.manager_access import manager_of, state_of
 from manager.api.parse import no_effect
+from manager.api.parse.limits import values_of_update
 from manager.api.parse.references import with_network_ids
 from manager.api.parse.service_spec import parse_service_spec
 from manager.api.render.objects import ServiceStatus, render_service
@@ -198,10 +199,13 @@ class Services:
         version = integer(request, "version")
         is_rollback = _is_rollback(request.query)
         before = store.state.find_service(request.match_info["id"])
-        if is_rollback:
-            await read_json(request)  # as in Docker, the spec is not used
+        stored = before.spec
+        values_needed = partial(values_of_update, [stored])
+        if is_rollback:  # as in Docker, the spec is not used
+            await parse_body(request, lambda _: None, values_needed)
             return await self._update(request, before, version, self._action(Action("rollback")))
-        spec, ignored = await parse_body(request, _spec_and_warnings)
+        parse = partial(_spec_and_warnings, stored=stored)
+        spec, ignored = await parse_body(request, parse, values_needed)
         before = store.state.find_service(before.id)
         check_rollout_labels(store.state, spec.labels)
         check_job_feature(store.state, spec)
@@ -272,8 +276,10 @@ class Services:
         return web.Response()
 
 
-def _spec_and_warnings(raw: object) -> tuple[ServiceSpec, list[str]]:
-    spec = parse_service_spec(raw)
+def _spec_and_warnings(
+    raw: object, stored: ServiceSpec | None = None
+) -> tuple[ServiceSpec, list[str]]:
+    spec = parse_service_spec(raw, stored)
     return spec, no_effect.of_service(spec, raw)
 
 

@@ -6,6 +6,7 @@ It runs the checks of the routes that create and update objects, against the sta
 import asyncio
 from collections import ChainMap
 from collections.abc import AsyncIterator, Collection
+from functools import cache, partial
 from typing import Any, Final
 
 from aiohttp import web
@@ -29,7 +30,9 @@ from manager.api.interfaces import LocalEngine, SwarmNode
 from manager.api.jobs import check_job_feature
 from manager.api.manager_access import state_of
 from manager.api.networks import check_subnets
+from manager.api.parse.limits import values_of_update
 from manager.api.parse.network_spec import cluster_spec_of
+from manager.api.parse.raw import member
 from manager.api.parse.references import with_network_ids
 from manager.api.parse.service_spec import parse_service_spec
 from manager.api.rollouts import check_rollout_labels
@@ -131,7 +134,8 @@ class _DryRun:
         self._state.add(noun.make(spec.name, spec))
 
     def _service(self, raw: Any) -> None:  # noqa: ANN401 - JSON
-        state, spec = self._state, parse_service_spec(raw)
+        state, stored = self._state, self._actual.service_named(str(member(raw, "Name")))
+        spec = parse_service_spec(raw, stored.spec if stored else None)
         before = self._actual.service_holding_name(spec.name)
         if before is not None and before.spec.name in state.removed:
             before = None
@@ -174,7 +178,10 @@ class StackCheck:
         stack = request.match_info["name"]
         errors: list[dict[str, object]] = []
         check_stack_name(stack)
-        dry_run = _DryRun(state_of(self._node), self._engine, stack)
+        state = state_of(self._node)
+        dry_run = _DryRun(state, self._engine, stack)
+        stored = [one.spec for one in state.services_labelled(f"{STACK_LABEL}={stack}")]
+        values_needed = cache(partial(values_of_update, stored))
         has_all_references, position = True, 0
         async for line in _lines(request):
             word, _, body = line.partition(b" ")
@@ -186,7 +193,7 @@ class StackCheck:
             if len(errors) == ERRORS_MAX or (kind == "service" and not has_all_references):
                 continue
             try:
-                dry_run.check(kind, parse_json(body))
+                dry_run.check(kind, parse_json(body, values_needed))
             except SwarmdError as error:
                 has_all_references &= kind == "service"
                 message = error.message[:MESSAGE_CHARACTERS_MAX]

@@ -25,11 +25,11 @@ from common.services import depends_on
 from common.services.disconnect import STOP_AFTER_LABEL, check_replace, check_stop_after
 from common.services.rollout_labels import canary_count
 from common.services.service_labels import client_address_of
-from common.services.template import PLACEHOLDERS_MAX
 from manager.api.parse.annotations import check_name
 from manager.api.parse.jobs import check_job
+from manager.api.parse.limits import check_lists, check_placeholders
 from manager.api.parse.raw import body_object, member, with_member
-from manager.api.parse.task_template import check_count, check_task_template
+from manager.api.parse.task_template import check_task_template
 
 REPLICAS_MAX = 100_000
 """The most replicas of one service: the size for which the whole cluster is designed."""
@@ -37,12 +37,12 @@ SPEC_MAX_BYTES = 1024 * 1024
 """The largest encoded spec in the Raft log."""
 CONTAINER_RUNTIME = "container"
 PORT_MAX = 65_535
-PORTS_MAX = 4096
-"""Published ports of one service, as of one container."""
 
 
-def parse_service_spec(raw: Any) -> ServiceSpec:  # noqa: ANN401
+def parse_service_spec(raw: Any, stored: ServiceSpec | None = None) -> ServiceSpec:  # noqa: ANN401
     """Parses and validates a spec. The name may be empty: the API generates one.
+
+    ``stored`` is the spec that it replaces: see ``manager.api.parse.limits``.
 
     Raises:
         InvalidInputError: with the place of the first fault, in Docker's words where Docker checks it.
@@ -54,12 +54,12 @@ def parse_service_spec(raw: Any) -> ServiceSpec:  # noqa: ANN401
     spec = parse(ServiceSpec, _with_go_defaults(body), "ServiceSpec")
     if spec.task_template.runtime:
         spec = replace(spec, task_template=replace(spec.task_template, runtime=""))
+    check_lists(spec, stored)
     _check(spec)
     encoded = encode(spec)
     if len(encoded) > SPEC_MAX_BYTES:
         raise TooLargeError(f"service spec too large: over {SPEC_MAX_BYTES} bytes")
-    if len(encoded) > PLACEHOLDERS_MAX:
-        check_count("placeholders", encoded.count(b"{{"), PLACEHOLDERS_MAX)
+    check_placeholders(encoded, stored)
     return spec
 
 
@@ -176,7 +176,6 @@ def check_endpoint_spec(spec: EndpointSpec) -> None:
     Raises:
         InvalidInputError: in Docker's words.
     """
-    check_count("published ports", len(spec.ports), PORTS_MAX)
     taken = set()
     for port in spec.ports:
         _check_numbers(port)

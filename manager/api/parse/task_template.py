@@ -3,7 +3,7 @@
 import posixpath
 import re
 import signal
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable
 from dataclasses import replace
 
 from common.errors import InvalidInputError, NotImplementedHereError
@@ -27,12 +27,6 @@ HEALTH_DURATION_MIN_SECONDS = 0.001
 HEALTH_TESTS = frozenset({"", "NONE", "CMD", "CMD-SHELL", *health_probes.KINDS})
 APPARMOR_MODES = frozenset({"", "default", "disabled"})
 SIGNAL_MAX = 64
-MOUNTS_MAX = 1024
-VOLUMES_MAX = 256
-CONSTRAINTS_MAX = 1024
-PREFERENCES_MAX = 64
-"""The scheduler recurses once per preference."""
-PLATFORMS_MAX = 256
 _VOLUME_NAME = re.compile(r"[a-zA-Z0-9][a-zA-Z0-9_.-]+")
 _TEMPLATE = "{{"
 """The start of a template such as ``{{.Task.Slot}}``. The node expands it, and validates the result."""
@@ -56,16 +50,6 @@ def check_task_template(spec: TaskSpec) -> None:
     if spec.container_spec is None:
         raise InvalidInputError("TaskSpec: missing runtime")
     check_container_spec(spec.container_spec)
-
-
-def check_count(what: str, count: int, limit: int) -> None:
-    """Refuses a list whose processing would block the event loop of managers or nodes.
-
-    Raises:
-        InvalidInputError: it is too long.
-    """
-    if count > limit:
-        raise InvalidInputError(f"a service can have at most {limit} {what}, not {count}")
 
 
 def _check_resources(requirements: ResourceRequirements) -> None:
@@ -101,9 +85,6 @@ def _check_restart_policy(policy: RestartPolicy) -> None:
 
 
 def _check_placement(placement: Placement) -> None:
-    check_count("placement constraints", len(placement.constraints), CONSTRAINTS_MAX)
-    check_count("placement preferences", len(placement.preferences), PREFERENCES_MAX)
-    check_count("platforms", len(placement.platforms), PLATFORMS_MAX)
     parse_constraints(placement.constraints)
     if placement.max_replicas < 0:
         raise InvalidInputError("TaskSpec: replicas-max-per-node cannot be negative")
@@ -152,10 +133,7 @@ def _check_image(image: str) -> None:
         )
 
 
-def _check_mounts(mounts: Sequence[Mount]) -> None:
-    if len(mounts) > VOLUMES_MAX:
-        check_count("mounts", len(mounts), MOUNTS_MAX)
-        check_count("volumes", sum(mount.type is MountType.VOLUME for mount in mounts), VOLUMES_MAX)
+def _check_mounts(mounts: Iterable[Mount]) -> None:
     targets = set()
     for mount in mounts:
         _check_target(mount.target)

@@ -9,6 +9,11 @@ from aiohttp import web
 
 from common.engine_api import http
 from common.errors import InvalidInputError
+from common.model.engine_json import parse
+from common.model.service import ServiceSpec
+from common.model.stack import STACK_LABEL
+from manager.orchestrator import transitions
+from manager.store.changes import Create
 from tests.manager.api.test_jobs import settle
 from tests.support.api_client import api_client
 from tests.support.api_swarm import ApiSwarm, service_body
@@ -41,6 +46,47 @@ async def test_the_lists_of_a_service_are_bounded(swarm: ApiSwarm, what: str) ->
     refusal = f"a service can have at most {limit} {what}, not {limit + 1}"
     assert await swarm.call("POST", "/services/create", json=more) == (400, refusal)
     assert (await swarm.call("POST", "/services/create", json=most))[0] == 201
+
+
+async def stored_with(swarm: ApiSwarm, path: str, items: list[Any]) -> dict[str, Any]:
+    """Stores a service of a stack without validation, as an earlier release would; returns it as the API shows it."""
+    body = with_field({**service_body(), "Labels": {STACK_LABEL: "shop"}}, path, items)
+    service = transitions.created("old", parse(ServiceSpec, body), 0.0)
+    await swarm.store.propose([Create(object=service)])
+    shown: dict[str, Any] = (await swarm.call("GET", "/services/old"))[1]
+    return shown
+
+
+async def update(swarm: ApiSwarm, spec: dict[str, Any], query: str = "") -> tuple[int, Any]:
+    version = swarm.store.state.services["old"].version
+    return await swarm.call("POST", f"/services/old/update?version={version}{query}", json=spec)
+
+
+@pytest.mark.parametrize("what", LISTS)
+async def test_a_stored_list_over_its_limit_may_stay_but_not_grow(
+    swarm: ApiSwarm, what: str
+) -> None:
+    path, limit, item = LISTS[what]
+    spec = (await stored_with(swarm, path, [*map(item, range(limit + 1))]))["Spec"]
+
+    assert (await update(swarm, {**spec, "Mode": {"Replicated": {"Replicas": 0}}}))[0] == 200
+    refusal = f"a service can have at most {limit} {what}, not {limit + 2}"
+    longer = with_field(spec, path, [*map(item, range(limit + 2))])
+    assert await update(swarm, longer) == (400, refusal)
+
+
+async def test_a_stored_service_with_too_many_values_can_be_scaled_and_rolled_back(
+    swarm: ApiSwarm,
+) -> None:
+    path = f"{CONTAINER}.Args"
+    spec = (await stored_with(swarm, path, ["a"] * (http.VALUES_MAX + 1)))["Spec"]
+    scaled = {**spec, "Mode": {"Replicated": {"Replicas": 0}}}
+
+    plan = f"service {json.dumps(scaled)}\n"
+    assert await swarm.call("POST", "/swarmd/stacks/shop/check", data=plan) == (200, {"Errors": []})
+    assert (await update(swarm, with_field(scaled, f"{CONTAINER}.Env", ["A=1"])))[0] == 200
+    assert (await update(swarm, scaled, "&rollback=previous"))[0] == 200
+    assert (await update(swarm, with_field(spec, path, ["a"] * 2 * http.VALUES_MAX)))[0] == 413
 
 
 async def test_tasks_with_a_large_spec_are_created_a_few_at_a_time(swarm: ApiSwarm) -> None:
