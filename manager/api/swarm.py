@@ -146,7 +146,8 @@ class Swarm:
             await store.propose([Update(object=changed)])
         except StaleVersionError:
             raise out_of_sequence() from None
-        warnings = no_effect.of_swarm(requested) if requested.raft != cluster.spec.raft else []
+        known = no_effect.of_swarm(cluster.spec) if requested.raft == cluster.spec.raft else []
+        warnings = [text for text in no_effect.of_swarm(requested) if text not in known]
         return json_response({"Warnings": warnings}) if warnings else web.Response()
 
     async def _with_authority(self, cluster: Cluster, requested: ClusterSpec) -> Cluster:

@@ -5,7 +5,7 @@ from typing import Any, Final
 
 from common.model.cluster import ClusterSpec, RaftConfig
 from common.model.config import ConfigSpec
-from common.model.container_spec import ContainerSpec, Mount, MountType
+from common.model.container_spec import LOG_DRIVERS, ContainerSpec, Mount, MountType
 from common.model.engine_json import render
 from common.model.network import NODE_NETWORKS
 from common.model.node import Node
@@ -34,15 +34,16 @@ def of_service(spec: ServiceSpec, raw: Any) -> list[str]:  # noqa: ANN401
 
 
 def of_swarm(spec: ClusterSpec) -> list[str]:
-    """The warnings for Raft settings that differ from their defaults."""
-    defaults = render(RaftConfig())
-    return _worded(
-        [
-            (f"Raft.{key}", "swarmd's Raft timing and snapshots are not configurable")
-            for key, value in render(spec.raft).items()
-            if value != defaults.get(key)
-        ]
-    )
+    """The warnings for Raft settings that differ from their defaults, and for an unknown log driver."""
+    defaults, driver = render(RaftConfig()), spec.task_defaults.log_driver
+    found = [
+        (f"Raft.{key}", "swarmd's Raft timing and snapshots are not configurable")
+        for key, value in render(spec.raft).items()
+        if value != defaults.get(key)
+    ]
+    if driver is not None and driver.name and driver.name not in LOG_DRIVERS:
+        found.append(("TaskDefaults.LogDriver", f"the log drivers are {', '.join(LOG_DRIVERS)}"))
+    return _worded(found)
 
 
 def of_secret_or_config(spec: SecretSpec | ConfigSpec) -> list[str]:

@@ -7,7 +7,7 @@ from typing import Final
 from common.encoding.codec import encode
 from common.images.reference import is_image_reference, parse_reference
 from common.model.config import Config
-from common.model.container_spec import Driver
+from common.model.container_spec import LOG_DRIVERS, Driver
 from common.model.copy import changed as changed_copy
 from common.model.secret import Secret
 from common.model.task import Task, TaskState, with_registry_auth
@@ -102,7 +102,12 @@ def as_sent(task: Task, is_held: Callable[[str], bool]) -> Task:
 
 
 def with_default_log_driver(task: Task, driver: Driver) -> Task:
-    """The task with this log driver unless it has one. An existing container keeps its own."""
+    """The task with this log driver unless it has one. An existing container keeps its own.
+
+    An unknown driver is not applied: release 0.1.0 stored any name, and nodes would reject every task.
+    """
+    if driver.name and driver.name not in LOG_DRIVERS:
+        return task
     if task.spec.log_driver is not None and task.spec.log_driver != Driver():
         return task
     return changed_copy(task, spec=changed_copy(task.spec, log_driver=driver))

@@ -122,6 +122,7 @@ SWARM: list[Row] = [
         (WARNS, {f"Raft.{key}": 5})
         for key in ("SnapshotInterval", "KeepOldSnapshots", "LogEntriesForSlowFollowers")
     ),
+    (WARNS, under("TaskDefaults.LogDriver", Name="syslog")),
     (WARNS, {"Raft.ElectionTick": 5}),
     (WARNS, {"Raft.HeartbeatTick": 5}),
     (REFUSED, {"Name": "other"}),

@@ -206,3 +206,13 @@ def test_a_task_without_a_log_driver_gets_the_default_of_the_swarm() -> None:
     sent = [task for message in world.assignments.complete() for task in message.tasks]
 
     assert {task.id: task.spec.log_driver for task in sent} == {"t1": default, "t3": own}
+
+
+def test_a_default_log_driver_that_nodes_would_reject_is_not_applied() -> None:
+    world, defaults = World(), TaskDefaults(log_driver=Driver(name="syslog"))
+    cluster = Cluster(id="c", spec=ClusterSpec(task_defaults=defaults))
+    world.state.put(world.state.index + 1, [Changed(None, cluster)])
+
+    sent = [task for message in world.assignments.complete() for task in message.tasks]
+
+    assert {task.id: task.spec.log_driver for task in sent} == {"t1": None}
