@@ -88,7 +88,7 @@ FLAGS = {
     ("--add-host", "db:10.0.0.1",): {"extrahosts": "db:10.0.0.1"},
     ("--cache-from", "a:1"): {"cachefrom": '["a:1"]'},
     ("--build-context", "base=docker-image://a:1"): {"contexts": '{"base": "a:1"}'},
-    ("--shm-size", "64m", "--rm=false", "--load"): {"shmsize": "67108864"},
+    ("--shm-size", "64m", "--rm", "--load"): {"shmsize": "67108864"},
     ("--ulimit", "nofile=5:6"): {"ulimits": '[{"Name": "nofile", "Soft": 5, "Hard": 6}]'},
 }  # fmt: skip
 
