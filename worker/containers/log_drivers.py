@@ -6,6 +6,7 @@ How to add a driver: a table of its options here, a form in ``worker.runtime.sup
 
 import re
 from collections.abc import Callable, Mapping
+from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Final
 
@@ -106,7 +107,7 @@ def log_options_of(
         if option not in known:
             raise InvalidInputError(f"unknown log opt '{option}' for {name} log driver")
     _check_delivery(options)
-    attributes = _attributes(options, facts or LogFacts())
+    attributes = _attributes(options, facts or LogFacts(), is_stored=facts is not None)
     if name == NONE:
         return LogOptions(path="", driver=NONE)
     if name == JOURNALD:
@@ -164,20 +165,23 @@ def _bytes(options: Mapping[str, str], option: str, default: int) -> int:
 # ------------------------------------------------------------------------------------ attributes
 
 
-def _attributes(options: Mapping[str, str], facts: LogFacts) -> dict[str, str]:
-    attributes = _chosen(options, "labels", facts.labels) | _chosen(options, "env", facts.env)
+def _attributes(options: Mapping[str, str], facts: LogFacts, *, is_stored: bool) -> dict[str, str]:
+    attributes = _chosen(options, "labels", facts.labels, is_stored=is_stored)
+    attributes |= _chosen(options, "env", facts.env, is_stored=is_stored)
     if "tag" in options:
         attributes["tag"] = tag_of(options["tag"], facts)
     return attributes
 
 
-def _chosen(options: Mapping[str, str], option: str, values: Mapping[str, str]) -> dict[str, str]:
+def _chosen(
+    options: Mapping[str, str], option: str, values: Mapping[str, str], *, is_stored: bool
+) -> dict[str, str]:
     names = {name.strip() for name in options.get(option, "").split(",")}
-    matches = _pattern(options, f"{option}-regex")
+    matches = _pattern(options, f"{option}-regex", is_stored=is_stored)
     return {key: value for key, value in values.items() if key in names or matches(key)}
 
 
-def _pattern(options: Mapping[str, str], option: str) -> Callable[[str], bool]:
+def _pattern(options: Mapping[str, str], option: str, *, is_stored: bool) -> Callable[[str], bool]:
     text = options.get(option, "")
     if not text:
         return lambda _key: False
@@ -186,6 +190,10 @@ def _pattern(options: Mapping[str, str], option: str) -> Callable[[str], bool]:
     try:
         return regex.matcher([text])
     except ValueError as error:
+        if is_stored:  # release 0.1.0 accepted Python's syntax, and its containers must still start
+            with suppress(re.error):
+                found = re.compile(text)
+                return lambda key: found.search(key) is not None
         raise InvalidInputError(f"invalid value for {option}: {text}: {error}") from error
 
 

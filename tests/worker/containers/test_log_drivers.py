@@ -131,3 +131,10 @@ def test_dockers_file_has_dockers_name() -> None:
     assert log_file_name(None, "abc") == "abc-json.log"
     assert log_file_name(of("local"), "abc") == "container.log"
     assert DRIVERS == ("journald", "json-file", "local", "none")
+
+
+def test_a_pattern_outside_of_re2_is_refused_at_create_but_a_stored_one_works() -> None:
+    driver = of(env_regex="^(?!SECRET)")
+    with pytest.raises(InvalidInputError, match="invalid value for env-regex"):
+        log_options_of(driver, path="")
+    assert log_options_of(driver, path="/log", facts=FACTS).attributes == {"LANG": "C"}
