@@ -85,7 +85,7 @@ def parse_init_request(raw: Any) -> InitRequest:  # noqa: ANN401
     size = _integer(body, "SubnetSize") or DEFAULT_SUBNET_SIZE
     return InitRequest(
         spec=_first_spec(body),
-        listen_addr=_listen_addr(body),
+        listen_addr=_text(body, "ListenAddr") or DEFAULT_LISTEN_ADDR,
         advertise_addr=_text(body, "AdvertiseAddr"),
         data_path_addr=_text(body, "DataPathAddr"),
         data_path_port=_data_path_port(_integer(body, "DataPathPort")),
@@ -125,7 +125,7 @@ def parse_join_request(raw: Any) -> JoinRequest:  # noqa: ANN401
     if not token or len(token) > TOKEN_MAX_CHARACTERS:
         raise InvalidInputError("invalid join token")
     return JoinRequest(
-        listen_addr=_listen_addr(body),
+        listen_addr=_text(body, "ListenAddr") or DEFAULT_LISTEN_ADDR,
         advertise_addr=_text(body, "AdvertiseAddr"),
         data_path_addr=_text(body, "DataPathAddr"),
         remote_addrs=tuple(map(_remote_addr, texts)),
@@ -148,14 +148,6 @@ def _remote_addr(text: str) -> str:
     if not bare or "/" in bare or not is_port:
         raise InvalidInputError(f'invalid remoteAddr "{text}": use host:port')
     return f"[{bare}]:{port}" if ":" in bare else f"{bare}:{port}"
-
-
-def _listen_addr(body: Mapping[str, Any]) -> str:
-    if member(body, "ListenAddr") == "":
-        raise InvalidInputError(
-            'invalid ListenAddr "": invalid empty address', hint=f"use {DEFAULT_LISTEN_ADDR}"
-        )
-    return _text(body, "ListenAddr") or DEFAULT_LISTEN_ADDR
 
 
 def _boolean(body: Mapping[str, Any], key: str) -> bool:

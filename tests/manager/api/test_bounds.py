@@ -146,7 +146,6 @@ async def test_a_list_of_large_items_is_sent_in_parts() -> None:
 @pytest.mark.parametrize(
     ("path", "body"),
     [
-        ("/swarm/init", {"ListenAddr": ""}),
         ("/swarm/init", {"ForceNewCluster": "yes"}),
         ("/swarm/init", {"DefaultAddrPool": [f"10.{number}.0.0/16" for number in range(129)]}),
         ("/swarm/join", {"ListenAddr": "0.0.0.0:2377", "RemoteAddrs": [""]}),

@@ -146,3 +146,7 @@ def test_refuses_a_request(given: Json, expected: str) -> None:
     with pytest.raises(InvalidInputError) as caught:
         parse_init_request(given)
     assert str(caught.value).startswith(expected)
+
+
+def test_an_empty_listen_address_is_the_default_as_in_earlier_releases() -> None:
+    assert parse_init_request({"ListenAddr": ""}).listen_addr == "0.0.0.0:2377"
