@@ -1,4 +1,4 @@
-"""Parses numbers and durations as Go does, as Docker's users write them. Pure.
+"""Parses numbers, sizes and durations as Go does, as Docker's users write them. Pure.
 
 Python's ``int`` also accepts blanks and the digits of other scripts, so each text is matched against a pattern first.
 Patterns are compiled at their first use: swarmctl starts sooner.
@@ -13,7 +13,8 @@ _OCTAL: Final = r"^([+-]?)0(?=\d)"
 _DIGITS: Final = r"\d{1,19}"
 _MAX: Final = 2**63 - 1
 _PART: Final = r"(\d+(?:\.\d*)?|\.\d+)(ns|us|µs|\u03bcs|ms|s|m|h)"
-_DURATION_CHARACTERS_MAX: Final = 128
+_SIZE: Final = r"\+?((?:\d+(?:\.\d*)?|\.\d+)(?:e\d{1,2})?) ?([kmgtp]?)(i?)b?"
+_CHARACTERS_MAX: Final = 128
 _UNITS: Final = {
     "ns": 1,
     "us": 10**3,
@@ -47,6 +48,15 @@ def digits(text: str) -> int | None:
     return int(text) if re.fullmatch(_DIGITS, text, re.ASCII) else None
 
 
+def size_bytes(text: str, *, base: int = 1024, ascii_only: bool = True) -> int | None:
+    """A size, such as "512", "1.5g" or "20 GB"; None for anything else. "GiB" is binary whatever the ``base``."""
+    match = re.fullmatch(_SIZE, text.lower()) if len(text) <= _CHARACTERS_MAX else None
+    if match is None or (ascii_only and not text.isascii()):
+        return None
+    number = int(match[1]) if match[1].isdigit() else float(match[1])
+    return int(number * (1024 if match[3] else base) ** " kmgtp".index(match[2] or " "))
+
+
 def nanoseconds(text: str) -> int:
     """A duration, such as "1h30m" or "1.5s", in nanoseconds.
 
@@ -56,7 +66,7 @@ def nanoseconds(text: str) -> int:
     if text == "0":
         return 0
     # On a long run of digits the search takes quadratic time.
-    parts = re.findall(_PART, text[:_DURATION_CHARACTERS_MAX], re.ASCII)
+    parts = re.findall(_PART, text[:_CHARACTERS_MAX], re.ASCII)
     if not parts or "".join(number + unit for number, unit in parts) != text.removeprefix("+"):
         raise ValueError(
             f"invalid duration {text!r}: use a number with ns, us, ms, s, m or h, as 1m30s"

@@ -20,14 +20,13 @@ from common.encoding.codec import decode, encode
 from common.errors import InvalidInputError, SwarmdError
 from common.images.oci import DOCKER_LAYER_GZIP, Descriptor
 from common.system.clock import Clock
+from common.text import numbers
 from worker.build.interfaces import CacheRecord
 
 log = logging.getLogger("swarmd.build")
 
 DEFAULT_SIZE: Final = "10%"
-_SIZE: Final = re.compile(r"(\d{1,15})([kmgt]?)(?:i?b)?", re.IGNORECASE)
 _PERCENT: Final = re.compile(r"(\d{1,2}|100)%")
-_UNITS: Final = {"": 1, "k": 10**3, "m": 10**6, "g": 10**9, "t": 10**12}
 ID_LENGTH: Final = 25
 BOOT_ID: Final = Path("/proc/sys/kernel/random/boot_id")
 _FLUSHED: Final = "flushed"
@@ -62,11 +61,10 @@ def cache_size(text: str, disk_bytes: int) -> int:
     Raises:
         InvalidInputError: it is neither.
     """
-    share, size = _PERCENT.fullmatch(text), _SIZE.fullmatch(text)
-    if share:
+    if share := _PERCENT.fullmatch(text):
         return disk_bytes * int(share[1]) // 100
-    if size:
-        return int(size[1]) * _UNITS[size[2].lower()]
+    if (size := numbers.size_bytes(text, base=1000, ascii_only=False)) is not None:
+        return size
     raise InvalidInputError(
         f"invalid build-cache-size {text!r}", hint="as 20GB, or 10% of the disk"
     )

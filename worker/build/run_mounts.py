@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import Final, Protocol
 
 from common.errors import InvalidInputError
+from common.text.numbers import size_bytes
 from worker.build.cache import key_of
 from worker.build.cache_mounts import CacheMounts
 from worker.build.dockerfile.instructions import RunMount
@@ -40,7 +41,6 @@ _TMPFS_FLAGS: Final = 2 | 4
 _TRUE: Final = ("true", "t", "1", "")
 _ID_END: Final = 2**32 - 1
 _MODE_MAX: Final = 0o7777
-_UNITS: Final = {"": 1, "b": 1, "k": 1024, "m": 1024**2, "g": 1024**3, "t": 1024**4}
 
 
 class Surroundings(Protocol):
@@ -311,10 +311,10 @@ def _rights(options: Mapping[str, str], mode: int) -> dict[str, int]:
 
 
 def _size(text: str) -> int:
-    match = re.fullmatch(r"(\d{1,18})([bkmgt]?)i?b?", text.lower())
-    if match is None:
+    plain = re.sub(r"(?i)(?<=\d)bi?b?\Z", "", text)  # "5bb" and "5bib" are bytes
+    if (size := size_bytes(plain, ascii_only=False)) is None:
         raise InvalidInputError(f"--mount: invalid size {text!r}")
-    return int(match[1]) * _UNITS[match[2]]
+    return size
 
 
 def _is_set(options: Mapping[str, str], name: str) -> bool:

@@ -11,7 +11,7 @@ from typing import Final
 
 from common.errors import InvalidInputError, NotImplementedHereError
 from common.model.container_spec import Driver
-from common.text import regex
+from common.text import numbers, regex
 from worker.containers.record import Container
 from worker.runtime.bundle import LogOptions
 
@@ -29,9 +29,6 @@ LOCAL_LOG_FILES_MAX: Final = 5
 LOG_FILES_MAX: Final = 1000
 PATTERN_CHARACTERS_MAX: Final = 256
 _SHORT_ID: Final = 12
-_SIZES: Final = {
-    "": 1, "b": 1, "k": 10**3, "m": 10**6, "g": 10**9, "kb": 10**3, "mb": 10**6, "gb": 10**9,
-}  # fmt: skip
 _PLACEHOLDERS: Final = frozenset(
     {"ID", "FullID", "Name", "ImageID", "ImageFullID", "ImageName", "DaemonName"}
 )
@@ -154,11 +151,9 @@ def _bytes(options: Mapping[str, str], option: str, default: int) -> int:
         return default
     if text == "-1":
         return 0
-    number = text.rstrip("bBkKmMgG")
-    unit = _SIZES.get(text[len(number) :].lower())
-    if not number.isascii() or not number.isdigit() or unit is None or int(number) == 0:
+    if not (size := numbers.size_bytes(text, base=1000)):
         raise InvalidInputError(f"invalid value for {option}: {text}", hint="such as 10m")
-    return int(number) * unit
+    return size
 
 
 # ------------------------------------------------------------------------------------ attributes

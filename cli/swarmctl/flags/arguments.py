@@ -13,7 +13,6 @@ from common.text.numbers import digits
 
 _DECIMAL: Final = r"[+-]?(\d+\.?\d*|\.\d+)(e[+-]?\d{1,2})?"
 _FRACTION: Final = r"\d{1,19}/0*[1-9]\d{0,18}"
-_BYTES: Final = r"\+?((?:\d+\.?\d*|\.\d+)(?:e\d{1,2})?) ?([kmgtp]?)i?b?"
 NANO: Final = 10**9
 duration = numbers.nanoseconds
 """A duration, such as "1h30m", in nanoseconds."""
@@ -38,10 +37,9 @@ def duration_as_written(text: str) -> str:
 
 def size(text: str) -> int:
     """Docker's sizes ("64m", "1.5g", "512") in bytes, in powers of 1024."""
-    match = _match(_BYTES, text)
-    if match is None:
+    if (parsed := numbers.size_bytes(text)) is None:
         raise ValueError(f"invalid size {text!r}: use a number with b, k, m, g or t")
-    return int(float(match[1]) * 1024 ** " kmgtp".index(match[2].lower() or " "))
+    return parsed
 
 
 def swap(text: str) -> int:

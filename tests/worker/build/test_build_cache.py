@@ -70,7 +70,7 @@ def test_a_running_build_keeps_a_layer_whose_record_was_replaced(tmp_path: Path)
     assert cache.digests() == {"two"}
 
 
-SIZES = {"10%": 100, "20GB": 20 * 10**9, "5m": 5 * 10**6, "7": 7, "1GiB": 10**9}
+SIZES = {"10%": 100, "20GB": 20 * 10**9, "5m": 5 * 10**6, "7": 7, "1GiB": 2**30}
 
 
 @pytest.mark.parametrize("text", SIZES)

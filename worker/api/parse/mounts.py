@@ -14,6 +14,7 @@ from common.model.container_spec import (
     TmpfsOptions,
     VolumeOptions,
 )
+from common.text.numbers import size_bytes
 from worker.api.parse.wire import WireCreate, WireMount
 from worker.containers.record import Container
 from worker.containers.resources import anonymous_volumes
@@ -23,9 +24,8 @@ Find = Callable[[str], Container]
 _PROPAGATIONS: Final = frozenset({"private", "rprivate", "shared", "rshared", "slave", "rslave"})
 _LABELS: Final = frozenset({"z", "Z"})
 _CONSISTENCIES: Final = frozenset({"cached", "consistent", "default", "delegated"})
-_SIZE: Final = re.compile(r"([1-9][0-9]{0,14})([kmgt]?)b?", re.IGNORECASE)
+_SIZE: Final = re.compile(r"[1-9][0-9]{0,14}[kmgt]?b?", re.IGNORECASE)
 """Of a tmpfs; what else the kernel takes, such as 50%, stays as it is."""
-_UNITS: Final = {"": 1, "k": 2**10, "m": 2**20, "g": 2**30, "t": 2**40}
 _MODE_MAX: Final = 0o7777
 _FROM_PARTS_MAX: Final = 2
 
@@ -262,8 +262,8 @@ def tmpfs_of(target: str, text: str) -> Mount:
     words: list[str] = []
     for word in text.split(","):
         name, _, value = word.partition("=")
-        if name == "size" and (number := _SIZE.fullmatch(value)):
-            size = int(number[1]) * _UNITS[number[2].lower()]
+        if name == "size" and _SIZE.fullmatch(value) and (parsed := size_bytes(value)):
+            size = parsed
             words = [other for other in words if not other.startswith("size=")]
         elif name == "mode":
             mode = _mode_of(value, word)

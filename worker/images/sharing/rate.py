@@ -1,15 +1,13 @@
 """Limits how many bytes a second this node gives to others."""
 
-import re
 from typing import Final
 
 from common.errors import InvalidInputError
 from common.system.clock import Clock
+from common.text.numbers import size_bytes
 
 DEFAULT_RATE: Final = "100MB"
 BURST_SECONDS: Final = 0.05
-_RATE: Final = re.compile(r"([0-9]{1,12}) ?([kmgt]?)b?(?:/s)?", re.IGNORECASE)
-_UNITS: Final = {"": 1, "k": 10**3, "m": 10**6, "g": 10**9, "t": 10**12}
 
 
 def bytes_per_second(text: str) -> int:
@@ -18,12 +16,12 @@ def bytes_per_second(text: str) -> int:
     Raises:
         InvalidInputError: it is none.
     """
-    found = _RATE.fullmatch(text.strip())
-    if found is None:
+    rate = size_bytes(text.strip().lower().removesuffix("/s"), base=1000)
+    if rate is None or (rate == 0 and "." in text):  # "0.5" must not turn the limit off
         raise InvalidInputError(
             f"invalid share-rate {text!r}", hint="bytes a second, as 100MB; 0 is no limit"
         )
-    return int(found[1]) * _UNITS[found[2].lower()]
+    return rate
 
 
 class ShareRate:

@@ -16,7 +16,7 @@ def test_a_rate_is_read(text: str) -> None:
     assert bytes_per_second(text) == TEXTS[text]
 
 
-@pytest.mark.parametrize("text", ["", "fast", "-1", "1.5MB", "10MBit", "1e9", "9" * 20])
+@pytest.mark.parametrize("text", ["", "fast", "-1", "0.5", "10MBit", "9" * 200])
 def test_what_is_no_rate_is_refused(text: str) -> None:
     with pytest.raises(InvalidInputError, match="invalid share-rate"):
         bytes_per_second(text)
