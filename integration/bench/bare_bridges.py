@@ -11,9 +11,8 @@ import time
 from collections.abc import Sequence
 from pathlib import Path
 
-from worker.kernel.net import netlink
-from worker.kernel.net.links import IFINFO, RTM_DELLINK
-from worker.kernel.net.netlink_socket import Message, NetlinkSocket
+from worker.kernel.net import links, netlink
+from worker.kernel.net.netlink_socket import NetlinkSocket
 
 SUBNETS = ipaddress.IPv4Network("198.18.0.0/15")
 """For benchmarks (RFC 2544)."""
@@ -31,8 +30,9 @@ def seconds(count: int) -> tuple[float, float]:
 def _make(number: int) -> int:
     name, address = f"bare{number}", ipaddress.IPv4Interface((int(SUBNETS[256 * number + 1]), 24))
     mac = f"02:42:c6:12:{number:02x}:01"
-    index = netlink.create_bridge(name, alias="", mac_address=mac, mtu=1500)
-    netlink.add_address(index, address)
+    with NetlinkSocket() as kernel:
+        index = links.create_bridge(kernel, name, mac=mac, mtu=1500)
+        kernel.run(links.add_addresses(index, [address]))
     Path(f"/proc/sys/net/ipv6/conf/{name}/addr_gen_mode").write_text("1\n")
     netlink.set_up(index, mtu=1500)
     return index
@@ -41,7 +41,7 @@ def _make(number: int) -> int:
 def _delete(indexes: Sequence[int]) -> None:
     with NetlinkSocket() as kernel:
         for index in indexes:
-            kernel.run([Message(RTM_DELLINK, IFINFO.pack(0, 0, index, 0, 0))])
+            links.delete(kernel, index)
 
 
 if __name__ == "__main__":

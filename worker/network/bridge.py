@@ -10,9 +10,10 @@ from pathlib import Path
 from common.errors import ConflictError
 from common.network.data_path import mac_of
 from common.system.files import replace_durably
-from worker.kernel.net import netlink
+from worker.kernel.net import links, netlink
 from worker.kernel.net.interface_name import check_interface_name
 from worker.kernel.net.links import has_ipv6, ignore_router_advertisements, require_ipv6
+from worker.kernel.net.netlink_socket import NetlinkSocket
 from worker.network.ipam import AddressPool, IpNetwork, Subnet, choose_subnet, overlapped_by
 
 ALIAS = "swarmd bridge"
@@ -155,9 +156,8 @@ def put_bridge(wanted: Bridge, host: Host) -> Bridge:
     for stale in stand:
         if stale not in wanted.addresses and not stale.ip.is_link_local:
             netlink.remove_address(index, stale)
-    for address in wanted.addresses:
-        if address not in stand:
-            netlink.add_address(index, address)
+    with NetlinkSocket() as kernel:
+        kernel.run(links.add_addresses(index, (a for a in wanted.addresses if a not in stand)))
     generate = _IPV6_SETTINGS / wanted.name / "addr_gen_mode"
     if generate.exists() and not wanted.has(6):  # No link-local address either.
         generate.write_text("1\n")
@@ -176,7 +176,8 @@ def _ours(wanted: Bridge, host: Host) -> netlink.Interface | None:
 
 def _create(wanted: Bridge) -> int:
     mac = mac_of(wanted.subnets[0].gateway)
-    return netlink.create_bridge(wanted.name, alias=wanted.alias, mac_address=mac, mtu=wanted.mtu)
+    with NetlinkSocket() as kernel:
+        return links.create_bridge(kernel, wanted.name, mac=mac, mtu=wanted.mtu, alias=wanted.alias)
 
 
 def _allow_ipv6(name: str) -> None:
@@ -230,9 +231,10 @@ def ports_of_bridges() -> Sequence[int]:
 
 def delete_bridges(but: Collection[str] = ()) -> None:
     """Deletes our bridges but those with these aliases; none that is not ours is touched."""
-    for link in our_bridges():
-        if link.alias not in but:
-            netlink.delete_link(link.index)
+    with NetlinkSocket() as kernel:
+        for link in our_bridges():
+            if link.alias not in but:
+                links.delete(kernel, link.index)
 
 
 def _recorded(record: Path) -> ipaddress.IPv4Network | None:

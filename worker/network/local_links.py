@@ -16,8 +16,9 @@ from common.network.driver_options import (
     host_binding,
     is_on,
 )
-from worker.kernel.net import netlink
+from worker.kernel.net import links, netlink
 from worker.kernel.net.links import ignore_router_advertisements
+from worker.kernel.net.netlink_socket import NetlinkSocket
 from worker.network.bridge import ALIAS, DEFAULT_MTU, Bridge, Host, is_ours
 from worker.network.builtin import BRIDGE, HOST, NONE, builtin_id
 from worker.network.local_plan import (
@@ -117,7 +118,8 @@ def _ensure_link(network: Network, host: Host) -> None:
         raise SystemFailureError(f"there is no interface {name}")
     if not vlan:  # The dummy is a bridge without ports.
         mac = mac_of(subnets_of(network)[0].gateway)
-        index = netlink.create_bridge(name, alias=alias, mac_address=mac, mtu=DEFAULT_MTU)
+        with NetlinkSocket() as kernel:
+            index = links.create_bridge(kernel, name, mac=mac, mtu=DEFAULT_MTU, alias=alias)
         ignore_router_advertisements(name)
         netlink.set_up(index, mtu=mtu_of(network.spec, DEFAULT_MTU))
         return

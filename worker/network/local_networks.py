@@ -19,7 +19,7 @@ from common.model.network import Network
 from common.network.driver_options import BRIDGE_DRIVER
 from common.system.clock import Clock
 from common.system.files import replace_durably, sync_directory
-from worker.kernel.net import netlink
+from worker.kernel.net import links, netlink
 from worker.kernel.net.links import require_ipv6
 from worker.kernel.net.netlink_socket import NetlinkSocket
 from worker.kernel.nft.nftables import TABLE, Netfilter, NetfilterError, lacks
@@ -372,7 +372,8 @@ class LocalNetworks:
         if link is None or link.alias != alias_of(network):
             return
         if bridge_name(network) or link.alias not in self._aliases():
-            netlink.delete_link(link.index)
+            with NetlinkSocket() as kernel:
+                links.delete(kernel, link.index)
 
     def _delete_stale(self) -> None:
         delete_bridges(but=self._aliases())

@@ -139,4 +139,4 @@ def _unplug(inside: NetworkNamespace, addresses: Collection[IpAddress]) -> None:
     ours = {index for found, index in vxlan.interfaces(inside.socket) if found.ip in addresses}
     for link in vxlan.links(inside.socket).values():
         if link.kind == macvlan.KIND and link.index in ours:
-            vxlan.delete(inside.socket, link.index)
+            links.delete(inside.socket, link.index)

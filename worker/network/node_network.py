@@ -12,7 +12,8 @@ from typing import Never, TypeVar
 from common.errors import SwarmdError, SystemFailureError, UnavailableError
 from common.model.network import Network, NetworkSpec
 from common.system.clock import Clock
-from worker.kernel.net import netlink
+from worker.kernel.net import links
+from worker.kernel.net.netlink_socket import NetlinkSocket
 from worker.kernel.nft.nftables import TABLE, Netfilter
 from worker.kernel.nft.watch import forward_changes
 from worker.network import sysctls
@@ -393,8 +394,9 @@ class NodeNetwork:
         )
 
     def _remove_rest(self) -> None:
-        for index in ports_of_bridges():
-            netlink.delete_link(index)
+        with NetlinkSocket() as kernel:
+            for index in ports_of_bridges():
+                links.delete(kernel, index)
         delete_bridges()
         self._firewall.accept_bridges(())
         self._netfilter.run(f"add table {TABLE}\ndelete table {TABLE}")

@@ -1,4 +1,4 @@
-"""Links, their addresses and default routes, by netlink: the fast path for the start of a container."""
+"""Links, bridges, addresses and default routes, by netlink: the fast path for the start of a container."""
 
 import errno
 import ipaddress
@@ -12,6 +12,7 @@ from pathlib import Path
 from common.errors import SystemFailureError
 from worker.kernel.net.netlink_socket import (
     NLM_F_CREATE,
+    NLM_F_EXCL,
     NLM_F_REPLACE,
     Message,
     NetlinkSocket,
@@ -35,9 +36,9 @@ _IFADDR = struct.Struct("=BBBBI")
 _ROUTE = struct.Struct("=BBBBBBBBI")
 """struct rtmsg: family, destination's and source's length, tos, table, protocol, scope, type, flags."""
 IFLA_ADDRESS, IFLA_IFNAME, IFLA_MTU, IFLA_MASTER, IFLA_LINKINFO = 1, 3, 4, 10, 18
-IFLA_AF_SPEC, IFLA_NET_NS_FD, IFLA_LINK = 26, 28, 5
+IFLA_AF_SPEC, IFLA_NET_NS_FD, IFLA_LINK, IFLA_IFALIAS = 26, 28, 5, 20
 IFLA_INFO_KIND, IFLA_INFO_DATA = 1, 2
-_IFLA_INET6_ADDR_GEN_MODE = 8
+_IFLA_INET6_ADDR_GEN_MODE, _IFLA_BR_MCAST_SNOOPING = 8, 23
 MTU_MIN_IPV6 = 1280
 """With less the kernel takes IPv6 from a link (RFC 8200)."""
 _ADDR_GEN_MODE_NONE = b"\1"
@@ -52,12 +53,15 @@ INTERFACES_MAX = 64
 """Of one container."""
 
 
+def named(name: str) -> bytes:
+    """The start of a message about the link of that name."""
+    return IFINFO.pack(0, 0, 0, 0, 0) + text(IFLA_IFNAME, name)
+
+
 def look(kernel: NetlinkSocket, name: str) -> bytes | None:
     """The netlink attributes of a link; None if there is none of that name."""
     try:
-        return kernel.get(
-            Message(RTM_GETLINK, IFINFO.pack(0, 0, 0, 0, 0) + text(IFLA_IFNAME, name))
-        )
+        return kernel.get(Message(RTM_GETLINK, named(name)))
     except OSError as error:
         if error.errno == errno.ENODEV:
             return None
@@ -91,13 +95,25 @@ def is_up_on(kernel: NetlinkSocket, name: str, master: int) -> bool:
     return is_up and bool(struct.unpack("=I", found)[0] == master)
 
 
-def delete(kernel: NetlinkSocket, name: str) -> None:
-    """Deletes a link; of a veth pair both ends. An unknown one has no effect."""
-    try:
-        kernel.run([Message(RTM_DELLINK, IFINFO.pack(0, 0, 0, 0, 0) + text(IFLA_IFNAME, name))])
-    except OSError as error:
-        if error.errno != errno.ENODEV:
-            raise
+def create_bridge(
+    kernel: NetlinkSocket, name: str, *, mac: str, mtu: int, alias: str = "", snooping: bool = True
+) -> int:
+    """Creates a bridge, not up yet; returns its index. Without ``snooping`` it floods all multicast."""
+    data = nested(IFLA_INFO_DATA, attribute(_IFLA_BR_MCAST_SNOOPING, b"\0"))
+    body = named(name) + attribute(IFLA_ADDRESS, bytes.fromhex(mac.replace(":", "")))
+    info = nested(IFLA_LINKINFO, text(IFLA_INFO_KIND, "bridge"), b"" if snooping else data)
+    kernel.run([Message(RTM_NEWLINK, body + u32(IFLA_MTU, mtu) + info, NLM_F_CREATE | NLM_F_EXCL)])
+    if (
+        alias
+    ):  # Not in the same batch: if the name is taken, that would mark a foreign link as ours.
+        kernel.run([Message(RTM_NEWLINK, named(name) + text(IFLA_IFALIAS, alias))])
+    return index_of(kernel, name)
+
+
+def delete(kernel: NetlinkSocket, link: str | int) -> None:
+    """Deletes a link by name or index; of a veth pair both ends. An unknown one has no effect."""
+    body = named(link) if isinstance(link, str) else IFINFO.pack(0, 0, link, 0, 0)
+    kernel.run([Message(RTM_DELLINK, body)], ignored=(errno.ENODEV,))
 
 
 def free_name(kernel: NetlinkSocket, start: int = 0) -> str:
@@ -114,8 +130,8 @@ def free_name(kernel: NetlinkSocket, start: int = 0) -> str:
 
 def up(name: str = "", *more: bytes, index: int = 0) -> Message:
     """A message that brings a link up, with further changes."""
-    named = text(IFLA_IFNAME, name) if name else b""
-    return Message(RTM_NEWLINK, IFINFO.pack(0, 0, index, _IFF_UP, _IFF_UP) + named + b"".join(more))
+    label = text(IFLA_IFNAME, name) if name else b""
+    return Message(RTM_NEWLINK, IFINFO.pack(0, 0, index, _IFF_UP, _IFF_UP) + label + b"".join(more))
 
 
 def loopback_up() -> Message:
@@ -132,7 +148,7 @@ def without_link_local(name: str, mtu: int) -> Sequence[Message]:
         return ()
     mode = attribute(_IFLA_INET6_ADDR_GEN_MODE, _ADDR_GEN_MODE_NONE)
     spec = nested(IFLA_AF_SPEC, nested(socket.AF_INET6, mode))
-    return (Message(RTM_NEWLINK, IFINFO.pack(0, 0, 0, 0, 0) + text(IFLA_IFNAME, name) + spec),)
+    return (Message(RTM_NEWLINK, named(name) + spec),)
 
 
 @cache
@@ -237,6 +253,6 @@ def _address(index: int, address: Interface) -> Message:
         index,
     )
     body += attribute(_IFA_LOCAL, address.ip.packed) + attribute(_IFA_ADDRESS, address.ip.packed)
-    if is_4:
+    if is_4 and address.network.num_addresses > 2:  # noqa: PLR2004 - a /31 or /32 has no broadcast
         body += attribute(_IFA_BROADCAST, address.network.broadcast_address.packed)
     return Message(_RTM_NEWADDR, body, NLM_F_CREATE | NLM_F_REPLACE)

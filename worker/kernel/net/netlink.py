@@ -1,8 +1,8 @@
 """Interfaces, addresses and routes of the calling thread's network namespace.
 
-For operations on the host; the links of containers are created by ``worker.kernel.net.veth`` instead. Changes are made
-through pyroute2. Lists are read here: pyroute2 decodes all of them, which takes most of the time on a host with many
-links.
+For operations on the host. Bridges are created, addresses added and links deleted by ``worker.kernel.net.links``; the
+changes here are made through pyroute2. Lists are read without it: it decodes every attribute, which takes most of the
+time on a host with many links.
 
 Only threads without a running event loop may make changes, since pyroute2 runs its own loop. The library is imported by
 the first one, so that the import happens in that thread, and processes that make none do not hold its 5 MB.
@@ -23,6 +23,7 @@ from typing import TYPE_CHECKING, NamedTuple
 from worker.kernel.net.lazy_package import defer_package_init
 from worker.kernel.net.links import (
     IFINFO,
+    IFLA_IFALIAS,
     IFLA_IFNAME,
     IFLA_INFO_KIND,
     IFLA_LINKINFO,
@@ -53,15 +54,13 @@ _IFADDR = struct.Struct("=BBBBI")
 _ROUTE = struct.Struct("=BBBBBBBBI")
 """struct rtmsg: family, destination's and source's length, tos, table, protocol, scope, type, flags."""
 _U32 = struct.Struct("=I")
-_IFLA_IFALIAS, _IFLA_EXT_MASK, _IFLA_VLAN_ID = 20, 29, 1
+_IFLA_EXT_MASK = 29
 _SKIP_STATISTICS = 8
 _IFA_ADDRESS, _IFA_LOCAL = 1, 2
 _RTA_DST, _RTA_OIF = 1, 4
 _FAMILIES = {4: socket.AF_INET, 6: socket.AF_INET6}
 _PACKED_BYTES: Mapping[int, int] = {socket.AF_INET: 4, socket.AF_INET6: 16}
 _LOCAL = 2
-_NO_DETECTION = 0x02
-"""IFA_F_NODAD."""
 _OF_ADDRESSES = frozenset({3, 4, 5})
 """The other kinds of routes that the kernel adds with each address: broadcast, anycast, multicast."""
 KNOWN_MAX = 16_384
@@ -131,34 +130,10 @@ def addresses(version: int = 4) -> Sequence[HostAddress]:
     return [address_of(body) for body in bodies if body[0] == family]
 
 
-def create_bridge(name: str, *, alias: str, mac_address: str, mtu: int) -> int:
-    """Creates a bridge with ``alias``, not up yet; returns its index."""
-    with _kernel() as kernel:
-        kernel.link("add", ifname=name, kind="bridge", address=mac_address, mtu=mtu)
-        index = socket.if_nametoindex(name)
-        kernel.link("set", index=index, ifalias=alias)
-        return index
-
-
 def set_up(index: int, *, mtu: int) -> None:
     """Brings a link up with this MTU."""
     with _kernel() as kernel:
         kernel.link("set", index=index, mtu=mtu, state="up")
-
-
-def add_address(index: int, address: AnyAddress) -> None:
-    """Adds an address. IPv6 addresses skip duplicate detection."""
-    more: dict[str, object] = {"flags": _NO_DETECTION}
-    if isinstance(address, ipaddress.IPv4Interface):
-        more = {"broadcast": str(address.network.broadcast_address)}
-    with _kernel() as kernel:
-        kernel.addr(
-            "add",
-            index=index,
-            address=str(address.ip),
-            prefixlen=address.network.prefixlen,
-            **more,
-        )
 
 
 def remove_address(index: int, address: AnyAddress) -> None:
@@ -176,16 +151,6 @@ def create_vlan(name: str, *, alias: str, parent: int, vlan: int) -> None:
         kernel.link("set", index=socket.if_nametoindex(name), ifalias=alias, state="up")
 
 
-def delete_link(index: int) -> None:
-    """Deletes a link. An unknown one has no effect: the kernel deletes links together with their namespaces."""
-    try:
-        with _kernel() as kernel:
-            kernel.link("del", index=index)
-    except OSError as error:
-        if error.errno != errno.ENODEV:
-            raise
-
-
 def _get_link(name: str = "", index: int = 0) -> Message:
     named = text(IFLA_IFNAME, name) if name else b""
     mask = u32(_IFLA_EXT_MASK, _SKIP_STATISTICS)
@@ -200,7 +165,7 @@ def _interface(body: bytes) -> Interface:
         name=_string(found[IFLA_IFNAME]),
         kind=_string(kind),
         mtu=_number(found.get(IFLA_MTU)),
-        alias=_string(found.get(_IFLA_IFALIAS, b"")),
+        alias=_string(found.get(IFLA_IFALIAS, b"")),
         master=_number(found.get(IFLA_MASTER)),
     )
 

@@ -8,7 +8,22 @@ import sys
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
-from worker.kernel.net.links import without_link_local
+from worker.kernel.net.links import (
+    IFINFO,
+    IFLA_ADDRESS,
+    IFLA_IFNAME,
+    IFLA_INFO_DATA,
+    IFLA_INFO_KIND,
+    IFLA_LINKINFO,
+    IFLA_MASTER,
+    IFLA_MTU,
+    IFLA_NET_NS_FD,
+    RTM_GETLINK,
+    RTM_NEWLINK,
+    named,
+    up,
+    without_link_local,
+)
 from worker.kernel.net.netlink_socket import (
     NLM_F_CREATE,
     NLM_F_EXCL,
@@ -26,26 +41,19 @@ Address = ipaddress.IPv4Address | ipaddress.IPv6Address
 Interface = ipaddress.IPv4Interface | ipaddress.IPv6Interface
 Network = ipaddress.IPv4Network | ipaddress.IPv6Network
 
-_RTM_NEWLINK, _RTM_DELLINK, _RTM_GETLINK, _RTM_NEWADDR, _RTM_GETADDR = 16, 17, 18, 20, 22
-_RTM_NEWROUTE, _RTM_DELROUTE, _RTM_GETROUTE = 24, 25, 26
-_IFINFO = struct.Struct("=BxHiII")
-"""struct ifinfomsg: family, type, index, flags, change."""
+_RTM_GETADDR, _RTM_NEWROUTE, _RTM_DELROUTE, _RTM_GETROUTE = 22, 24, 25, 26
 _IFADDR = struct.Struct("=BBBBI")
 """struct ifaddrmsg: family, prefix length, flags, scope, index."""
 _ROUTE = struct.Struct("=BBBBBBBBI")
 """struct rtmsg: family, destination's and source's length, tos, table, protocol, scope, type, flags."""
 _PORT = struct.Struct("!H")
 _IFF_UP = 1
-_IFLA_ADDRESS, _IFLA_IFNAME, _IFLA_MTU, _IFLA_MASTER, _IFLA_LINKINFO = 1, 3, 4, 10, 18
-_IFLA_NET_NS_FD = 28
-_IFLA_INFO_KIND, _IFLA_INFO_DATA, _IFLA_INFO_SLAVE_KIND, _IFLA_INFO_SLAVE_DATA = 1, 2, 4, 5
-_IFLA_BR_MCAST_SNOOPING = 23
+_IFLA_INFO_SLAVE_KIND, _IFLA_INFO_SLAVE_DATA = 4, 5
 _IFLA_BRPORT_LEARNING, _IFLA_BRPORT_UNICAST_FLOOD = 8, 9
 _IFLA_VXLAN_ID, _IFLA_VXLAN_LOCAL, _IFLA_VXLAN_LEARNING = 1, 4, 7
 _IFLA_VXLAN_PROXY, _IFLA_VXLAN_PORT, _IFLA_VXLAN_LOCAL6 = 11, 15, 17
 _VETH_INFO_PEER = 1
-_IFA_ADDRESS, _IFA_LOCAL, _IFA_FLAGS = 1, 2, 8
-_IFA_F_NODAD = 0x02
+_IFA_ADDRESS, _IFA_LOCAL = 1, 2
 _RTA_DST, _RTA_OIF, _RTA_GATEWAY, _RTA_PREFSRC = 1, 4, 5, 7
 _RT_TABLE_MAIN, _RTPROT_STATIC, _RTN_UNICAST = 254, 4, 1
 _RT_SCOPE_UNIVERSE, _RT_SCOPE_LINK, _RTNH_F_ONLINK = 0, 253, 4
@@ -86,7 +94,7 @@ def create_vxlan(
     else:
         local = attribute(_IFLA_VXLAN_LOCAL6, vxlan.local.packed)
     data = nested(
-        _IFLA_INFO_DATA,
+        IFLA_INFO_DATA,
         u32(_IFLA_VXLAN_ID, vxlan.vni),
         local,
         attribute(_IFLA_VXLAN_PORT, _PORT.pack(vxlan.port)),
@@ -94,24 +102,12 @@ def create_vxlan(
         attribute(_IFLA_VXLAN_PROXY, b"\1"),
     )
     body = (
-        _named(name)
-        + u32(_IFLA_NET_NS_FD, namespace)
-        + u32(_IFLA_MTU, mtu)
-        + nested(_IFLA_LINKINFO, text(_IFLA_INFO_KIND, "vxlan"), data)
+        named(name)
+        + u32(IFLA_NET_NS_FD, namespace)
+        + u32(IFLA_MTU, mtu)
+        + nested(IFLA_LINKINFO, text(IFLA_INFO_KIND, "vxlan"), data)
     )
-    underlay.run([Message(_RTM_NEWLINK, body, NLM_F_CREATE | NLM_F_EXCL)])
-
-
-def create_bridge(inside: NetlinkSocket, name: str, *, mac: bytes, mtu: int) -> None:
-    """Makes a bridge, up, that passes all multicast on."""
-    data = nested(_IFLA_INFO_DATA, attribute(_IFLA_BR_MCAST_SNOOPING, b"\0"))
-    body = (
-        _named(name)
-        + attribute(_IFLA_ADDRESS, mac)
-        + u32(_IFLA_MTU, mtu)
-        + nested(_IFLA_LINKINFO, text(_IFLA_INFO_KIND, "bridge"), data)
-    )
-    inside.run([Message(_RTM_NEWLINK, body, NLM_F_CREATE | NLM_F_EXCL)])
+    underlay.run([Message(RTM_NEWLINK, body, NLM_F_CREATE | NLM_F_EXCL)])
 
 
 def create_pair(
@@ -119,18 +115,16 @@ def create_pair(
 ) -> None:
     """Makes a veth pair: ``name`` inside, ``outer``, which has the MAC, in another namespace (a descriptor)."""
     peer = (
-        _named(outer)
-        + u32(_IFLA_NET_NS_FD, namespace)
-        + attribute(_IFLA_ADDRESS, mac)
-        + u32(_IFLA_MTU, mtu)
+        named(outer)
+        + u32(IFLA_NET_NS_FD, namespace)
+        + attribute(IFLA_ADDRESS, mac)
+        + u32(IFLA_MTU, mtu)
     )
-    data = nested(_IFLA_INFO_DATA, attribute(_VETH_INFO_PEER, peer))
+    data = nested(IFLA_INFO_DATA, attribute(_VETH_INFO_PEER, peer))
     body = (
-        _named(name)
-        + u32(_IFLA_MTU, mtu)
-        + nested(_IFLA_LINKINFO, text(_IFLA_INFO_KIND, "veth"), data)
+        named(name) + u32(IFLA_MTU, mtu) + nested(IFLA_LINKINFO, text(IFLA_INFO_KIND, "veth"), data)
     )
-    inside.run([Message(_RTM_NEWLINK, body, NLM_F_CREATE | NLM_F_EXCL)])
+    inside.run([Message(RTM_NEWLINK, body, NLM_F_CREATE | NLM_F_EXCL)])
 
 
 def set_link(inside: NetlinkSocket, name: str, *, mtu: int = 0, master: int = 0) -> None:
@@ -138,16 +132,15 @@ def set_link(inside: NetlinkSocket, name: str, *, mtu: int = 0, master: int = 0)
 
     The MTU is set first: a link with an MTU too small for IPv6 has no IPv6 settings.
     """
-    up = _IFINFO.pack(0, 0, 0, _IFF_UP, _IFF_UP) + text(_IFLA_IFNAME, name)
-    requests = [Message(_RTM_NEWLINK, _named(name) + u32(_IFLA_MTU, mtu))] if mtu else []
-    last = Message(_RTM_NEWLINK, up + (u32(_IFLA_MASTER, master) if master else b""))
+    requests = [Message(RTM_NEWLINK, named(name) + u32(IFLA_MTU, mtu))] if mtu else []
+    last = up(name, u32(IFLA_MASTER, master) if master else b"")
     inside.run([*requests, *without_link_local(name, mtu), last])
 
 
 def disable_learning(inside: NetlinkSocket, name: str) -> None:
     """The bridge learns nothing from this port and floods nothing unknown to it: its tables are written by us."""
     slave = nested(
-        _IFLA_LINKINFO,
+        IFLA_LINKINFO,
         text(_IFLA_INFO_SLAVE_KIND, "bridge"),
         nested(
             _IFLA_INFO_SLAVE_DATA,
@@ -155,24 +148,7 @@ def disable_learning(inside: NetlinkSocket, name: str) -> None:
             attribute(_IFLA_BRPORT_UNICAST_FLOOD, b"\0"),
         ),
     )
-    inside.run([Message(_RTM_NEWLINK, _named(name) + slave)])
-
-
-def delete(inside: NetlinkSocket, index: int) -> None:
-    """Deletes a link."""
-    inside.run([Message(_RTM_DELLINK, _IFINFO.pack(0, 0, index, 0, 0))])
-
-
-def add_address(inside: NetlinkSocket, index: int, address: Interface) -> None:
-    """Adds an address without duplicate detection. A present one stays."""
-    family = socket.AF_INET if address.version == 4 else socket.AF_INET6  # noqa: PLR2004 - IPv4
-    body = (
-        _IFADDR.pack(family, address.network.prefixlen, _IFA_F_NODAD, 0, index)
-        + attribute(_IFA_LOCAL, address.ip.packed)
-        + attribute(_IFA_ADDRESS, address.ip.packed)
-        + u32(_IFA_FLAGS, _IFA_F_NODAD)
-    )
-    inside.run([Message(_RTM_NEWADDR, body, NLM_F_CREATE | NLM_F_REPLACE)])
+    inside.run([Message(RTM_NEWLINK, named(name) + slave)])
 
 
 def add_route(
@@ -219,19 +195,19 @@ def route_link(inside: NetlinkSocket, address: ipaddress.IPv4Address) -> int:
 def links(inside: NetlinkSocket) -> Mapping[str, Found]:
     """All links of the socket's namespace, by name."""
     found: dict[str, Found] = {}
-    for body in inside.dump(Message(_RTM_GETLINK, _IFINFO.pack(0, 0, 0, 0, 0))):
-        link = attributes(body, _IFINFO.size)
-        info = attributes(link.get(_IFLA_LINKINFO, b""))
-        kind = _string(info.get(_IFLA_INFO_KIND, b""))
-        _, _, index, flags, _ = _IFINFO.unpack_from(body)
-        found[_string(link[_IFLA_IFNAME])] = Found(
+    for body in inside.dump(Message(RTM_GETLINK, IFINFO.pack(0, 0, 0, 0, 0))):
+        link = attributes(body, IFINFO.size)
+        info = attributes(link.get(IFLA_LINKINFO, b""))
+        kind = _string(info.get(IFLA_INFO_KIND, b""))
+        _, _, index, flags, _ = IFINFO.unpack_from(body)
+        found[_string(link[IFLA_IFNAME])] = Found(
             index=index,
             kind=kind,
-            mtu=_number(link.get(_IFLA_MTU)),
+            mtu=_number(link.get(IFLA_MTU)),
             is_up=bool(flags & _IFF_UP),
-            master=_number(link.get(_IFLA_MASTER)),
-            mac=link.get(_IFLA_ADDRESS, b""),
-            vxlan=_vxlan(attributes(info.get(_IFLA_INFO_DATA, b""))) if kind == "vxlan" else None,
+            master=_number(link.get(IFLA_MASTER)),
+            mac=link.get(IFLA_ADDRESS, b""),
+            vxlan=_vxlan(attributes(info.get(IFLA_INFO_DATA, b""))) if kind == "vxlan" else None,
         )
     return found
 
@@ -272,10 +248,6 @@ def _route(index: int, destination: Network, scope: int, flags: int) -> bytes:
         + attribute(_RTA_DST, destination.network_address.packed)
         + u32(_RTA_OIF, index)
     )  # fmt: skip
-
-
-def _named(name: str) -> bytes:
-    return _IFINFO.pack(0, 0, 0, 0, 0) + text(_IFLA_IFNAME, name)
 
 
 def _string(data: bytes) -> str:

@@ -23,7 +23,7 @@ from worker.kernel.namespaces import (
     remove_network_namespace,
 )
 from worker.kernel.net import vxlan
-from worker.kernel.net.links import LOOPBACK_INDEX
+from worker.kernel.net.links import LOOPBACK_INDEX, add_addresses
 from worker.kernel.net.netlink_socket import NetlinkSocket
 from worker.network.encryption import keys, peers
 from worker.network.encryption.in_kernel import KernelDevice, kernel_has_wireguard
@@ -263,7 +263,7 @@ class Encryption:
                 vxlan.set_link(inside, "lo")
             if mesh not in vxlan.addresses(inside):
                 address = ipaddress.IPv4Interface((mesh, 32))
-                vxlan.add_address(inside, LOOPBACK_INDEX, address)
+                inside.run(add_addresses(LOOPBACK_INDEX, [address]))
             for device in self.devices:
                 link = found.get(device.name)
                 if link is None or not link.is_up or link.mtu != mtu:

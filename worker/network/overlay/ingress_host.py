@@ -41,7 +41,7 @@ def ensure_link(segment: Segment, plan: Plan, host: NetlinkSocket) -> None:
         return
     _ensure_pair(segment, plan, packed_mac(plan.mesh), host)
     index = links.index_of(host, MESH_LINK)
-    vxlan.add_address(host, index, ipaddress.IPv4Interface((plan.mesh, 32)))
+    host.run(links.add_addresses(index, [ipaddress.IPv4Interface((plan.mesh, 32))]))
     _write(HOST_SETTINGS)
     for gateway in _gateways(plan):
         host.run([neighbours.add(_neighbour(index, gateway, plan))])
@@ -98,9 +98,8 @@ def _ensure_pair(segment: Segment, plan: Plan, mac: bytes, host: NetlinkSocket) 
         raise ConflictError(f"interface {MESH_LINK} exists and is not swarmd's")
     if outer is None or inner is None or outer.mac != mac:
         if outer is not None:
-            vxlan.delete(host, outer.index)
-        if half := vxlan.links(segment.inside).get(MESH_PORT):
-            vxlan.delete(segment.inside, half.index)
+            links.delete(host, outer.index)
+        links.delete(segment.inside, MESH_PORT)
         here = os.open(_HERE, os.O_RDONLY | os.O_CLOEXEC)
         try:
             vxlan.create_pair(

@@ -120,11 +120,12 @@ class Segment:
         present = vxlan.links(self.inside)
         bridge = present.get(BRIDGE)
         if bridge is None:
-            vxlan.create_bridge(self.inside, BRIDGE, mac=plan.gateway_mac, mtu=plan.mtu)
+            mac = plan.gateway_mac.hex(":")
+            links.create_bridge(self.inside, BRIDGE, mac=mac, mtu=plan.mtu, snooping=False)
             self._has = None
         device = present.get(DEVICE)
         if device is not None and device.vxlan != plan.vxlan:
-            vxlan.delete(self.inside, device.index)
+            links.delete(self.inside, device.index)
             device = None
         if device is None:
             vxlan.create_vxlan(underlay, DEVICE, plan.vxlan, mtu=plan.mtu, namespace=self.namespace)
@@ -150,7 +151,7 @@ class Segment:
         known = vxlan.addresses(self.inside)
         for gateway in plan.gateways:
             if known.get(gateway.ip) != bridge.index:
-                vxlan.add_address(self.inside, bridge.index, gateway)
+                self.inside.run(links.add_addresses(bridge.index, [gateway]))
 
     async def program(self, rows: Rows) -> None:
         """Makes the tables hold these rows: all of them when the kernel was in doubt, else those that were touched.
@@ -232,9 +233,7 @@ class Segment:
 
     def cut_off(self) -> None:
         """Disconnects the segment from other hosts."""
-        device = vxlan.links(self.inside).get(DEVICE)
-        if device is not None:
-            vxlan.delete(self.inside, device.index)
+        links.delete(self.inside, DEVICE)
         self.plan = None
 
     def remove(self) -> None:

@@ -35,13 +35,8 @@ def test_a_link_that_is_not_there_is_none() -> None:
 
 
 def test_a_refusal_is_an_error_of_the_system() -> None:
-    with pytest.raises(OSError, match=r"Operation not (supported|permitted)"):
-        netlink.delete_link(1)  # the loopback, which no kernel gives up
-
-
-@pytest.mark.skipif(os.geteuid() != 0, reason="needs root")
-def test_a_link_that_is_gone_need_not_be_deleted() -> None:
-    netlink.delete_link(2**31 - 1)
+    with pytest.raises(OSError, match=r"No such device|Operation not permitted"):
+        netlink.set_up(2**31 - 1, mtu=1500)
 
 
 async def test_a_thread_may_ask_while_a_loop_runs_elsewhere() -> None:
