@@ -30,8 +30,9 @@ from tests.support.archives import (
 )
 from tests.support.local_node import until
 from worker.images.content_store import ContentStore, Index, NewImage, StoredImage
+from worker.images.index_writer import ARCHIVES_AT_A_TIME
 from worker.images.limits import Limits
-from worker.images.store import ARCHIVES_AT_A_TIME, ImageStore
+from worker.images.store import ImageStore
 from worker.images.unpacker.process import UnpackedLayer
 
 LIMITS = Limits(layer_bytes=1_000_000, layer_entries=50, archive_bytes=2_000_000)
