@@ -31,9 +31,9 @@ RTM_NEWLINK, RTM_DELLINK, RTM_GETLINK = 16, 17, 18
 _RTM_NEWADDR, _RTM_NEWROUTE, _RTM_DELROUTE, _RTM_GETROUTE = 20, 24, 25, 26
 IFINFO = struct.Struct("=BxHiII")
 """struct ifinfomsg: family, type, index, flags, change."""
-_IFADDR = struct.Struct("=BBBBI")
+IFADDR = struct.Struct("=BBBBI")
 """struct ifaddrmsg: family, prefix length, flags, scope, index."""
-_ROUTE = struct.Struct("=BBBBBBBBI")
+RTMSG = struct.Struct("=BBBBBBBBI")
 """struct rtmsg: family, destination's and source's length, tos, table, protocol, scope, type, flags."""
 IFLA_ADDRESS, IFLA_IFNAME, IFLA_MTU, IFLA_MASTER, IFLA_LINKINFO = 1, 3, 4, 10, 18
 IFLA_AF_SPEC, IFLA_NET_NS_FD, IFLA_LINK, IFLA_IFALIAS = 26, 28, 5, 20
@@ -221,7 +221,7 @@ def has_default_route(kernel: NetlinkSocket, version: int) -> bool:
     """Whether there is a default route."""
     wanted = _default(version)
     for body in kernel.dump(Message(_RTM_GETROUTE, wanted)):
-        family, length, _, _, table, _, _, kind, _ = _ROUTE.unpack_from(body)
+        family, length, _, _, table, _, _, kind, _ = RTMSG.unpack_from(body)
         if (family, length, table, kind) == (wanted[0], 0, _RT_TABLE_MAIN, _RTN_UNICAST):
             return True
     return False
@@ -238,14 +238,14 @@ def drop_default_route(kernel: NetlinkSocket, version: int) -> None:
 
 def _default(version: int) -> bytes:
     family = socket.AF_INET if version == 4 else socket.AF_INET6  # noqa: PLR2004 - of IP
-    return _ROUTE.pack(
+    return RTMSG.pack(
         family, 0, 0, 0, _RT_TABLE_MAIN, _RTPROT_BOOT, _RT_SCOPE_UNIVERSE, _RTN_UNICAST, 0
     )
 
 
 def _address(index: int, address: Interface) -> Message:
     is_4 = isinstance(address, ipaddress.IPv4Interface)
-    body = _IFADDR.pack(
+    body = IFADDR.pack(
         socket.AF_INET if is_4 else socket.AF_INET6,
         address.network.prefixlen,
         0 if is_4 else _IFA_F_NODAD,

@@ -13,7 +13,6 @@ import errno
 import ipaddress
 import os
 import socket
-import struct
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
@@ -22,6 +21,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from worker.kernel.net.lazy_package import defer_package_init
 from worker.kernel.net.links import (
+    IFADDR,
     IFINFO,
     IFLA_IFALIAS,
     IFLA_IFNAME,
@@ -30,13 +30,16 @@ from worker.kernel.net.links import (
     IFLA_MASTER,
     IFLA_MTU,
     RTM_GETLINK,
+    RTMSG,
 )
 from worker.kernel.net.netlink_socket import (
     Message,
     NetlinkSocket,
     attributes,
     text,
+    text_of,
     u32,
+    u32_of,
 )
 
 if TYPE_CHECKING:
@@ -49,11 +52,6 @@ AnyNetwork = ipaddress.IPv4Network | ipaddress.IPv6Network
 
 RTM_NEWADDR, RTM_DELADDR, _RTM_GETADDR = 20, 21, 22
 RTM_NEWROUTE, RTM_DELROUTE, _RTM_GETROUTE = 24, 25, 26
-_IFADDR = struct.Struct("=BBBBI")
-"""struct ifaddrmsg: family, prefix length, flags, scope, index."""
-_ROUTE = struct.Struct("=BBBBBBBBI")
-"""struct rtmsg: family, destination's and source's length, tos, table, protocol, scope, type, flags."""
-_U32 = struct.Struct("=I")
 _IFLA_EXT_MASK = 29
 _SKIP_STATISTICS = 8
 _IFA_ADDRESS, _IFA_LOCAL = 1, 2
@@ -118,7 +116,7 @@ def routes(version: int = 4) -> Sequence[Route]:
     """The routes of all tables, of IPv4 or IPv6, but for those to a single address of the host's own."""
     family = _FAMILIES[version]
     with NetlinkSocket() as kernel:
-        bodies = kernel.dump(Message(_RTM_GETROUTE, _ROUTE.pack(family, 0, 0, 0, 0, 0, 0, 0, 0)))
+        bodies = kernel.dump(Message(_RTM_GETROUTE, RTMSG.pack(family, 0, 0, 0, 0, 0, 0, 0, 0)))
     return [found for body in bodies if body[0] == family and (found := route_of(body)) is not None]
 
 
@@ -126,7 +124,7 @@ def addresses(version: int = 4) -> Sequence[HostAddress]:
     """The addresses of all links, of IPv4 or IPv6."""
     family = _FAMILIES[version]
     with NetlinkSocket() as kernel:
-        bodies = kernel.dump(Message(_RTM_GETADDR, _IFADDR.pack(family, 0, 0, 0, 0)))
+        bodies = kernel.dump(Message(_RTM_GETADDR, IFADDR.pack(family, 0, 0, 0, 0)))
     return [address_of(body) for body in bodies if body[0] == family]
 
 
@@ -162,29 +160,29 @@ def _interface(body: bytes) -> Interface:
     kind = attributes(found.get(IFLA_LINKINFO, b"")).get(IFLA_INFO_KIND, b"")
     return Interface(
         index=int(IFINFO.unpack_from(body)[2]),
-        name=_string(found[IFLA_IFNAME]),
-        kind=_string(kind),
-        mtu=_number(found.get(IFLA_MTU)),
-        alias=_string(found.get(IFLA_IFALIAS, b"")),
-        master=_number(found.get(IFLA_MASTER)),
+        name=text_of(found[IFLA_IFNAME]),
+        kind=text_of(kind),
+        mtu=u32_of(found.get(IFLA_MTU)),
+        alias=text_of(found.get(IFLA_IFALIAS, b"")),
+        master=u32_of(found.get(IFLA_MASTER)),
     )
 
 
 def route_of(body: bytes) -> Route | None:
     """Parses a message about a route; None for those that the kernel adds with each address."""
-    family, length, _, _, _, _, _, kind, _ = _ROUTE.unpack_from(body)
+    family, length, _, _, _, _, _, kind, _ = RTMSG.unpack_from(body)
     size = _PACKED_BYTES[family]
     if kind in _OF_ADDRESSES or (kind == _LOCAL and length == size * 8):
         return None
-    found = attributes(body, _ROUTE.size)
+    found = attributes(body, RTMSG.size)
     destination = _known_network(found.get(_RTA_DST, bytes(size)), length)
-    return Route(destination, _number(found.get(_RTA_OIF)))
+    return Route(destination, u32_of(found.get(_RTA_OIF)))
 
 
 def address_of(body: bytes) -> HostAddress:
     """Parses a message about an address."""
-    _, length, _, _, index = _IFADDR.unpack_from(body)
-    found = attributes(body, _IFADDR.size)
+    _, length, _, _, index = IFADDR.unpack_from(body)
+    found = attributes(body, IFADDR.size)
     return HostAddress(index, _known_address(found.get(_IFA_LOCAL) or found[_IFA_ADDRESS], length))
 
 
@@ -196,14 +194,6 @@ def _known_network(packed: bytes, length: int) -> AnyNetwork:
 @lru_cache(maxsize=KNOWN_MAX)
 def _known_address(packed: bytes, length: int) -> AnyAddress:
     return ipaddress.ip_interface((packed, length))
-
-
-def _number(value: bytes | None) -> int:
-    return int(_U32.unpack(value)[0]) if value else 0
-
-
-def _string(value: bytes) -> str:
-    return value.rstrip(b"\0").decode(errors="replace")
 
 
 @contextmanager

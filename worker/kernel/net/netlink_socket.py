@@ -82,6 +82,16 @@ def text(kind: int, value: str) -> bytes:
     return attribute(kind, value.encode() + b"\0")
 
 
+def u32_of(data: bytes | None) -> int:
+    """Unpacks a number; 0 for a missing attribute."""
+    return int(struct.unpack("=I", data)[0]) if data else 0
+
+
+def text_of(data: bytes) -> str:
+    """Unpacks a string."""
+    return data.rstrip(b"\0").decode(errors="replace")
+
+
 def attributes(data: bytes, start: int = 0) -> Mapping[int, bytes]:
     """Unpacks attributes by kind; of a repeated kind the last."""
     found: dict[int, bytes] = {}

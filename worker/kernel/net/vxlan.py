@@ -4,11 +4,11 @@ import errno
 import ipaddress
 import socket
 import struct
-import sys
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
 from worker.kernel.net.links import (
+    IFADDR,
     IFINFO,
     IFLA_ADDRESS,
     IFLA_IFNAME,
@@ -20,6 +20,7 @@ from worker.kernel.net.links import (
     IFLA_NET_NS_FD,
     RTM_GETLINK,
     RTM_NEWLINK,
+    RTMSG,
     named,
     up,
     without_link_local,
@@ -34,7 +35,9 @@ from worker.kernel.net.netlink_socket import (
     attributes,
     nested,
     text,
+    text_of,
     u32,
+    u32_of,
 )
 
 Address = ipaddress.IPv4Address | ipaddress.IPv6Address
@@ -42,10 +45,6 @@ Interface = ipaddress.IPv4Interface | ipaddress.IPv6Interface
 Network = ipaddress.IPv4Network | ipaddress.IPv6Network
 
 _RTM_GETADDR, _RTM_NEWROUTE, _RTM_DELROUTE, _RTM_GETROUTE = 22, 24, 25, 26
-_IFADDR = struct.Struct("=BBBBI")
-"""struct ifaddrmsg: family, prefix length, flags, scope, index."""
-_ROUTE = struct.Struct("=BBBBBBBBI")
-"""struct rtmsg: family, destination's and source's length, tos, table, protocol, scope, type, flags."""
 _PORT = struct.Struct("!H")
 _IFF_UP = 1
 _IFLA_INFO_SLAVE_KIND, _IFLA_INFO_SLAVE_DATA = 4, 5
@@ -180,16 +179,16 @@ def delete_route(inside: NetlinkSocket, index: int, destination: Network) -> Non
 def route_link(inside: NetlinkSocket, address: ipaddress.IPv4Address) -> int:
     """The index of the link that the route to the address uses; 0 without a route."""
     length = address.max_prefixlen
-    body = _ROUTE.pack(socket.AF_INET, length, 0, 0, 0, 0, 0, 0, 0) + attribute(
+    body = RTMSG.pack(socket.AF_INET, length, 0, 0, 0, 0, 0, 0, 0) + attribute(
         _RTA_DST, address.packed
     )
     try:
-        found_attributes = attributes(inside.get(Message(_RTM_GETROUTE, body)), _ROUTE.size)
+        found_attributes = attributes(inside.get(Message(_RTM_GETROUTE, body)), RTMSG.size)
     except OSError as error:
         if error.errno in _NO_WAY:
             return 0
         raise
-    return _number(found_attributes.get(_RTA_OIF))
+    return u32_of(found_attributes.get(_RTA_OIF))
 
 
 def links(inside: NetlinkSocket) -> Mapping[str, Found]:
@@ -198,14 +197,14 @@ def links(inside: NetlinkSocket) -> Mapping[str, Found]:
     for body in inside.dump(Message(RTM_GETLINK, IFINFO.pack(0, 0, 0, 0, 0))):
         link = attributes(body, IFINFO.size)
         info = attributes(link.get(IFLA_LINKINFO, b""))
-        kind = _string(info.get(IFLA_INFO_KIND, b""))
+        kind = text_of(info.get(IFLA_INFO_KIND, b""))
         _, _, index, flags, _ = IFINFO.unpack_from(body)
-        found[_string(link[IFLA_IFNAME])] = Found(
+        found[text_of(link[IFLA_IFNAME])] = Found(
             index=index,
             kind=kind,
-            mtu=_number(link.get(IFLA_MTU)),
+            mtu=u32_of(link.get(IFLA_MTU)),
             is_up=bool(flags & _IFF_UP),
-            master=_number(link.get(IFLA_MASTER)),
+            master=u32_of(link.get(IFLA_MASTER)),
             mac=link.get(IFLA_ADDRESS, b""),
             vxlan=_vxlan(attributes(info.get(IFLA_INFO_DATA, b""))) if kind == "vxlan" else None,
         )
@@ -220,11 +219,11 @@ def addresses(inside: NetlinkSocket) -> Mapping[Address, int]:
 def interfaces(inside: NetlinkSocket) -> Sequence[tuple[Interface, int]]:
     """The same with their prefix lengths."""
     found: list[tuple[Interface, int]] = []
-    for body in inside.dump(Message(_RTM_GETADDR, _IFADDR.pack(0, 0, 0, 0, 0))):
-        found_attributes = attributes(body, _IFADDR.size)
+    for body in inside.dump(Message(_RTM_GETADDR, IFADDR.pack(0, 0, 0, 0, 0))):
+        found_attributes = attributes(body, IFADDR.size)
         packed = found_attributes.get(_IFA_LOCAL) or found_attributes.get(_IFA_ADDRESS)
         if packed:
-            _, length, _, _, index = _IFADDR.unpack_from(body)
+            _, length, _, _, index = IFADDR.unpack_from(body)
             found.append((ipaddress.ip_interface((packed, length)), index))
     return found
 
@@ -233,7 +232,7 @@ def _vxlan(data: Mapping[int, bytes]) -> Vxlan:
     local = data.get(_IFLA_VXLAN_LOCAL) or data.get(_IFLA_VXLAN_LOCAL6) or bytes(4)
     port = data.get(_IFLA_VXLAN_PORT, b"\0\0")
     return Vxlan(
-        vni=_number(data.get(_IFLA_VXLAN_ID)),
+        vni=u32_of(data.get(_IFLA_VXLAN_ID)),
         port=_PORT.unpack(port[:2])[0],
         local=ipaddress.ip_address(local),
     )
@@ -242,17 +241,9 @@ def _vxlan(data: Mapping[int, bytes]) -> Vxlan:
 def _route(index: int, destination: Network, scope: int, flags: int) -> bytes:
     family = socket.AF_INET if destination.version == 4 else socket.AF_INET6  # noqa: PLR2004 - IPv4
     return (
-        _ROUTE.pack(
+        RTMSG.pack(
             family, destination.prefixlen, 0, 0, _RT_TABLE_MAIN, _RTPROT_STATIC, scope, _RTN_UNICAST, flags,
         )
         + attribute(_RTA_DST, destination.network_address.packed)
         + u32(_RTA_OIF, index)
     )  # fmt: skip
-
-
-def _string(data: bytes) -> str:
-    return data.rstrip(b"\0").decode()
-
-
-def _number(data: bytes | None) -> int:
-    return int.from_bytes(data, sys.byteorder) if data else 0
