@@ -1,8 +1,8 @@
 """Interfaces, addresses and routes of the calling thread's network namespace.
 
-For operations on the host; the links of containers are created by ``worker.kernel.net.veth`` instead. Changes are made
-through pyroute2. Lists are read here: pyroute2 decodes all of them, which takes most of the time on a host with many
-links.
+For operations on the host. Bridges are created, addresses added and links deleted by ``worker.kernel.net.links``; the
+changes here are made through pyroute2. Lists are read without it: it decodes every attribute, which takes most of the
+time on a host with many links.
 
 Only threads without a running event loop may make changes, since pyroute2 runs its own loop. The library is imported by
 the first one, so that the import happens in that thread, and processes that make none do not hold its 5 MB.
@@ -13,7 +13,6 @@ import errno
 import ipaddress
 import os
 import socket
-import struct
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
@@ -22,20 +21,25 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from worker.kernel.net.lazy_package import defer_package_init
 from worker.kernel.net.links import (
+    IFADDR,
     IFINFO,
+    IFLA_IFALIAS,
     IFLA_IFNAME,
     IFLA_INFO_KIND,
     IFLA_LINKINFO,
     IFLA_MASTER,
     IFLA_MTU,
     RTM_GETLINK,
+    RTMSG,
 )
 from worker.kernel.net.netlink_socket import (
     Message,
     NetlinkSocket,
     attributes,
     text,
+    text_of,
     u32,
+    u32_of,
 )
 
 if TYPE_CHECKING:
@@ -48,20 +52,13 @@ AnyNetwork = ipaddress.IPv4Network | ipaddress.IPv6Network
 
 RTM_NEWADDR, RTM_DELADDR, _RTM_GETADDR = 20, 21, 22
 RTM_NEWROUTE, RTM_DELROUTE, _RTM_GETROUTE = 24, 25, 26
-_IFADDR = struct.Struct("=BBBBI")
-"""struct ifaddrmsg: family, prefix length, flags, scope, index."""
-_ROUTE = struct.Struct("=BBBBBBBBI")
-"""struct rtmsg: family, destination's and source's length, tos, table, protocol, scope, type, flags."""
-_U32 = struct.Struct("=I")
-_IFLA_IFALIAS, _IFLA_EXT_MASK, _IFLA_VLAN_ID = 20, 29, 1
+_IFLA_EXT_MASK = 29
 _SKIP_STATISTICS = 8
 _IFA_ADDRESS, _IFA_LOCAL = 1, 2
 _RTA_DST, _RTA_OIF = 1, 4
 _FAMILIES = {4: socket.AF_INET, 6: socket.AF_INET6}
 _PACKED_BYTES: Mapping[int, int] = {socket.AF_INET: 4, socket.AF_INET6: 16}
 _LOCAL = 2
-_NO_DETECTION = 0x02
-"""IFA_F_NODAD."""
 _OF_ADDRESSES = frozenset({3, 4, 5})
 """The other kinds of routes that the kernel adds with each address: broadcast, anycast, multicast."""
 KNOWN_MAX = 16_384
@@ -119,7 +116,7 @@ def routes(version: int = 4) -> Sequence[Route]:
     """The routes of all tables, of IPv4 or IPv6, but for those to a single address of the host's own."""
     family = _FAMILIES[version]
     with NetlinkSocket() as kernel:
-        bodies = kernel.dump(Message(_RTM_GETROUTE, _ROUTE.pack(family, 0, 0, 0, 0, 0, 0, 0, 0)))
+        bodies = kernel.dump(Message(_RTM_GETROUTE, RTMSG.pack(family, 0, 0, 0, 0, 0, 0, 0, 0)))
     return [found for body in bodies if body[0] == family and (found := route_of(body)) is not None]
 
 
@@ -127,38 +124,14 @@ def addresses(version: int = 4) -> Sequence[HostAddress]:
     """The addresses of all links, of IPv4 or IPv6."""
     family = _FAMILIES[version]
     with NetlinkSocket() as kernel:
-        bodies = kernel.dump(Message(_RTM_GETADDR, _IFADDR.pack(family, 0, 0, 0, 0)))
+        bodies = kernel.dump(Message(_RTM_GETADDR, IFADDR.pack(family, 0, 0, 0, 0)))
     return [address_of(body) for body in bodies if body[0] == family]
-
-
-def create_bridge(name: str, *, alias: str, mac_address: str, mtu: int) -> int:
-    """Creates a bridge with ``alias``, not up yet; returns its index."""
-    with _kernel() as kernel:
-        kernel.link("add", ifname=name, kind="bridge", address=mac_address, mtu=mtu)
-        index = socket.if_nametoindex(name)
-        kernel.link("set", index=index, ifalias=alias)
-        return index
 
 
 def set_up(index: int, *, mtu: int) -> None:
     """Brings a link up with this MTU."""
     with _kernel() as kernel:
         kernel.link("set", index=index, mtu=mtu, state="up")
-
-
-def add_address(index: int, address: AnyAddress) -> None:
-    """Adds an address. IPv6 addresses skip duplicate detection."""
-    more: dict[str, object] = {"flags": _NO_DETECTION}
-    if isinstance(address, ipaddress.IPv4Interface):
-        more = {"broadcast": str(address.network.broadcast_address)}
-    with _kernel() as kernel:
-        kernel.addr(
-            "add",
-            index=index,
-            address=str(address.ip),
-            prefixlen=address.network.prefixlen,
-            **more,
-        )
 
 
 def remove_address(index: int, address: AnyAddress) -> None:
@@ -176,16 +149,6 @@ def create_vlan(name: str, *, alias: str, parent: int, vlan: int) -> None:
         kernel.link("set", index=socket.if_nametoindex(name), ifalias=alias, state="up")
 
 
-def delete_link(index: int) -> None:
-    """Deletes a link. An unknown one has no effect: the kernel deletes links together with their namespaces."""
-    try:
-        with _kernel() as kernel:
-            kernel.link("del", index=index)
-    except OSError as error:
-        if error.errno != errno.ENODEV:
-            raise
-
-
 def _get_link(name: str = "", index: int = 0) -> Message:
     named = text(IFLA_IFNAME, name) if name else b""
     mask = u32(_IFLA_EXT_MASK, _SKIP_STATISTICS)
@@ -197,29 +160,29 @@ def _interface(body: bytes) -> Interface:
     kind = attributes(found.get(IFLA_LINKINFO, b"")).get(IFLA_INFO_KIND, b"")
     return Interface(
         index=int(IFINFO.unpack_from(body)[2]),
-        name=_string(found[IFLA_IFNAME]),
-        kind=_string(kind),
-        mtu=_number(found.get(IFLA_MTU)),
-        alias=_string(found.get(_IFLA_IFALIAS, b"")),
-        master=_number(found.get(IFLA_MASTER)),
+        name=text_of(found[IFLA_IFNAME]),
+        kind=text_of(kind),
+        mtu=u32_of(found.get(IFLA_MTU)),
+        alias=text_of(found.get(IFLA_IFALIAS, b"")),
+        master=u32_of(found.get(IFLA_MASTER)),
     )
 
 
 def route_of(body: bytes) -> Route | None:
     """Parses a message about a route; None for those that the kernel adds with each address."""
-    family, length, _, _, _, _, _, kind, _ = _ROUTE.unpack_from(body)
+    family, length, _, _, _, _, _, kind, _ = RTMSG.unpack_from(body)
     size = _PACKED_BYTES[family]
     if kind in _OF_ADDRESSES or (kind == _LOCAL and length == size * 8):
         return None
-    found = attributes(body, _ROUTE.size)
+    found = attributes(body, RTMSG.size)
     destination = _known_network(found.get(_RTA_DST, bytes(size)), length)
-    return Route(destination, _number(found.get(_RTA_OIF)))
+    return Route(destination, u32_of(found.get(_RTA_OIF)))
 
 
 def address_of(body: bytes) -> HostAddress:
     """Parses a message about an address."""
-    _, length, _, _, index = _IFADDR.unpack_from(body)
-    found = attributes(body, _IFADDR.size)
+    _, length, _, _, index = IFADDR.unpack_from(body)
+    found = attributes(body, IFADDR.size)
     return HostAddress(index, _known_address(found.get(_IFA_LOCAL) or found[_IFA_ADDRESS], length))
 
 
@@ -231,14 +194,6 @@ def _known_network(packed: bytes, length: int) -> AnyNetwork:
 @lru_cache(maxsize=KNOWN_MAX)
 def _known_address(packed: bytes, length: int) -> AnyAddress:
     return ipaddress.ip_interface((packed, length))
-
-
-def _number(value: bytes | None) -> int:
-    return int(_U32.unpack(value)[0]) if value else 0
-
-
-def _string(value: bytes) -> str:
-    return value.rstrip(b"\0").decode(errors="replace")
 
 
 @contextmanager
