@@ -1,7 +1,7 @@
 """Creates and deletes what a container consists of: directory, volumes, network, process. Every step is idempotent."""
 
 import asyncio
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial
 from pathlib import Path
@@ -11,7 +11,12 @@ from common.model.container_spec import Mount, MountType
 from common.network.etc_text import check_etc_text
 from worker.containers.bundle import ETC_FILES, BundlePaths, bundle_of
 from worker.containers.defaults import hostname_of, joins_with_hostname, mounts_of
-from worker.containers.etc_files import host_network_hosts_text, hosts_text, resolv_conf_text
+from worker.containers.etc_files import (
+    host_network_hosts_text,
+    hosts_text,
+    resolv_conf_text,
+    updated_hosts_text,
+)
 from worker.containers.health import NetworkProbe, probe_network
 from worker.containers.interfaces import (
     HostPorts,
@@ -35,9 +40,10 @@ from worker.runtime.userns_remap import Remap
 
 HOST_RESOLV_CONF = Path("/etc/resolv.conf")
 HOST_HOSTS = Path("/etc/hosts")
+_HOSTS = "hosts"
 _RESOLV_CONF = "resolv.conf"
 ETC_BYTES_MAX = 1024 * 1024
-"""Of each file in /etc of a container whose network another one shares."""
+"""Of each file in /etc that is read back after a container could write to it."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -178,26 +184,35 @@ class Assembler:
             texts = _etc_of(self.paths(sharer)) if sharer else self._etc_texts(container, sandbox)
             _write_etc(texts, self.paths(container.id))
 
-    def update_resolv_conf(self, container: Container, sandbox: Sandbox) -> None:
-        """Updates resolv.conf of a running container whose networks have changed, unless the container has edited it.
+    def update_etc(self, container: Container, sandbox: Sandbox) -> None:
+        """Updates hosts and resolv.conf of a running container whose networks have changed.
+
+        A resolv.conf that the container has edited stays as it is, and so do the lines that it added to hosts.
 
         Raises:
             SystemFailureError: the disk refused.
         """
         was = replace(sandbox, attachments=tuple(attachments_of(container)))
-        before, after = (self._etc_texts(container, one)[_RESOLV_CONF] for one in (was, sandbox))
-        if before == after:
-            return
-        with disk_errors(), Path(self.paths(container.id).etc, _RESOLV_CONF).open("r+b") as file:
-            if file.read(len(before.encode()) + 1) == before.encode():
-                file.seek(0)
-                file.truncate()
-                file.write(after.encode())
+        before, after = (self._etc_texts(container, one) for one in (was, sandbox))
+        etc = Path(self.paths(container.id).etc)
+        with disk_errors():
+            if before[_RESOLV_CONF] != after[_RESOLV_CONF]:
+                _edit_in_place(
+                    etc / _RESOLV_CONF,
+                    lambda text: after[_RESOLV_CONF] if text == before[_RESOLV_CONF] else text,
+                )
+            if before[_HOSTS] != after[_HOSTS]:
+                _edit_in_place(
+                    etc / _HOSTS,
+                    lambda text: updated_hosts_text(
+                        text, before=before[_HOSTS], after=after[_HOSTS]
+                    ),
+                )
 
     def _etc_texts(self, container: Container, sandbox: Sandbox | None) -> dict[str, str]:
         spec = container.config.spec
         return {
-            "hosts": self._hosts_text(container, sandbox),
+            _HOSTS: self._hosts_text(container, sandbox),
             "hostname": f"{hostname_of(spec, container.id)}\n",
             _RESOLV_CONF: resolv_conf_text(spec.dns_config, sandbox, _host_file(HOST_RESOLV_CONF)),
         }
@@ -327,6 +342,19 @@ def _text_of_another(path: Path) -> str:
             f"/etc/{path.name} of the container whose network is shared is longer than {ETC_BYTES_MAX} bytes"
         )
     return data.decode(errors="surrogateescape")
+
+
+def _edit_in_place(path: Path, edit: Callable[[str], str]) -> None:
+    """Edits a file that is bind-mounted into a container. One that the container has made too long is left alone."""
+    with path.open("r+b") as file:
+        data = file.read(ETC_BYTES_MAX + 1)
+        if len(data) > ETC_BYTES_MAX:
+            return
+        edited = edit(data.decode(errors="surrogateescape")).encode(errors="surrogateescape")
+        if edited != data:
+            file.seek(0)
+            file.write(edited)
+            file.truncate()
 
 
 def _write_etc(texts: Mapping[str, str], paths: BundlePaths) -> None:

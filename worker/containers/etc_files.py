@@ -43,6 +43,15 @@ def host_network_hosts_text(spec: ContainerSpec, host_text: str, *, host_address
     return host_text + "".join(f"{_hosts_line(line, host_address)}\n" for line in spec.hosts)
 
 
+def updated_hosts_text(current: str, *, before: str, after: str) -> str:
+    """``current`` with the lines changed that differ between two generated texts. The container's own edits stay."""
+    old, new = before.split("\n"), after.split("\n")
+    removed = set(old) - set(new)
+    kept = [line for line in current.removesuffix("\n").split("\n") if line not in removed]
+    known = {*old, *kept}
+    return "\n".join([*kept, *(line for line in new if line not in known)]) + "\n"
+
+
 def _hosts_line(line: str, host_address: str) -> str:
     address, *names = line.split(maxsplit=1) or [""]
     return "\t".join([host_address if address == HOST_GATEWAY else address, *names])

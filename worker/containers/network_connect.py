@@ -112,7 +112,7 @@ class NetworkConnector:
             present=attachments_of(container),
         )
         if not self._assembler.is_torn_down(container.id):  # it may have exited meanwhile
-            self._assembler.update_resolv_conf(container, sandbox)
+            self._assembler.update_etc(container, sandbox)
         return replace(
             container,
             config=with_known_networks(config, sandbox.attachments),

@@ -13,6 +13,7 @@ from common.errors import (
     SwarmdError,
 )
 from tests.support.machine import Machine, plain
+from worker.containers.assembly import ETC_BYTES_MAX
 from worker.containers.engine import LocalEngine
 from worker.containers.network_connect import with_join, without_join, without_link
 from worker.containers.record import ContainerConfig, PortBinding
@@ -153,6 +154,31 @@ async def test_its_resolv_conf_follows_unless_somebody_wrote_there(
     await engine.disconnect(one, "back")
     assert file.read_text() == (note or made)
     assert file.stat().st_ino == inode
+
+
+@pytest.mark.parametrize("added", ["", "192.0.2.1 mine"], ids=["unedited", "edited"])
+async def test_its_hosts_file_has_its_current_addresses(
+    machine: Machine, engine: LocalEngine, added: str
+) -> None:
+    one = (await engine.start((await engine.create(plain())).id)).id
+    file = machine.root / "exec/etc" / one / "hosts"
+    *fixed, first = file.read_text().splitlines()
+    inode, edits, second = file.stat().st_ino, added.splitlines(), f"10.7.0.7\t{one[:12]}"
+    file.write_text(file.read_text() + added)
+
+    await engine.connect(one, replace(BACK, address="10.7.0.7"))
+    assert file.read_text().splitlines() == [*fixed, first, *edits, second]
+    await engine.disconnect(one, "bridge")
+    assert file.read_text().splitlines() == [*fixed, *edits, second]
+    assert file.stat().st_ino == inode
+
+
+async def test_an_oversized_hosts_file_is_left_alone(machine: Machine, engine: LocalEngine) -> None:
+    one = (await engine.start((await engine.create(plain())).id)).id
+    file, text = machine.root / "exec/etc" / one / "hosts", "#" * (ETC_BYTES_MAX + 9)
+    file.write_text(text)
+    await engine.connect(one, BACK)
+    assert file.read_text() == text
 
 
 async def test_one_that_runs_is_found_under_its_new_name(engine: LocalEngine) -> None:
