@@ -325,6 +325,19 @@ def test_outputs_local_and_tar(host: Host, docker: Client, tmp_path: Path, clien
     assert image_ids(docker) == before
 
 
+def test_names_that_are_not_utf8_are_copied_and_exported(docker: Client, tmp_path: Path) -> None:
+    context, out, name = tmp_path / "context", tmp_path / "out", os.fsdecode(b"caf\xe9")
+    (context / name).mkdir(parents=True)
+    (context / name / name).write_text("latin-1")
+    (context / "link").symlink_to(name)
+    (context / "Dockerfile").write_text("FROM scratch\nCOPY . /\n")
+
+    docker("build", "--output", str(out), str(context))
+
+    assert (out / "link").readlink() == Path(name)
+    assert (out / name / name).read_text() == "latin-1"
+
+
 def test_an_output_that_cannot_be_written_fails_the_build(docker: Client, tmp_path: Path) -> None:
     (tmp_path / "Dockerfile").write_text(EXPORTED)
 

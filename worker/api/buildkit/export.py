@@ -82,11 +82,11 @@ def _list(root: int) -> _Directory:
             link = b"" if first == path else first
         directory.entries.append(
             pb.Stat(
-                path=_text(path),
+                path=path,
                 mode=go_mode(status.st_mode),
                 size=status.st_size if stat.S_ISREG(status.st_mode) else 0,
                 modified_ns=status.st_mtime_ns,
-                target=_text(link),
+                target=link,
             )
         )
     return directory
@@ -105,15 +105,6 @@ def _entries(root: int) -> Iterator[tuple[bytes, bytes, os.stat_result, bytes]]:
             status = os.stat(name, dir_fd=directory, follow_symlinks=False)
             is_link = stat.S_ISLNK(status.st_mode)
             yield above, name, status, os.readlink(name, dir_fd=directory) if is_link else b""
-
-
-def _text(path: bytes) -> str:
-    try:
-        return path.decode()
-    except UnicodeDecodeError:
-        raise InvalidInputError(
-            f"the file name {path!r} is not UTF-8", hint="use --output type=tar"
-        ) from None
 
 
 async def _send_directory(
@@ -145,8 +136,8 @@ async def _send_directory(
     raise UnavailableError("the client stopped before it had the whole output")
 
 
-def _read(root: int, path: str, offset: int) -> bytes:
-    file = open_in_root(root, path.encode(), os.O_RDONLY | os.O_CLOEXEC, refuse=NO_LINKS)
+def _read(root: int, path: bytes, offset: int) -> bytes:
+    file = open_in_root(root, path, os.O_RDONLY | os.O_CLOEXEC, refuse=NO_LINKS)
     try:
         return os.pread(file, PIECE_BYTES, offset)
     finally:

@@ -489,12 +489,12 @@ class Stat(_message.Message):
     SIZE_FIELD_NUMBER: _ClassVar[int]
     MODIFIED_NS_FIELD_NUMBER: _ClassVar[int]
     TARGET_FIELD_NUMBER: _ClassVar[int]
-    path: str
+    path: bytes
     mode: int
     size: int
     modified_ns: int
-    target: str
-    def __init__(self, path: _Optional[str] = ..., mode: _Optional[int] = ..., size: _Optional[int] = ..., modified_ns: _Optional[int] = ..., target: _Optional[str] = ...) -> None: ...
+    target: bytes
+    def __init__(self, path: _Optional[bytes] = ..., mode: _Optional[int] = ..., size: _Optional[int] = ..., modified_ns: _Optional[int] = ..., target: _Optional[bytes] = ...) -> None: ...
 
 class Packet(_message.Message):
     __slots__ = ("type", "stat", "id", "data")

@@ -12,6 +12,7 @@ pieces, several at a time.
 """
 
 import asyncio
+import os
 import stat
 from collections import deque
 from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Mapping, Sequence
@@ -319,7 +320,7 @@ async def _listed(call: Call[pb.Packet, pb.Packet]) -> Listing:
     while (packet := await _packet(call)).HasField("stat"):
         if packet.type != pb.Packet.STAT or len(found) >= FILES_MAX:
             raise InvalidInputError(f"the build context has more than {FILES_MAX} files")
-        found.append((packet.stat.path, _entry(packet.stat)))
+        found.append((os.fsdecode(packet.stat.path), _entry(packet.stat)))
         if len(found) % ASKED_MAX == 0:
             await asyncio.sleep(0)  # buffered packets are read without a wait
     return found
@@ -348,7 +349,9 @@ async def _end(call: Call[pb.Packet, pb.Packet]) -> None:
 def _entry(one: pb.Stat) -> FileEntry:
     mode = file_mode(one.mode)
     size = one.size if stat.S_ISREG(mode) else 0
-    return FileEntry(mode=mode, size=size, modified_ns=one.modified_ns, target=one.target)
+    return FileEntry(
+        mode=mode, size=size, modified_ns=one.modified_ns, target=os.fsdecode(one.target)
+    )
 
 
 def _header(name: str, values: Sequence[str]) -> Iterator[tuple[str, str]]:
