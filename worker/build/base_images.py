@@ -96,6 +96,8 @@ class BaseImages:
             except SwarmdError as error:
                 if name.familiar_name not in error.message:
                     error.message = f"image {name.tagged().familiar}: {error.message}"
+                if found and fits(wanted, stored := _platform(found.config.raw, wanted)) is None:
+                    error.hint = f"the image on this node is for {stored}: build with --platform {stored} to use it"
                 raise
             found = self._store.inspect(pulled.image_id)
         return self._base(found)
