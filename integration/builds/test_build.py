@@ -259,6 +259,12 @@ async def test_the_image_has_the_platform_that_was_asked_for(node: BuildNode) ->
     assert found == PLATFORMS
 
 
+async def test_a_step_that_ran_without_a_network_is_not_reused_with_one(node: BuildNode) -> None:
+    text = "FROM box:1\nRUN echo network mode\n"
+    outputs = [(await node.build(text, network=mode))[1].out for mode in ("none", "", "none")]
+    assert outputs == [b"network mode\n", b"network mode\n", b""]
+
+
 async def test_classic_clients_get_the_rules_of_the_classic_builder(node: BuildNode) -> None:
     text = "FROM box:1\nVOLUME /run\nRUN test -d /run && echo there || echo missing\n"
     assert (await node.build(text, is_classic=True))[1].out == b"there\n"

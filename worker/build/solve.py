@@ -414,7 +414,10 @@ class Build:
             case RunCommand():
                 mounts = await machinery.mounts.prepared(operation, self, one)
                 run = machinery.mounts.command(operation, mounts, self, tree, step)
-                return key_of("run", tree.key, operation.identity, mounts.key), run
+                key = key_of("run", tree.key, operation.identity, mounts.key)
+                if self.options.network in ("none", "host") and not self.options.is_classic:
+                    key = key_of(key, self.options.network)  # as in BuildKit
+                return key, run
             case CopyFiles():
                 source = await machinery.copies.prepared(operation.copy, self, one, step)
                 return key_of("copy", tree.key, source.key), machinery.copies.copy(source, tree)
