@@ -8,7 +8,7 @@ from aiohttp import web
 from common.engine_api.http import flag, json_response, read_json
 from common.errors import InvalidInputError
 from common.images.reference import Reference, parse_reference
-from worker.api.render.container import shown_healthcheck
+from worker.api.render.container import shown_command, shown_healthcheck, shown_volumes
 from worker.build.changes import committed_settings
 from worker.build.threads import in_dockerfile_thread
 from worker.containers.engine import LocalEngine
@@ -70,6 +70,7 @@ class Commits:
 def settings_of_container(container: Container, image: ImageConfig) -> Settings:
     """The image config of a container: its image's, with the container's own settings."""
     spec, host = container.config.spec, container.config.host
+    entrypoint, cmd = shown_command(container, image.entrypoint)
     given: Settings = {
         "Env": list(spec.env),
         "Labels": dict(container.config.labels),
@@ -77,12 +78,16 @@ def settings_of_container(container: Container, image: ImageConfig) -> Settings:
         "User": spec.user,
         "StopSignal": spec.stop_signal,
         "ExposedPorts": {port: {} for port in host.exposed_ports},
-        "Entrypoint": list(container.config.entrypoint_given or spec.command),
-        "Cmd": list(container.config.cmd_given or spec.args),
+        "Entrypoint": entrypoint,
+        "Cmd": cmd,
+        "Volumes": shown_volumes(container, ()),
     }
     if healthcheck := shown_healthcheck(container, image.healthcheck):
         given["Healthcheck"] = healthcheck
-    return merged_settings(given, image.settings)
+    inherited = dict(image.settings)
+    if entrypoint is None:  # the container may have removed the image's
+        inherited.pop("Entrypoint", None)
+    return merged_settings(given, inherited)
 
 
 def _name(repository: str, tag: str) -> Reference | None:

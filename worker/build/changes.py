@@ -7,7 +7,7 @@ from common.errors import InvalidInputError
 from worker.build.dockerfile import instructions as of
 from worker.build.dockerfile.parser import parse_instructions
 from worker.build.image_config import check_entries, encoded
-from worker.build.stage_state import Settings, StageState
+from worker.build.stage_state import DEFAULT_PATH, Settings, StageState
 from worker.images.commit import merged_settings
 
 CHANGES_MAX: Final = 256
@@ -29,6 +29,8 @@ _ALLOWED: Final = (
 def settings_after(changes: Iterable[str], given: Settings | None = None) -> Settings:
     """What is ``given`` after these changes. As in a Dockerfile, they see its variables.
 
+    If it sets no PATH, ``$PATH`` is the default that its containers get.
+
     Raises:
         InvalidInputError: an instruction that cannot stand here, or is malformed.
     """
@@ -36,6 +38,7 @@ def settings_after(changes: Iterable[str], given: Settings | None = None) -> Set
     if len(lines) > CHANGES_MAX:
         raise InvalidInputError(f"more than {CHANGES_MAX} changes")
     state = StageState(given or {}, {}, {})
+    state.follow(*parse_instructions(f"ARG PATH={DEFAULT_PATH}"))
     for instruction in parse_instructions("\n".join(lines)) if lines else ():
         if not isinstance(instruction, _ALLOWED):
             word = instruction.source.text.split(maxsplit=1)[0].lower()

@@ -3,6 +3,7 @@
 import json
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
+from posixpath import normpath
 from typing import Any
 
 from common.errors import InvalidInputError
@@ -66,13 +67,13 @@ def parse_config(data: bytes, *, layers_max: int) -> ImageConfig:
         diff_ids=diff_ids,
         raw=root,
         settings=settings,
-        entrypoint=_strings(settings.get("Entrypoint"), "Entrypoint"),
+        entrypoint=_entrypoint(settings.get("Entrypoint")),
         cmd=_strings(settings.get("Cmd"), "Cmd"),
         env=_strings(settings.get("Env"), "Env"),
         working_dir=_string(settings, "WorkingDir"),
         user=_string(settings, "User"),
         stop_signal=_string(settings, "StopSignal"),
-        volumes=tuple(sorted(_object(settings.get("Volumes") or {}, "Volumes"))),
+        volumes=_volumes(settings.get("Volumes")),
         exposed_ports=tuple(sorted(_object(settings.get("ExposedPorts") or {}, "ExposedPorts"))),
         labels=_labels(settings),
         healthcheck=_healthcheck(settings.get("Healthcheck")),
@@ -90,6 +91,18 @@ def _string(settings: Mapping[str, Any], key: str) -> str:
     if not isinstance(value, str):
         raise BadArchiveError(f"invalid image config: {key} is not a string")
     return value
+
+
+def _volumes(value: object) -> tuple[str, ...]:
+    """As in Docker, a relative path starts at the root, not at the working directory."""
+    paths = _object(value or {}, "Volumes")
+    return tuple(sorted({path if path.startswith("/") else normpath(f"/{path}") for path in paths}))
+
+
+def _entrypoint(value: object) -> tuple[str, ...]:
+    """As in Docker, ``ENTRYPOINT [""]`` means no entrypoint."""
+    words = _strings(value, "Entrypoint")
+    return () if words == ("",) else words
 
 
 def _strings(raw: object, what: str) -> tuple[str, ...]:

@@ -10,6 +10,7 @@ import pytest
 
 from tests.support.archives import docker_archive
 from tests.support.local_node import LAYER, Node, local_node, until
+from worker.api.commit import settings_of_container
 from worker.images.manifest import own_platform
 
 MAC = "02:00:00:00:00:42"
@@ -57,6 +58,43 @@ async def test_without_a_network_mode_only_the_endpoints_are_joined(
     networking = {"EndpointsConfig": {name: {} for name in endpoints}}
     shown = await create(node, HostConfig={"NetworkMode": mode}, NetworkingConfig=networking)
     assert list(shown["NetworkSettings"]["Networks"]) == joined
+
+
+async def test_an_image_whose_entrypoint_is_one_empty_word_has_none(node: Node) -> None:
+    await node.load("reset:1", Entrypoint=[""], Cmd=["serve"])
+    shown = await create(node, Image="reset:1")
+    assert (shown["Path"], shown["Args"], shown["Config"]["Entrypoint"]) == ("serve", [], None)
+
+
+async def test_relative_volumes_of_an_image_start_at_the_root(node: Node) -> None:
+    paths: dict[str, Any] = {"data": {}, "./logs": {}, "/logs": {}}
+    await node.load("db:1", Cmd=["serve"], WorkingDir="/app", Volumes=paths)
+    shown = await create(node, Image="db:1")
+    assert sorted(mount["Destination"] for mount in shown["Mounts"]) == ["/data", "/logs"]
+
+
+COMMITTED: dict[str, tuple[dict[str, Any], dict[str, Any]]] = {
+    "the image's command": ({}, {"Entrypoint": ["init"], "Cmd": ["serve"]}),
+    "other arguments": ({"Cmd": ["sh"]}, {"Entrypoint": ["init"], "Cmd": ["sh"]}),
+    "another entrypoint": ({"Entrypoint": ["sh"]}, {"Entrypoint": ["sh"]}),
+    "an empty word as entrypoint": ({"Entrypoint": [""], "Cmd": ["sh"]}, {"Cmd": ["sh"]}),
+    "an empty entrypoint": ({"Entrypoint": [], "Cmd": ["sh"]}, {"Cmd": ["sh"]}),
+    "an anonymous volume": (
+        {"Volumes": {"/data": {}}},
+        {"Entrypoint": ["init"], "Cmd": ["serve"], "Volumes": {"/data": {}}},
+    ),
+}
+
+
+@pytest.mark.parametrize("name", COMMITTED)
+async def test_a_commit_keeps_the_command_and_volumes_of_the_container(
+    node: Node, name: str
+) -> None:
+    config, expected = COMMITTED[name]
+    await node.load("app:1", Entrypoint=["init"], Cmd=["serve"])
+    await create(node, Image="app:1", **config)
+    settings = settings_of_container(node.engine.find("one"), node.images.inspect("app:1").config)
+    assert settings == expected
 
 
 async def test_inspect_shows_dockers_forms(node: Node) -> None:

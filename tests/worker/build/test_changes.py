@@ -6,6 +6,7 @@ import pytest
 
 from common.errors import InvalidInputError
 from worker.build.changes import committed_settings, settings_after
+from worker.containers.defaults import DEFAULT_PATH
 
 SECOND = 10**9
 GOOD: dict[str, tuple[list[str], dict[str, Any]]] = {
@@ -26,6 +27,7 @@ GOOD: dict[str, tuple[list[str], dict[str, Any]]] = {
     ),
     "a continued line": (["ENV A=1 \\\n B=$A"], {"Env": ["A=1", "B="]}),
     "a variable of an earlier change": (["ENV A=1", "USER $A"], {"Env": ["A=1"], "User": "1"}),
+    "the default PATH, extended": (["ENV PATH=/x:$PATH"], {"Env": [f"PATH=/x:{DEFAULT_PATH}"]}),
     "a user": (["USER web:web"], {"User": "web:web"}),
     "volumes": (['VOLUME ["/a b"]', "VOLUME /c /d"], {"Volumes": {"/a b": {}, "/c": {}, "/d": {}}}),
     "a stop signal": (["STOPSIGNAL SIGINT"], {"StopSignal": "SIGINT"}),

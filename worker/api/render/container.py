@@ -203,7 +203,7 @@ def _state(container: Container) -> dict[str, Any]:
 
 def _config(container: Container, view: ContainerView) -> dict[str, Any]:
     config, spec, host = container.config, container.config.spec, container.config.host
-    entrypoint, cmd = _command(container, view)
+    entrypoint, cmd = shown_command(container, view.image.entrypoint)
     shown: dict[str, Any] = {
         "Hostname": hostname_of(spec, container.id),
         "Domainname": host.domainname,
@@ -217,7 +217,7 @@ def _config(container: Container, view: ContainerView) -> dict[str, Any]:
         "Env": list(_env(spec.env, view.image.env)),
         "Cmd": cmd,
         "Image": spec.image,
-        "Volumes": _volumes(container, view),
+        "Volumes": shown_volumes(container, view.image.volumes),
         "WorkingDir": container.working_dir,
         "Entrypoint": entrypoint,
         "OnBuild": _extra(container, "OnBuild"),
@@ -258,23 +258,25 @@ def shown_healthcheck(container: Container, of_image: HealthConfig | None) -> di
     }
 
 
-def _command(
-    container: Container, view: ContainerView
+def shown_command(
+    container: Container, of_image: Sequence[str]
 ) -> tuple[list[str] | None, list[str] | None]:
     """Entrypoint and command, as they came together from image and request."""
     config, argv = container.config, list(container.argv)
     given = config.entrypoint_given
     if given is None:
-        entrypoint = list(config.spec.command or view.image.entrypoint)
-    else:
-        entrypoint = [] if given == ("",) else list(given)
+        given = config.spec.command or tuple(of_image)
+    entrypoint = [] if given == ("",) else list(given)
     if argv[: len(entrypoint)] != entrypoint:  # the image's name means another one now
         entrypoint = []
     return entrypoint or None, argv[len(entrypoint) :] or None
 
 
-def _volumes(container: Container, view: ContainerView) -> dict[str, dict[str, str]] | None:
-    targets = [*(_extra(container, "Volumes") or ()), *view.image.volumes]
+def shown_volumes(
+    container: Container, of_image: Iterable[str]
+) -> dict[str, dict[str, str]] | None:
+    """The paths of the anonymous volumes of request and image."""
+    targets = [*(_extra(container, "Volumes") or ()), *of_image]
     return {target: {} for target in targets} or None
 
 
