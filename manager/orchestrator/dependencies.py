@@ -12,7 +12,7 @@ from common.model.service import Outcome, Service
 from common.model.task import Task, TaskState, was_refused
 from common.services.depends_on import Condition, Dependency, known_dependencies
 from common.services.jobs import Kind, is_of_run, kind_of, last_run, pending_run, slot_count
-from common.services.revisions import current_revision, is_paused, is_under_way
+from common.services.revisions import current_revision, is_paused, is_under_way, revisions_of
 from manager.orchestrator.runs import have_all_completed
 from manager.orchestrator.slots import ended_by_itself, is_running, is_wanted
 from manager.orchestrator.tasks import is_dirty
@@ -58,11 +58,17 @@ def waits_for(service: Service, swarm: Swarm, *, is_restart: bool = False) -> st
 
 
 def _is_later_migration(dependency: Dependency, job: Service, swarm: Swarm) -> bool:
-    """A scheduled job belongs to the release that is serving, although it may not have run yet."""
+    """A scheduled job whose own migration has completed belongs to the release that is serving.
+
+    It may not have run yet. Its own migration is the revision that was current when the job got its revision.
+    """
     other = swarm.service_named(dependency.service)
     if other is None or dependency.condition is not Condition.COMPLETED:
         return False
-    return current_revision(other).created_at > current_revision(job).created_at
+    since, revisions = current_revision(job).created_at, revisions_of(other)
+    later = [one for one in revisions if one.created_at > since]
+    own = [one for one in revisions if one.created_at <= since][-1:]
+    return bool(later) and any(one.outcome is Outcome.SUCCEEDED for one in (*own, *later))
 
 
 def unmet(

@@ -116,6 +116,8 @@ class _Look:
 
     def decide(self, earlier: list[Task]) -> Verdict:
         """The next steps; ``earlier`` are tasks of other runs."""
+        if self._waits_on_earlier_revision():
+            return Verdict(changes=(Update(object=runs.on_current_revision(self._service)),))
         slots: dict[int | str, Slot] = {}
         slots.update(
             (by_node(self._tasks) if self._total is None else by_number(self._tasks)).items()
@@ -144,6 +146,19 @@ class _Look:
             due = self._now if len(free) == CREATED_PER_LOOK_MAX else due
         waits = (at for at in map(self._given_up_at, earlier) if at > self._now)
         return merged([*verdicts, Verdict(look_again_at=soonest(due, *waits))])
+
+    def _waits_on_earlier_revision(self) -> bool:
+        """Whether a scheduled job was updated or rolled back before its run could start.
+
+        The dependencies that would release the run are those of the current revision.
+        """
+        return (
+            self._kind is Kind.SCHEDULED
+            and self._run.revision != current_revision(self._service).number
+            and self._progress.last_completed is None
+            and all(_is_held(task) for task in self._tasks if is_wanted(task))
+            and not any(task.running_at or ended_by_itself(task) for task in self._tasks)
+        )
 
     def _has_enough(self) -> bool:
         if self._total is None:
