@@ -24,6 +24,7 @@ from common.model.service import Service
 from common.model.stack import STACK_LABEL
 from common.model.task import Task
 from common.network.driver_options import ignored_options
+from common.services.jobs import slot_count
 from common.services.template import Facts, expand_spec
 from manager.api.interfaces import LocalEngine, SwarmNode
 from manager.api.jobs import check_job_feature
@@ -77,9 +78,12 @@ class _PlannedState(State):
 
     @override
     def services_with_port(self, protocol: Protocol, port: int) -> Collection[Service]:
-        """A service that gives up a port still has it, until its update has replaced all tasks."""
-        actual = self.actual.services_with_port(protocol, port)
-        staying = (one for one in actual if one.spec.name not in self.removed)
+        """A planned service has only its new ports: a deploy awaits its update before it reuses the others."""
+        staying = (
+            one
+            for one in self.actual.services_with_port(protocol, port)
+            if one.spec.name not in self.removed and one.spec.name not in self.services
+        )
         return [*super().services_with_port(protocol, port), *staying]
 
     @override
@@ -146,7 +150,8 @@ class _DryRun:
         check_rollout_labels(state, spec.labels)
         check_job_feature(state, spec)
         check_service(state, spec, own_id=before.id if before else "")
-        if (container := spec.task_template.container_spec) is not None:
+        container = spec.task_template.container_spec
+        if container is not None and slot_count(spec.mode) != 0:
             expand_spec(container, Facts(service_name=spec.name, service_labels=spec.labels))
         state.add(Service(id=spec.name, spec=spec))
 

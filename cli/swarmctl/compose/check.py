@@ -10,6 +10,8 @@ from typing import Final
 from cli.swarmctl.client import ApiError, Client
 from cli.swarmctl.compose.deploy import in_order
 from cli.swarmctl.compose.faults import Fault, FaultyFileError, key_text
+from cli.swarmctl.compose.graph import CycleError
+from cli.swarmctl.compose.handover import previous_port_owners
 from cli.swarmctl.compose.plan import Action, Plan, Present, Step
 from cli.swarmctl.compose.project import Project
 from cli.swarmctl.compose.stack import Stack
@@ -19,7 +21,7 @@ _HINTS: Final = {
     "valid as a DNS name": "use letters, digits, - and _ in the names of the stack and the service; "
     "a network alias can keep the old name",
     "characters or fewer": "that includes the name of the stack; a network alias can keep the long name",
-    "is already in use by service": "to move a port to another service, remove it in one deploy and add it in the next",
+    "is already in use by service": "remove the port from that service, or use another port",
     "mode change is not allowed": "remove the service first",
 }
 """By a part of the manager's message."""
@@ -33,7 +35,7 @@ def check_plan(
     Raises:
         FaultyFileError: with each object that the manager would refuse.
     """
-    steps = list(_in_deploy_order(stack, plan))
+    steps = list(_in_deploy_order(project, stack, plan))
     if not steps:
         return True
     if faults := list(_unknown_log_drivers(client, project, steps)):
@@ -59,6 +61,8 @@ def _unknown_log_drivers(
     """The manager accepts any name, but every node would reject the tasks. Only some nodes may have journald."""
     known: list[str] = []
     for step in steps:
+        if step.spec.get("Mode", {}).get("Replicated", {}).get("Replicas") == 0:
+            continue
         if name := step.spec.get("TaskTemplate", {}).get("LogDriver", {}).get("Name"):
             known = known or sorted({*client.get("/info")["Plugins"]["Log"], "journald"})
             if name not in known:
@@ -67,11 +71,21 @@ def _unknown_log_drivers(
                 )
 
 
-def _in_deploy_order(stack: Stack, plan: Plan) -> Iterator[Step]:
+def _in_deploy_order(project: Project, stack: Stack, plan: Plan) -> Iterator[Step]:
     yield from plan.of(Action.REMOVE, noun="service")
     yield from (step for step in plan.of(Action.CREATE, Action.REPLACE) if step.noun != "service")
     services = {step.name: step for step in plan.of(Action.CREATE, Action.UPDATE, noun="service")}
-    yield from (services[name] for name in in_order(stack.dependencies, list(services)))
+    owners = previous_port_owners(plan)
+    releasing = {name for names in owners.values() for name in names}
+    services |= {step.name: step for step in plan.kept if step.name in releasing}
+    try:
+        order = in_order(stack.dependencies, list(plan.specs), owners)
+    except CycleError as error:
+        taker = next(name for name in error.names if name in owners)
+        message = f"services wait for each other to release published ports: {error}"
+        hint = "remove the port in one deploy, and add it to the other service in the next"
+        raise FaultyFileError([_fault(project, services[taker], message, hint)]) from None
+    yield from (services[name] for name in order if name in services)
 
 
 def _line(step: Step, present: Present) -> str:

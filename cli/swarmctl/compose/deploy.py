@@ -8,7 +8,7 @@ from typing import Final, TypeVar
 import click
 
 from cli.swarmctl.client import ApiError, Client
-from cli.swarmctl.compose import shared_volumes
+from cli.swarmctl.compose import handover, shared_volumes
 from cli.swarmctl.compose.cluster import Applied, Cluster
 from cli.swarmctl.compose.graph import depth_first
 from cli.swarmctl.compose.plan import Action, Plan, Step, id_of
@@ -52,6 +52,10 @@ class _Progress:
     """Services whose new constraints are not sent yet, with those that share their volumes and must move with them."""
     patience: Mapping[str, Patience]
     begun: float
+    port_owners: Mapping[str, Sequence[str]]
+    """Services that take over published ports, with those that must converge without them first."""
+    held: Collection[str]
+    """Services that are submitted right after their dependencies; the managers hold their tasks back."""
     ended: dict[str, str] = field(default_factory=dict)
     """The services that are no longer waited for, and why."""
     unplaced: dict[str, float] = field(default_factory=dict)
@@ -97,8 +101,9 @@ class Deployment:
         steps = {step.name: step for step in (*services, *(self.plan.kept if self.release else ()))}
         steps = shared_volumes.most_constrained_first(steps, self.plan.specs)
         moving = shared_volumes.moving_together(steps, self.plan.specs)
-        if waits:
-            self._follow(steps, moving)
+        port_owners = handover.previous_port_owners(self.plan)
+        if waits or port_owners:
+            self._follow(steps, moving, port_owners, waits=waits)
         else:
             for name in in_order(self.stack.dependencies, list(steps)):
                 self._apply_service(steps[name], moving)
@@ -174,19 +179,28 @@ class Deployment:
 
     # ------------------------------------------------------------------------------------- waiting
 
-    def _follow(self, steps: Mapping[str, Step], moving: dict[str, list[str]]) -> None:
-        """Applies the steps of services as their dependencies allow, until all services have converged."""
+    def _follow(
+        self,
+        steps: Mapping[str, Step],
+        moving: dict[str, list[str]],
+        port_owners: Mapping[str, Sequence[str]],
+        *,
+        waits: bool,
+    ) -> None:
+        """Applies the steps of services as their dependencies allow; if it ``waits``, until all have converged."""
         nodes = partial(self._retried, partial(able_nodes, self.client))
         progress = _Progress(
             todo=dict(steps),
             moving=moving,
             patience={name: Patience(self.stopwatch, nodes) for name in self.plan.specs},
             begun=self.stopwatch.read(),
+            port_owners=port_owners,
+            held=handover.held_by_migration(self.stack, self.plan),
         )
         while True:
             left = len(progress.todo)
             self._advance(progress)
-            if self._is_over(progress):
+            if self._is_over(progress) or not (waits or progress.todo):
                 break
             if len(progress.todo) == left:
                 self.stopwatch.sleep(POLL_SECONDS)
@@ -350,16 +364,28 @@ class Deployment:
         unmet = self._retried(partial(self.cluster.unmet, asked))
         if unmet is None:
             unmet = {one for one in asked if progress.ended.get(one.service) != _CONVERGED}
-        return {
-            name: [one.service for one in found if one.service not in in_place or one in unmet]
+        waiting = {
+            name: [
+                one.service
+                for one in found
+                if one.service not in in_place or (one in unmet and name not in progress.held)
+            ]
             for name, found in needed.items()
         }
+        for name in waiting.keys() & progress.port_owners.keys():
+            owners = (one for one in progress.port_owners[name] if one not in waiting[name])
+            waiting[name] += [one for one in owners if progress.ended.get(one) != _CONVERGED]
+        return waiting
 
     def _blocked(self, progress: _Progress) -> set[str]:
-        """The services that wait for one that has failed, or restart after one that awaits promotion."""
+        """The services that wait for one that has failed, or for a promotion, before they restart or take a port."""
         blocked: set[str] = set()
-        for name in in_order(self.stack.dependencies, list(self.plan.specs)):
-            if any(
+        for name in in_order(self.stack.dependencies, list(self.plan.specs), progress.port_owners):
+            lacks_port = name in progress.todo and any(
+                one in blocked or progress.ended.get(one) in (_FAILED, _CANARIES)
+                for one in progress.port_owners.get(name, ())
+            )
+            if lacks_port or any(
                 one.service in progress.failed
                 or one.service in blocked
                 or (
@@ -410,10 +436,20 @@ def _effect_on_unchanged(step: Step, applied: Applied) -> str:
     return ""
 
 
-def in_order(dependencies: Mapping[str, Sequence[Dependency]], names: Sequence[str]) -> list[str]:
-    """The names, each after those that it depends on."""
-    given = set(names)
-    return depth_first(
-        names,
-        lambda name: (one.service for one in dependencies.get(name, ()) if one.service in given),
-    )
+def in_order(
+    dependencies: Mapping[str, Sequence[Dependency]],
+    names: Sequence[str],
+    port_owners: Mapping[str, Sequence[str]] | None = None,
+) -> list[str]:
+    """The names, each after those that it depends on or takes a port from.
+
+    Raises:
+        CycleError: the ports cannot be moved in any order.
+    """
+    given, owners = set(names), port_owners or {}
+
+    def earlier(name: str) -> list[str]:
+        needed = (one.service for one in dependencies.get(name, ()))
+        return [one for one in (*needed, *owners.get(name, ())) if one in given]
+
+    return depth_first(names, earlier)

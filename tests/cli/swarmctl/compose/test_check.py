@@ -142,9 +142,7 @@ async def test_what_a_plan_accepts_can_be_deployed(swarm, client, folder, seed):
         planned = await asyncio.to_thread(refusal_of_plan, client, project)
         assert swarm.store.state.index == index
         written = await asyncio.to_thread(refusal_of_writes, client, project)
-        # A write can take a port from a service that has just given it up only while that has no tasks.
-        if "already in use" not in planned:
-            assert bool(planned) == bool(written), (planned, written, text[:2000])
+        assert bool(planned) == bool(written), (planned, written, text[:2000])
         outcomes.add(bool(planned))
     assert outcomes == {True, False}
 
@@ -172,3 +170,34 @@ async def test_the_request_is_bounded(swarm, body, status):
     assert (await swarm.call("POST", "/swarmd/stacks/shop/check", data=io.BytesIO(body)))[
         0
     ] == status
+
+
+def with_ports(folder, a, b):
+    return folder.load(f"services: {{a: {{image: a, {a}}}, b: {{image: a, {b}}}}}")
+
+
+INGRESS, OTHER = "ports: ['80:80']", "ports: ['81:80']"
+HOST = "ports: [{target: 80, published: 80, mode: host}]"
+CYCLE = "services wait for each other to release published ports"
+PORT_MOVES = {
+    "to a later service": ((INGRESS, ""), (OTHER, INGRESS), ""),
+    "to an earlier service": (("", INGRESS), (INGRESS, ""), ""),
+    "to an address": (("", INGRESS), ("ports: ['127.0.0.1:80:80']", ""), ""),
+    "from the host": (("", HOST), (INGRESS, ""), ""),
+    "not given up": ((INGRESS, ""), (f"{INGRESS}, user: me", INGRESS), "is already in use"),
+    "a swap": ((INGRESS, OTHER), (OTHER, INGRESS), CYCLE),
+    "to a dependency": ((INGRESS, ""), ("depends_on: [b]", INGRESS), CYCLE),
+}
+
+
+@pytest.mark.parametrize("case", PORT_MOVES)
+async def test_a_plan_can_move_a_port_to_another_service(client, folder, case):
+    before, after, expected = PORT_MOVES[case]
+    assert not await asyncio.to_thread(refusal_of_writes, client, with_ports(folder, *before))
+    refusal = await asyncio.to_thread(refusal_of_plan, client, with_ports(folder, *after))
+    assert expected in refusal if expected else not refusal
+
+
+async def test_what_only_tasks_need_is_not_checked_without_replicas(client, folder):
+    keys = "scale: 0, logging: {driver: loki}, environment: ['A={{.Nothing}}']"
+    assert not await asyncio.to_thread(refusal_of_plan, client, with_ports(folder, keys, ""))

@@ -1,0 +1,84 @@
+"""Finds the services of a plan that must be submitted later or earlier than ``depends_on`` says. Pure."""
+
+from typing import Final, NamedTuple
+
+from cli.swarmctl.compose.plan import Action, Plan
+from cli.swarmctl.compose.stack import Json, Stack
+from cli.swarmctl.output.job_text import job_kind, last_run
+from common.network.host_ports import known_ports_at
+from common.services.depends_on import Condition
+
+_FINISHED: Final = ("completed", "rollback_completed")
+
+
+class _Port(NamedTuple):
+    protocol: str
+    number: int
+    is_ingress: bool
+
+
+def previous_port_owners(plan: Plan) -> dict[str, list[str]]:
+    """For each service that takes over published ports, the services that give them up.
+
+    A port stays reserved until the update of its previous owner has replaced all tasks.
+    """
+    steps = (*plan.of(Action.CREATE, Action.UPDATE, noun="service"), *plan.kept)
+    released: dict[_Port, list[str]] = {}
+    for step in steps:
+        for port in _reserved(step.found) - _ports(step.spec):
+            released.setdefault(port, []).append(step.name)
+    found: dict[str, list[str]] = {}
+    for step in steps if released else ():
+        owners: set[str] = set()
+        for port in _ports(step.spec) - _ports(step.found.get("Spec", {})):
+            owners.update(released.get(port._replace(is_ingress=True), ()))
+            if port.is_ingress:  # services can share a host port
+                owners.update(released.get(port._replace(is_ingress=False), ()))
+        if owners := owners - {step.name}:
+            found[step.name] = sorted(owners)
+    return found
+
+
+def _reserved(service: Json) -> set[_Port]:
+    is_updating = (service.get("UpdateStatus") or {}).get("State") not in (None, *_FINISHED)
+    previous = service.get("PreviousSpec") if is_updating else None
+    return _ports(service.get("Spec", {})) | _ports(previous or {})
+
+
+def _ports(spec: Json) -> set[_Port]:
+    labels = spec.get("TaskTemplate", {}).get("ContainerSpec", {}).get("Labels") or {}
+    found = {
+        _Port(one.protocol.value, one.published_port, is_ingress=False)
+        for one in known_ports_at(labels)
+    }
+    for one in (spec.get("EndpointSpec") or {}).get("Ports") or ():
+        is_ingress = one.get("PublishMode") != "host"
+        found.add(_Port(one.get("Protocol") or "tcp", one.get("PublishedPort", 0), is_ingress))
+    return {port for port in found if port.number}
+
+
+def held_by_migration(stack: Stack, plan: Plan) -> set[str]:
+    """The changed services that an earlier deploy has left waiting for a migration that has not completed.
+
+    Unless they are updated first, the next migration that completes starts their tasks of that deploy.
+    """
+    updates = plan.of(Action.UPDATE, noun="service")
+    unfinished = {
+        step.name
+        for step in (*updates, *plan.kept)
+        if job_kind(step.found) == "migration" and _is_unfinished(step.found)
+    }
+    return {
+        step.name
+        for step in updates
+        if _is_unfinished(step.found)
+        and any(
+            one.required and one.condition is Condition.COMPLETED and one.service in unfinished
+            for one in stack.dependencies.get(step.name, ())
+        )
+    }
+
+
+def _is_unfinished(service: Json) -> bool:
+    outcome = (service.get("SwarmdRollout") or {}).get("Outcome", "succeeded")
+    return outcome != "succeeded" or last_run(service).get("Outcome") == "pending"
