@@ -109,6 +109,7 @@ def test_exceptions_for_files_that_clients_list_and_do_not_open():
     assert IgnoreRules(["a", "!a/b"]).exceptions_to_open(["a", "a/b"]) == []
 
 
+@pytest.mark.usefixtures("without_gc")
 def test_patterns_that_fit_in_many_ways_take_no_time():
     rules = IgnoreRules(["**/a/" * 30 + "b", "*a" * 60 + "b", "**/*a*a*a*a*a*/" * 10 + "b"])
     start = time.process_time()

@@ -100,6 +100,7 @@ def test_the_number_of_placeholders_is_bounded() -> None:
 
 @pytest.mark.parametrize("unit", [b"{{", b" ", b'"', b'"\\', b"`", b"/*", b"/**/", b" -", b"a "])
 @pytest.mark.parametrize("end", [b"", b"x}}"])
+@pytest.mark.usefixtures("without_gc")
 def test_a_large_malformed_template_is_refused_quickly(unit: bytes, end: bytes) -> None:
     started = time.process_time()
     with pytest.raises(InvalidInputError):

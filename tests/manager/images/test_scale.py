@@ -8,6 +8,8 @@ from collections.abc import Callable, Sequence
 from dataclasses import replace
 from pathlib import Path
 
+import pytest
+
 from common.protocol.image_messages import HeldImage, HeldImages, pack_keys, unpack_keys
 from manager.images.catalog import Catalog
 from manager.images.copies import COPIES_MIN
@@ -60,6 +62,7 @@ def messages() -> Sequence[HeldImages]:
     return told * 10
 
 
+@pytest.mark.usefixtures("without_gc")
 def test_all_nodes_tell_everything_anew_after_a_change_of_leader() -> None:
     told = messages()
     catalog = Catalog()
@@ -84,6 +87,7 @@ def test_all_nodes_tell_everything_anew_after_a_change_of_leader() -> None:
     assert not any(map(catalog.layers.count, keys))
 
 
+@pytest.mark.usefixtures("without_gc")
 def test_all_nodes_download_an_image_at_once() -> None:
     catalog = Catalog()
     downloads = Downloads(catalog.layers, random.Random(1))
@@ -99,6 +103,7 @@ def test_all_nodes_download_an_image_at_once() -> None:
     assert cpu_seconds(roll_out) <= SECONDS_MAX
 
 
+@pytest.mark.usefixtures("without_gc")
 def test_a_look_at_the_images_of_all_services() -> None:
     """None of them is in a registry, which is the worst case."""
     told = messages()

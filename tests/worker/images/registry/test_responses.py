@@ -56,6 +56,7 @@ def test_whatever_comes_is_told_in_one_bounded_printable_line(body: bytes, statu
 
 
 @pytest.mark.parametrize("part", [b"<script", b"http://", b"<", b"Bearer ", b"http://a@"])
+@pytest.mark.usefixtures("without_gc")
 def test_a_text_made_to_be_slow_to_read_is_not(part: bytes) -> None:
     began = time.process_time()
     refusal(403, part * (65_536 // len(part)))
