@@ -213,7 +213,7 @@ class HeartbeatTaken:
 class Assignments:
     """The node's assignment set: complete (``applies_to`` 0), or the changes since message ``applies_to``."""
 
-    __shared__ = "records"  # common.encoding.codec: thousands of nodes are told the same
+    __shared__ = "records"  # common.encoding.codec: thousands of nodes receive the same records
 
     applies_to: int
     results_in: int

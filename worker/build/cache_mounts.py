@@ -48,7 +48,7 @@ class CacheMounts:
         """The directory of a cache for one command: with ``sharing=locked`` for it alone.
 
         ``first`` are the layers whose files a new one begins with, and ``first_key`` identifies them. As with BuildKit,
-        a cache that would begin with other files, another owner or another mode is another cache.
+        mounts with different initial files, owners or modes get separate caches.
 
         Raises:
             SystemFailureError: the disk failed.

@@ -67,7 +67,7 @@ class Waits:
         self._resolve_run(has_run=True)
 
     def start_failed(self) -> None:
-        """Resolves waits for the run; waits for an exit go on."""
+        """Resolves waits for the run; waits for an exit stay pending."""
         self._resolve_run(has_run=False)
 
     def _resolve_run(self, *, has_run: bool) -> None:

@@ -83,7 +83,7 @@ class Findings:
         """Notes that something is wrong.
 
         Raises:
-            FaultyFileError: there are too many faults to go on.
+            FaultyFileError: there are too many faults to continue.
         """
         self.faults.append(fault)
         if len(self.faults) >= FINDINGS_MAX:

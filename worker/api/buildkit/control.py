@@ -271,7 +271,7 @@ class BuildKit:
         solve = await self._found(build)
         if (
             not asked.frontend
-        ):  # "not found" makes buildx go on without a policy; the build warns if there is one
+        ):  # "not found" makes buildx continue without a policy; the build warns if there is one
             raise NotFoundError(
                 "source not found: builds are made from Dockerfiles, LLB is not available"
             )

@@ -232,7 +232,7 @@ class Upload:
         return True
 
     async def _look(self) -> None:
-        """Asks how much the registry has, after something went wrong; where it forgot, all begins anew.
+        """Queries the upload offset after a failure. If the registry has lost the upload, it restarts.
 
         So it does after ``Range: 0-0``, which registries send both for one byte and for none.
         """
