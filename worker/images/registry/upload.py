@@ -234,7 +234,7 @@ class Upload:
     async def _look(self) -> None:
         """Queries the upload offset after a failure. If the registry has lost the upload, it restarts.
 
-        So it does after ``Range: 0-0``, which registries send both for one byte and for none.
+        It also restarts after ``Range: 0-0``, which registries send both for one byte and for none.
         """
         url, self._url = self._url, None
         if url is None:
