@@ -11,7 +11,7 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from common.errors import InvalidInputError, NotImplementedHereError
-from common.model.container_spec import Driver
+from common.model.container_spec import LOG_DRIVERS, Driver
 from common.text import numbers, regex
 from worker.containers.record import Container
 from worker.runtime.bundle import LogOptions
@@ -20,7 +20,7 @@ JSON_FILE: Final = "json-file"
 LOCAL: Final = "local"
 JOURNALD: Final = "journald"
 NONE: Final = "none"
-DRIVERS: Final = (JOURNALD, JSON_FILE, LOCAL, NONE)
+DRIVERS: Final = LOG_DRIVERS
 JOURNAL_SOCKET: Final = "/run/systemd/journal/socket"
 
 DEFAULT_LOG_BYTES_MAX: Final = 10 * 1000 * 1000
