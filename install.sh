@@ -137,6 +137,7 @@ warn_of_lost_features() {
             volumes) lost="volumes cannot be moved to or from this node, and volume prune no longer protects those of services" ;;
             rollouts) lost="tasks on this node may run an older image that has the same tag" ;;
             jobs) lost="this node gets no tasks of replicated jobs or one-off commands" ;;
+            access) lost="only admin credentials can reach the engine of this node" ;;
             *) lost="tasks that need it no longer run on this node" ;;
         esac
         say "warning: $1 lacks the feature $feature: $lost"

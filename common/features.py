@@ -14,10 +14,12 @@ ROLLOUTS: Final = "rollouts"
 """Managers keep revisions of services, releases of stacks and tags; agents run the digest of a task's revision."""
 JOBS: Final = "jobs"
 """Managers run jobs, migrations, schedules and one-off commands; agents count the slots of a job from 0."""
+ACCESS: Final = "access"
+"""Managers store credentials and serve the API port; agents enforce the rights of forwarded requests."""
 
-SUPPORTED: Final = (VOLUMES, ROLLOUTS, JOBS)
+SUPPORTED: Final = (VOLUMES, ROLLOUTS, JOBS, ACCESS)
 """The features of this release."""
-_FEATURES_BY_VERSION: Final = {"0.2.0": (VOLUMES, ROLLOUTS, JOBS)}
+_FEATURES_BY_VERSION: Final = {"0.2.0": (VOLUMES, ROLLOUTS, JOBS, ACCESS)}
 
 
 def reported_features(node: Node) -> tuple[str, ...]:

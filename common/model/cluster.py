@@ -3,6 +3,7 @@
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 
+from common.model.access import ApiListener, ApiSettings
 from common.model.container_spec import Driver
 from common.model.fields import NOT_IN_JSON, Bytes, Seconds, Timestamp, called
 from common.model.meta import Stored
@@ -140,3 +141,6 @@ class Cluster(Stored):
     """The enabled features (``common.features``). They are never disabled."""
     has_adopted_volumes: bool = field(default=False, metadata=NOT_IN_JSON)
     """Whether the volumes of tasks from before the feature was enabled have been claimed."""
+    api: ApiSettings = field(default_factory=ApiSettings, metadata=NOT_IN_JSON)
+    api_listeners: Mapping[str, ApiListener] = field(default_factory=dict, metadata=NOT_IN_JSON)
+    """By node id; each manager writes its own."""

@@ -1,14 +1,23 @@
 """A stack and its releases."""
 
+import re
 from dataclasses import dataclass, field
 from typing import Final
 
+from common.errors import InvalidInputError
 from common.model.fields import Timestamp
 from common.model.meta import Stored
 from common.model.service import Outcome, PinnedImage, ServiceSpec
 
 STACK_LABEL: Final = "com.docker.stack.namespace"
 """On a service, network, secret or config: the name of its stack."""
+_NAME: Final = re.compile(r"[a-zA-Z0-9][a-zA-Z0-9_.-]{0,62}")
+
+
+def check_stack_name(name: str) -> None:
+    """Refuses an invalid name with ``InvalidInputError``."""
+    if not _NAME.fullmatch(name):
+        raise InvalidInputError(f"invalid stack name: {name[:100]!r}")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -22,7 +22,7 @@ from common.model.endpoint import Protocol
 from common.model.network import Network
 from common.model.secret import Secret
 from common.model.service import Service
-from common.model.stack import STACK_LABEL
+from common.model.stack import STACK_LABEL, check_stack_name
 from common.model.task import Task
 from common.network.driver_options import ignored_options
 from common.services.jobs import slot_count
@@ -39,7 +39,6 @@ from manager.api.parse.service_spec import parse_service_spec
 from manager.api.rollouts import check_rollout_labels
 from manager.api.secrets_and_configs import CONFIGS, SECRETS
 from manager.api.service_checks import check_service
-from manager.api.stacks import check_stack_name
 from manager.orchestrator.transitions import check_same_kind
 from manager.store.changes import StoredObject
 from manager.store.state import State

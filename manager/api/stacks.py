@@ -13,7 +13,7 @@ from common.errors import ConflictError, InvalidInputError, NotFoundError
 from common.ids import id_source
 from common.model.engine_json import rfc3339
 from common.model.service import Outcome
-from common.model.stack import Release
+from common.model.stack import Release, check_stack_name
 from common.system.clock import Clock
 from manager.api.interfaces import SwarmNode
 from manager.api.manager_access import manager_of, state_of
@@ -28,19 +28,12 @@ RELEASE_HEADER: Final = "X-Swarmd-Release"
 ATTEMPTS_MAX: Final = 200
 """Each write of a deploy that is being superseded can cost one attempt."""
 _ID: Final = re.compile(r"[a-zA-Z0-9]{16,64}")
-_NAME: Final = re.compile(r"[a-zA-Z0-9][a-zA-Z0-9_.-]{0,62}")
 Json = dict[str, Any]
 
 
 def release_id_of(request: web.Request) -> str:
     """The release that a write belongs to; "" if there is none."""
     return request.headers.get(RELEASE_HEADER, "")
-
-
-def check_stack_name(name: str) -> None:
-    """Refuses an invalid name with ``InvalidInputError``."""
-    if not _NAME.fullmatch(name):
-        raise InvalidInputError(f"invalid stack name: {name[:100]!r}")
 
 
 class Stacks:

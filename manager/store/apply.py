@@ -8,6 +8,7 @@ from collections.abc import Callable, Iterable, Mapping
 from typing import Any, Final, Generic, TypeVar
 
 from common.errors import ConflictError, InvalidInputError, NotFoundError, StaleVersionError
+from common.model.access import Credential
 from common.model.cluster import Cluster
 from common.model.config import Config
 from common.model.copy import changed
@@ -89,6 +90,7 @@ _TABLE_NAMES: Final[Mapping[type, str]] = {
     Stack: "stacks",
     Release: "releases",
     ImageTag: "image_tags",
+    Credential: "credentials",
 }
 """The attributes of ``State``, in the order in which an entry reports its changes."""
 

@@ -9,6 +9,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 
 from common.encoding.codec import tagged
+from common.model.access import Credential
 from common.model.cluster import Cluster
 from common.model.config import Config
 from common.model.endpoint import PortConfig
@@ -36,6 +37,7 @@ StoredObject = (
     | Stack
     | Release
     | ImageTag
+    | Credential
 )
 KINDS: Mapping[str, type[StoredObject]] = {
     "cluster": Cluster,
@@ -50,6 +52,7 @@ KINDS: Mapping[str, type[StoredObject]] = {
     "stack": Stack,
     "release": Release,
     "image_tag": ImageTag,
+    "credential": Credential,
 }
 """The class of the objects in each table."""
 
@@ -194,3 +197,4 @@ tagged(Cluster, Node, Service, Task, Secret, Config, Network)
 tagged(Create, Update, Delete, AllocateTask, AssignTask, ExplainTask, SetDesiredState, ObserveTask)
 tagged(VolumeCopy, VolumeMove, ClaimVolume)
 tagged(Stack, Release, ImageTag)
+tagged(Credential)

@@ -4,6 +4,7 @@ from collections.abc import Collection, Iterable, Iterator, Mapping
 from typing import TypeVar
 
 from common.errors import InvalidInputError, NotFoundError
+from common.model.access import Credential
 from common.model.cluster import Cluster
 from common.model.config import Config
 from common.model.endpoint import Protocol
@@ -66,6 +67,8 @@ class State:
         self._stacks: dict[str, Stack] = {}
         self._releases: dict[str, Release] = {}
         self._image_tags: dict[str, ImageTag] = {}
+        self._credentials: dict[str, Credential] = {}
+        self.credentials: Mapping[str, Credential] = self._credentials
         self.stacks: Mapping[str, Stack] = self._stacks
         self.releases: Mapping[str, Release] = self._releases
         self.image_tags: Mapping[str, ImageTag] = self._image_tags
@@ -297,6 +300,7 @@ class State:
             "stack": [*self._stacks.values()],
             "release": [*self._releases.values()],
             "image_tag": [*self._image_tags.values()],
+            "credential": [*self._credentials.values()],
         }
         return known | {table: rows for table, rows in since.items() if rows}
 
@@ -350,6 +354,8 @@ class State:
                 _put(self._releases, item)
             case ImageTag():
                 _put(self._image_tags, item)
+            case Credential():
+                _put(self._credentials, item)
             case _:
                 _put(self._clusters, item)
 

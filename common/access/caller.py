@@ -1,0 +1,65 @@
+"""The client of a request, its rights, and the errors that refuse it. Pure."""
+
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from typing import Final
+
+from common.access.grants import Grant, flag_of
+from common.errors import ForbiddenError
+from common.model.access import AccessRole, Rights
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class NodeScope:
+    """What a node must know of the swarm's state to confine a ``deploy`` credential. A manager computes it."""
+
+    tasks: Mapping[str, bool] = field(default_factory=dict)
+    """The ids of the caller's tasks on the node; True if the caller's rights cover the task's whole spec."""
+    other_stacks: tuple[str, ...] = ()
+    """Other stacks whose names begin with the name of one of the caller's, such as shop_eu beside shop."""
+    other_images: tuple[str, ...] = ()
+    """Repositories that are named after the caller's stacks, but are used by services outside of them."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Caller:
+    """An authenticated client."""
+
+    rights: Rights
+    name: str = ""
+    """Of its credential; "" on the socket and the listeners of ``--host``."""
+    credential_id: str = ""
+    claims: Mapping[str, str] = field(default_factory=dict)
+    """As ``Credential.claims``."""
+    scope: NodeScope = field(default_factory=NodeScope)
+    """Set for the role ``deploy`` in requests to a node's engine."""
+
+    @property
+    def is_admin(self) -> bool:
+        """Whether nothing is restricted."""
+        return self.rights.role is AccessRole.ADMIN
+
+    @property
+    def is_confined(self) -> bool:
+        """Whether it is restricted to some stacks."""
+        return self.rights.role is AccessRole.DEPLOY
+
+
+ROOT: Final = Caller(rights=Rights(role=AccessRole.ADMIN))
+"""The client of the socket or of a listener of ``--host``."""
+
+
+def needs_grant(caller: Caller, what: str, grant: Grant, value: str) -> ForbiddenError:
+    """The refusal of a field or an object, with the flag that would allow it."""
+    return ForbiddenError(
+        f"credential {caller.name} is not allowed to use {what}",
+        hint=f"it needs the grant {flag_of(grant, value)}",
+    )
+
+
+def needs_admin(caller: Caller, what: str) -> ForbiddenError:
+    """The refusal of something that no grant allows."""
+    return ForbiddenError(
+        f"credential {caller.name} is not allowed to use {what}",
+        hint=f"its role is {caller.rights.role}",
+    )

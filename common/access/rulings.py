@@ -1,0 +1,67 @@
+"""The allow-list of routes: which role may call each, and the check that runs before its handler."""
+
+from collections.abc import Awaitable, Callable, Iterable, Mapping
+from dataclasses import dataclass
+from typing import Final
+
+from aiohttp import web
+
+from common.access.caller import ROOT, Caller, needs_admin
+from common.errors import UnauthorizedError
+from common.model.access import AccessRole
+
+CALLER: Final = web.RequestKey("caller", Caller)
+Guard = Callable[[web.Request, Caller], Awaitable[None]]
+"""Raises ``ForbiddenError`` to refuse a request."""
+_Handler = Callable[[web.Request], Awaitable[web.StreamResponse]]
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Ruling:
+    """Who may call a route besides ``admin``. With a guard, the role may call it if the guard passes."""
+
+    view: bool | Guard = False
+    deploy: bool | Guard = False
+    anonymous: bool = False
+    """It needs no credential."""
+
+
+ADMIN_ONLY: Final = Ruling()
+ANY_ROLE: Final = Ruling(view=True, deploy=True)
+Rulings = Mapping[tuple[str, str], Ruling]
+"""By method and path, as in the route's definition."""
+
+
+def caller_of(request: web.Request) -> Caller:
+    """The client of a request. Where credentials are accepted, ``restricted`` lets no request in without one."""
+    return request.get(CALLER, ROOT)
+
+
+def restricted(routes: Iterable[web.RouteDef], rulings: Rulings) -> list[web.RouteDef]:
+    """The routes behind their rulings. A route without one is for ``admin`` only."""
+    return [
+        web.RouteDef(
+            route.method,
+            route.path,
+            _guarded(route.handler, rulings.get((route.method, route.path), ADMIN_ONLY)),
+            route.kwargs,
+        )
+        for route in routes
+    ]
+
+
+def _guarded(handler: _Handler, ruling: Ruling) -> _Handler:
+    async def guarded(request: web.Request) -> web.StreamResponse:
+        caller = request.get(CALLER)
+        if caller is None:
+            if not ruling.anonymous:
+                raise UnauthorizedError("this request needs a credential")
+        elif not caller.is_admin:
+            rule = ruling.deploy if caller.rights.role is AccessRole.DEPLOY else ruling.view
+            if rule is False:
+                raise needs_admin(caller, f"{request.method} {request.path}")
+            if rule is not True:
+                await rule(request, caller)
+        return await handler(request)
+
+    return guarded

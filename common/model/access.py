@@ -1,0 +1,68 @@
+"""Credentials, their rights, and the settings of the API port."""
+
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from enum import StrEnum
+
+from common.model.fields import NOT_IN_JSON, Bytes, Timestamp
+from common.model.meta import Stored
+
+
+class AccessRole(StrEnum):
+    """The role of a credential."""
+
+    VIEW = "view"
+    DEPLOY = "deploy"
+    ADMIN = "admin"
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Rights:
+    """What a credential may do."""
+
+    role: AccessRole = AccessRole.VIEW
+    stacks: tuple[str, ...] = ()
+    """The stacks of the role ``deploy``."""
+    grants: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
+    """What that role may use beyond its stacks, by ``common.access.grants.Grant``. Unknown kinds grant nothing."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Credential(Stored):
+    """A credential. Its id is the common name of its client certificate."""
+
+    name: str
+    rights: Rights = field(default_factory=Rights)
+    expires_at: Timestamp = 0.0
+    revoked_at: Timestamp = 0.0
+    created_by: str = ""
+    fingerprint: Bytes = field(default=b"", metadata=NOT_IN_JSON)
+    """SHA-256 of the one certificate that is valid for it."""
+    issuer_key: Bytes = field(default=b"", metadata=NOT_IN_JSON)
+    """The public key (DER) of the root CA that signed that certificate."""
+    trust_rule_id: str = ""
+    """The rule that admitted the identity token for which it was issued; "" for ``access create``."""
+    claims: Mapping[str, str] = field(default_factory=dict)
+    """The claims of that token that identify the job."""
+    keep_until: Timestamp = field(default=0.0, metadata=NOT_IN_JSON)
+    """The record is not deleted before this time: it keeps that token from being used again."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ApiSettings:
+    """The port on which managers accept credentials."""
+
+    port: int = 0
+    """0: closed."""
+    names: tuple[str, ...] = ()
+    """DNS names and IP addresses for the server certificates, besides each manager's advertised address."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ApiListener:
+    """One manager's report on its API port."""
+
+    settings: ApiSettings = field(default_factory=ApiSettings)
+    """The settings that it has tried to apply."""
+    error: str = ""
+    """Why it does not listen."""
