@@ -9,6 +9,7 @@ SwarmdError                     a message, and an optional hint
 ├── ConflictError               409  name taken, port in use by another service, still referenced
 │   └── StaleVersionError       500  "update out of sequence" (Docker answers 500 here)
 ├── TooLargeError               413
+├── TooManyRequestsError        429
 ├── NotImplementedHereError     501  a part of Docker's API that is not implemented
 ├── UnavailableError            503  not (yet) able to answer; trying again may help
 │   ├── NodeNotConnectedError   503  "node … is not available"
@@ -64,6 +65,10 @@ class StaleVersionError(ConflictError):
 
 class TooLargeError(SwarmdError):
     """The request exceeds its size limit."""
+
+
+class TooManyRequestsError(SwarmdError):
+    """The client has exceeded one of its limits."""
 
 
 class NotImplementedHereError(SwarmdError):

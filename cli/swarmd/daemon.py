@@ -9,6 +9,7 @@ from collections.abc import Sequence
 from dataclasses import replace
 from pathlib import Path
 
+from cli.swarmd.applications import Applications
 from cli.swarmd.listeners import Listeners
 from cli.swarmd.local_api import LocalApi
 from cli.swarmd.node.member import MemberDependencies
@@ -16,15 +17,12 @@ from cli.swarmd.node.swarm_node import SwarmNode
 from cli.swarmd.options import RELOADABLE, Options, parse_arguments
 from cli.swarmd.pidfile import PidFile
 from cli.swarmd.service_manager import READY, STOPPING, ServiceManager, unix_sockets
-from common.engine_api.application import engine_application
 from common.errors import SwarmdError
 from common.events import EventLog
 from common.ids import system_random
 from common.system.clock import SystemClock
 from common.system.log import set_up_logging
 from common.version import VERSION
-from manager.api import routes as cluster_routes
-from manager.api.node_proxy import node_proxy
 from worker.images.sharing.rate import bytes_per_second
 from worker.node import WorkerNode, WorkerOptions
 from worker.runtime.userns_remap import remap_of
@@ -99,13 +97,9 @@ class Daemon:
         await stack.enter_async_context(node)
         if self._stop.is_set():
             return False
-        routes = [
-            *cluster_routes(node, worker, self._events, self._clock, self._rng),
-            *worker.routes(),
-        ]
-        application = engine_application(
-            routes, server=f"swarmd/{VERSION} (linux)", elsewhere=node_proxy(node)
-        )
+        applications = Applications(node, worker, self._events, self._clock, self._rng)
+        api.applications.set_result(applications)
+        application = applications.unrestricted(has_tls=bool(options.tlscacert))
         listeners = Listeners(application, options, api, unix_sockets())
         await stack.enter_async_context(listeners)
         return True

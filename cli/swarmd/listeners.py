@@ -1,5 +1,6 @@
 """The API's listeners: unix sockets, and TCP with mutual TLS."""
 
+import asyncio
 import logging
 import os
 import socket
@@ -8,10 +9,11 @@ from collections.abc import Callable, Collection, Iterable, Mapping
 from pathlib import Path
 from types import MappingProxyType, TracebackType
 from typing import Self
+from weakref import WeakSet
 
 from aiohttp import web
 
-from cli.swarmd.local_api import LocalApi
+from cli.swarmd.local_api import LocalApi, api_runner
 from cli.swarmd.options import Options
 from common.aio.background import BackgroundTasks
 from common.errors import SystemFailureError
@@ -21,20 +23,10 @@ from common.protocol.acceptor import (
     bound_tcp,
     start_listening,
 )
-from common.protocol.http_server import HttpServer
 
 SOCKET_MODE = 0o660
-SHUTDOWN_SECONDS = 2.0
-"""How long pending requests may take when swarmd stops; endless streams are closed after it."""
-KEEPALIVE_SECONDS = 75.0
-"""Timeout for the headers of a connection's first or next request."""
-MAX_LINE_BYTES = 1024 * 1024
-"""Size limit of the request line, as in Go. dockerode repeats the body in the query."""
-MAX_HEADER_BYTES = 64 * 1024
-"""Size limit of each header."""
-MAX_HEADERS = 128
 CONNECTIONS_MAX = 512
-"""Concurrent connections of a node's API."""
+"""Concurrent connections of each listener, so that remote clients cannot lock out the socket."""
 HANDSHAKES_MAX = 64
 """Concurrent TLS handshakes per listener."""
 HANDSHAKES_PER_CLIENT_MAX = 32
@@ -56,14 +48,7 @@ class Listeners:
         """``given`` are unix sockets that the service manager has bound: they are served, too, and their files stay."""
         self._options, self._local = options, local
         self._given = {path: one for path, one in given.items() if path.exists()}
-        self._runner = HttpServer(
-            application,
-            keepalive_seconds=KEEPALIVE_SECONDS,
-            shutdown_seconds=SHUTDOWN_SECONDS,
-            header_bytes_max=MAX_HEADER_BYTES,
-            headers_max=MAX_HEADERS,
-            line_bytes_max=MAX_LINE_BYTES,
-        )
+        self._runner = api_runner(application)
         self._background = BackgroundTasks()
         self._bound: list[tuple[str, socket.socket]] = []
 
@@ -97,9 +82,8 @@ class Listeners:
         try:
             await self._background.close(error)
         finally:
-            self._local.server = None
             self._unbind()
-            await self._runner.cleanup()
+            await asyncio.gather(self._local.close(), self._runner.cleanup())
 
     def _unbind(self) -> None:
         for address, bound in self._bound:
@@ -126,16 +110,35 @@ class Listeners:
             raise SystemFailureError(
                 f"cannot listen on {address}: {error.strerror or error}"
             ) from error
-        server = self._runner.server
-        assert server is not None, "the runner was set up"  # noqa: S101 - a programming error
+        connections = _Connections(self._runner.running_server)
         bounds = AcceptBounds(
             connections_max=CONNECTIONS_MAX,
             handshakes_max=HANDSHAKES_MAX,
             handshakes_per_address_max=HANDSHAKES_PER_CLIENT_MAX,
             handshake_seconds=HANDSHAKE_SECONDS,
         )
-        acceptor = Acceptor(server, lambda: len(server.connections), bounds, log)
+        acceptor = Acceptor(connections.new, connections.count, bounds, log)
         self._background.spawn(acceptor.run(bound, context, self._background))
+
+
+class _Connections:
+    """Creates and counts the connections of one listener."""
+
+    def __init__(self, server: web.Server) -> None:
+        self._server = server
+        self._created: WeakSet[web.RequestHandler] = WeakSet()
+
+    def new(self) -> web.RequestHandler:
+        """The protocol of a new connection."""
+        protocol = self._server()
+        self._created.add(protocol)
+        return protocol
+
+    def count(self) -> int:
+        """The number of open connections; below the limit, an upper bound."""
+        if len(self._created) >= CONNECTIONS_MAX:
+            self._created.intersection_update(self._server.connections)
+        return len(self._created)
 
 
 def all_addresses(wanted: Iterable[str], given: Collection[Path]) -> list[str]:

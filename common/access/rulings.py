@@ -11,6 +11,10 @@ from common.errors import UnauthorizedError
 from common.model.access import AccessRole
 
 CALLER: Final = web.RequestKey("caller", Caller)
+CLAIMED_NAME: Final = web.RequestKey("claimed_name", str)
+"""The name of the credential that a request presents, even if it is refused."""
+IS_UP_TO_DATE: Final = web.RequestKey("is_up_to_date", bool)
+"""Authentication has already brought this manager's state up to date."""
 Guard = Callable[[web.Request, Caller], Awaitable[None]]
 """Raises ``ForbiddenError`` to refuse a request."""
 _Handler = Callable[[web.Request], Awaitable[web.StreamResponse]]

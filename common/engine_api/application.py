@@ -22,6 +22,7 @@ from common.errors import (
     SwarmdError,
     SystemFailureError,
     TooLargeError,
+    TooManyRequestsError,
     UnauthorizedError,
     UnavailableError,
 )
@@ -43,6 +44,7 @@ STATUS: dict[type[SwarmdError], int] = {
     StaleVersionError: 500,
     ConflictError: 409,
     TooLargeError: 413,
+    TooManyRequestsError: 429,
     NotImplementedHereError: 501,
     UnavailableError: 503,
     SystemFailureError: 500,
@@ -53,16 +55,15 @@ log = logging.getLogger("swarmd.api")
 
 
 def engine_application(
-    routes: Iterable[web.RouteDef], *, server: str, elsewhere: Middleware | None = None
+    routes: Iterable[web.RouteDef], *, server: str, middlewares: Iterable[Middleware] = ()
 ) -> web.Application:
     """Creates the application from the routes of manager and worker.
 
     Routes are written without a version; each answers with and without ``/vX.YY`` before it. ``server`` is the value
-    of the ``Server`` header; ``elsewhere`` hands requests on to other nodes. Bodies are streamed: none is in memory
+    of the ``Server`` header; ``middlewares`` run in order before a handler. Bodies are streamed: none is in memory
     unless its handler reads it (``read_json`` is bounded).
     """
-    middlewares = [_answer_errors, *([elsewhere] if elsewhere else [])]
-    application = web.Application(middlewares=middlewares)
+    application = web.Application(middlewares=[_answer_errors, *middlewares])
     for route in routes:
         route.register(application.router)
     application.router.register_resource(VersionedPaths(application.router))

@@ -38,8 +38,8 @@ class Credential(Stored):
     created_by: str = ""
     fingerprint: Bytes = field(default=b"", metadata=NOT_IN_JSON)
     """SHA-256 of the one certificate that is valid for it."""
-    issuer_key: Bytes = field(default=b"", metadata=NOT_IN_JSON)
-    """The public key (DER) of the root CA that signed that certificate."""
+    issuer_digest: Bytes = field(default=b"", metadata=NOT_IN_JSON)
+    """SHA-256 of the root CA that signed that certificate."""
     trust_rule_id: str = ""
     """The rule that admitted the identity token for which it was issued; "" for ``access create``."""
     claims: Mapping[str, str] = field(default_factory=dict)

@@ -22,7 +22,7 @@ CERTIFICATE_SECONDS_MIN: Final = 3600.0
 """Shortest lifetime of a node certificate, as Docker's."""
 REQUEST_BYTES_MAX: Final = 4096
 """Of a certificate request's PEM; ours have about 400."""
-_YEAR_SECONDS: Final = 365 * 24 * 3600.0
+ROOT_SECONDS: Final = ROOT_YEARS * 365 * 24 * 3600.0
 AuthorityPrivateKey = ec.EllipticCurvePrivateKey | rsa.RSAPrivateKey
 """Types of a CA key. A generated one is ECDSA P-256; a user's own may be either."""
 
@@ -39,6 +39,18 @@ class Root:
     """PEM appended to each certificate, for nodes that do not trust this root yet: see ``cross_sign``."""
 
 
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Leaf:
+    """The content of a certificate that is not a CA's."""
+
+    key: ec.EllipticCurvePublicKey
+    cluster_id: str
+    unit: str
+    common_name: str
+    purposes: tuple[x509.ObjectIdentifier, ...]
+    names: tuple[x509.GeneralName, ...] = ()
+
+
 def new_root(now: float) -> Root:
     """Creates a self-signed root CA."""
     key = ec.generate_private_key(ec.SECP256R1())
@@ -46,7 +58,7 @@ def new_root(now: float) -> Root:
     # Allows one intermediate CA: the next root, cross-signed by this one during a rotation.
     limits = x509.BasicConstraints(ca=True, path_length=1)
     builder = (
-        _certificate(name, key.public_key(), now, ROOT_YEARS * _YEAR_SECONDS)
+        _certificate(name, key.public_key(), now, ROOT_SECONDS)
         .issuer_name(name)
         .add_extension(limits, critical=True)
         .add_extension(_usage(of_authority=True), critical=True)
@@ -65,32 +77,43 @@ def sign(
         InvalidInputError: the request is no request, is not signed by its own key, or its key is of another kind.
         SystemFailureError: the root cannot be read.
     """
-    key = _requested_key(request)
-    issuer, issuer_key = _open_root(root)
     unit = UNIT_OF_ROLE[subject.role]
+    leaf = Leaf(
+        key=public_key_of_request(request),
+        cluster_id=subject.cluster_id,
+        unit=unit,
+        common_name=subject.node_id,
+        purposes=(ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIENT_AUTH),
+        names=(x509.DNSName(unit), x509.DNSName(subject.node_id)),
+    )
+    return sign_leaf(root, leaf, now, max(lifetime_seconds, CERTIFICATE_SECONDS_MIN))
+
+
+def sign_leaf(root: Root, leaf: Leaf, now: float, lifetime_seconds: float) -> bytes:
+    """Signs a certificate (PEM) that does not outlive the root. The root's ``chain`` follows it.
+
+    Raises:
+        SystemFailureError: the root cannot be read.
+    """
+    issuer, issuer_key = _open_root(root)
     name = x509.Name(
         [
-            x509.NameAttribute(NameOID.ORGANIZATION_NAME, subject.cluster_id),
-            x509.NameAttribute(NameOID.ORGANIZATIONAL_UNIT_NAME, unit),
-            x509.NameAttribute(NameOID.COMMON_NAME, subject.node_id),
+            x509.NameAttribute(NameOID.ORGANIZATION_NAME, leaf.cluster_id),
+            x509.NameAttribute(NameOID.ORGANIZATIONAL_UNIT_NAME, leaf.unit),
+            x509.NameAttribute(NameOID.COMMON_NAME, leaf.common_name),
         ]
     )
-    names = x509.SubjectAlternativeName([x509.DNSName(unit), x509.DNSName(subject.node_id)])
-    purposes = x509.ExtendedKeyUsage(
-        [ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIENT_AUTH]
-    )
-    end = min(
-        now + max(lifetime_seconds, CERTIFICATE_SECONDS_MIN), issuer.not_valid_after_utc.timestamp()
-    )
+    end = min(now + lifetime_seconds, issuer.not_valid_after_utc.timestamp())
     builder = (
-        _certificate(name, key, now, end - now)
+        _certificate(name, leaf.key, now, end - now)
         .issuer_name(issuer.subject)
         .add_extension(x509.BasicConstraints(ca=False, path_length=None), critical=True)
         .add_extension(_usage(of_authority=False), critical=True)
-        .add_extension(purposes, critical=False)
+        .add_extension(x509.ExtendedKeyUsage(leaf.purposes), critical=False)
         .add_extension(_identifier_of(issuer), critical=False)
-        .add_extension(names, critical=False)
     )
+    if leaf.names:
+        builder = builder.add_extension(x509.SubjectAlternativeName(leaf.names), critical=False)
     return _pem(builder.sign(issuer_key, hashes.SHA256())) + root.chain
 
 
@@ -128,7 +151,7 @@ def requested_key(request: bytes) -> bytes:
     Raises:
         InvalidInputError: as ``sign``.
     """
-    return _requested_key(request).public_bytes(
+    return public_key_of_request(request).public_bytes(
         serialization.Encoding.DER, serialization.PublicFormat.SubjectPublicKeyInfo
     )
 
@@ -157,7 +180,12 @@ def trust_in(root_certificate: bytes) -> TlsInfo:
     )
 
 
-def _requested_key(request: bytes) -> ec.EllipticCurvePublicKey:
+def public_key_of_request(request: bytes) -> ec.EllipticCurvePublicKey:
+    """The key in a certificate request (PEM).
+
+    Raises:
+        InvalidInputError: as ``sign``.
+    """
     if len(request) > REQUEST_BYTES_MAX:
         raise InvalidInputError(
             f"certificate request too large: {len(request)} bytes, at most {REQUEST_BYTES_MAX}"

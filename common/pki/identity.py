@@ -18,6 +18,8 @@ UNIT_OF_ROLE: Final[Mapping[Role, str]] = {
 MANAGER_NAME: Final = UNIT_OF_ROLE[Role.MANAGER]
 """The ``server_hostname`` for connections to managers: the handshake fails with any other peer."""
 ROLE_OF_UNIT: Final[Mapping[str, Role]] = {unit: role for role, unit in UNIT_OF_ROLE.items()}
+CREDENTIAL_UNIT: Final = "swarm-credential"
+"""The organizational unit of a credential's certificate."""
 _NODE_ID, _UNIT, _CLUSTER_ID = "commonName", "organizationalUnitName", "organizationName"
 
 
@@ -65,3 +67,9 @@ def identity_in(certificate: Mapping[str, Any]) -> PeerIdentity:
     if role is None or not node_id or not cluster_id:
         raise UnauthorizedError("the certificate is not a node's")
     return PeerIdentity(node_id=node_id, role=role, cluster_id=cluster_id)
+
+
+def credential_id_in(certificate: Mapping[str, Any]) -> str:
+    """The id of the credential in a certificate as ``getpeercert`` gives it; "" for any other certificate."""
+    named: dict[str, str] = dict(pair for part in certificate.get("subject", ()) for pair in part)
+    return named.get(_NODE_ID, "") if named.get(_UNIT) == CREDENTIAL_UNIT else ""

@@ -52,6 +52,12 @@ class HttpServer(web.AppRunner):
             "max_headers": headers_max,
         }
 
+    @property
+    def running_server(self) -> web.Server:
+        """The factory of its connections, after ``setup``."""
+        assert self.server is not None, "the runner was set up"  # noqa: S101 - a programming error
+        return self.server
+
     @override
     async def _make_server(self) -> web.Server:
         prepared = await super()._make_server()
@@ -103,7 +109,7 @@ def _refusal(status: int, text: str) -> web.Response:
 class _Connection(web.RequestHandler):
     """A connection that answers malformed requests as the API answers others."""
 
-    __slots__ = ()
+    __slots__ = ("__weakref__",)
 
     @override
     def handle_error(

@@ -11,6 +11,7 @@ the header with every request when its ``config.json`` has it among ``HttpHeader
 
 import asyncio
 import re
+from collections import Counter
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from typing import Final, Never
@@ -18,16 +19,23 @@ from typing import Final, Never
 from aiohttp import web
 from aiohttp.typedefs import Middleware
 
+from common.access.caller import Caller
+from common.access.rulings import CALLER, caller_of
+from common.access.tunnel import preamble
 from common.engine_api.hijack import Hijacked, hijacked_response, take_over
-from common.errors import UnavailableError
-from common.model.node import NodeState, node_name
+from common.errors import ForbiddenError, TooManyRequestsError, UnavailableError
+from common.features import ACCESS, supports
+from common.model.node import Node, NodeState, node_name
 from common.protocol.byte_stream import ByteStream
 from manager.api.interfaces import SwarmNode
 from manager.api.manager_access import manager_of
 from manager.api.volumes import forget_on_removed_node
+from manager.store.state import State
 
 NODE: Final = "X-Swarmd-Node"
 SELF: Final = "self"
+CREDENTIAL_TUNNELS_PER_NODE_MAX: Final = 16
+"""Fewer than a node accepts, so that the socket can still reach it."""
 _OF_A_NODE: Final = re.compile(
     r"(/v\d+\.\d+)?/(containers|exec|images|volumes|networks|events|info|version|commit|build|system|_ping)(/|$)"
 )
@@ -43,6 +51,7 @@ _Handler = Callable[[web.Request], Awaitable[web.StreamResponse]]
 
 def node_proxy(node: SwarmNode) -> Middleware:
     """The middleware that proxies requests."""
+    of_credentials: Counter[str] = Counter()
 
     @web.middleware
     async def proxy(request: web.Request, handler: _Handler) -> web.StreamResponse:
@@ -52,7 +61,9 @@ def node_proxy(node: SwarmNode) -> Middleware:
         if wanted == node.node_id:
             return await handler(request)
         manager = manager_of(node)
-        volume = _VOLUME.fullmatch(request.path) if request.method == "DELETE" else None
+        caller = caller_of(request)
+        may_forget = request.method == "DELETE" and caller.is_admin
+        volume = _VOLUME.fullmatch(request.path) if may_forget else None
         if volume and await forget_on_removed_node(manager.store, volume["name"], wanted):
             return web.Response(status=204)
         found = manager.store.state.find_node(wanted)
@@ -60,15 +71,36 @@ def node_proxy(node: SwarmNode) -> Middleware:
             return await handler(request)
         if found.status.state in (NodeState.DOWN, NodeState.DISCONNECTED):
             raise UnavailableError(f"node {node_name(found)} is {found.status.state.value}")
-        return await proxied(request, await manager.tunnels.open(found.id))
+        if not caller.credential_id:
+            return await proxied(request, await manager.tunnels.open(found.id))
+        request[CALLER] = _on_node(manager.store.state, caller, found)
+        if of_credentials[found.id] >= CREDENTIAL_TUNNELS_PER_NODE_MAX:
+            raise TooManyRequestsError(f"too many open requests to node {node_name(found)}")
+        of_credentials[found.id] += 1
+        try:
+            return await proxied(request, await manager.tunnels.open(found.id))
+        finally:
+            of_credentials[found.id] -= 1
 
     return proxy
+
+
+def _on_node(state: State, caller: Caller, node: Node) -> Caller:
+    """The caller as another node needs to know it."""
+    if not caller.is_admin and not supports(node, ACCESS):
+        raise ForbiddenError(
+            f"node {node_name(node)} runs a release that cannot enforce the role {caller.rights.role}",
+            hint="upgrade swarmd on that node",
+        )
+    from manager.policy.scope import on_node  # noqa: PLC0415 - only with credentials
+
+    return on_node(state, caller, node.id) if caller.is_confined else caller
 
 
 async def proxied(request: web.Request, stream: ByteStream) -> web.StreamResponse:
     """Sends a request to the engine at the other end of a tunnel, and its answer to the client."""
     try:
-        await stream.write(request_head(request))
+        await stream.write(preamble(caller_of(request)) + request_head(request))
         try:
             await _send_body(request, stream)
         except UnavailableError:

@@ -5,9 +5,11 @@ from collections.abc import Awaitable, Callable, Iterable
 
 from aiohttp import web
 
+from common.access.rulings import IS_UP_TO_DATE
 from common.events import EventLog
 from common.labels.values import ACTIONS
 from common.system.clock import Clock
+from manager.api.access import Access
 from manager.api.events import Events
 from manager.api.images import Images
 from manager.api.interfaces import LocalEngine, SwarmNode
@@ -44,6 +46,7 @@ def routes(
     services = Services(node, engine, clock, rng)
     rollouts = Rollouts(node, clock)
     one_offs = OneOffs(node, engine, clock, rng)
+    access = Access(node, clock, rng)
     jobs = Jobs(node, clock)
     stacks = Stacks(node, clock, rng)
     volumes = Volumes(node, clock, rng)
@@ -82,6 +85,15 @@ def routes(
                 web.get("/swarm/snapshot", snapshots.save),
                 web.get("/swarmd/networks/verify", NetworkVerify(node, engine, clock).verify),
                 web.get("/swarmd/images", Images(node).list),
+                # credentials
+                web.get("/swarmd/access/port", access.inspect_port),
+                web.post("/swarmd/access/port", access.update_port),
+                web.get("/swarmd/access/self", access.inspect_own),
+                web.get("/swarmd/access/credentials", access.list),
+                web.post("/swarmd/access/credentials", access.create),
+                web.get("/swarmd/access/credentials/{id}", access.inspect),
+                web.post("/swarmd/access/credentials/{id}/renew", access.renew),
+                web.delete("/swarmd/access/credentials/{id}", access.revoke),
                 # volumes
                 web.get("/swarmd/volumes", volumes.list),
                 web.post("/swarmd/volumes/{name}/move", volumes.move),
@@ -153,7 +165,7 @@ def about_the_cluster(node: SwarmNode, routes: Iterable[web.RouteDef]) -> list[w
 def _current(node: SwarmNode, handler: _Handler) -> _Handler:
     async def current(request: web.Request) -> web.StreamResponse:
         stale = takes_stale(request)
-        if node.manager is not None and not stale:
+        if node.manager is not None and not stale and IS_UP_TO_DATE not in request:
             await node.manager.store.up_to_date()
         return await handler(request)
 

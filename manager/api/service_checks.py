@@ -1,6 +1,7 @@
 """Checks a service's spec against the rest of the swarm: ports, leases, dependencies, secrets and configs."""
 
 from common.errors import InvalidInputError
+from common.model.endpoint import Protocol
 from common.model.service import ServiceSpec
 from common.services.depends_on import known_dependencies
 from common.services.disconnect import STOP_AFTER_LABEL, stop_after_seconds
@@ -29,6 +30,12 @@ def _check_ports(state: State, spec: ServiceSpec, *, own_id: str = "") -> None:
     requested = requested_ports(spec)
     if not requested:
         return
+    cluster = state.cluster()
+    api_port = cluster.api.port if cluster is not None else 0
+    if api_port and any(
+        (port.protocol, port.published_port) == (Protocol.TCP, api_port) for port in requested
+    ):
+        raise InvalidInputError(f"port '{api_port}' is already in use as the swarm's API port")
     others = {
         service.id: service
         for port in requested

@@ -19,6 +19,7 @@ class ObjectType(StrEnum):
     SWARM = "swarm"
     SERVICE = "service"
     VOLUME = "volume"
+    CREDENTIAL = "credential"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -6,6 +6,7 @@ from typing import Final
 
 from common.model.service import Service
 from common.model.volume import copy_id
+from manager.health.access import api_port_problems, credential_problems
 from manager.health.nodes import (
     Managers,
     newest_version,
@@ -44,6 +45,7 @@ class Survey:
             self._add(quorum_problems(state.cluster(), self._managers, has_quorum=self._has_quorum))
         if only is None:
             yield from self._check_nodes()
+            yield from self._check_access()
         for service_id in list(state.services) if only is None else [one.id for one in only]:
             if (service := state.services.get(service_id)) is not None:
                 yield from self._check_service(service)
@@ -65,6 +67,17 @@ class Survey:
         for node in nodes:
             self._add(node_problems(node, state.tasks_of_node(node.id), managers))
             self._add(upgrade_problems(node, newest, state.cluster(), managers))
+            yield
+
+    def _check_access(self) -> Iterator[None]:
+        state = self._state
+        if (cluster := state.cluster()) is None:
+            return
+        for node_id in cluster.api_listeners:
+            if (node := state.nodes.get(node_id)) is not None:
+                self._add(api_port_problems(node, cluster))
+        for credential in list(state.credentials.values()):
+            self._add(credential_problems(credential, cluster, self._now))
             yield
 
     def _check_service(self, service: Service) -> Iterator[None]:

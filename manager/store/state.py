@@ -50,7 +50,7 @@ class State:
     between.
     """
 
-    def __init__(self) -> None:
+    def __init__(self) -> None:  # noqa: PLR0915 - a statement for each table and index
         self.index = 0
         """The Raft index of the last applied entry."""
         self.epoch = 0

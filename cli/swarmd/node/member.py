@@ -11,6 +11,7 @@ from typing import Never
 
 from cli.swarmd.local_api import LocalApi
 from cli.swarmd.node.addresses import with_port
+from cli.swarmd.node.api_port import follow_api_port
 from cli.swarmd.node.autolock import follow_autolock
 from cli.swarmd.node.certificate_renewal import (
     CertificateRenewal,
@@ -196,6 +197,7 @@ class Member:
         tasks = [
             group.create_task(follow_autolock(manager.store, node_keys, deps.clock, deps.rng)),
             group.create_task(follow_features(manager.store, self._paths, deps.clock)),
+            group.create_task(follow_api_port(manager, self.membership, deps.api, deps.clock)),
             group.create_task(manager.run()),
             group.create_task(tell_swarm_events(manager.store, self._deps.events)),
             group.create_task(self.renewal.run()),

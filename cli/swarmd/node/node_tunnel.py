@@ -8,6 +8,8 @@ from contextlib import suppress
 from typing import Final, Never
 
 from cli.swarmd.local_api import Connection
+from common.access.caller import Caller
+from common.access.tunnel import read_preamble
 from common.errors import SwarmdError
 from common.protocol.byte_stream import ByteStream
 from common.protocol.messages import DialBack
@@ -24,7 +26,7 @@ class NodeTunnel:
     def __init__(
         self,
         dial_back: Callable[[str], Awaitable[ByteStream]],
-        connect: Callable[[], Awaitable[Connection]],
+        connect: Callable[[Caller | None], Awaitable[Connection]],
     ) -> None:
         """``dial_back`` opens the byte stream to the leader, ``connect`` a connection to this node's API."""
         self._dial_back, self._connect = dial_back, connect
@@ -60,14 +62,19 @@ class NodeTunnel:
             self._count -= 1
 
     async def serve(self, stream: ByteStream) -> None:
-        """Copies bytes between a stream and a new connection to this node's API."""
+        """Copies bytes between a stream and a new connection to this node's API, with the rights of its preamble."""
         try:
-            reader, writer = await self._connect()
+            caller, start = await read_preamble(stream)
+            reader, writer = await self._connect(caller)
         except SwarmdError as error:
             _log.warning("cannot connect a tunnel to this node's API: %s", error)
             stream.close()
             return
+        except asyncio.CancelledError:
+            stream.close()
+            raise
         try:
+            writer.write(start)
             async with asyncio.TaskGroup() as group:
                 requests = group.create_task(_copy_requests(stream, writer))
                 await _copy_responses(reader, stream)

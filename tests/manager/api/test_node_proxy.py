@@ -30,7 +30,7 @@ async def _client(swarm: ApiSwarm) -> AsyncIterator[Client]:
 
     paths = ("/containers/json", "/services", "/nodes/{id}", "/swarm/init", "/system/df")
     routes = [web.route("*", path, here) for path in paths]
-    application = engine_application(routes, server="test", elsewhere=node_proxy(swarm.node))
+    application = engine_application(routes, server="test", middlewares=[node_proxy(swarm.node)])
     async with TestClient(TestServer(application)) as client:
         yield client
 

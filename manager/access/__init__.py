@@ -1,0 +1,1 @@
+"""Credentials and the API port on which managers accept them."""

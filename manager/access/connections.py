@@ -1,0 +1,144 @@
+"""The connections of the API port: whose they are, and their limits."""
+
+import asyncio
+import hashlib
+from collections import Counter, OrderedDict
+from collections.abc import Iterator
+from dataclasses import dataclass
+from typing import Final
+
+from aiohttp import web
+
+from common.pki.identity import credential_id_in
+from manager.rate_limit import TokenBucket
+
+CONNECTIONS_PER_CREDENTIAL_MAX: Final = 64
+CONNECTIONS_PER_ADDRESS_MAX: Final = 16
+"""Connections without a credential's certificate."""
+ANONYMOUS_CONNECTIONS_MAX: Final = 256
+REFUSED_CONNECTIONS_MAX: Final = 8
+"""Connections over a limit that are kept for an error message; further ones are closed at once."""
+REQUESTS_BURST: Final = 2000
+REQUESTS_PER_SECOND: Final = 200.0
+ANONYMOUS_REQUESTS_BURST: Final = 60
+ANONYMOUS_REQUESTS_PER_SECOND: Final = 5.0
+BUCKETS_MAX: Final = 8192
+JSON_BODY_SECONDS_MAX: Final = 30.0
+UPLOAD_WINDOW_SECONDS: Final = 120.0
+UPLOAD_WINDOW_BYTES_MIN: Final = 64 * 1024
+"""Any other body must grow by this in each window, unless the server has stopped reading."""
+
+
+@dataclass(slots=True, kw_only=True)
+class Connection:
+    """One connection, and its current request."""
+
+    transport: asyncio.Transport
+    address: str
+    opened_at: float
+    credential_id: str = ""
+    """Empty if it has no certificate, or that of a node."""
+    fingerprint: bytes = b""
+    is_over_limit: bool = False
+    is_authenticated: bool = False
+    """A request of it has been accepted."""
+    request: web.Request | None = None
+    window_started_at: float = 0.0
+    window_start_bytes: int = 0
+
+    @property
+    def holder(self) -> bytes | str:
+        """What its limits are counted by."""
+        return self.fingerprint if self.credential_id else self.address
+
+    def begin(self, request: web.Request, now: float) -> None:
+        """Starts to time the body of a request."""
+        self.request, self.window_started_at, self.window_start_bytes = request, now, 0
+
+    def is_body_too_slow(self, now: float) -> bool:
+        """Whether the client takes too long to send the body of its request."""
+        if self.request is None or self.request.content.is_eof():
+            return False
+        received = self.request.content.total_bytes
+        is_json = self.request.content_type == "application/json"
+        has_grown = received - self.window_start_bytes >= UPLOAD_WINDOW_BYTES_MIN
+        if not self.transport.is_reading() or (has_grown and not is_json):
+            self.window_started_at, self.window_start_bytes = now, received
+        return now - self.window_started_at > (
+            JSON_BODY_SECONDS_MAX if is_json else UPLOAD_WINDOW_SECONDS
+        )
+
+
+class Connections:
+    """All connections of the port, by aiohttp's protocol, which drops its transport when the connection ends."""
+
+    def __init__(self) -> None:
+        self._open: dict[web.RequestHandler, Connection] = {}
+        self._counts: Counter[bytes | str] = Counter()
+        self._buckets: OrderedDict[bytes | str, TokenBucket] = OrderedDict()
+
+    def __bool__(self) -> bool:
+        return bool(self._open)
+
+    def live(self) -> Iterator[Connection]:
+        """The open connections; forgets the closed ones."""
+        for protocol, connection in list(self._open.items()):
+            if protocol.transport is not None:
+                yield connection
+                continue
+            del self._open[protocol]
+            self._counts[connection.holder] -= 1
+            if not self._counts[connection.holder]:
+                del self._counts[connection.holder]
+
+    def of(self, protocol: web.RequestHandler, now: float) -> Connection | None:
+        """The connection, which is counted when it is first seen; None if it is closed, or has to be."""
+        transport = protocol.transport
+        if transport is None or transport.is_closing():
+            return None
+        if (known := self._open.get(protocol)) is not None:
+            return known
+        connection = _identified(transport, now)
+        surplus = self._surplus(connection)
+        if surplus >= REFUSED_CONNECTIONS_MAX:
+            return None
+        connection.is_over_limit = surplus >= 0
+        self._open[protocol] = connection
+        self._counts[connection.holder] += 1
+        return connection
+
+    def delay(self, connection: Connection, now: float) -> float:
+        """How long a request must wait to keep the rate: Docker's clients do not retry a refused one."""
+        bucket = self._buckets.get(connection.holder)
+        if bucket is None:
+            bucket = self._buckets[connection.holder] = (
+                TokenBucket(REQUESTS_BURST, REQUESTS_PER_SECOND)
+                if connection.credential_id
+                else TokenBucket(ANONYMOUS_REQUESTS_BURST, ANONYMOUS_REQUESTS_PER_SECOND)
+            )
+            if len(self._buckets) > BUCKETS_MAX:
+                self._buckets.popitem(last=False)
+        self._buckets.move_to_end(connection.holder)
+        return bucket.reserve(1, now)
+
+    def _surplus(self, new: Connection) -> int:
+        """By how many the open connections exceed the limits of a new one; negative if there is room."""
+        if not new.credential_id:
+            anonymous = sum(not one.credential_id for one in self.live())
+            return max(
+                self._counts[new.holder] - CONNECTIONS_PER_ADDRESS_MAX,
+                anonymous - ANONYMOUS_CONNECTIONS_MAX,
+            )
+        if self._counts[new.holder] < CONNECTIONS_PER_CREDENTIAL_MAX:
+            return -1
+        return sum(one.holder == new.holder for one in self.live()) - CONNECTIONS_PER_CREDENTIAL_MAX
+
+
+def _identified(transport: asyncio.Transport, now: float) -> Connection:
+    peer = transport.get_extra_info("peername")
+    connection = Connection(transport=transport, address=peer[0] if peer else "", opened_at=now)
+    tls = transport.get_extra_info("ssl_object")
+    if certificate := tls.getpeercert():
+        connection.credential_id = credential_id_in(certificate)
+        connection.fingerprint = hashlib.sha256(tls.getpeercert(binary_form=True)).digest()
+    return connection
