@@ -89,6 +89,7 @@ from worker.runtime.userns_remap import Remap
 from worker.volumes.local import LocalVolumes
 
 if TYPE_CHECKING:
+    from common.access.rulings import Rulings
     from worker.volumes.moves.target import SourceLinks
 
 REMOVALS_AT_A_TIME = 16
@@ -368,6 +369,12 @@ class WorkerNode:
             ),
             report_route(self.network_report),
         ]
+
+    def rulings(self) -> "Rulings":
+        """Which roles may call each of ``routes``."""
+        from worker.api.rulings import rulings  # noqa: PLC0415 - only credentials need it
+
+        return rulings()
 
     def cluster_networks(self) -> Collection[Network]:
         """The networks of the cluster that this node has: those of its containers, and ingress."""
