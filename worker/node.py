@@ -195,17 +195,17 @@ class WorkerNode:
             str(options.data_root / "images"), clock, events, kept=self._build_cache.digests
         )
         self._registries = Registries(
-            options.registries, clock, rng, stored=self._images.stored_manifest
+            options.registries, clock, rng, stored=self._images.catalog.stored_manifest
         )
         puller = Puller(self._images, self._registries)
-        self._image_supply = ImageSupply(self._images, self._registries, puller)
+        self._image_supply = ImageSupply(self._images.catalog, self._registries, puller)
         self._named_images = NamedImages(self._images, self._registries, puller, self._image_supply)
         self._kept_images = KeptImages(self._image_supply.has, self._bring_image, clock)
-        self._tags = TagReporter(self._images, clock)
+        self._tags = TagReporter(self._images.tagger, clock)
         held = HeldContent(self._images, puller.readable, self._kept_images.keep)
         self.image_requests = ImageRequests(held, clock, id_source(rng), self._tags)
         """Asks the managers about images, and tells them what is here."""
-        self._images.on_change = puller.readable.on_change = self.image_requests.changed.ring
+        self._images.writer.on_change = puller.readable.on_change = self.image_requests.changed.ring
         self._share_rate = ShareRate(options.share_rate, clock)
         self.blob_server = BlobServer(puller.readable, self.image_requests, self._share_rate, clock)
         """Gives layers to other nodes."""
@@ -219,7 +219,7 @@ class WorkerNode:
         self._volumes = LocalVolumes(str(options.data_root / "volumes"), clock, events, new_name)
         backends = EngineBackends(
             runtime=self._runtime,
-            images=self._images,
+            images=self._images.catalog,
             networks=self._network,
             volumes=self._volumes,
             ports=self._owners.owner(lambda key: self._engine.port_holder(*key)),
@@ -271,8 +271,9 @@ class WorkerNode:
         self._runtimes.settled("")
         self._make_directories()
         self._engine_id = self._load_engine_id()
-        self._images.find_needed, self._images.share_tags = self._needed_images, self._share_tags
-        self._images.warn_of_tags = self._tag_warning
+        pruner, tagger = self._images.pruner, self._images.tagger
+        pruner.find_needed = self._needed_images
+        tagger.share_tags, tagger.warn_of_tags = self._share_tags, self._tag_warning
         async with contextlib.AsyncExitStack() as stack:
             stack.callback(self._netfilter.close)
             stack.callback(self._network.close)
@@ -395,7 +396,7 @@ class WorkerNode:
         return replace(
             machine,
             driver_status=self._image_traffic(),
-            images=len(self._images.all()),
+            images=len(self._images.catalog.all()),
             containers_running=running,
             containers_paused=paused,
             containers_stopped=len(states) - running - paused,

@@ -43,7 +43,7 @@ COPY page.html static /srv/
 CMD ["cat", "/srv/page.html"]
 """
     built, seen = await node.build(text, name="web:1")
-    image = node.images.inspect("web:1")
+    image = node.images.catalog.inspect("web:1")
     assert image.id == built.id
     assert seen.out == b"built\n"
     assert image.config.cmd == ("cat", "/srv/page.html")
@@ -200,7 +200,7 @@ FROM result
 """
     built, seen = await node.build(text)
     assert seen.out == b"base=box:1\n"
-    assert len(node.images.inspect(built.id).config.diff_ids) == 1
+    assert len(node.images.catalog.inspect(built.id).config.diff_ids) == 1
     _, seen = await node.build(text, target="check", args={"base": "box:1"})
     assert seen.out.endswith(b"33\ntool\n")
 
@@ -227,7 +227,8 @@ RUN --mount=type=secret,id=none ls /run/secrets 2>/dev/null || echo none
         "inttouch: /src/x: Read-only file system", "main.c", "new", "other", "33", "1", "1",
         "hidden", "hidden", "none",
     ]  # fmt: skip
-    assert len(node.images.inspect(built.id).config.diff_ids) == 1  # the mounts have left nothing
+    # The mounts have left nothing.
+    assert len(node.images.catalog.inspect(built.id).config.diff_ids) == 1
     _, seen = await node.build(text, secrets=Secrets(), is_cached=False)
     assert b"33\n1\n1\n" in seen.out
 
@@ -285,7 +286,7 @@ async def test_the_event_loop_runs_between_the_steps_of_a_long_dockerfile(node: 
             await asyncio.sleep(0)
             most, before = max(most, len(seen.done) - before), len(seen.done)
     assert most < 50
-    env = node.images.inspect(building.result().id).config.env
+    env = node.images.catalog.inspect(building.result().id).config.env
     assert (len(env), env[-1]) == (3301, "K300=" + "x" * 300)
 
 
@@ -331,7 +332,7 @@ HEALTHCHECK --interval=5s CMD true
         "hello you", "33", "/srv/deep", "#!/bin/busybox cat", "in its own words", "33",
         "/bin/sh hello you", "who=you",
     ]  # fmt: skip
-    image = node.images.inspect("base:1").config
+    image = node.images.catalog.inspect("base:1").config
     assert dict(image.labels) == {"a": "b", "c": "d"}
     assert image.healthcheck is not None
     assert image.working_dir == "/srv/deep/own"
@@ -391,7 +392,7 @@ async def test_the_next_build_goes_on_after_kill_9(node: BuildNode) -> None:
             assert seen.cached == ["RUN touch /first"], name
     async with node.started():
         built, _ = await node.build(f"{first}COPY many /many\nRUN ls /many")
-        assert len(node.images.inspect(built.id).config.diff_ids) == 3
+        assert len(node.images.catalog.inspect(built.id).config.diff_ids) == 3
 
 
 async def test_the_same_sources_give_the_same_digest(node: BuildNode) -> None:
@@ -494,7 +495,7 @@ RUN cat /g/code
 
 
 async def test_warns_of_a_tag_that_the_swarm_has_not_stored(node: BuildNode) -> None:
-    node.images.warn_of_tags = lambda names: f"{names[0]} is not stored"
+    node.images.tagger.warn_of_tags = lambda names: f"{names[0]} is not stored"
     _, seen = await node.build("FROM box:1\n", name="app:1")
     assert seen.warnings == ["docker.io/library/app:1 is not stored"]
 
@@ -517,10 +518,10 @@ async def test_the_cache_is_listed_and_pruned(node: BuildNode) -> None:
     found = {record.description: record for record in await node.builder.cache()}
     assert found["cached mount /c"].size_bytes == 3893
     assert found["RUN seq 2000 > /x"].is_shared
-    await node.images.remove("a:1", force=True, is_running=lambda _: False)
+    await node.images.pruner.remove("a:1", force=True, is_running=lambda _: False)
     _, seen = await node.build(text)
     assert len(seen.cached) == 2
-    await node.images.remove(built.id, force=True, is_running=lambda _: False)
+    await node.images.pruner.remove(built.id, force=True, is_running=lambda _: False)
     ids, freed = await node.builder.prune(PruneOptions(all=True))
     assert freed >= 3893 + 8893
     assert ids
@@ -528,7 +529,7 @@ async def test_the_cache_is_listed_and_pruned(node: BuildNode) -> None:
     node.cache_bytes_max = 10_000
     for number in range(4):
         built, _ = await node.build(f"FROM box:1\nRUN seq {1000 + number} > /x\n")
-        await node.images.remove(built.id, force=True, is_running=lambda _: False)
+        await node.images.pruner.remove(built.id, force=True, is_running=lambda _: False)
     described = [record.description for record in await node.builder.cache()]
     assert "RUN seq 1002 > /x" in described
     assert "RUN seq 1000 > /x" not in described
@@ -576,7 +577,7 @@ RUN --mount=type=cache,target=/c --mount=from=other,target=/o,rw --mount=target=
   touch /o/new && stat -c %u /mine /c /o/mine /o/new /f
 """)
         assert seen.out.split() == [b"0", b"200000", b"65536", b"33", b"0", b"33", b"0", b"0"]
-        layer = Path(node.images.resolve(built.id).layers[0])
+        layer = Path(node.images.catalog.resolve(built.id).layers[0])
         assert (layer / "mine").stat().st_uid == 33
 
 
@@ -624,4 +625,4 @@ RUN ["/bin/busybox", "cat", "/old"]
 """
     built, seen = await node.build(text, contexts={"root": node.context, "box": "box:1"})
     assert seen.out == b"from the context1"
-    assert len(node.images.inspect(built.id).config.diff_ids) == 2
+    assert len(node.images.catalog.inspect(built.id).config.diff_ids) == 2

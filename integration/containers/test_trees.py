@@ -180,7 +180,7 @@ async def test_owners_are_the_containers_own(world: Lab) -> None:
         world.paths(container.id),
         (IdMapping(container_id=0, host_id=300_000, size=65_536),),
     )
-    image = world.images.resolve(container.image_id)
+    image = world.images.catalog.resolve(container.image_id)
     bundle = replace(
         bundle_of(container, image, None, paths),
         mounts=(),
@@ -232,7 +232,7 @@ async def test_an_image_is_made_of_what_changed(world: Lab) -> None:
         image_id = await world.images.commit(reading.pieces, wanted)
 
     assert whiteouts == {"data/.wh..wh..opq", "etc/.wh.group"}
-    assert world.images.inspect("made:2").id == image_id
+    assert world.images.catalog.inspect("made:2").id == image_id
     again = await world.run("again", image="made:2")
     said = await world.say(
         again, "ls /data; stat -c '%a %u' /a/b/s; readlink /a/b/l; test -e /etc/group || echo gone"

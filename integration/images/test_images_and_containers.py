@@ -93,7 +93,7 @@ class Node:
         await self.volumes.open()
         backends = EngineBackends(
             runtime=self.runtime,
-            images=self.images,
+            images=self.images.catalog,
             networks=FakeNetworks(are_made_by_runtime=True),
             volumes=self.volumes,
         )
@@ -156,7 +156,7 @@ async def test_layers_hide_and_replace_what_is_below_them(node: Node) -> None:
 
         code, output = await run(engine, config("sh", "-c", script))
 
-        capable = Path(node.images.resolve("box:1").layers[0], "capable")
+        capable = Path(node.images.catalog.resolve("box:1").layers[0], "capable")
         assert (code, output) == (0, "above\nfrom the image")
         assert os.getxattr(capable, "user.colour") == b"blue"
 

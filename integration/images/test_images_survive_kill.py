@@ -49,8 +49,8 @@ WRITER = textwrap.dedent(
                 registry.add("1", [BASE, top])
                 await puller.pull(name, platform=own_platform())
             print("loaded", flush=True)
-            for image in store.all()[4:]:
-                await store.remove(image.id, force=True, is_running=lambda _: False)
+            for image in store.catalog.all()[4:]:
+                await store.pruner.remove(image.id, force=True, is_running=lambda _: False)
 
     asyncio.run(main(sys.argv[1]))
     """
@@ -62,12 +62,12 @@ async def check(root: Path) -> int:
     store = ImageStore(str(root), clock, EventLog(clock))
     await store.open()
     needed, blobs = set(), set()
-    for image in store.all():
+    for image in store.catalog.all():
         needed |= {layer.removeprefix("sha256:") for layer in image.stored.layers}
-        _, manifest = await store.manifest_of(image.id)
+        _, manifest = await store.catalog.manifest_of(image.id)
         blobs |= {image.stored.manifest, *(layer.digest for layer in manifest.layers)}
         blobs |= {name.digest for name in image.digests}
-        top, base = (Path(layer) for layer in store.resolve(image.id).layers)
+        top, base = (Path(layer) for layer in store.catalog.resolve(image.id).layers)
         assert len(list((base / "base").iterdir())) == FILES
         contents = {path.read_bytes() for path in (top / "top").iterdir()}
         assert len(contents) == 1
@@ -77,7 +77,7 @@ async def check(root: Path) -> int:
     for digest in blobs:
         assert store.content.blobs.read(digest)  # it has that digest
     assert list((root / "tmp").iterdir()) == []
-    return len(store.all())
+    return len(store.catalog.all())
 
 
 def interrupt(root: Path, seconds: float, *, after: bytes = b"ready\n") -> None:

@@ -155,7 +155,7 @@ class BuildNode:
         self.runtime = RuntimeClient(self.root / "run", self.parent)
         backends = EngineBackends(
             runtime=self.runtime,
-            images=self.images,
+            images=self.images.catalog,
             networks=FakeNetworks(are_made_by_runtime=True),
             volumes=volumes,
             remap=self.remap,

@@ -152,7 +152,9 @@ async def engine_on(root: Path, parent: str) -> AsyncIterator[Lab]:
     await volumes.open()
     runtime = RuntimeClient(run, parent, clock=clock)
     networks = FakeNetworks(are_made_by_runtime=True)
-    backends = EngineBackends(runtime=runtime, images=images, networks=networks, volumes=volumes)
+    backends = EngineBackends(
+        runtime=runtime, images=images.catalog, networks=networks, volumes=volumes
+    )
     deps = EngineDependencies(clock=clock, events=events, new_id=new_id)
     async with runtime, LocalEngine(str(data), str(run), backends, deps) as engine:
         yield Lab(engine, images, volumes, runtime, events, backends, root)

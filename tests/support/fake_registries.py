@@ -168,6 +168,6 @@ def transfers(
     """The handlers of a node with this store and these registries."""
     registries = registries or FakeRegistries()
     puller = Puller(store, registries)
-    supply = ImageSupply(store, registries, puller)
+    supply = ImageSupply(store.catalog, registries, puller)
     images = NamedImages(store, registries, puller, supply)
     return Transfers(registries, Pusher(store, registries), images, clock)

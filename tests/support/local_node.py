@@ -140,7 +140,11 @@ async def local_node(tmp_path: Path) -> AsyncIterator[Node]:
     await volumes.open()
     runtime = FakeRuntime(clock)
     backends = EngineBackends(
-        runtime=runtime, images=images, networks=FakeNetworks(), volumes=volumes, ports=FakePorts()
+        runtime=runtime,
+        images=images.catalog,
+        networks=FakeNetworks(),
+        volumes=volumes,
+        ports=FakePorts(),
     )
     deps = EngineDependencies(clock=clock, events=events, new_id=lambda: next(names))
     async with LocalEngine(str(root), str(root / "run"), backends, deps) as engine:

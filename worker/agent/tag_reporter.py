@@ -25,7 +25,7 @@ _log = logging.getLogger(__name__)
 
 
 class TagIndex(Protocol):
-    """The node's images (``worker.images.store.ImageStore``)."""
+    """The node's images (``worker.images.tagging.ImageTagger``)."""
 
     @property
     def pending_tags(self) -> PendingTags:

@@ -32,7 +32,7 @@ class Commits:
         body = check_settings(await read_json(request))
         container = self._engine.find(request.query.get("container", ""))
         name = _name(request.query.get("repo", ""), request.query.get("tag", ""))
-        image = self._images.inspect(container.image_id)
+        image = self._images.catalog.inspect(container.image_id)
         base = settings_of_container(container, image.config)
         changes = request.query.getall("changes", [])
         settings = await in_dockerfile_thread(lambda: committed_settings(base, body, changes))

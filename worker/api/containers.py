@@ -18,7 +18,7 @@ from worker.containers.engine import LocalEngine
 from worker.containers.logs import LogQuery
 from worker.containers.record import Container
 from worker.containers.security import apparmor_profile
-from worker.images.store import ImageStore
+from worker.images.catalog import ImageCatalog
 from worker.runtime.apparmor_profile import AppArmor
 
 _NO_LIMIT = -1
@@ -27,7 +27,7 @@ _NO_LIMIT = -1
 class Containers:
     """Handlers of ``GET /containers/…``."""
 
-    def __init__(self, engine: LocalEngine, images: ImageStore, clock: Clock) -> None:
+    def __init__(self, engine: LocalEngine, images: ImageCatalog, clock: Clock) -> None:
         self._engine, self._images, self._clock = engine, images, clock
 
     async def list(self, request: web.Request) -> web.StreamResponse:
@@ -129,7 +129,7 @@ def _query(options: LogOptions) -> LogQuery:
 
 
 async def container_sizes(
-    engine: LocalEngine, images: ImageStore, container_id: str
+    engine: LocalEngine, images: ImageCatalog, container_id: str
 ) -> Mapping[str, int]:
     """Size of a container's writable layer (-1: unknown), and of its whole file system.
 

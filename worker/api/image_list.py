@@ -34,7 +34,7 @@ class ImageList:
 
     async def list(self, request: web.Request) -> web.StreamResponse:
         """``GET /images/json``. ``RepoDigests`` are always given, as in Docker, so ``digests`` changes nothing."""
-        selection, every = self._selection(request), self._images.all()
+        selection, every = self._selection(request), self._images.catalog.all()
         found = await asyncio.to_thread(selection.apply, every)
         more: dict[str, dict[str, Any]] = {image.id: {} for image in found}
         if flag(request, "shared-size"):
@@ -55,8 +55,8 @@ class ImageList:
         if pattern := request.query.get("filter"):  # API versions before 1.41
             wanted = Filters({**wanted.values, "reference": wanted.get("reference") | {pattern}})
         before = [moment_of(text, now=self._clock.now()) for text in wanted.get("until")]
-        before += [self._images.listed(name).created for name in wanted.get("before")]
-        since = [self._images.listed(name).created for name in wanted.get("since")]
+        before += [self._images.catalog.listed(name).created for name in wanted.get("before")]
+        since = [self._images.catalog.listed(name).created for name in wanted.get("since")]
         return _Selection(
             wanted=wanted,
             is_dangling=boolean_filter(wanted, "dangling"),

@@ -52,12 +52,13 @@ class Images:
     async def history(self, request: web.Request) -> web.StreamResponse:
         """``GET /images/{name}/history``."""
         image = self._image(request)
-        steps = await in_thread(render_history, image, self._images.layer_sizes(image.id))
+        sizes = [self._images.content.layer_size(layer) for layer in image.stored.layers]
+        steps = await in_thread(render_history, image, sizes)
         return await json_list_response(request, steps, lambda step: step)
 
     def _image(self, request: web.Request, parameter: str = "platform") -> Image:
         name, platforms = request.match_info["name"], requested_platforms(request, parameter)
-        image = self._images.listed(name)
+        image = self._images.catalog.listed(name)
         check_provides(name, image.config, platforms)
         return image
 
@@ -94,7 +95,7 @@ class Images:
         named = [f"Loaded image: {name.familiar}" for image in loaded for name in image.names]
         unnamed = [f"Loaded image ID: {image.id}" for image in loaded if not image.names]
         names = [name for image in loaded for name in image.names]
-        warnings = [f"WARNING: {text}" for text in self._images.tag_warnings(names)]
+        warnings = [f"WARNING: {text}" for text in self._images.tagger.tag_warnings(names)]
         return _messages(*({"stream": f"{text}\n"} for text in (*warnings, *named, *unnamed)))
 
     async def save(self, request: web.Request) -> web.StreamResponse:
@@ -118,15 +119,15 @@ class Images:
         name = _named(request.query.get("repo", ""), request.query.get("tag", ""))
         if name is None:
             raise InvalidInputError("invalid reference format")
-        await self._images.tag(request.match_info["name"], name)
-        if warnings := self._images.tag_warnings([name]):
+        await self._images.tagger.tag(request.match_info["name"], name)
+        if warnings := self._images.tagger.tag_warnings([name]):
             return json_response({"SwarmdWarnings": warnings}, status=201)
         return web.Response(status=201)
 
     async def remove(self, request: web.Request) -> web.Response:
         """``DELETE /images/{name}``."""
         self._image(request, "platforms")
-        removed = await self._images.remove(
+        removed = await self._images.pruner.remove(
             request.match_info["name"],
             force=flag(request, "force"),
             is_running=self._is_running,
@@ -173,7 +174,7 @@ class Pruning:
         wanted = filters(request, *PRUNE_FILTERS)
         only_untagged = boolean_filter(wanted, "dangling") is not False
         until = [moment_of(text, now=self._clock.now()) for text in wanted.get("until")]
-        pruned = await self._images.prune(
+        pruned = await self._images.pruner.prune(
             lambda image: (
                 not (only_untagged and image.tags)
                 and all(image.config.created < limit for limit in until)

@@ -60,7 +60,7 @@ class Lifecycle:
     async def create(self, request: web.Request) -> web.Response:
         """``POST /containers/create``."""
         wire = await parse_body(request, read_create)
-        image = self._images.listed(wire.image)
+        image = self._images.catalog.listed(wire.image)
         foreign = _check_platform(request.query.get("platform", ""), wire.image, image.config)
         facts = ImageFacts(
             cmd=image.config.cmd,

@@ -49,7 +49,7 @@ def routes(
 ) -> list[web.RouteDef]:
     """The routes, without a version, for ``common.engine_api.application``."""
     images, engine, network, volumes = parts.images, parts.engine, parts.network, parts.volumes
-    image, container = Images(images, engine, transfers), Containers(engine, images, clock)
+    image, container = Images(images, engine, transfers), Containers(engine, images.catalog, clock)
     volume = Volumes(volumes)
     lifecycle = Lifecycle(
         engine, images, lambda: node_of(engine, network), clock, volumes.assigned.stale

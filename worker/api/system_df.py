@@ -54,7 +54,7 @@ class SystemDf:
         return await large_json_response(request, answer)
 
     async def _of_images(self) -> dict[str, Any]:
-        images = self._images.all()
+        images = self._images.catalog.all()
         sizes = await in_thread(self._images.content.layer_sizes, layer_users(images))
         shared = shared_sizes(images, sizes)
         shown = [
@@ -72,7 +72,7 @@ class SystemDf:
         now, shown = self._clock.now(), []
         for container in self._engine.all():
             try:
-                sizes = await container_sizes(self._engine, self._images, container.id)
+                sizes = await container_sizes(self._engine, self._images.catalog, container.id)
             except NotFoundError:  # it was removed meanwhile
                 continue
             shown.append({**render_container_summary(container, now=now), **sizes})

@@ -79,7 +79,7 @@ class BaseImages:
         if text == "scratch":
             return SCRATCH_IMAGE
         wanted = platform or own_platform()
-        is_id = id_prefix(text) is not None and not self._store.has_name(text)
+        is_id = id_prefix(text) is not None and not self._store.catalog.has_name(text)
         found = self._stored(text)
         if found is None or (
             not is_id
@@ -99,12 +99,12 @@ class BaseImages:
                 if found and fits(wanted, stored := _platform(found.config.raw, wanted)) is None:
                     error.hint = f"the image on this node is for {stored}: build with --platform {stored} to use it"
                 raise
-            found = self._store.inspect(pulled.image_id)
+            found = self._store.catalog.inspect(pulled.image_id)
         return self._base(found)
 
     def _stored(self, text: str) -> Image | None:
         try:
-            return self._store.inspect(text)
+            return self._store.catalog.inspect(text)
         except NotFoundError:
             return None
 

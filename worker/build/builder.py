@@ -222,7 +222,7 @@ class ImageBuilder:
         await self.kept_contexts.remove(ids)
         await in_build_thread(lambda _: self._cache.save())
         others = sum(one.size_bytes for one in going if one.type != "regular")
-        return others + await self._images.sweep()
+        return others + await self._images.staging.sweep()
 
     def _image_layers(self) -> frozenset[str]:
-        return frozenset(layer for image in self._images.all() for layer in image.stored.layers)
+        return frozenset(layer for one in self._images.catalog.all() for layer in one.stored.layers)

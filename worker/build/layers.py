@@ -16,7 +16,8 @@ from worker.build.mount_points import LowerLayers, remove_mount_points
 from worker.build.threads import Check, in_build_thread
 from worker.build.trees import Layer, Tree
 from worker.containers.assembly import Assembler
-from worker.images.store import BuiltLayer, ImageStore
+from worker.images.spool import in_thread
+from worker.images.store import ImageStore
 from worker.kernel.fs.directory_trees import remove_tree
 
 Make = Callable[[str, Path], Awaitable[Iterable[str]]]
@@ -156,16 +157,13 @@ class Layers:
             blob=archive.blob.digest,
             blob_size=archive.blob.size,
         )
-        async with self._images.arrival((record.diff_id, record.blob)):
-            await self._images.adopt_layer(
-                BuiltLayer(
-                    diff_id=archive.diff_id,
-                    size_bytes=archive.size_bytes,
-                    files=upper,
-                    blob=archive.blob,
-                    archive=blob,
-                )
-            )
+
+        def adopt() -> None:
+            self._images.content.adopt_files(record.diff_id, upper, record.size_bytes)
+            self._images.content.blobs.add(record.blob, blob)
+
+        async with self._images.staging.arrival((record.diff_id, record.blob)):
+            await in_thread(adopt)
             hold(record)
             self._cache.add(record)
         await in_build_thread(lambda _: self._cache.save())

@@ -329,7 +329,7 @@ class Build:
         digests = [layer.diff_id for layer in found.tree.layers]
         digests += [layer.blob.digest for layer in found.tree.layers if layer.blob]
         images = self.machinery.images
-        await self._held.enter_async_context(images.arrival(digests))
+        await self._held.enter_async_context(images.staging.arrival(digests))
         if not all(images.content.has_layer(layer.diff_id) for layer in found.tree.layers):
             raise NotFoundError(f"No such image: {name}: it was removed just now")
         return found
@@ -501,14 +501,14 @@ class Build:
             self.progress.warned(f"[Warning] One or more build-args {unused} were not consumed")
         blobs = [layer.blob for layer in layers if layer.blob]
         images, cache = self.machinery.images, self.machinery.cache
-        is_new, before = not images.has(digest_of(config)), cache.now()
+        is_new, before = not images.catalog.has(digest_of(config)), cache.now()
         if self.options.holds is not None:
             digests = [*(layer.diff_id for layer in layers), *(blob.digest for blob in blobs)]
-            await self.options.holds.enter_async_context(images.arrival(digests))
+            await self.options.holds.enter_async_context(images.staging.arrival(digests))
         manifest = b""
         if self.options.stores_image:
             manifest = await images.add_built(config, blobs, self.options.names)
-        for warning in images.tag_warnings(self.options.names):
+        for warning in images.tagger.tag_warnings(self.options.names):
             self.progress.warned(warning)
         await in_build_thread(lambda _: cache.save(before if is_new else None))
         return BuiltImage(

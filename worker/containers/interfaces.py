@@ -213,7 +213,7 @@ class Runtime(Protocol):
 
 
 class Images(Protocol):
-    """The node's images (``worker.images.store`` is it)."""
+    """The node's images (``worker.images.catalog`` is it)."""
 
     def resolve(self, reference: str) -> ResolvedImage:
         """Finds an image by name:tag, name@digest or id.

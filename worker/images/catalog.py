@@ -2,7 +2,7 @@
 
 import asyncio
 import logging
-from collections.abc import Sequence
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
 
 from common.errors import ConflictError, SystemFailureError
@@ -11,7 +11,6 @@ from common.images.reference import Reference
 from worker.images.config import ImageConfig, ResolvedImage
 from worker.images.content_store import ContentStore, Index, StoredImage
 from worker.images.lookup import Lookup, reference_or_none
-from worker.images.pending_tags import PendingTags
 from worker.images.spool import in_thread
 
 log = logging.getLogger("swarmd.images")
@@ -50,25 +49,33 @@ class Image:
 
 
 class ImageCatalog:
-    """The part of ``ImageStore`` that changes nothing on disk."""
+    """The index and the configs in memory. Only ``IndexWriter`` changes them."""
 
     def __init__(self, content: ContentStore) -> None:
-        self.content = content
-        self._lookup = Lookup(Index())
+        self._content = content
+        self.lookup = Lookup(Index())
         self._configs: dict[str, ImageConfig] = {}
         self._held: dict[str, set[str]] = {}  # image id -> ids of its containers
         self._image_of: dict[str, str] = {}  # container id -> image id
-        self._writing = asyncio.Lock()  # one change of the index at a time
+        self.lock = asyncio.Lock()
+        """Held to change the index, to sweep, and to read files that a sweep could delete."""
 
     @property
     def index(self) -> Index:
         """All images and their names; another object after each change."""
-        return self._lookup.index
+        return self.lookup.index
 
-    @property
-    def pending_tags(self) -> PendingTags:
-        """The changes of tags that the managers have not stored yet."""
-        return self.index.pending_tags
+    def set_index(self, index: Index) -> None:
+        """Answers queries from ``index``. The configs of its images must have been added."""
+        self.lookup = Lookup(index, self.lookup)
+
+    def add_configs(self, configs: Mapping[str, ImageConfig]) -> None:
+        """Caches configs by image id."""
+        self._configs.update(configs)
+
+    def trim_configs(self) -> None:
+        """Drops the configs of images that have left the index."""
+        self._configs = {key: self._configs[key] for key in self.index.images}
 
     def resolve(self, reference: str) -> ResolvedImage:
         """Finds an image by name:tag, name@digest or id.
@@ -76,11 +83,11 @@ class ImageCatalog:
         Raises:
             NotFoundError: "No such image: x:1".
         """
-        stored = self._lookup.find(reference, for_container=True)
+        stored = self.lookup.find(reference, for_container=True)
         config = self._configs[stored.id]
         return ResolvedImage(
             id=stored.id,
-            layers=self.content.lower_directories(stored.layers),
+            layers=self._content.lower_directories(stored.layers),
             entrypoint=config.entrypoint,
             cmd=config.cmd,
             env=config.env,
@@ -95,9 +102,7 @@ class ImageCatalog:
 
     def all(self) -> Sequence[Image]:
         """All images, the newest first."""
-        newest_first = sorted(
-            self._lookup.listed.values(), key=lambda image: (-image.added_at, image.id)
-        )
+        newest_first = sorted(self.lookup.listed.values(), key=lambda one: (-one.added_at, one.id))
         return list(map(self._view, newest_first))
 
     def inspect(self, reference: str) -> Image:
@@ -106,7 +111,7 @@ class ImageCatalog:
         Raises:
             NotFoundError: "No such image: x:1".
         """
-        return self._view(self._lookup.find(reference, for_container=True))
+        return self._view(self.lookup.find(reference, for_container=True))
 
     def listed(self, reference: str) -> Image:
         """One image, as a user may name it.
@@ -114,15 +119,15 @@ class ImageCatalog:
         Raises:
             NotFoundError: "No such image: x:1".
         """
-        return self._view(self._lookup.find(reference))
+        return self._view(self.lookup.find(reference))
 
     def _view(self, stored: StoredImage) -> Image:
         return Image(
             stored=stored,
             config=self._configs[stored.id],
-            names=self._lookup.references_of(stored.id),
-            containers=len(self._held.get(stored.id, ())),
-            container_ids=tuple(self._held.get(stored.id, ())),
+            names=self.lookup.references_of(stored.id),
+            containers=len(self.containers_of(stored.id)),
+            container_ids=tuple(self.containers_of(stored.id)),
         )
 
     async def manifest_of(self, image_id: str) -> tuple[bytes, ImageManifest]:
@@ -132,11 +137,11 @@ class ImageCatalog:
             NotFoundError: "No such image: x:1".
             ConflictError: only its unpacked layers are here.
         """
-        async with self._writing:  # else it could be removed between two reads
-            stored = self._lookup.find(image_id)
-            found = await in_thread(self.content.manifest, stored)
+        async with self.lock:  # else it could be removed between two reads
+            stored = self.lookup.find(image_id)
+            found = await in_thread(self._content.manifest, stored)
             if found is not None:
-                return await in_thread(self.content.blobs.read, stored.manifest), found
+                return await in_thread(self._content.blobs.read, stored.manifest), found
         raise ConflictError(
             f"image {stored.id[7:19]} was stored by a release of swarmd that kept no archives of its layers",
             hint="load or pull it again; or `swarmctl create` a container of it, and `export` and `import` that",
@@ -144,10 +149,10 @@ class ImageCatalog:
 
     async def stored_manifest(self, name: Reference) -> bytes:
         """The manifest or index with this digest, if an image has it from this repository; else b""."""
-        if not self._lookup.has_manifest(name):
+        if not self.lookup.has_manifest(name):
             return b""
         try:
-            return await in_thread(self.content.blobs.read_if_stored, name.digest)
+            return await in_thread(self._content.blobs.read_if_stored, name.digest)
         except SystemFailureError as error:
             log.warning("a stored manifest is downloaded again: %s", error)
             return b""
@@ -158,24 +163,16 @@ class ImageCatalog:
         Raises:
             NotFoundError: "No such image: x:1".
         """
-        async with self._writing:
-            return await in_thread(self.content.config_json, self._lookup.find(image_id).id)
-
-    def config_of(self, image_id: str) -> ImageConfig:
-        """The config of an image that is here, by its full id."""
-        return self._configs[image_id]
-
-    def layer_sizes(self, image_id: str) -> Sequence[int]:
-        """Bytes in each layer of an image, lowest first."""
-        return [self.content.layer_size(layer) for layer in self.index.images[image_id].layers]
+        async with self.lock:
+            return await in_thread(self._content.config_json, self.lookup.find(image_id).id)
 
     def has(self, image_id: str) -> bool:
         """Whether an image is here, by its full id."""
-        return image_id in self._lookup.listed
+        return image_id in self.lookup.listed
 
     def is_manifest(self, digest: str) -> bool:
         """Whether this is the digest of an image's manifest or index."""
-        return digest in self._lookup.manifests
+        return digest in self.lookup.manifests
 
     def has_name(self, text: str) -> bool:
         """Whether this is an image's name, and not (the beginning of) an id."""
@@ -185,6 +182,10 @@ class ImageCatalog:
     def id_of(self, name: Reference) -> str:
         """The image that has exactly this name; "" where none has."""
         return self.index.names.get(name.key, "")
+
+    def containers_of(self, image_id: str) -> Collection[str]:
+        """The ids of the containers that hold an image."""
+        return self._held.get(image_id, ())
 
     def hold(self, image_id: str, container_id: str) -> None:
         """Keeps an image from being removed while a container is made from it."""

@@ -41,8 +41,8 @@ class HeldContent:
         # First these: a pull that ends meanwhile is in the store, and nothing is missing for a moment.
         verified = frozenset(map(layer_key, self._blobs.verified()))
         index, stored = self._stored
-        if index is None or index is not self._store.index:
-            index, images = self._store.index, self._store.all()
+        if index is None or index is not self._store.catalog.index:
+            index, images = self._store.catalog.index, self._store.catalog.all()
             stored = await in_thread(self._held, images)
             self._stored = index, stored
         return Held(

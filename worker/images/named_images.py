@@ -107,7 +107,7 @@ class NamedImages:
         unknown = ImageFound(request_id="")
         found = _trusted(name, await self._ask_managers(name, credentials) or unknown)
         if self._supply.was_named_here(name):
-            own = self._store.inspect(str(name)).stored.manifest
+            own = self._store.catalog.inspect(str(name)).stored.manifest
             if not own or found.digest in ("", own):
                 return unknown
         return ImageFound(request_id="", hint=_FOR_SERVICES) if found.is_cached else found
@@ -201,7 +201,7 @@ class NamedImages:
 
     def _as_here(self, name: Reference) -> Reference:
         """The name with the digest of the image that got it here, while no manager has stored that tag."""
-        pending = self._store.pending_tags.get(name.key)
+        pending = self._store.tagger.pending_tags.get(name.key)
         if pending is None or not pending.digest or not self._supply.is_only_here(name):
             return name
         return name.with_digest(pending.digest)
@@ -243,8 +243,8 @@ class NamedImages:
             media_type=parsed.media_type, digest=found.digest, size=len(found.body)
         )
         platforms = [Platform(os=one.os, architecture=one.architecture) for one in found.platforms]
-        if isinstance(parsed, ImageManifest) and self._store.has(parsed.config.digest):
-            platforms = [platform_of(self._store.inspect(parsed.config.digest).config)]
+        if isinstance(parsed, ImageManifest) and self._store.catalog.has(parsed.config.digest):
+            platforms = [platform_of(self._store.catalog.inspect(parsed.config.digest).config)]
         return Distribution(
             descriptor=descriptor, platforms=tuple(platforms), warning=found.warning
         )

@@ -35,6 +35,14 @@ def with_removals(pending: PendingTags, names: Iterable[str], now: float) -> Pen
     return with_changes(pending, dict.fromkeys(removed, PendingTag(at=now)))
 
 
+def after_pull(
+    pending: PendingTags, names: Mapping[str, str], pulled: Mapping[str, str], now: float
+) -> PendingTags:
+    """A tag that a pull moves to another image no longer means what was set here."""
+    moved = (name for name, key in pulled.items() if names.get(name, key) != key)
+    return with_removals(pending, moved, now)
+
+
 def without(pending: PendingTags, stored: PendingTags) -> PendingTags:
     """Drops what the managers have stored, unless the tag has changed again."""
     return {name: one for name, one in pending.items() if stored.get(name) != one}

@@ -1,17 +1,20 @@
 """Removes and prunes images; ``removal`` has the rules."""
 
 import asyncio
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Awaitable, Callable, Collection, Sequence
 from dataclasses import dataclass, replace
 
-from common.errors import ConflictError, SystemFailureError
-from common.images.reference import Reference, id_prefix, parse_reference
-from worker.images.catalog import Image
+from common.errors import ConflictError
+from common.events import EventLog
+from common.images.reference import id_prefix, parse_reference
+from common.system.clock import Clock
+from worker.images.catalog import Image, ImageCatalog
 from worker.images.content_store import Index, StoredImage
-from worker.images.lookup import Lookup, reference_or_none
+from worker.images.index_writer import IndexWriter
+from worker.images.lookup import reference_or_none
 from worker.images.pending_tags import with_removals
 from worker.images.removal import Removed, Usage, removal_of, spare_names
-from worker.images.spool import in_thread
+from worker.images.staging import Staging
 from worker.images.tagging import ImageTagger
 
 EVENTS_PER_TURN = 200
@@ -25,8 +28,22 @@ class Pruned:
     bytes_freed: int = 0
 
 
-class ImagePruner(ImageTagger):
-    """The part of ``ImageStore`` that untags and deletes images."""
+class ImagePruner:
+    """Untags and deletes images."""
+
+    def __init__(
+        self,
+        catalog: ImageCatalog,
+        writer: IndexWriter,
+        staging: Staging,
+        tagger: ImageTagger,
+        clock: Clock,
+        events: EventLog,
+    ) -> None:
+        self._catalog, self._writer, self._staging = catalog, writer, staging
+        self._tagger, self._clock, self._events = tagger, clock, events
+        self.find_needed: Callable[[Sequence[Image]], Awaitable[Collection[str]]] | None = None
+        """The ids of those images that services need: a prune leaves them."""
 
     async def remove(
         self,
@@ -44,12 +61,12 @@ class ImagePruner(ImageTagger):
             NotFoundError: "No such image: x:1".
             ConflictError: a container is made from it, or it has several names and no force was asked.
         """
-        async with self._writing:
-            parent = self._lookup.find(reference).parent
+        async with self._catalog.lock:
+            parent = self._catalog.lookup.find(reference).parent
             removed = [*await self._remove(reference, force=force, is_running=is_running)]
             if await self._drop_released() or removed[-1].deleted:
-                await self._sweep()
-        await self._share(parse_reference(item.untagged) for item in removed if item.untagged)
+                await self._staging.sweep_locked()
+        await self._tagger.share(parse_reference(one.untagged) for one in removed if one.untagged)
         if prunes_parents and removed[-1].deleted:
             removed += await self._prune_parents(parent)
         return removed
@@ -57,47 +74,45 @@ class ImagePruner(ImageTagger):
     async def _prune_parents(self, image_id: str) -> Sequence[Removed]:
         removed: list[Removed] = []
         while self._is_unused_parent(image_id):
-            image = self.listed(image_id)
-            if image_id in await self.find_needed([image]):
+            image = self._catalog.listed(image_id)
+            if self.find_needed and image_id in await self.find_needed([image]):
                 break
-            async with self._writing:
+            async with self._catalog.lock:
                 if self._is_unused_parent(image_id):
                     removed += await self._remove(image_id, force=False, is_running=lambda _: True)
-                    await self._sweep()
+                    await self._staging.sweep_locked()
             image_id = image.stored.parent
         return removed
 
     def _is_unused_parent(self, image_id: str) -> bool:
         return (
-            self.has(image_id)
-            and not self._lookup.names_of(image_id)
-            and image_id not in self._held
-            and all(image.parent != image_id for image in self._lookup.listed.values())
+            self._catalog.has(image_id)
+            and not self._catalog.lookup.names_of(image_id)
+            and not self._catalog.containers_of(image_id)
+            and all(image.parent != image_id for image in self._catalog.lookup.listed.values())
         )
 
     async def _drop_released(self) -> bool:
         """Forgets removed images whose last container is gone; gives whether there were any."""
-        removed = self.index.images.keys() - self._lookup.listed.keys()
-        released = removed - self._held.keys()
+        index = self._catalog.index
+        removed = index.images.keys() - self._catalog.lookup.listed.keys()
+        released = {key for key in removed if not self._catalog.containers_of(key)}
         if released:
-            await self._replace_index(self.index.only(self.index.images.keys() - released))
-            for image_id in released:
-                del self._configs[image_id]
+            await self._writer.write(index.only(index.images.keys() - released))
         return bool(released)
 
     async def _remove(
         self, reference: str, *, force: bool, is_running: Callable[[str], bool]
     ) -> Sequence[Removed]:
-        stored = self._lookup.find(reference)
-        prefix = id_prefix(reference)
-        by_id = prefix is not None and stored.id[7:].startswith(prefix)
+        stored = self._catalog.lookup.find(reference)
+        by_id = (prefix := id_prefix(reference)) is not None and stored.id[7:].startswith(prefix)
         name = None if by_id else reference_or_none(reference)
-        users = sorted(self._held.get(stored.id, ()))
+        users = sorted(self._catalog.containers_of(stored.id))
         verdict = removal_of(
             image_id=stored.id,
             reference=reference,
             name=name.key if name else "",
-            names=self._lookup.names_of(stored.id),
+            names=self._catalog.lookup.names_of(stored.id),
             users=[Usage(container_id=key, running=is_running(key)) for key in users],
             force=force,
         )
@@ -118,55 +133,39 @@ class ImagePruner(ImageTagger):
             SystemFailureError: the disk failed; some may be gone.
         """
         removed: list[Removed] = []
-        unneeded = await self._unneeded(wanted)
-        async with self._writing:
-            for image_id, names in unneeded.items():
-                if not self.has(image_id) or (image := self.listed(image_id)).names != names:
+        matching = filter(wanted, self._catalog.all())
+        asked = [image for image in matching if not image.containers or len(image.tags) > 1]
+        needed = frozenset(await self.find_needed(asked) if asked and self.find_needed else ())
+        async with self._catalog.lock:
+            for before in asked:
+                image = self._catalog.listed(before.id) if self._catalog.has(before.id) else None
+                if image is None or image.id in needed or image.names != before.names:
                     continue
-                if image.id not in self._held:
+                if not image.containers:
                     removed += await self._remove(image.id, force=True, is_running=lambda _: True)
                 elif spare := spare_names(image.names, used_names):
                     untagged = [Removed(untagged=name.familiar) for name in spare]
                     await self._forget(image.stored, untagged)
                     removed += untagged
             await self._drop_released()
-            freed = await self._sweep(downloads_seconds_max=0.0)
+            freed = await self._staging.sweep_locked(downloads_seconds_max=0.0)
         self._events.tell("image", "prune", "", {"reclaimed": str(freed)})
         return Pruned(removed=tuple(removed), bytes_freed=freed)
 
-    async def _unneeded(self, wanted: Callable[[Image], bool]) -> dict[str, tuple[Reference, ...]]:
-        """The wanted images that no service needs, with their present names."""
-        asked = [
-            image
-            for image in self.all()
-            if wanted(image) and (not image.containers or len(image.tags) > 1)
-        ]
-        needed = frozenset(await self.find_needed(asked) if asked else ())
-        return {image.id: image.names for image in asked if image.id not in needed}
-
     async def _forget(self, stored: StoredImage, removed: Sequence[Removed]) -> None:
         untagged = {item.untagged for item in removed}
-        gone = {
-            str(one) for one in self._lookup.references_of(stored.id) if one.familiar in untagged
-        }
-        names = {name: key for name, key in self.index.names.items() if name not in gone}
-        images = dict(self.index.images)
+        index, known = self._catalog.index, self._catalog.lookup.references_of(stored.id)
+        gone = {str(one) for one in known if one.familiar in untagged}
+        names = {name: key for name, key in index.names.items() if name not in gone}
+        images = dict(index.images)
         if any(item.deleted for item in removed):
             del images[stored.id]
-            if stored.id in self._held:  # its stopped containers can still start
+            if self._catalog.containers_of(stored.id):  # its stopped containers can still start
                 images[stored.id] = replace(stored, is_removed=True)
-        pending = with_removals(self.pending_tags, gone, self._clock.now())
-        index = Index(images=images, names=names, pending_tags=pending)
-        before, self._lookup = self._lookup, Lookup(index, self._lookup)
-        try:  # from here on no container is made from it
-            await in_thread(self.content.write_index, self.index)
-        except SystemFailureError:
-            self._lookup = before
-            raise
-        if stored.id not in images:
-            del self._configs[stored.id]
-        self.on_change()
+        pending = with_removals(index.pending_tags, gone, self._clock.now())
+        await self._writer.withdraw(Index(images=images, names=names, pending_tags=pending))
         for count, item in enumerate(removed, 1):
-            self.tell("untag" if item.untagged else "delete", stored.id, stored.id)
+            action = "untag" if item.untagged else "delete"
+            self._events.tell("image", action, stored.id, {"name": stored.id})
             if count % EVENTS_PER_TURN == 0:
                 await asyncio.sleep(0)

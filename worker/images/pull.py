@@ -133,9 +133,9 @@ class Puller:
     """Pulls images into the store."""
 
     def __init__(self, store: ImageStore, registries: Registries) -> None:
-        self._store, self._registries = store, registries
-        self._blobs = store.content.blobs
-        self.readable = ReadableBlobs(self._blobs, store.content.config_path, store.is_manifest)
+        self._store, self._catalog, self._registries = store, store.catalog, registries
+        self._blobs, config_path = store.content.blobs, store.content.config_path
+        self.readable = ReadableBlobs(self._blobs, config_path, store.catalog.is_manifest)
         """What other nodes can read of the store and of pulls under way."""
         self._key_locks = KeyLocks()
         self._unpackers = asyncio.Semaphore(unpackers_max())
@@ -200,10 +200,10 @@ class Puller:
 
         Of an index it must be the one for this platform; a manifest of its own leaves no choice.
         """
-        image_id = self._store.id_of(name)
+        image_id = self._catalog.id_of(name)
         if not image_id:
             return ""
-        image = self._store.inspect(image_id)
+        image = self._catalog.inspect(image_id)
         is_chosen = image.stored.manifest != name.digest
         if is_chosen and fits(platform, platform_of(image.config)) is None:
             return ""
@@ -214,7 +214,7 @@ class Puller:
         # A pull by digest has asked nothing so far, and does not show that a registry has the image.
         is_local = bool(source.name.digest) or source.registries.is_local
         with suppress(NotFoundError):  # it has been removed just now
-            await self._store.name(image_id, names, is_local=is_local)
+            await self._store.tagger.name(image_id, names, is_local=is_local)
             return image_id
         return ""
 
@@ -244,15 +244,15 @@ class Puller:
             is_local=source.registries.is_local,
         )
         async with (
-            self._store.workspace(self._unpackers) as workspace,
-            self._store.arrival(arriving),
+            self._store.staging.workspace(self._unpackers) as workspace,
+            self._store.staging.arrival(arriving),
         ):
             pairs = zip(manifest.layers, config.diff_ids, strict=True)
             layers = {blob.digest: (blob, diff_id) for blob, diff_id in pairs}
             await gather_all(self._layer(source, workspace, *layer) for layer in layers.values())
             for layer in manifest.layers:
                 workspace.blobs[layer.digest] = self._blobs.partial(layer.digest)
-            await self._store.publish(
+            await self._store.writer.publish(
                 workspace, {image_id: new}, {name.key: image_id for name in names}, bodies[:-1]
             )
         self._checked.difference_update(arriving)
@@ -260,9 +260,9 @@ class Puller:
 
     async def _config_json(self, source: _Source, blob: Descriptor) -> bytes:
         """The stored config if the image is here under another name: no other node may have it."""
-        if self._store.has(blob.digest):
+        if self._catalog.has(blob.digest):
             with suppress(NotFoundError):  # it has been removed just now
-                return await self._store.config_json(blob.digest)
+                return await self._catalog.config_json(blob.digest)
         return await config_json_of(
             source.registries, source.name, blob, source.credentials, self._store.limits
         )

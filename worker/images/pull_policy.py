@@ -25,6 +25,7 @@ from common.images.registry_auth import (
     decode_credentials,
 )
 from common.services.service_labels import PullPolicy
+from worker.images.catalog import ImageCatalog
 from worker.images.manifest import own_platform
 from worker.images.progress import PullSummary
 from worker.images.pull import Puller, Registries
@@ -32,7 +33,6 @@ from worker.images.sharing.interfaces import ImageManagers, NodeBlobs
 from worker.images.sharing.named import NamedImage, NamedSource
 from worker.images.sharing.reader import ReadAhead
 from worker.images.sharing.source import NoRegistry, SwarmSource
-from worker.images.store import ImageStore
 
 REGISTRY_SECONDS_MAX: Final = 20.0
 """For a registry to say what a tag is now; longer than the leader waits for one."""
@@ -65,8 +65,8 @@ class _Wanted:
 class ImageSupply:
     """Makes an image available on this node, from the store or its registry."""
 
-    def __init__(self, store: ImageStore, registries: Registries, puller: Puller) -> None:
-        self._store, self._registries, self._puller = store, registries, puller
+    def __init__(self, catalog: ImageCatalog, registries: Registries, puller: Puller) -> None:
+        self._catalog, self._registries, self._puller = catalog, registries, puller
         self._key_locks = KeyLocks()
         self._listeners: dict[str, list[Callable[[str], None]]] = {}
         self._read_ahead = ReadAhead()
@@ -106,7 +106,7 @@ class ImageSupply:
             return False
         if not self.has(image):
             return True
-        return self._store.has_name(image) and bool(self._store.inspect(image).stored.manifest)
+        return self._catalog.has_name(image) and bool(self._catalog.inspect(image).stored.manifest)
 
     async def ensure(
         self,
@@ -245,7 +245,7 @@ class ImageSupply:
     def has(self, image: str) -> bool:
         """Whether an image is on this node."""
         try:
-            self._store.inspect(image)
+            self._catalog.inspect(image)
         except SwarmdError:
             return False
         return True
@@ -261,15 +261,15 @@ class ImageSupply:
         """Whether an image got the name on this node, and not with a pull."""
         if not self.has(str(name)):
             return False
-        image = self._store.inspect(str(name))
+        image = self._catalog.inspect(str(name))
         return name.familiar_name not in {known.familiar_name for known in image.digests}
 
     async def _is_current(
         self, name: Reference, credentials: Credentials, source: Registries
     ) -> bool:
         found = await within(source.resolve(name, credentials), name, REGISTRY_SECONDS_MAX)
-        image_id = self._store.id_of(name)
-        return bool(image_id) and self._store.id_of(name.with_digest(found.digest)) == image_id
+        image_id = self._catalog.id_of(name)
+        return bool(image_id) and self._catalog.id_of(name.with_digest(found.digest)) == image_id
 
 
 def _no_such_image(image: str, error: NotFoundError) -> NotFoundError:

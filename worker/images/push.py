@@ -70,7 +70,7 @@ class Pusher:
     """Pushes images of the store."""
 
     def __init__(self, store: ImageStore, registries: Registries) -> None:
-        self._store, self._registries = store, registries
+        self._store, self._catalog, self._registries = store, store.catalog, registries
 
     def names(
         self, name: Reference, *, all_tags: bool, platforms: Sequence[Platform] = ()
@@ -84,15 +84,15 @@ class Pusher:
         if name.digest:
             raise InvalidInputError("cannot push a digest reference")
         if all_tags:
-            found = [tag for one in self._store.all() for tag in one.tags if tag.name == name.name]
+            found = [tag for it in self._catalog.all() for tag in it.tags if tag.name == name.name]
         else:
-            found = [name.tagged()] if self._store.id_of(name) else []
+            found = [name.tagged()] if self._catalog.id_of(name) else []
         if not found:
             raise NotFoundError(
                 f"An image does not exist locally with the tag: {name.familiar_name}"
             )
         for tag in found if platforms else ():
-            check_provides(tag.familiar, self._store.config_of(self._store.id_of(tag)), platforms)
+            check_provides(tag.familiar, self._catalog.inspect(tag.key).config, platforms)
         return sorted(found, key=str)
 
     async def push(
@@ -110,18 +110,18 @@ class Pusher:
         repository = f"{names[0].domain}/{names[0].path}"
         tell(status(f"The push refers to repository [{repository}]"))
         for name in names:
-            image = self._store.inspect(str(name))
-            body, manifest = await self._store.manifest_of(image.id)
+            image = self._catalog.inspect(str(name))
+            body, manifest = await self._catalog.manifest_of(image.id)
             push = _Push(
                 image=image,
                 manifest=manifest,
-                config_json=await self._store.config_json(image.id),
+                config_json=await self._catalog.config_json(image.id),
                 name=name,
                 credentials=credentials,
                 tell=tell,
-                mounts=await in_thread(self._known_places, name, self._store.all()),
+                mounts=await in_thread(self._known_places, name, self._catalog.all()),
             )
-            async with self._store.sending({image.id: manifest}):
+            async with self._store.staging.sending({image.id: manifest}):
                 await self._push(push, body)
 
     async def _push(self, push: _Push, body: bytes) -> None:
@@ -135,8 +135,8 @@ class Pusher:
             push.name, push.manifest.media_type, body, push.credentials
         )
         with suppress(NotFoundError):  # removed here meanwhile: the registry has it all the same
-            await self._store.name(push.image.id, [push.name.with_digest(pushed.digest)])
-        await self._store.note_pushed(push.name, pushed.digest)
+            await self._store.tagger.name(push.image.id, [push.name.with_digest(pushed.digest)])
+        await self._store.tagger.note_pushed(push.name, pushed.digest)
         self._store.tell("push", push.name.familiar, push.name.familiar_name)
         tag = push.name.tag
         push.tell(status(f"{tag}: digest: {pushed.digest} size: {pushed.size}"))

@@ -46,8 +46,8 @@ async def save(
         for image, tags in _images_of(store, name):
             check_provides(name, image.config, platforms)
             if image.id not in images:
-                body, manifest = await store.manifest_of(image.id)
-                config_json = await store.config_json(image.id)
+                body, manifest = await store.catalog.manifest_of(image.id)
+                config_json = await store.catalog.config_json(image.id)
                 images[image.id] = _Saved(body=body, manifest=manifest, config_json=config_json)
             images[image.id].tags |= {str(tag): tag for tag in tags}
     return _archive(store, images)
@@ -55,22 +55,22 @@ async def save(
 
 def _images_of(store: ImageStore, reference: str) -> Sequence[tuple[Image, Sequence[Reference]]]:
     """Images with the names that go with them: none with an id, and all tags of a repository that is named alone."""
-    if id_prefix(reference) is None or store.has_name(reference):
+    if id_prefix(reference) is None or store.catalog.has_name(reference):
         name = parse_reference(reference)
         if not name.tag and not name.digest:
             same = [
                 (image, [tag for tag in image.tags if tag.familiar_name == name.familiar_name])
-                for image in store.all()
+                for image in store.catalog.all()
             ]
             if found := [(image, tags) for image, tags in same if tags]:
                 return found
-        image = store.inspect(reference)
+        image = store.catalog.inspect(reference)
         return [(image, [tag for tag in image.tags if tag.key == name.key])]
-    return [(store.inspect(reference), [])]
+    return [(store.catalog.inspect(reference), [])]
 
 
 async def _archive(store: ImageStore, images: Mapping[str, _Saved]) -> AsyncGenerator[bytes, None]:
-    async with store.sending({key: image.manifest for key, image in images.items()}):
+    async with store.staging.sending({key: image.manifest for key, image in images.items()}):
         async for piece in _layers(store, images.values()):
             yield piece
     for image_id, image in images.items():

@@ -1,10 +1,8 @@
-"""The node's image store: creates images by load, import, commit and build.
+"""The node's image store: connects its parts, and creates images by load, import, commit and build."""
 
-Its other jobs are in its base classes: ``catalog``, ``index_writer``, ``tagging`` and ``pruning``.
-"""
-
+import asyncio
 import json
-from collections.abc import AsyncIterator, Iterable, Mapping, Sequence
+from collections.abc import AsyncIterator, Callable, Iterable, Mapping, Sequence
 from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
@@ -13,6 +11,7 @@ from typing import IO, Any
 
 from common.aio.gather import gather_all
 from common.errors import InvalidInputError
+from common.events import EventLog
 from common.images.oci import (
     DOCKER_LAYER_GZIP,
     Descriptor,
@@ -24,29 +23,27 @@ from common.images.oci import (
 )
 from common.images.reference import Reference
 from common.model.engine_json import rfc3339
+from common.system.clock import Clock
 from worker.images.archive import BadArchiveError, bad_archive
-from worker.images.catalog import Image
+from worker.images.catalog import Image, ImageCatalog
 from worker.images.commit import committed_config
 from worker.images.compression import MAGIC_BYTES, is_compressed, plain
 from worker.images.config import parse_config
-from worker.images.content_store import NewImage, Workspace
-from worker.images.limits import EXTRACT_CHUNK_BYTES
+from worker.images.content_store import ContentStore, NewImage, Workspace
+from worker.images.index_writer import IndexWriter
+from worker.images.limits import DEFAULT_LIMITS, EXTRACT_CHUNK_BYTES, Limits
 from worker.images.manifest import ArchivedImage, own_platform, read_images
 from worker.images.platforms import check_linux
 from worker.images.pruning import ImagePruner
 from worker.images.spool import in_thread, spool
-from worker.images.tagging import check_tags
+from worker.images.staging import Staging
+from worker.images.tagging import ImageTagger, check_tags
 from worker.images.unpacker.process import LayerFile, UnpackedLayer, unpackers_max
 
-__all__ = ["BuiltLayer", "Commit", "Image", "ImageStore", "Loaded"]
+__all__ = ["Commit", "Image", "ImageStore"]
 
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Loaded:
-    """An image loaded from an archive."""
-
-    id: str
-    names: tuple[Reference, ...]
+ARCHIVES_AT_A_TIME = 2
+"""Archives of images that are read at the same time, once they are here; further ones wait."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -62,50 +59,62 @@ class Commit:
     created_by: str = ""
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class BuiltLayer:
-    """A layer that was made by a build, outside of the store."""
-
-    diff_id: str
-    size_bytes: int
-    files: Path
-    """The directory of its files, as overlayfs has them."""
-    blob: Descriptor
-    archive: Path
-    """The blob's file."""
-
-
-class ImageStore(ImagePruner):
+class ImageStore:
     """Names, configs and layers. ``open`` comes first; one store per directory."""
+
+    def __init__(
+        self,
+        root: str,
+        clock: Clock,
+        events: EventLog,
+        *,
+        limits: Limits = DEFAULT_LIMITS,
+        content: ContentStore | None = None,
+        kept: Callable[[], frozenset[str]] = frozenset,
+    ) -> None:
+        """``kept`` gives the layers and blobs that are needed besides those of images: the build cache's."""
+        self._clock, self._events, self.limits, self._kept = clock, events, limits, kept
+        self._reading = asyncio.Semaphore(ARCHIVES_AT_A_TIME)
+        self.content = content or ContentStore(root)
+        self.catalog = catalog = ImageCatalog(self.content)
+        self.writer = IndexWriter(catalog, self.content, clock)
+        self.staging = Staging(catalog, self.content, clock, limits, kept)
+        self.tagger = ImageTagger(catalog, self.writer, clock, events)
+        self.pruner = ImagePruner(catalog, self.writer, self.staging, self.tagger, clock, events)
+
+    async def open(self) -> None:
+        """Reads what is on disk and removes what a crash left half done.
+
+        Raises:
+            SystemFailureError: the disk or what is on it is damaged.
+        """
+        await self.writer.open(self._kept(), self.limits.layers)
+
+    def tell(self, action: str, image_id: str, name: str, **attributes: str) -> None:
+        """An event that Docker's clients know."""
+        self._events.tell("image", action, image_id, {"name": name, **attributes})
 
     async def load(
         self, chunks: AsyncIterator[bytes], platforms: Sequence[Platform] = ()
-    ) -> Sequence[Loaded]:
+    ) -> Sequence[ArchivedImage]:
         """Takes the images of a ``docker save`` or OCI archive, or those for ``platforms``; all of them or none.
 
         Raises:
             InvalidInputError: damaged, dangerous or too large; nothing was changed.
             SystemFailureError: the disk failed; nothing was changed.
         """
-        async with self.workspace() as workspace:
+        async with self.staging.workspace() as workspace:
             archive = await self._spooled(chunks, workspace)
             async with self._reading:
-                images = await self._load(workspace, archive, platforms)
-        loaded = [Loaded(id=image.id, names=image.names) for image in images]
-        for image in loaded:
+                images = await in_thread(self._read_archive, archive, platforms)
+                async with self._here(images) as blobs:
+                    await self._unpack_all(workspace, archive, images, blobs)
+                    new = await in_thread(lambda: {it.id: _new_image(it, blobs) for it in images})
+                    names = {str(name): image.id for image in images for name in image.names}
+                    await self.writer.publish(workspace, new, names)
+        for image in images:
             self.tell("load", image.id, image.names[0].familiar if image.names else image.id)
-        await self._share(name for image in loaded for name in image.names)
-        return loaded
-
-    async def _load(
-        self, workspace: Workspace, archive: Path, platforms: Sequence[Platform]
-    ) -> Sequence[ArchivedImage]:
-        images = await in_thread(self._read_archive, archive, platforms)
-        async with self._here({key for image in images for key in image.config.diff_ids}) as blobs:
-            await self._unpack_all(workspace, archive, images, blobs)
-            new = await in_thread(lambda: {image.id: _new_image(image, blobs) for image in images})
-            names = {str(name): image.id for image in images for name in image.names}
-            await self.publish(workspace, new, names)
+        await self.tagger.share(name for image in images for name in image.names)
         return images
 
     async def import_(
@@ -128,13 +137,13 @@ class ImageStore(ImagePruner):
         platform = platform or own_platform()
         check_linux(platform)
         check_tags([name] if name else [])
-        async with self.workspace() as workspace:
+        async with self.staging.workspace() as workspace:
             layer = await self._unpack_one(chunks, workspace)
             now = rfc3339(self._clock.now())
             config_json = _imported_config(layer.diff_id, settings, message, now, platform)
             image_id = await self._publish_made(workspace, config_json, [_blob_of(layer)], name)
         self.tell("import", image_id, name.tagged().familiar if name else image_id)
-        await self._share([name] if name else [])
+        await self.tagger.share([name] if name else [])
         return image_id
 
     async def commit(self, chunks: AsyncIterator[bytes], wanted: Commit) -> str:
@@ -146,18 +155,17 @@ class ImageStore(ImagePruner):
             SystemFailureError: the disk failed; nothing was changed.
         """
         check_tags([wanted.name] if wanted.name else [])
-        below = self._lookup.find(wanted.parent_id, for_container=True)
-        if len(below.layers) >= self.limits.layers:
+        parent = self.catalog.inspect(wanted.parent_id)
+        if len(parent.stored.layers) >= self.limits.layers:
             raise InvalidInputError(f"max depth exceeded: {self.limits.layers} layers")
-        raw = self._configs[below.id].raw
-        known = await in_thread(self.content.manifest, below)
-        kept = [*below.layers, *(_digests(known.layers) if known else ())]
-        async with self.workspace() as workspace, self.arrival(kept):
+        known = await in_thread(self.content.manifest, parent.stored)
+        kept = [*parent.stored.layers, *(_digests(known.layers) if known else ())]
+        async with self.staging.workspace() as workspace, self.staging.arrival(kept):
             layer = await self._unpack_one(chunks, workspace)
             config_json = committed_config(
-                raw,
+                parent.config.raw,
                 settings=wanted.settings,
-                diff_ids=(*below.layers, layer.diff_id),
+                diff_ids=(*parent.stored.layers, layer.diff_id),
                 author=wanted.author,
                 comment=wanted.comment,
                 created_by=wanted.created_by,
@@ -165,25 +173,12 @@ class ImageStore(ImagePruner):
             )
             blobs = [*known.layers, _blob_of(layer)] if known else []
             image_id = await self._publish_made(
-                workspace, config_json, blobs, wanted.name, parent=below.id
+                workspace, config_json, blobs, wanted.name, parent=parent.id
             )
         if wanted.name is not None:
             self.tell("tag", image_id, wanted.name.tagged().familiar)
-            await self._share([wanted.name])
+            await self.tagger.share([wanted.name])
         return image_id
-
-    async def adopt_layer(self, layer: BuiltLayer) -> None:
-        """Moves a layer and its blob into the store. They stay while ``arrival`` or ``kept`` names them.
-
-        Raises:
-            SystemFailureError: the disk failed.
-        """
-
-        def adopt() -> None:
-            self.content.adopt_files(layer.diff_id, layer.files, layer.size_bytes)
-            self.content.blobs.add(layer.blob.digest, layer.archive)
-
-        await in_thread(adopt)
 
     async def add_built(
         self, config_json: bytes, blobs: Sequence[Descriptor], names: Sequence[Reference]
@@ -199,16 +194,16 @@ class ImageStore(ImagePruner):
         image_id = digest_of(config_json)
         manifest = manifest_of(config_json, blobs) if len(blobs) == len(config.diff_ids) else b""
         wanted = {str(name.tagged()): image_id for name in names}
-        if not self.has(image_id) or not wanted.items() <= self.index.names.items():
+        if not self.catalog.has(image_id) or not wanted.items() <= self.catalog.index.names.items():
             new = NewImage(config=config, config_json=config_json, manifest=manifest)
-            async with self.workspace() as workspace:
-                await self.publish(workspace, {image_id: new}, wanted)
+            async with self.staging.workspace() as workspace:
+                await self.writer.publish(workspace, {image_id: new}, wanted)
         elif wanted:  # another node may have set these tags since
-            await self._note_tags(wanted, self.index.images[image_id].manifest)
+            await self.tagger.note_tags(wanted, self.catalog.index.images[image_id].manifest)
         self.tell("create", image_id, image_id)
         for name in names:
             self.tell("tag", image_id, name.tagged().familiar)
-        await self._share(names)
+        await self.tagger.share(names)
         return manifest
 
     async def _spooled(self, chunks: AsyncIterator[bytes], workspace: Workspace) -> Path:
@@ -227,12 +222,13 @@ class ImageStore(ImagePruner):
             return read_images(file, self.limits, platforms)
 
     @asynccontextmanager
-    async def _here(self, diff_ids: set[str]) -> AsyncIterator[dict[str, Descriptor]]:
+    async def _here(self, images: Iterable[ArchivedImage]) -> AsyncIterator[dict[str, Descriptor]]:
         """The blobs of those layers that are here. They stay until the end, even if their images are removed."""
-        async with self.arrival(diff_ids):
+        diff_ids = {key for image in images for key in image.config.diff_ids}
+        async with self.staging.arrival(diff_ids):
             known = await in_thread(self.known_blobs)
             found = {key: known[key] for key in known.keys() & diff_ids}
-            async with self.arrival(blob.digest for blob in found.values()):
+            async with self.staging.arrival(blob.digest for blob in found.values()):
                 yield await in_thread(self._still_here, found)
 
     def _still_here(self, blobs: Mapping[str, Descriptor]) -> dict[str, Descriptor]:
@@ -257,7 +253,6 @@ class ImageStore(ImagePruner):
             for diff_id, blob in zip(image.config.diff_ids, image.layers, strict=True)
             if diff_id not in blobs
         }
-
         waiting = iter(wanted.items())
 
         async def unpack_next() -> None:
@@ -271,7 +266,7 @@ class ImageStore(ImagePruner):
     def known_blobs(self) -> dict[str, Descriptor]:
         """The blobs of layers by diff id, of all images that have a manifest."""
         found: dict[str, Descriptor] = {}
-        for image in self.index.images.values():
+        for image in self.catalog.index.images.values():
             manifest = self.content.manifest(image)
             if manifest is not None:
                 found |= zip(image.layers, manifest.layers, strict=True)
@@ -298,7 +293,7 @@ class ImageStore(ImagePruner):
         image_id = digest_of(config_json)
         new = NewImage(config=config, config_json=config_json, manifest=manifest, parent=parent)
         names = {str(name.tagged()): image_id} if name else {}
-        await self.publish(workspace, {image_id: new}, names)
+        await self.writer.publish(workspace, {image_id: new}, names)
         return image_id
 
 

@@ -1,18 +1,34 @@
 """Tags images, and reports the changed tags to the swarm."""
 
-from collections.abc import Iterable
+from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from dataclasses import replace
 
 from common.errors import InvalidInputError
+from common.events import EventLog
 from common.images.reference import Reference
-from worker.images.content_store import Index
+from common.system.clock import Clock
+from worker.images.catalog import ImageCatalog
+from worker.images.content_store import Index, StoredImage
 from worker.images.index_writer import IndexWriter
-from worker.images.pending_tags import PendingTag, PendingTags, with_changes, without
-from worker.images.spool import in_thread
+from worker.images.pending_tags import PendingTag, PendingTags, after_pull, with_changes, without
 
 
-class ImageTagger(IndexWriter):
-    """The part of ``ImageStore`` that names existing images."""
+class ImageTagger:
+    """Names existing images."""
+
+    def __init__(
+        self, catalog: ImageCatalog, writer: IndexWriter, clock: Clock, events: EventLog
+    ) -> None:
+        self._catalog, self._writer, self._clock, self._events = catalog, writer, clock, events
+        self.share_tags: Callable[[Sequence[str]], Awaitable[None]] | None = None
+        """Waits until the swarm has stored the changes of these tags."""
+        self.warn_of_tags: Callable[[Sequence[str]], str] = lambda _: ""
+        """The warning if the swarm has not stored some of these tags."""
+
+    @property
+    def pending_tags(self) -> PendingTags:
+        """The changes of tags that the managers have not stored yet."""
+        return self._catalog.index.pending_tags
 
     async def tag(self, reference: str, name: Reference) -> None:
         """Gives an image one more name; a name that another image had moves to this one.
@@ -22,34 +38,30 @@ class ImageTagger(IndexWriter):
             InvalidInputError: the name has a digest, or looks like one.
         """
         check_tags([name])
-        async with self._writing:
-            stored = replace(self._lookup.find(reference), tagged_at=self._clock.now())
+        async with self._catalog.lock:
+            stored = replace(self._catalog.lookup.find(reference), tagged_at=self._clock.now())
             change = PendingTag(at=stored.tagged_at, digest=stored.manifest)
-            await self._replace_index(
-                Index(
-                    images={**self.index.images, stored.id: stored},
-                    names={**self.index.names, name.key: stored.id},
-                    pending_tags=with_changes(self.pending_tags, {name.key: change}),
-                )
-            )
-        self.tell("tag", stored.id, name.tagged().familiar)
-        await self._share([name])
+            pending = with_changes(self.pending_tags, {name.key: change})
+            await self._write(stored, {name.key: stored.id}, pending)
+        self._events.tell("image", "tag", stored.id, {"name": name.tagged().familiar})
+        await self.share([name])
 
     async def note_pushed(self, name: Reference, digest: str) -> None:
         """A tag was pushed: from now on its registry says what it means in the swarm."""
-        await self._note_tags([name.key], digest, is_pushed=True)
-        await self._share([name])
+        await self.note_tags([name.key], digest, is_pushed=True)
+        await self.share([name])
 
-    async def _note_tags(
-        self, names: Iterable[str], digest: str, *, is_pushed: bool = False
-    ) -> None:
-        async with self._writing:
+    async def note_tags(self, keys: Iterable[str], digest: str, *, is_pushed: bool = False) -> None:
+        """Marks tags as pending, so that they are reported to the managers."""
+        async with self._catalog.lock:
             change = PendingTag(at=self._clock.now(), digest=digest, is_pushed=is_pushed)
-            pending = with_changes(self.pending_tags, dict.fromkeys(names, change))
-            await self._replace_index(replace(self.index, pending_tags=pending))
+            pending = with_changes(self.pending_tags, dict.fromkeys(keys, change))
+            await self._writer.write(replace(self._catalog.index, pending_tags=pending))
 
-    async def _share(self, names: Iterable[Reference]) -> None:
-        await self.share_tags([name.key for name in names])
+    async def share(self, names: Iterable[Reference]) -> None:
+        """In a swarm, waits until these tags are stored; called before a client gets its answer."""
+        if self.share_tags is not None:
+            await self.share_tags([name.key for name in names])
 
     def tag_warnings(self, names: Iterable[Reference]) -> list[str]:
         """For the client that has just set these tags: a warning if the wait for the swarm was given up."""
@@ -62,9 +74,9 @@ class ImageTagger(IndexWriter):
         Raises:
             SystemFailureError: the disk failed.
         """
-        async with self._writing:
-            pending = without(self.pending_tags, stored)
-            await in_thread(self._write_index, replace(self.index, pending_tags=pending))
+        async with self._catalog.lock:
+            index = replace(self._catalog.index, pending_tags=without(self.pending_tags, stored))
+            await self._writer.write(index, notifies=False)
 
     async def name(
         self, image_id: str, names: Iterable[Reference], *, is_local: bool = False
@@ -74,20 +86,20 @@ class ImageTagger(IndexWriter):
         Raises:
             NotFoundError: "No such image: x:1".
         """
-        async with self._writing:
-            stored = self._lookup.find(image_id)
+        async with self._catalog.lock:
+            stored, known = self._catalog.lookup.find(image_id), self._catalog.index.names
             new = {name.key: image_id for name in names}
             is_local = is_local and stored.is_local
-            if new.items() <= self.index.names.items() and is_local == stored.is_local:
+            if new.items() <= known.items() and is_local == stored.is_local:
                 return
             stored = replace(stored, tagged_at=self._clock.now(), is_local=is_local)
-            await self._replace_index(
-                Index(
-                    images={**self.index.images, image_id: stored},
-                    names={**self.index.names, **new},
-                    pending_tags=self._pending_after_pull(new),
-                )
-            )
+            pending = after_pull(self.pending_tags, known, new, self._clock.now())
+            await self._write(stored, new, pending)
+
+    async def _write(self, image: StoredImage, new: Mapping[str, str], tags: PendingTags) -> None:
+        index = self._catalog.index
+        images, names = {**index.images, image.id: image}, {**index.names, **new}
+        await self._writer.write(Index(images=images, names=names, pending_tags=tags))
 
 
 def check_tags(names: Iterable[Reference]) -> None:

@@ -41,16 +41,19 @@ class Node:
         content = ContentStore(str(root), flush=lambda _path: None)
         self.store = store = ImageStore(str(root), clock, EventLog(clock), content=content)
         held = HeldContent(store, Puller(store, FakeRegistries()).readable, lambda _: None)
-        self.tags = TagReporter(store, clock)
+        self.tags = TagReporter(store.tagger, clock)
         self.requests = ImageRequests(held, clock, id_source(random.Random(1)), self.tags)
-        store.on_change, store.share_tags = self.requests.changed.ring, self.requests.share_tags
-        store.find_needed = lambda found: needed_ids(
+        store.writer.on_change, store.tagger.share_tags = (
+            self.requests.changed.ring,
+            self.requests.share_tags,
+        )
+        store.pruner.find_needed = lambda found: needed_ids(
             found, self.requests.find_needed, lambda _: False
         )
 
     async def load(self) -> str:
         [loaded] = await self.store.load(chunks(docker_archive([tar(file("a"))], tags=["app:1"])))
-        return self.store.inspect(loaded.id).stored.manifest
+        return self.store.catalog.inspect(loaded.id).stored.manifest
 
     @asynccontextmanager
     async def session(self, protocol: int = PROTOCOL_OF_TAGS) -> AsyncIterator[LocalChannel]:
@@ -88,7 +91,11 @@ async def test_a_load_returns_once_its_tag_is_stored(node: Node) -> None:
         assert not loading.done()
         assert await node.store_tags(manager) == (TagChange(name=NAME, digest=image.manifest),)
         await loading
-    assert (node.store.pending_tags, node.tags.fault, node.tags.warning([NAME])) == ({}, "", "")
+    assert (node.store.tagger.pending_tags, node.tags.fault, node.tags.warning([NAME])) == (
+        {},
+        "",
+        "",
+    )
 
 
 async def test_a_tag_that_was_set_without_a_leader_is_reported_with_its_age_after_a_restart(
@@ -104,16 +111,19 @@ async def test_a_tag_that_was_set_without_a_leader_is_reported_with_its_age_afte
         changes = await restarted.store_tags(manager)
         assert changes == (TagChange(name=NAME, digest=digest, age_seconds=60.0),)
         assert await manager.receive() == ImagesReported()
-    assert restarted.store.pending_tags == {}
+    assert restarted.store.tagger.pending_tags == {}
 
 
 async def test_pushes_and_removals_are_noted(node: Node) -> None:
     digest = await node.load()
-    await node.store.tag("app:1", parse_reference("app:2"))
-    await node.store.note_pushed(parse_reference("app:2"), digest)
+    await node.store.tagger.tag("app:1", parse_reference("app:2"))
+    await node.store.tagger.note_pushed(parse_reference("app:2"), digest)
     for name in ("app:1", "app:2"):
-        await node.store.remove(name, force=False, is_running=lambda _: False)
-    noted = {name[-1]: (one.digest, one.is_pushed) for name, one in node.store.pending_tags.items()}
+        await node.store.pruner.remove(name, force=False, is_running=lambda _: False)
+    noted = {
+        name[-1]: (one.digest, one.is_pushed)
+        for name, one in node.store.tagger.pending_tags.items()
+    }
     assert noted == {"1": ("", False), "2": (digest, True)}
 
 
@@ -121,9 +131,9 @@ async def test_a_leader_of_the_previous_release_is_not_waited_for(node: Node) ->
     async with node.session(PROTOCOL_OF_IMAGES):
         await node.load()
         assert node.tags.fault == ""
-        assert (await node.store.prune(lambda _: True)).removed
+        assert (await node.store.pruner.prune(lambda _: True)).removed
 
 
 async def test_without_a_leader_a_prune_leaves_images_that_no_registry_has(node: Node) -> None:
     await node.load()
-    assert (await node.store.prune(lambda _: True)).removed == ()
+    assert (await node.store.pruner.prune(lambda _: True)).removed == ()

@@ -93,7 +93,9 @@ async def test_a_commit_keeps_the_command_and_volumes_of_the_container(
     config, expected = COMMITTED[name]
     await node.load("app:1", Entrypoint=["init"], Cmd=["serve"])
     await create(node, Image="app:1", **config)
-    settings = settings_of_container(node.engine.find("one"), node.images.inspect("app:1").config)
+    settings = settings_of_container(
+        node.engine.find("one"), node.images.catalog.inspect("app:1").config
+    )
     assert settings == expected
 
 
@@ -139,7 +141,7 @@ async def test_inspect_shows_dockers_forms(node: Node) -> None:
 async def test_the_platform_of_the_image_is_checked(node: Node, platform: str, status: int) -> None:
     archive = docker_archive([LAYER], tags=("arm:1",), config={"Cmd": ["x"]})
     assert (await node.send("POST", "/images/load", archive))[0] == 200
-    node.images.inspect("arm:1").config.raw.update(architecture="arm", variant="v6")  # type: ignore[attr-defined]
+    node.images.catalog.inspect("arm:1").config.raw.update(architecture="arm", variant="v6")  # type: ignore[attr-defined]
 
     found, answer = await post(node, "/containers/create", {"Image": "arm:1"}, platform=platform)
 

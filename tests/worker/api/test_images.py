@@ -137,7 +137,7 @@ async def test_a_load_takes_only_the_platform_that_is_named(node: Node) -> None:
     _, windows = await node.send("POST", "/images/load", archive_of(os="windows"))
     assert "does not provide the specified platform (linux/sparc64)" in refused
     assert "cannot be used on this platform" in windows
-    assert node.images.all() == []
+    assert node.images.catalog.all() == []
 
     await node.send("POST", "/images/load", docker_archive([LAYER]), platform=AMD)
     assert await tags(node) == [["hello:1"]]
@@ -152,7 +152,7 @@ async def test_a_pull_refuses_another_platform_than_the_one_named(node: Node) ->
 
     assert "unknown operating system or architecture" in await pull("foobar")
     assert "does not provide the specified platform" in await pull("linux/sparc64")
-    assert node.images.all() == []
+    assert node.images.catalog.all() == []
     assert "Downloaded newer image" in await pull(architecture())
     assert "does not provide the specified platform" in await pull("linux/sparc64")
 
@@ -165,7 +165,7 @@ async def test_a_digest_in_the_name_wins_over_the_tag(node: Node) -> None:
         "POST", "/images/create", fromImage=f"reg.example/web@{wanted}", tag="2", message="x"
     )
 
-    assert [image.config.diff_ids for image in node.images.all()] == [(digest(LAYER),)]
+    assert [image.config.diff_ids for image in node.images.catalog.all()] == [(digest(LAYER),)]
     assert "Warning: a pull ignores message" in text
 
 
@@ -212,7 +212,7 @@ async def test_an_image_of_a_stopped_container_is_removed_by_force_and_the_conta
     await node.send("POST", "/images/prune")
     await node.engine.start(container_id)
     assert (await node.get(f"/containers/{container_id}/json"))["State"]["Running"]
-    assert Path(node.images.resolve(image_id).layers[0]).exists()
+    assert Path(node.images.catalog.resolve(image_id).layers[0]).exists()
 
     await node.send("DELETE", f"/containers/{container_id}", force="1")
     await node.send("POST", "/images/prune")
@@ -245,7 +245,7 @@ async def test_a_prune_takes_spare_tags_unless_a_service_needs_the_image(
     async def find_needed(images):
         return [image.id for image in images if is_needed]
 
-    node.images.find_needed = find_needed
+    node.images.pruner.find_needed = find_needed
     await node.send("POST", "/images/prune", filters=json.dumps({"dangling": ["false"]}))
 
     assert await tags(node) == [left]
@@ -265,10 +265,10 @@ async def test_a_parent_without_a_name_is_hidden_and_goes_with_its_child(
     async def find_needed(images):
         return [image.id for image in images if is_needed]
 
-    node.images.find_needed = find_needed
+    node.images.pruner.find_needed = find_needed
     await node.send("DELETE", "/images/hello:1", noprune=noprune)
 
-    assert len(node.images.all()) == left
+    assert len(node.images.catalog.all()) == left
 
 
 TOO_LARGE = {

@@ -41,7 +41,7 @@ async def test_load_says_what_it_loaded_and_the_list_shows_it(node: Node) -> Non
 
 
 async def test_load_and_tag_warn_of_tags_that_the_swarm_has_not_stored(node: Node) -> None:
-    node.images.warn_of_tags = lambda names: f"{names[0]} is not stored"
+    node.images.tagger.warn_of_tags = lambda names: f"{names[0]} is not stored"
     _, text = await node.send("POST", "/images/load", docker_archive([LAYER], tags=["a:1"]))
     assert [json.loads(line)["stream"] for line in text.splitlines()] == [
         "WARNING: docker.io/library/a:1 is not stored\n",

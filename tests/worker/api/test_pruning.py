@@ -38,7 +38,7 @@ class Node:
         return (await self.images.load(chunks(archive)))[0].id
 
     def left(self) -> set[str]:
-        return {name.familiar for image in self.images.all() for name in image.names}
+        return {name.familiar for image in self.images.catalog.all() for name in image.names}
 
 
 @pytest.fixture
@@ -58,7 +58,7 @@ async def node(tmp_path: Path) -> AsyncIterator[Node]:
 async def test_only_nameless_images_go_unless_all_are_wanted(node: Node) -> None:
     nameless = await node.load("web:1", SHARED, OWN)
     newer = await node.load("web:2", SHARED)
-    await node.images.tag(newer, parse_reference("web:1"))
+    await node.images.tagger.tag(newer, parse_reference("web:1"))
 
     first = await node.prune()
     second = await node.prune({"dangling": ["false"]})
@@ -71,7 +71,7 @@ async def test_only_nameless_images_go_unless_all_are_wanted(node: Node) -> None
 
 
 async def test_what_a_container_is_made_from_stays(node: Node) -> None:
-    node.images.hold(await node.load("web:1", SHARED), "c1")
+    node.images.catalog.hold(await node.load("web:1", SHARED), "c1")
 
     assert await node.prune({"dangling": ["false"]}) == (
         200,

@@ -45,7 +45,7 @@ async def told(tmp_path: Path) -> dict[str, Any]:
     await images.load(chunks(docker_archive([SHARED, OWN], tags=("two:1",))))
     await volumes.create("free")
     backends = EngineBackends(
-        runtime=FakeRuntime(clock), images=images, networks=FakeNetworks(), volumes=volumes
+        runtime=FakeRuntime(clock), images=images.catalog, networks=FakeNetworks(), volumes=volumes
     )
     deps = EngineDependencies(clock=clock, events=events, new_id=lambda: next(names))
     async with LocalEngine(str(tmp_path), str(tmp_path / "run"), backends, deps) as engine:

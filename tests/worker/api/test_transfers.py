@@ -61,7 +61,7 @@ async def test_an_image_is_named_by(node: Node, case: str) -> None:
 
     assert (await pull(node, image, **query))[0] == 200
 
-    assert {name.familiar_name for name in node.images.all()[0].names} == {NAME}
+    assert {name.familiar_name for name in node.images.catalog.all()[0].names} == {NAME}
 
 
 async def test_without_a_tag_the_whole_repository_is_pulled(node: Node) -> None:
@@ -70,7 +70,7 @@ async def test_without_a_tag_the_whole_repository_is_pulled(node: Node) -> None:
 
     await pull(node)
 
-    tags = {tag.tag for image in node.images.all() for tag in image.tags}
+    tags = {tag.tag for image in node.images.catalog.all() for tag in image.tags}
     assert tags == {"1", "2"}
 
 
@@ -108,7 +108,7 @@ async def test_an_image_is_pushed_with_the_manifest_that_it_has_from_then_on(nod
     assert told[-2]["status"] == f"1: digest: {aux['Digest']} size: {aux['Size']}"
     shown = await node.get(f"/images/{NAME}:1/json")
     assert shown["RepoDigests"] == [f"{NAME}@{aux['Digest']}"]
-    body, _ = await node.images.manifest_of(shown["Id"])
+    body, _ = await node.images.catalog.manifest_of(shown["Id"])
     assert node.registries.manifests["1"][1] == body
 
 

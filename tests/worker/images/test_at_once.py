@@ -49,8 +49,8 @@ class Users:
             case "save":
                 return self._save_and_load(name)
             case "remove":
-                return self.store.remove(name, force=True, is_running=lambda _id: False)
-        return self.store.prune(lambda image: not image.tags)
+                return self.store.pruner.remove(name, force=True, is_running=lambda _id: False)
+        return self.store.pruner.prune(lambda image: not image.tags)
 
     async def _save_and_load(self, name: str) -> None:
         archive = b"".join([piece async for piece in await save(self.store, [name])])
@@ -73,9 +73,11 @@ async def store_in(root: Path) -> ImageStore:
 
 
 def check_whole(store: ImageStore) -> None:
-    for image in store.all():
+    for image in store.catalog.all():
         assert store.content.manifest(image.stored) is not None, image.names
-        assert all(Path(layer).is_dir() for layer in store.resolve(image.id).layers), image.names
+        assert all(Path(layer).is_dir() for layer in store.catalog.resolve(image.id).layers), (
+            image.names
+        )
 
 
 async def test_images_stay_whole_whatever_is_done_at_once(tmp_path: Path) -> None:
@@ -88,7 +90,7 @@ async def test_images_stay_whole_whatever_is_done_at_once(tmp_path: Path) -> Non
 
     again = await store_in(tmp_path)
     assert [(image.id, image.names) for image in again.all()] == [
-        (image.id, image.names) for image in store.all()
+        (image.id, image.names) for image in store.catalog.all()
     ]
     await again.prune(lambda _image: True)
     kinds = ("layers", "configs", "blobs", "partial", "tmp")

@@ -63,7 +63,7 @@ async def test_an_image_of_a_registry(node: Node) -> None:
             id=image_id,
             manifest=known,
             names=("reg.example/web:1", f"reg.example/web@{known}"),
-            size=node.store.inspect(image_id).stored.size_bytes,
+            size=node.store.catalog.inspect(image_id).stored.size_bytes,
             platform=Platform(os="linux", architecture=own_platform().architecture),
         )
     }

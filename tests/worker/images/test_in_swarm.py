@@ -122,7 +122,7 @@ async def _node(
     clock = SystemClock()
     store = ImageStore(str(root), clock, EventLog(clock))
     await store.open()
-    supply = ImageSupply(store, registry, Puller(store, registry))
+    supply = ImageSupply(store.catalog, registry, Puller(store, registry))
     nodes = NodeBlobsClient(ssl.create_default_context, _no_stream, clock)  # never asked
     supply.swarm = Swarm(managers=managers, nodes=nodes)
     return store, supply
@@ -136,6 +136,6 @@ async def test_a_name_means_the_image_that_was_made_here_until_a_manager_has_sto
     [loaded] = await store.load(chunks(docker_archive([tar(file("a"))], tags=["web:1"])))
     names = NamedImages(store, FakeRegistries(), Puller(store, FakeRegistries()), supply)
     await names.resolve_image("web:1", "")
-    await store.forget_pending(store.pending_tags)
+    await store.tagger.forget_pending(store.tagger.pending_tags)
     await names.resolve_image("web:1", "")
-    assert managers.asked == [f"web@{store.inspect(loaded.id).stored.manifest}", "web:1"]
+    assert managers.asked == [f"web@{store.catalog.inspect(loaded.id).stored.manifest}", "web:1"]

@@ -219,7 +219,7 @@ async def test_a_directory_without_an_entry_inherits(tmp_path: Path, case: str) 
 
     await store.load(chunks(docker_archive(layers), 65536))
 
-    assert shown(store.resolve("hello:1").layers, "a/tmp") == expected
+    assert shown(store.catalog.resolve("hello:1").layers, "a/tmp") == expected
 
 
 async def test_a_shared_layer_inherits_from_each_of_its_images(tmp_path: Path) -> None:
@@ -229,14 +229,14 @@ async def test_a_shared_layer_inherits_from_each_of_its_images(tmp_path: Path) -
 
     store = await store_in(tmp_path)
 
-    one, two = store.resolve("one").layers, store.resolve("two").layers
+    one, two = store.catalog.resolve("one").layers, store.catalog.resolve("two").layers
     assert (shown(one, "a"), shown(one, "a/tmp")) == ((0o750, 5), STICKY)
     assert os.getxattr(f"{one[0]}/a/tmp", "user.colour") == b"blue"
     assert (shown(two, "a"), shown(two, "a/tmp")) == (DEFAULT, (0o700, 9))
     built = store.content.lower_directories([digest(BASE), digest(TOP), digest(b"a step")])
     assert built[1:] == one
 
-    await store.remove("one", force=False, is_running=lambda _: False)
+    await store.pruner.remove("one", force=False, is_running=lambda _: False)
     assert [Path(layers[0]).exists() for layers in (one, two)] == [False, True]
 
 
@@ -248,14 +248,14 @@ async def test_layers_of_the_previous_release_run_and_are_completed_by_the_next_
     for path in tmp_path.glob("layers/*/implicit"):
         path.unlink()
     store = await store_in(tmp_path)
-    assert shown(store.resolve("hello:1").layers, "a/tmp") == DEFAULT
+    assert shown(store.catalog.resolve("hello:1").layers, "a/tmp") == DEFAULT
     registry.add("1", [BASE, TOP, b""], pack=lambda data: data)
 
     await Puller(store, registry).pull(
         parse_reference("reg.example/new:1"), platform=own_platform()
     )
 
-    assert shown(store.resolve("reg.example/new:1").layers, "a/tmp") == STICKY
+    assert shown(store.catalog.resolve("reg.example/new:1").layers, "a/tmp") == STICKY
 
 
 def test_a_forged_list_of_directories_creates_nothing_outside(tmp_path: Path) -> None:

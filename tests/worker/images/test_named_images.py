@@ -45,7 +45,7 @@ class World:
         self.store = ImageStore(str(root), clock, EventLog(clock), content=content)
         self.registry = Registry()
         puller = Puller(self.store, self.registry)
-        self.supply = ImageSupply(self.store, self.registry, puller)
+        self.supply = ImageSupply(self.store.catalog, self.registry, puller)
         self.images = NamedImages(self.store, self.registry, puller, self.supply)
         self.digest = self.registry.add("1", [IMAGE])
         self.body = self.registry.manifests["1"][1]
@@ -67,7 +67,7 @@ class World:
         await self.images.pull(
             parse_reference(name), platform=own_platform(), credentials=credentials
         )
-        (layer,) = self.store.inspect(name).config.diff_ids
+        (layer,) = self.store.catalog.inspect(name).config.diff_ids
         return {digest(IMAGE): IMAGE, digest(OTHER): OTHER}[layer]
 
     @property
@@ -224,7 +224,7 @@ async def test_a_name_that_an_image_was_given_here_is_asked_of_its_registry_alon
 ) -> None:
     """The user wants what is there: the image that is meant in the swarm is here already."""
     await world.store.load(chunks(docker_archive([OTHER], tags=["web:1"])))
-    own = world.store.inspect("web:1").stored.manifest
+    own = world.store.catalog.inspect("web:1").stored.manifest
     world.managers.image = ImageFound(request_id="1", digest=own, is_local=True)
     assert await world.pull(name="web:1") == IMAGE
     assert world.blobs_asked > 0
@@ -232,7 +232,7 @@ async def test_a_name_that_an_image_was_given_here_is_asked_of_its_registry_alon
 
 async def test_a_pull_replaces_an_older_build_by_the_newest_one_of_the_swarm(world: World) -> None:
     await world.store.load(chunks(docker_archive([OTHER], tags=["web:1"])))
-    await world.store.forget_pending(world.store.pending_tags)
+    await world.store.tagger.forget_pending(world.store.tagger.pending_tags)
     world.know(is_local=True)
     assert await world.pull(name="web:1") == IMAGE
     assert world.registry.asked.total() == 0

@@ -98,14 +98,14 @@ async def test_an_image_is_here_as_its_registry_has_it(node: Node, packed: str) 
 
     pulled = await node.pull()
 
-    image = node.store.inspect("reg.example/web:1")
+    image = node.store.catalog.inspect("reg.example/web:1")
     assert (pulled.image_id, pulled.digest, pulled.is_new) == (image.id, known, True)
     assert [name.familiar for name in image.digests] == [f"reg.example/web@{known}"]
-    assert [Path(layer, "etc/greeting").read_bytes() for layer in node.store.resolve(image.id).layers] == [
+    assert [Path(layer, "etc/greeting").read_bytes() for layer in node.store.catalog.resolve(image.id).layers] == [
         b"good day",
         b"hello",
     ]  # fmt: skip
-    body, manifest = await node.store.manifest_of(image.id)
+    body, manifest = await node.store.catalog.manifest_of(image.id)
     assert (DOCKER_MANIFEST, body) == node.registry.manifests["1"]
     for one in manifest.layers:
         blob = node.store.content.blobs.path(one.digest).read_bytes()
@@ -137,17 +137,17 @@ async def test_an_image_whose_manifest_a_former_release_forgot_is_downloaded_aga
 ) -> None:
     node.registry.add("1", [BASE, TOP])
     pulled = await node.pull()
-    stored = replace(node.store.inspect(pulled.image_id).stored, manifest="")
-    names = {name.key: stored.id for name in node.store.inspect(stored.id).names}
+    stored = replace(node.store.catalog.inspect(pulled.image_id).stored, manifest="")
+    names = {name.key: stored.id for name in node.store.catalog.inspect(stored.id).names}
     node.store.content.write_index(Index(images={stored.id: stored}, names=names))
     await node.open()
     with pytest.raises(ConflictError, match="kept no archives of its layers"):
-        await node.store.manifest_of(stored.id)
+        await node.store.catalog.manifest_of(stored.id)
 
     again = await node.pull()
 
     assert (again.image_id, again.is_new) == (stored.id, True)
-    body, _ = await node.store.manifest_of(stored.id)
+    body, _ = await node.store.catalog.manifest_of(stored.id)
     assert (DOCKER_MANIFEST, body) == node.registry.manifests["1"]
 
 
@@ -159,7 +159,9 @@ async def test_a_manifest_that_the_disk_has_damaged_is_mended_by_a_pull(node: No
 
     await node.pull()
 
-    assert (await node.store.manifest_of(pulled.image_id))[0] == node.registry.manifests["1"][1]
+    assert (await node.store.catalog.manifest_of(pulled.image_id))[0] == node.registry.manifests[
+        "1"
+    ][1]
     assert not (await node.pull()).is_new
 
 
@@ -170,8 +172,8 @@ async def test_a_tag_moves_and_the_former_image_stays_known_by_its_digest(node: 
 
     new = await node.pull()
 
-    assert node.store.inspect("reg.example/web:1").id == new.image_id != old.image_id
-    image = node.store.inspect(f"reg.example/web:1@{former}")
+    assert node.store.catalog.inspect("reg.example/web:1").id == new.image_id != old.image_id
+    image = node.store.catalog.inspect(f"reg.example/web:1@{former}")
     assert (image.id, image.tags) == (old.image_id, ())
 
 
@@ -184,8 +186,8 @@ async def test_of_an_index_the_image_for_this_machine_is_taken(node: Node) -> No
     mine, other = await node.pull(), await node.pull(platform=Platform(architecture="s390x"))
 
     assert (mine.digest, other.digest) == (index, index)
-    assert node.store.inspect(mine.image_id).config.diff_ids == (digest(BASE),)
-    assert node.store.inspect(other.image_id).config.diff_ids == (digest(TOP),)
+    assert node.store.catalog.inspect(mine.image_id).config.diff_ids == (digest(BASE),)
+    assert node.store.catalog.inspect(other.image_id).config.diff_ids == (digest(TOP),)
     with pytest.raises(NotFoundError, match="no matching manifest for linux/riscv64"):
         await node.pull(platform=Platform(architecture="riscv64"))
 
@@ -202,7 +204,7 @@ async def test_a_broken_download_goes_on_where_it_was_also_after_a_restart(node:
     await node.pull()
 
     assert 14_000 in node.registry.offsets
-    assert (node.store.inspect("reg.example/web:1").digests, node.downloads()) != ((), [])
+    assert (node.store.catalog.inspect("reg.example/web:1").digests, node.downloads()) != ((), [])
     assert node.downloads() == []
 
 
@@ -288,7 +290,7 @@ async def test_a_mirror_that_lies_is_passed_over(node: Node) -> None:
 
     await node.pull()
 
-    assert node.store.inspect("reg.example/web:1").config.diff_ids == (digest(BASE),)
+    assert node.store.catalog.inspect("reg.example/web:1").config.diff_ids == (digest(BASE),)
 
 
 async def test_pulls_at_the_same_time_share_their_downloads(node: Node) -> None:
@@ -338,9 +340,9 @@ async def test_a_tag_is_kept_when_the_pull_that_moves_it_is_cancelled(node: Node
 
     with pytest.raises(asyncio.CancelledError):
         await pull
-    tagged = node.store.inspect("reg.example/web:1").id
+    tagged = node.store.catalog.inspect("reg.example/web:1").id
     await node.open()
-    assert node.store.inspect("reg.example/web:1").id == tagged
+    assert node.store.catalog.inspect("reg.example/web:1").id == tagged
 
 
 async def test_an_image_that_is_pruned_while_it_is_found_to_be_here_is_pulled_again(
@@ -358,20 +360,20 @@ async def test_an_image_that_is_pruned_while_it_is_found_to_be_here_is_pulled_ag
     node.store.content.manifest = manifest
     pull = asyncio.ensure_future(node.pull())
     await until(is_asked.is_set)
-    prune = asyncio.ensure_future(node.store.prune(lambda _: True))
-    await until(lambda: not node.store.all())
+    prune = asyncio.ensure_future(node.store.pruner.prune(lambda _: True))
+    await until(lambda: not node.store.catalog.all())
     may_go_on.set()
 
     assert ((await pull).digest, (await pull).is_new) == (known, True)
     await prune
-    assert node.store.inspect("reg.example/web:1").containers == 0
+    assert node.store.catalog.inspect("reg.example/web:1").containers == 0
 
 
 async def test_a_download_that_was_pruned_is_made_again(node: Node) -> None:
     node.registry.add("1", [BASE, tar(file("zeros", bytes(2_000_000)))])
     with pytest.raises(InvalidInputError, match="holds more than"):
         await node.pull()
-    await node.store.prune(lambda _: True)
+    await node.store.pruner.prune(lambda _: True)
     assert node.downloads() == []
     node.registry.add("1", [BASE, TOP])
 
@@ -410,7 +412,7 @@ async def test_a_pull_that_comes_slowly_holds_up_no_archive(node: Node) -> None:
             await node.store.load(chunks(docker_archive([TOP])))
 
         slow.may_go_on.set()
-    assert node.store.has_name("slow.example/web:1")
+    assert node.store.catalog.has_name("slow.example/web:1")
 
 
 def _wrong_count(registry: FakeRegistries) -> None:
@@ -487,7 +489,7 @@ async def test_what_cannot_be_is_refused_and_leaves_nothing(node: Node, case: st
         await node.pull()
 
     assert node.left() == set()
-    assert node.store.all() == []
+    assert node.store.catalog.all() == []
 
 
 async def test_a_layer_that_is_here_is_no_answer_for_a_blob_that_is_another(node: Node) -> None:
@@ -506,9 +508,9 @@ async def test_a_layer_that_is_packed_otherwise_is_the_same(node: Node) -> None:
     await node.pull()
 
     await node.pull("reg.example/web:2")
-    await node.store.remove("reg.example/web:1", force=False, is_running=lambda _: False)
+    await node.store.pruner.remove("reg.example/web:1", force=False, is_running=lambda _: False)
 
-    assert Path(node.store.resolve("reg.example/web:2").layers[0], "etc/greeting").exists()
+    assert Path(node.store.catalog.resolve("reg.example/web:2").layers[0], "etc/greeting").exists()
 
 
 async def test_a_missing_image_is_said_in_the_registrys_words(node: Node) -> None:
@@ -557,7 +559,7 @@ async def test_a_stored_manifest_is_found_only_by_its_own_repository(node: Node)
 
     for key in (index, image):
         assert (
-            await node.store.stored_manifest(name.with_digest(key))
+            await node.store.catalog.stored_manifest(name.with_digest(key))
             == node.registry.manifests[key][1]
         )
-        assert await node.store.stored_manifest(other.with_digest(key)) == b""
+        assert await node.store.catalog.stored_manifest(other.with_digest(key)) == b""

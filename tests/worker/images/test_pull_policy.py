@@ -34,11 +34,11 @@ class Node:
         self.store = ImageStore(str(root), clock, EventLog(clock), content=content)
         self.registry = FakeRegistries()
         puller = Puller(self.store, self.registry)
-        self.supply = ImageSupply(self.store, self.registry, puller)
+        self.supply = ImageSupply(self.store.catalog, self.registry, puller)
         self.names = NamedImages(self.store, self.registry, puller, self.supply)
 
     def layers(self, name: str = NAME) -> tuple[str, ...]:
-        return self.store.inspect(name).config.diff_ids
+        return self.store.catalog.inspect(name).config.diff_ids
 
 
 @pytest.fixture
@@ -110,7 +110,7 @@ async def test_nor_for_one_that_has_another_name_in_a_registry(node: Node) -> No
     """The hub may have an image by the name that somebody has given to his own."""
     node.registry.add("1", [OLD])
     await node.supply.ensure(NAME, policy=None, auth="")
-    await node.store.tag(NAME, parse_reference("hello:1"))
+    await node.store.tagger.tag(NAME, parse_reference("hello:1"))
     node.registry.add("1", [NEW])
     asked = node.registry.asked.total()
 
@@ -223,7 +223,7 @@ async def test_a_node_to_which_only_managers_have_a_connection_is_named(node: No
     await node.supply.ensure(NAME, policy=None, auth="", task_id="t1")
     closed = node.supply.fault
     w1.is_unreachable = False
-    await node.store.remove(NAME, force=True, is_running=lambda _: False)
+    await node.store.pruner.remove(NAME, force=True, is_running=lambda _: False)
     await node.supply.ensure(NAME, policy=None, auth="", task_id="t1")
 
     assert "no TCP connection to 10.0.0.1:7946. A firewall must" in closed
@@ -312,7 +312,7 @@ async def test_all_tasks_that_wait_for_one_pull_see_its_progress(node: Node) -> 
 
 async def test_a_pinned_image_is_found_after_its_tag_has_moved(node: Node) -> None:
     [old] = await node.store.load(chunks(docker_archive([OLD], tags=["hello:1"])))
-    pinned = f"hello:1@{node.store.inspect(old.id).stored.manifest}"
+    pinned = f"hello:1@{node.store.catalog.inspect(old.id).stored.manifest}"
     await node.store.load(chunks(docker_archive([NEW], tags=["hello:1"])))
 
     assert await node.supply.ensure(pinned, policy=None, auth="") == ""
@@ -324,8 +324,8 @@ async def test_an_image_that_only_this_node_has_under_another_name_can_be_pulled
 ) -> None:
     swarm = InSwarm(node, is_local=True)
     await node.supply.ensure("hello:1", policy=None, auth="", task_id="t1")
-    await node.store.tag("hello:1", parse_reference("other:1"))
-    await node.store.remove("hello:1", force=False, is_running=lambda _: False)
+    await node.store.tagger.tag("hello:1", parse_reference("other:1"))
+    await node.store.pruner.remove("hello:1", force=False, is_running=lambda _: False)
     swarm.nodes.nodes = {}
 
     await node.supply.ensure(f"hello@{swarm.digest}", policy=None, auth="", task_id="t2")
@@ -341,4 +341,4 @@ async def test_an_image_of_no_registry_stays_one_when_a_task_and_a_copy_pull_it_
     await asyncio.gather(
         *(node.supply.ensure(one, policy=None, auth="", task_id="t") for one in names)
     )
-    assert node.store.inspect(names[0]).stored.is_local
+    assert node.store.catalog.inspect(names[0]).stored.is_local

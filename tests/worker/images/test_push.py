@@ -19,7 +19,7 @@ class RemovingRegistries(FakeRegistries):
     store: ImageStore
 
     async def push_blob(self, *args, **more):
-        await self.store.prune(lambda _image: True)
+        await self.store.pruner.prune(lambda _image: True)
         return await super().push_blob(*args, **more)
 
 
@@ -30,7 +30,7 @@ async def test_an_image_that_is_removed_while_it_is_pushed_arrives_whole(tmp_pat
     await store.open()
     await store.load(chunks(docker_archive([tar(file("a")), tar(file("b"))], tags=["reg.example/web:1"])))  # fmt: skip
     name = parse_reference("reg.example/web:1")
-    _, manifest = await store.manifest_of(store.inspect(str(name)).id)
+    _, manifest = await store.catalog.manifest_of(store.catalog.inspect(str(name)).id)
 
     await Pusher(store, registry).push([name], ANONYMOUS)
 

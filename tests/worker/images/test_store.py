@@ -30,9 +30,8 @@ from tests.support.archives import (
 )
 from tests.support.local_node import until
 from worker.images.content_store import ContentStore, Index, NewImage, StoredImage
-from worker.images.index_writer import ARCHIVES_AT_A_TIME
 from worker.images.limits import Limits
-from worker.images.store import ImageStore
+from worker.images.store import ARCHIVES_AT_A_TIME, ImageStore
 from worker.images.unpacker.process import UnpackedLayer
 
 LIMITS = Limits(layer_bytes=1_000_000, layer_entries=50, archive_bytes=2_000_000)
@@ -67,19 +66,19 @@ async def test_an_image_is_loaded_and_found_under_its_names_and_its_id(store: Im
 
     loaded = await store.load(chunks(docker_archive([LAYER, TOP], config=config)))
 
-    image = store.resolve("hello:1")
+    image = store.catalog.resolve("hello:1")
     assert [(item.id, [name.familiar for name in item.names]) for item in loaded] == [
         (image.id, ["hello:1"])
     ]
-    assert image == store.resolve(image.id)
-    assert image == store.resolve(image.id[7:19])
+    assert image == store.catalog.resolve(image.id)
+    assert image == store.catalog.resolve(image.id[7:19])
     assert (image.cmd, image.env) == (("serve",), ("A=1",))
     assert (image.working_dir, image.user) == ("/srv", "web")
     assert [tree(Path(layer))[-1] for layer in image.layers] == [
         ("etc/greeting", b"good day"),
         ("etc/greeting", b"hello"),
     ]
-    assert store.inspect("hello:1").stored.size_bytes == len("hello" + "good day")
+    assert store.catalog.inspect("hello:1").stored.size_bytes == len("hello" + "good day")
 
 
 async def test_archives_that_come_slowly_hold_up_no_other(store: ImageStore) -> None:
@@ -101,7 +100,7 @@ async def test_archives_that_come_slowly_hold_up_no_other(store: ImageStore) -> 
             await store.import_(chunks(LAYER), name=None)
 
         may_end.set()
-    assert store.has_name("slow")
+    assert store.catalog.has_name("slow")
 
 
 async def test_images_share_layers_and_survive_a_restart(store: ImageStore, tmp_path: Path) -> None:
@@ -132,7 +131,7 @@ async def test_importing_a_tar_makes_a_one_layer_image_with_these_settings(
 
     image_id = await store.import_(chunks(LAYER), name=parse_reference("site"), settings=settings)
 
-    image = store.inspect("site:latest")
+    image = store.catalog.inspect("site:latest")
     assert (image.id, image.config.diff_ids) == (image_id, (digest(LAYER),))
     assert image.config.settings == {
         "Cmd": ["httpd", "-f"],
@@ -153,7 +152,7 @@ async def test_devices_are_left_out_and_names_may_begin_at_the_root(store: Image
 
     await store.load(chunks(docker_archive([layer])))
 
-    (unpacked,) = store.resolve("hello:1").layers
+    (unpacked,) = store.catalog.resolve("hello:1").layers
     found = {name: data for name, data in tree(Path(unpacked)) if data}
     assert found == {"app/server": b"serve", "app/again": b"serve"}
     assert [name for name, _ in tree(Path(unpacked)) if name.startswith("dev")] == [
@@ -266,31 +265,31 @@ async def test_the_last_name_takes_the_image_and_the_layers_that_only_it_needs(
 ) -> None:
     await store.load(chunks(docker_archive([LAYER], tags=["one:1"])))
     await store.load(chunks(docker_archive([LAYER, TOP], tags=["two:1"])))
-    await store.tag("two:1", parse_reference("alias"))
+    await store.tagger.tag("two:1", parse_reference("alias"))
 
-    first = await store.remove("two:1", force=False, is_running=lambda _id: False)
-    second = await store.remove("alias", force=False, is_running=lambda _id: False)
+    first = await store.pruner.remove("two:1", force=False, is_running=lambda _id: False)
+    second = await store.pruner.remove("alias", force=False, is_running=lambda _id: False)
 
     assert [item.untagged for item in first] == ["two:1"]
     assert [bool(item.deleted) for item in second] == [False, True]
     left = [path.name for path in (tmp_path / "images/layers").iterdir()]
     assert left == [digest(LAYER)[7:]]
     with pytest.raises(NotFoundError, match="No such image: two:1"):
-        store.resolve("two:1")
+        store.catalog.resolve("two:1")
 
 
 async def test_an_image_in_use_stays(store: ImageStore) -> None:
     await store.load(chunks(docker_archive([LAYER])))
-    image_id = store.resolve("hello:1").id
-    store.hold(image_id, "c" * 64)
+    image_id = store.catalog.resolve("hello:1").id
+    store.catalog.hold(image_id, "c" * 64)
 
     with pytest.raises(ConflictError, match="cccccccccccc is using its referenced image"):
-        await store.remove("hello:1", force=False, is_running=lambda _id: True)
+        await store.pruner.remove("hello:1", force=False, is_running=lambda _id: True)
     with pytest.raises(ConflictError, match=r"cannot be forced.*running container"):
-        await store.remove(image_id, force=True, is_running=lambda _id: True)
+        await store.pruner.remove(image_id, force=True, is_running=lambda _id: True)
 
-    store.release("c" * 64)
-    await store.remove("hello:1", force=False, is_running=lambda _id: True)
+    store.catalog.release("c" * 64)
+    await store.pruner.remove("hello:1", force=False, is_running=lambda _id: True)
 
 
 async def test_no_container_is_made_from_an_image_while_it_is_removed(store: ImageStore) -> None:
@@ -304,12 +303,12 @@ async def test_no_container_is_made_from_an_image_while_it_is_removed(store: Ima
 
     store.content.write_index = write_index
     removal = asyncio.ensure_future(
-        store.remove("hello:1", force=False, is_running=lambda _id: False)
+        store.pruner.remove("hello:1", force=False, is_running=lambda _id: False)
     )
     await until(is_writing.is_set)
 
     with pytest.raises(NotFoundError):
-        store.resolve("hello:1")
+        store.catalog.resolve("hello:1")
 
     may_go_on.set()
     assert len(await removal) == 2
@@ -341,9 +340,9 @@ async def test_an_image_whose_removal_the_disk_refuses_stays(store: ImageStore) 
     store.content.write_index = write_index
 
     with pytest.raises(SystemFailureError, match="No space left"):
-        await store.remove("hello:1", force=False, is_running=lambda _id: False)
+        await store.pruner.remove("hello:1", force=False, is_running=lambda _id: False)
 
-    assert Path(store.resolve("hello:1").layers[0], "etc/greeting").exists()
+    assert Path(store.catalog.resolve("hello:1").layers[0], "etc/greeting").exists()
 
 
 async def test_an_image_is_whole_though_another_with_its_layers_is_removed_meanwhile(
@@ -362,11 +361,11 @@ async def test_an_image_is_whole_though_another_with_its_layers_is_removed_meanw
     load = asyncio.ensure_future(store.load(chunks(docker_archive([LAYER, TOP], tags=["web:1"]))))
     await until(is_known.is_set)
 
-    await store.remove("below:1", force=False, is_running=lambda _id: False)
+    await store.pruner.remove("below:1", force=False, is_running=lambda _id: False)
     may_go_on.set()
 
     (loaded,) = await load
-    _, manifest = await store.manifest_of(loaded.id)
+    _, manifest = await store.catalog.manifest_of(loaded.id)
     assert len(manifest.layers) == 2
 
 
@@ -384,7 +383,7 @@ async def test_leftovers_of_a_crash_are_removed_at_the_start(
     again = await store_in(root)
 
     assert tree(tmp_path) == before
-    assert again.resolve("hello:1") == store.resolve("hello:1")
+    assert again.resolve("hello:1") == store.catalog.resolve("hello:1")
 
 
 async def test_one_damaged_config_keeps_no_other_image_away(
@@ -405,7 +404,7 @@ async def test_one_config_that_cannot_be_read_any_more_keeps_no_other_image_away
 ) -> None:
     """One that is nested as deeply as can be read is too deep for a longer stack, or another Python."""
     await store.load(chunks(docker_archive([TOP], tags=["good"])))
-    (good,) = store.all()
+    (good,) = store.catalog.all()
     config = b"[" * 100_000
     odd = StoredImage(id=digest(config), layers=(), size_bytes=0, added_at=0.0)
     (tmp_path / "images/configs" / odd.id.removeprefix("sha256:")).write_bytes(config)
@@ -423,7 +422,7 @@ async def test_what_an_unpacker_gives_is_checked(store: ImageStore, tmp_path: Pa
     victim = tmp_path / "victim"
     victim.mkdir()
     found = UnpackedLayer(diff_id=digest(LAYER), size_bytes=1, blob=digest(b"good"), blob_size=4)
-    async with store.workspace() as workspace:
+    async with store.staging.workspace() as workspace:
         seen = workspace.path / "unpackers"
         seen.mkdir()
         (seen / "layer0").symlink_to(victim)
@@ -459,7 +458,7 @@ async def test_a_store_of_the_former_release_opens_and_it_opens_ours(
 ) -> None:
     (loaded,) = await store.load(chunks(docker_archive([LAYER], tags=["hello:1"])))
     (path,) = tmp_path.rglob("index")
-    expected = store.inspect("hello:1").stored
+    expected = store.catalog.inspect("hello:1").stored
 
     former = decode(FormerIndex, path.read_bytes())
     path.write_bytes(encode(former))
@@ -488,15 +487,15 @@ async def test_once_a_registry_has_an_image_no_node_calls_it_its_own(
     store: ImageStore, before: str, is_local: bool | None
 ) -> None:
     (loaded,) = await store.load(chunks(docker_archive([LAYER], tags=["hello:1"])))
-    config = store.inspect(loaded.id).config
-    new = NewImage(config=config, config_json=await store.config_json(loaded.id))
+    config = store.catalog.inspect(loaded.id).config
+    new = NewImage(config=config, config_json=await store.catalog.config_json(loaded.id))
     names = {f"docker.io/library/hello@{loaded.id}": loaded.id}
 
     for came in (before == "of other nodes alone", is_local)[before == "loaded" :]:
-        async with store.workspace() as workspace:
-            await store.publish(workspace, {loaded.id: replace(new, is_local=came)}, names)
+        async with store.staging.workspace() as workspace:
+            await store.writer.publish(workspace, {loaded.id: replace(new, is_local=came)}, names)
 
-    assert store.inspect(loaded.id).stored.is_local is LOCAL[before, is_local]
+    assert store.catalog.inspect(loaded.id).stored.is_local is LOCAL[before, is_local]
 
 
 async def test_an_image_that_the_swarm_needs_here_stays_until_somebody_removes_it(
@@ -508,13 +507,13 @@ async def test_an_image_that_the_swarm_needs_here_stays_until_somebody_removes_i
     async def find_needed(images):
         return [image.id for image in images if image.tags[0].familiar == "needed:1"]
 
-    store.find_needed = find_needed
+    store.pruner.find_needed = find_needed
 
-    await store.prune(lambda _: True)
-    assert [image.tags[0].familiar for image in store.all()] == ["needed:1"]
+    await store.pruner.prune(lambda _: True)
+    assert [image.tags[0].familiar for image in store.catalog.all()] == ["needed:1"]
 
-    await store.remove("needed:1", force=False, is_running=lambda _: False)
-    assert store.all() == []
+    await store.pruner.remove("needed:1", force=False, is_running=lambda _: False)
+    assert store.catalog.all() == []
 
 
 async def test_an_import_with_a_name_above_the_root_is_refused(store: ImageStore) -> None:

@@ -98,7 +98,7 @@ class Node:
         managers = self.line.of(self.name)
         source = SwarmSource("task", self.registry, managers, self.client, self.ahead)
         await self.puller.pull(parse_reference(NAME), platform=own_platform(), registries=source)
-        assert self.store.inspect(NAME).config.diff_ids == (digest(LAYER),)
+        assert self.store.catalog.inspect(NAME).config.diff_ids == (digest(LAYER),)
         return source.origin
 
 

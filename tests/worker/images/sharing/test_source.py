@@ -60,7 +60,7 @@ class Swarm:
             await puller.pull(parse_reference(NAME), platform=own_platform(), registries=source)
         finally:
             source.end(puller.readable.has)
-        assert self.store.inspect(NAME).config.diff_ids == tuple(map(digest, LAYERS))
+        assert self.store.catalog.inspect(NAME).config.diff_ids == tuple(map(digest, LAYERS))
         assert self.ahead.pieces == 0
         return source
 
@@ -77,7 +77,7 @@ async def test_what_nodes_have_is_not_asked_of_the_registry(tmp_path: Path) -> N
 
     assert swarm.asked_of_registry == set()
     assert set(source.origin.split(", ")) == {"name of a", "name of b"}
-    assert not swarm.store.inspect(NAME).stored.is_local
+    assert not swarm.store.catalog.inspect(NAME).stored.is_local
     assert swarm.managers.dropped == []
 
 
@@ -105,7 +105,7 @@ async def test_an_image_without_a_registry_comes_from_nodes(tmp_path: Path) -> N
     await swarm.pull()
 
     assert swarm.asked_of_registry == set()
-    assert swarm.store.inspect(NAME).stored.is_local
+    assert swarm.store.catalog.inspect(NAME).stored.is_local
 
 
 async def test_it_fails_clearly_where_no_node_can_give_it(tmp_path: Path) -> None:
@@ -179,7 +179,7 @@ async def test_an_image_that_only_liars_have_is_not_taken(tmp_path: Path) -> Non
     with pytest.raises((WrongDigestError, UnavailableError)):
         await swarm.pull()
 
-    assert swarm.store.all() == []
+    assert swarm.store.catalog.all() == []
 
 
 async def test_a_manifest_that_is_not_what_its_digest_says_is_not_used(tmp_path: Path) -> None:
