@@ -315,7 +315,7 @@ class WorkerNode:
         await self._published.teardown()
         await self._cluster_networks.teardown()
         await self._network.teardown()
-        log.info("no container is left: the host's network settings are restored")
+        log.info("no containers remain: restored the host's network settings")
 
     def _nameservers_of(self, container_id: str) -> Sequence[str]:
         """The ``--dns`` servers of a container."""
@@ -346,7 +346,7 @@ class WorkerNode:
             fresh = f"{self._rng.getrandbits(128):032x}"
             replace_durably(path, fresh.encode())
         except (OSError, UnicodeDecodeError) as error:
-            raise SystemFailureError(f"cannot keep {path}: {error}") from error
+            raise SystemFailureError(f"cannot save {path}: {error}") from error
         return fresh
 
     # ------------------------------------------------------------------------ for the API
@@ -542,7 +542,7 @@ class WorkerNode:
                     await agent.run()
             finally:
                 self._image_supply.swarm = self._agent = None
-        raise AssertionError("the agent runs until it is cancelled")
+        raise AssertionError("unreachable: the agent runs until cancelled")
 
     async def abandon_volumes(self) -> None:
         """Marks the volumes of services as stale: the swarm has removed this node. No agent may run.
@@ -581,7 +581,7 @@ class WorkerNode:
         lease_file(self._state_path).unlink(missing_ok=True)
         await self._volumes.membership.leave(is_removed=False)
         if failures:
-            raise SystemFailureError(f"{len(failures)} containers cannot be removed: {failures[0]}")
+            raise SystemFailureError(f"cannot remove {len(failures)} containers: {failures[0]}")
 
     async def _disconnect_from_cluster_networks(self) -> None:
         """Disconnects running containers from the swarm's networks, as Docker does, so that they can restart."""

@@ -507,7 +507,7 @@ async def test_takes_steps_from_an_image_that_is_named_as_cache(node: BuildNode)
     _, seen = await node.build(f"{text}RUN cat one two\n", cache_from=("cache:1", "gone:1"))
     assert len(seen.cached) == 3
     assert seen.out == b"one\ntwo\n"
-    assert "no cache from gone:1" in seen.warnings[0]
+    assert "cannot import cache from gone:1" in seen.warnings[0]
     _, seen = await node.build(text)
     assert seen.cached == []  # it counts only where it is named
 

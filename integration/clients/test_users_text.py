@@ -81,7 +81,7 @@ def test_refuses_for_a_container(shared_host: Host, fields: Any, message: str) -
 def test_a_bridge_has_a_name_that_means_itself(shared_host: Host, name: str) -> None:
     before = network_of(shared_host)
     body = {"Name": "odd", "Options": {"com.docker.network.bridge.name": name}}
-    with pytest.raises(ApiError, match="cannot be the name of an interface") as caught:
+    with pytest.raises(ApiError, match="is not a valid interface name") as caught:
         shared_host.engine.post("/networks/create", body)
     assert caught.value.status == 400
     assert network_of(shared_host) == before

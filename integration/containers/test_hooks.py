@@ -146,7 +146,7 @@ async def test_start_container_runs_in_the_container_as_its_user(world: World) -
 FAILURES = {
     "it says why": ("echo no such GPU >&2; exit 3", 0, r"hook #0 \(.*\): exit status 3: no such GPU"),
     "it takes too long": (
-        "echo waiting; sleep 60 & wait", 1, r"hook #0 \(.*\): it did not end within 1 seconds: waiting",
+        "echo waiting; sleep 60 & wait", 1, r"hook #0 \(.*\): timed out after 1 seconds: waiting",
     ),
 }  # fmt: skip
 

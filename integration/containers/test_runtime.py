@@ -736,7 +736,7 @@ async def test_sigterm_stops_containers_in_their_own_way_and_ends_the_supervisor
 
 async def test_shutdown_is_refused_while_containers_run(world: World) -> None:
     await world.client.start(world.bundle("a", "sleep", "100"))
-    with pytest.raises(ConflictError, match="1 containers still run"):
+    with pytest.raises(ConflictError, match="1 containers are still running"):
         await world.client.shutdown()
     assert await world.client.running() == {"a"}
 
@@ -861,8 +861,8 @@ def test_v1_kill_without_a_unified_hierarchy(root: Path) -> None:
 
 async def test_a_request_that_makes_no_sense_is_answered_and_survived(world: World) -> None:
     await world.client.start(world.bundle("a", "sleep", "100"))
-    with pytest.raises(SystemFailureError, match="an error of our own"):
+    with pytest.raises(SystemFailureError, match="internal error"):
         await world.client._supervision.ask("start", {})
-    with pytest.raises(InvalidInputError, match="no verb"):
+    with pytest.raises(InvalidInputError, match="unknown request"):
         await world.client._supervision.ask("dance", None)
     assert await world.client.running() == {"a"}

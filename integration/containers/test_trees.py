@@ -267,8 +267,8 @@ async def test_a_directory_of_a_volume_is_nowhere_else(world: Lab) -> None:
     await world.ended(world.engine.find("evil").id)
 
     for subpath, reason in (
-        ("out", "leads out of the volume"),
-        ("out/etc", "leads out"),
+        ("out", "path escapes the volume"),
+        ("out/etc", "escapes"),
         ("none", "No such file"),
     ):
         made = await world.create(

@@ -360,7 +360,7 @@ def test_images_go_through_the_managers_where_hosts_are_closed_to_each_other(
         image_id = load("w1", "passed:1")
         create(manager, "passed", "passed:1")
         wait_everywhere(cluster, "passed", image_id)
-    assert f":{SHARE_PORT}. A firewall must let this port through" in warnings(cluster["m1"])
+    assert f":{SHARE_PORT}. Open this port in the firewall" in warnings(cluster["m1"])
     manager.docker("service", "rm", "passed")
 
 

@@ -84,9 +84,9 @@ def test_a_false_alarm_costs_no_connection(cluster: Cluster) -> None:
 
     with manager.load(8082, connections=2 * len(cluster.hosts), kept=True) as load:
         cluster.cut("w1")
-        wait_for("it to be suspected", lambda: said("does not answer"))
+        wait_for("it to be suspected", lambda: said("is not responding"))
         cluster.heal("w1")
-        wait_for("it to answer again", lambda: said("answers again"))
+        wait_for("it to answer again", lambda: said("is responding again"))
         time.sleep(SPOKEN_SECONDS)
     assert load.failures == []
     assert load.result["pages"].keys() == {"again"}

@@ -66,7 +66,7 @@ def test_containers_go_on_without_any_manager_and_nothing_is_restarted_on_return
         seven[name].stop(signal.SIGKILL)
     wait_for(
         "the workers to have noticed",
-        lambda: all("no manager can be reached" in seven[name].tail(400) for name in WORKERS),
+        lambda: all("cannot reach any manager" in seven[name].tail(400) for name in WORKERS),
     )
     assert containers(seven) == before
     seven.start(*MANAGERS)

@@ -331,8 +331,8 @@ def test_a_parent_that_was_made_anew_is_the_parent(tmp_path: Path) -> None:
         await network.attach(container(1), [on(trunk), on(inner)])
         for parent in ("trunk0", f"dm-{inner.id[:12]}"):
             sh(f"ip link del {parent}")
-        assert network.fault(trunk.id) == "there is no interface trunk0"
-        with pytest.raises(SystemFailureError, match="there is no interface trunk0"):
+        assert network.fault(trunk.id) == "interface trunk0 not found"
+        with pytest.raises(SystemFailureError, match="interface trunk0 not found"):
             await network.attach(container(2), [on(trunk)])
         sh("ip link add trunk0 type bridge")
         await network.attach(container(2), [on(trunk), on(inner)])

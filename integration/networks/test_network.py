@@ -318,7 +318,7 @@ def test_a_foreign_interface_of_the_bridges_name_is_left_alone(tmp_path: Path) -
         await links_settle()
         before = as_found()
         network = lab.network()
-        with pytest.raises(ConflictError, match="swarmd0 exists and is not swarmd's"):
+        with pytest.raises(ConflictError, match="swarmd0 exists but was not created by swarmd"):
             await network.start()
         await network.teardown()
         network.close()

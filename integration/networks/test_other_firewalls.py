@@ -206,9 +206,9 @@ def test_other_firewalls_can_be_left_alone(tmp_path: Path) -> None:
         async with serving(lab.outside, 80, "world"):
             assert not await is_answered(client.namespace, OUTSIDE_ADDRESS)
         assert network.firewall_faults == (
-            "nftables chain inet filter forward drops containers' packets",
-            "nftables chain inet filter late drops containers' packets",
-            "iptables-legacy chain ip filter FORWARD drops containers' packets",
+            "nftables chain inet filter forward drops container traffic",
+            "nftables chain inet filter late drops container traffic",
+            "iptables-legacy chain ip filter FORWARD drops container traffic",
         )
         await network.detach(CONTAINER)
         await network.teardown()
@@ -229,7 +229,7 @@ def test_published_ports_of_services_pass_or_it_is_said_why_not(host: Host) -> N
     host.stop()
     host.options = ["--iptables=false"]
     host.start()
-    fault = "nftables chain ip filter FORWARD drops containers' packets"
+    fault = "nftables chain ip filter FORWARD drops container traffic"
     wait_for("the chain to be named", lambda: f"WARNING: {fault}" in host.ctl("info").stdout)
     verified = host.ctl("network", "verify", check=False)
     assert (verified.returncode, fault in verified.stdout) == (1, True)

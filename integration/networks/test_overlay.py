@@ -160,12 +160,15 @@ def test_the_way_to_the_ingress_network_is_mended_without_a_new_link(world: Worl
     host = world.hosts[0]
     inside = host.overlays.namespace(INGRESS)
     link = host.sh("ip -o link show ing0")
-    no_way = (INGRESS, "the host's way to its tasks does not lead by its link")
+    no_way = (INGRESS, "the host's route to the network's tasks does not use its link")
     for loss, problem in (
-        ("ip link set ing0 down", (INGRESS, "the host's link into it is down")),
+        ("ip link set ing0 down", (INGRESS, "the host's link to the network is down")),
         ("ip route flush dev ing0", no_way),
         ("ip neigh del 250.0.9.1 dev ing0", no_way),
-        ("ip addr flush dev ing0", (INGRESS, "the host's link into it lacks its address")),
+        (
+            "ip addr flush dev ing0",
+            (INGRESS, "the host's link to the network is missing its address"),
+        ),
     ):
         host.sh(loss)
         assert host.differences() == [problem]
@@ -177,7 +180,7 @@ def test_the_way_to_the_ingress_network_is_mended_without_a_new_link(world: Worl
     host.sh("nft flush ruleset", inside)
     host.run(host.overlays.check())
     host.sh("nft flush ruleset", inside)
-    rules = "the rules are missing by which the host reaches its tasks"
+    rules = "the rules that let the host reach the network's tasks are missing"
     assert host.differences() == [(INGRESS, rules)]
     host.run(host.overlays.check())
     assert host.differences() == []
@@ -301,10 +304,10 @@ def test_what_somebody_breaks_is_seen_and_made_good(world: World) -> None:
     host.sh("nft flush chain inet swarmd overlay-input")
     assert sorted(host.differences()) == [
         ("", "the host's rules for overlay networks are incomplete"),
-        (BLUE, "the answer about 10.0.7.12 is missing or wrong"),
-        (BLUE, "the way to 02:42:0a:00:07:0d is missing or wrong"),
-        (BLUE, "the way to 02:42:0a:00:07:63 is there and should not be"),
-        (INGRESS, "the host's link into it is missing"),
+        (BLUE, "the neighbour entry for 10.0.7.12 is missing or wrong"),
+        (BLUE, "the forwarding entry for 02:42:0a:00:07:0d is missing or wrong"),
+        (BLUE, "the forwarding entry for 02:42:0a:00:07:63 should not exist"),
+        (INGRESS, "the host's link to the network is missing"),
     ]
     host.run(host.overlays.check())
     assert host.differences() == []

@@ -46,5 +46,5 @@ def test_a_port_of_a_container_is_published_on_ipv4(host: Host) -> None:
 
 def test_a_network_with_ipv6_says_why_it_cannot_be(host: Host) -> None:
     done = host.ctl("network", "create", "--ipv6", "--subnet", "fd00:9::/64", "six", check=False)
-    assert "this host's kernel has no IPv6" in done.stderr
+    assert "IPv6 is not available in this host's kernel" in done.stderr
     assert "six" not in host.ctl("network", "ls").stdout

@@ -247,7 +247,7 @@ def test_an_image_is_saved_and_pushed_once_it_is_loaded_again(
     for words in (("save", "--output", str(saved), "app:1"), ("push", "127.0.0.1:5000/app:1")):
         refused = ctl("image", *words, check=False)
         assert refused.returncode == 1
-        assert "stored by a release of swarmd that kept no archives" in refused.stderr
+        assert "earlier swarmd release that did not keep layer archives" in refused.stderr
         assert "load or pull it again" in refused.stderr
     ctl("image", "load", "--input", str(upgraded.archive))
     assert images_of(upgraded.host)["app:1"] == upgraded.images["app:1"]

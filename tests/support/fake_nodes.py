@@ -144,4 +144,4 @@ class FakeManagers:
     def _ask(self, what: str) -> None:
         self.asked[what] += 1
         if self.is_away:
-            raise UnavailableError("no manager can be asked for images")
+            raise UnavailableError("cannot look up images: no manager is reachable")

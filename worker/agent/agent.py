@@ -185,7 +185,7 @@ class Agent:
             await self._deps.containers.let_run_until(limits)
         except (SwarmdError, OSError) as error:
             _log.warning(
-                "cannot send the run limits: tasks would outlive their lease without swarmd: %s",
+                "cannot send the run limits; tasks will outlive their lease if swarmd stops: %s",
                 error,
             )
             return
@@ -200,7 +200,7 @@ class Agent:
                 self._start_runner(task_id, None, TaskStatus(), container)
             elif not task_id:
                 self._attachment_reports.container_changed(container)
-        raise AssertionError("the engine's stream of changes ended")
+        raise AssertionError("the engine's event stream ended")
 
     def has_service(self, service_id: str) -> bool:
         """Whether a task of the service is assigned to this node."""

@@ -58,7 +58,8 @@ def receive(assignments: AssignmentSet, message: Assignments) -> AssignmentSet:
     begins_full_set = message.applies_to == 0
     if not begins_full_set and message.applies_to != assignments.number:
         raise SequenceGapError(
-            f"an assignment applies to message {message.applies_to}, the last was {assignments.number}"
+            f"assignment out of sequence: it follows message {message.applies_to}, "
+            f"but the last one received was {assignments.number}"
         )
     base = assignments.unfinished or PartialSet(
         tasks=assignments.tasks,

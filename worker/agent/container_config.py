@@ -53,7 +53,7 @@ def container_of(
     """
     if task.spec.container_spec is None:
         raise InvalidInputError(
-            f"a task of runtime {task.spec.runtime or 'container'!r} cannot run here"
+            f"task runtime {task.spec.runtime or 'container'!r} is not supported on this node"
         )
     spec = expand_spec(task.spec.container_spec, facts_of(task, node_id, description))
     host = host_options(spec.labels, _device_requests(task.generic_resources))
@@ -140,7 +140,7 @@ def _network(task: Task, network_name: Callable[[str], str]) -> str:
         raise InvalidInputError(f"network {unknown[0]} not found")
     if len(targets) > 1 or (targets and given):
         raise InvalidInputError(
-            f"a task cannot join {' and '.join(sorted(targets | given))} together"
+            f"a task cannot join {' and '.join(sorted(targets | given))} at the same time"
         )
     if task.networks:
         first = task.networks[0].network_id

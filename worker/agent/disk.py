@@ -17,7 +17,7 @@ FREE_SHARE_MIN: Final = 0.05
 """A disk is almost full when less than both is free; and no more when twice that is, so that it does not flicker."""
 INODES_SHARE_MIN: Final = 0.01
 ALMOST_FULL: Final = "almost full"
-NO_ANSWER: Final = "the disk does not answer"
+NO_ANSWER: Final = "the disk is not responding"
 _PROBE: Final = "disk-probe"
 _BLOCK: Final = bytes(4096)
 

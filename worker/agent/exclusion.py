@@ -84,7 +84,7 @@ class Exclusion:
                 if user is not None and (
                     is_writer or not (resource.slot and _may_overlap(task, user))
                 ):
-                    return f"waiting for task {user.task_id} to stop, which uses {resource.what}"
+                    return f"waiting for task {user.task_id} to stop and release {resource.what}"
         return ""
 
 
@@ -97,7 +97,7 @@ def exclusive_resources(config: ContainerConfig) -> Iterator[ExclusiveResource]:
             yield ExclusiveResource(what=place, slot=slot)
     for binding in config.host.port_bindings:
         if binding.host_port:
-            yield ExclusiveResource(what=f"port {binding.host_port}/{binding.protocol} of the host")
+            yield ExclusiveResource(what=f"host port {binding.host_port}/{binding.protocol}")
     for join in config.joins:
         for address in filter(None, (join.address, join.address6)):
             yield ExclusiveResource(

@@ -65,7 +65,7 @@ AGAIN_SECONDS: Final = 30.0
 """After the disk could not say which images are here."""
 MANIFESTS_AT_ONCE_MAX: Final = 64
 """Manifests that a manager may ask for before it gets one; it gives up on further ones."""
-NO_MANAGER: Final = "no manager can be asked for images"
+NO_MANAGER: Final = "cannot look up images: no manager is reachable"
 A = TypeVar("A", ImageFound, BlobFound, ServeDecision, TagsChanged, NeededFound)
 _Question = FindImage | FindBlob | MayServe | ChangeTags | FindNeeded
 _Answer = ImageFound | BlobFound | ServeDecision | TagsChanged | NeededFound
@@ -187,7 +187,7 @@ class ImageRequests:
             request = FindNeeded(request_id=self._new_id(), images=tuple(part))
             found = await self._ask(request, NeededFound, STORE_SECONDS_MAX)
             if found.image_ids is None:
-                raise UnavailableError("the leader cannot tell which images services need")
+                raise UnavailableError("the leader cannot determine which images services need")
             needed += found.image_ids
         return needed
 
@@ -221,7 +221,7 @@ class ImageRequests:
         if self._is_alone():
             raise UnavailableError(NO_MANAGER)
         if len(self._pending) >= REQUESTS_AT_ONCE_MAX:
-            raise UnavailableError("too many requests for images are without an answer")
+            raise UnavailableError("too many pending image requests")
         answer: asyncio.Future[_Answer] = asyncio.get_running_loop().create_future()
         self._pending[question.request_id] = question, answer
         self._post(question)
@@ -232,12 +232,12 @@ class ImageRequests:
             del self._pending[question.request_id]
         found = answer.result()
         if not isinstance(found, kind):
-            raise UnavailableError("a manager's answer does not fit the question")
+            raise UnavailableError("unexpected response type from the manager")
         return found
 
     async def _time_out(self, answer: "asyncio.Future[_Answer]", seconds: float) -> None:
         """Ends a request after so long, or once there has been no session for ``SESSION_SECONDS_MAX``."""
-        reason = "the managers did not answer in time"
+        reason = "timed out waiting for the managers"
         ends_at = self._clock.monotonic() + seconds
         while (left := ends_at - self._clock.monotonic()) > 0:
             await self._clock.sleep(min(left, LOOK_SECONDS))
@@ -272,7 +272,7 @@ class ImageRequests:
         finally:
             self._outgoing, self._lost_at = None, self._clock.monotonic()
             self._is_told.set()  # nobody is waited for
-        raise AssertionError("it runs until it is cancelled")
+        raise AssertionError("unreachable: runs until cancelled")
 
     def _begin_tags(self, group: asyncio.TaskGroup) -> None:
         if self._protocol < PROTOCOL_OF_TAGS:
@@ -314,7 +314,7 @@ class ImageRequests:
             try:
                 body = await self._images.manifest(digest)
             except SwarmdError as error:
-                _log.warning("a manifest cannot be read: %s", error, extra={"manifest": digest})
+                _log.warning("cannot read a manifest: %s", error, extra={"manifest": digest})
                 body = b""
             body = body if len(body) <= MANIFEST_BYTES_MAX else b""
             await channel.send(ManifestSent(digest=digest, body=body))
@@ -327,7 +327,7 @@ class ImageRequests:
             try:
                 now = await self._images.held()
             except SwarmdError as error:
-                _log.warning("the managers are not told of images: %s", error)
+                _log.warning("cannot report images to the managers: %s", error)
                 has_begun.set()
                 await self.changed.wait(AGAIN_SECONDS)
                 continue

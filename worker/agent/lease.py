@@ -64,7 +64,7 @@ class Lease:
         except FileNotFoundError:
             return
         except CodecError as error:
-            _log.warning("the time of the last contact with a manager is unreadable: %s", error)
+            _log.warning("cannot read the time of the last contact with a manager: %s", error)
             return
         if known.boot_id == self._boot_id and known.at <= self._clock.seconds():
             self._last_contact = self._written = known.at

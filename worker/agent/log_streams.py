@@ -48,7 +48,7 @@ class LogStreams:
     def begin(self, request: LogRequest) -> None:
         """Starts answering a request."""
         if len(self._answers) >= ANSWERS_MAX:
-            end = LogEnd(request_id=request.request_id, error="too many logs are being read")
+            end = LogEnd(request_id=request.request_id, error="too many concurrent log streams")
             self._group.create_task(self._channel.send(end))
             return
         answer = _Answer(request, self._channel)

@@ -33,7 +33,7 @@ from worker.network.attachment import Attachment, Join
 
 ATTACH_SECONDS_MAX: Final = 20.0
 """How long the managers may take to attach a container; they time out earlier themselves."""
-NO_MANAGER: Final = "no manager can be asked for a place on the network: try again"
+NO_MANAGER: Final = "cannot attach to the network: no manager is reachable; try again"
 _ERRORS: Final[Mapping[int, type[SwarmdError]]] = {400: InvalidInputError, 404: NotFoundError}
 _log = logging.getLogger(__name__)
 
@@ -117,7 +117,7 @@ class NetworkAttachments:
         if send is None:
             raise UnavailableError(NO_MANAGER)
         if len(self._pending) >= ATTACHMENTS_AT_ONCE_MAX:
-            raise UnavailableError("too many containers join networks at once: try again")
+            raise UnavailableError("too many concurrent network attachments: try again")
         answer: asyncio.Future[str] = asyncio.get_running_loop().create_future()
         self._pending[request.request_id] = answer
         try:

@@ -107,7 +107,7 @@ class PortTable:
         else:
             self._synced = wanted
         if faults and faults != self._faults:
-            _log.warning("not published: %s", "; ".join(fault.reason for fault in faults))
+            _log.warning("cannot publish a port: %s", "; ".join(fault.reason for fault in faults))
         self._faults = faults
 
     async def _retry(self) -> Never:

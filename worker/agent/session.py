@@ -186,15 +186,15 @@ class _Outage:
         """No session came about."""
         if self._since is None:
             self._since = self._clock.monotonic()
-            _log.warning("no manager can be reached: %s", reason)
+            _log.warning("cannot reach any manager: %s", reason)
         else:
-            _log.debug("no manager can be reached yet: %s", reason)
+            _log.debug("cannot reach any manager yet: %s", reason)
 
     def end(self) -> None:
         """A session came about."""
         if self._since is not None:
             seconds = self._clock.monotonic() - self._since
-            _log.info("a manager can be reached again, after %.1f s", seconds)
+            _log.info("reconnected to a manager after %.1f s", seconds)
             self._since = None
 
 

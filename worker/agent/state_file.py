@@ -141,7 +141,7 @@ class StateFile:
         self._file.unlink(missing_ok=True)
 
     def _append(self, record: _Entry) -> None:
-        assert self._descriptor is not None, "load() comes first"  # noqa: S101
+        assert self._descriptor is not None, "load() must be called first"  # noqa: S101
         _write_whole(self._descriptor, _framed(record))
         self._note(record)
         self._records += 1
@@ -190,10 +190,10 @@ def _records(data: bytes) -> Iterator[tuple[_Entry, int]]:
             length, checksum = _HEAD.unpack_from(data, place)
             body = data[place + _HEAD.size : place + _HEAD.size + length]
             if len(body) != length or zlib.crc32(body) != checksum:
-                raise CodecError("the checksum is wrong")  # noqa: TRY301 - one way to end
+                raise CodecError("checksum mismatch")  # noqa: TRY301 - one way to end
             record: _Entry = decode(_Entry, body)  # type: ignore[arg-type]  # a union is a kind, too
         except (CodecError, struct.error) as error:
-            _log.warning("the state file is damaged from byte %d on: %s", place, error)
+            _log.warning("the state file is corrupt starting at byte %d: %s", place, error)
             return
         place += _HEAD.size + length
         yield record, place

@@ -104,7 +104,7 @@ class TagReporter:
                 if answer.is_stored:
                     await self._index.forget_pending(batch)
             except SwarmdError as error:
-                _log.info("tags are reported again: %s", error)
+                _log.info("cannot report tags, retrying: %s", error)
                 return False
             for bell in self._waiters:
                 bell.ring()

@@ -36,12 +36,14 @@ PULL_RETRY_SECONDS_MAX: Final = 30.0
 PULL_ATTEMPTS_MAX: Final = 7
 """Temporary errors in a row before the task is rejected: a minute of waiting."""
 UNHEALTHY: Final = "task: unhealthy container"
-CONTAINER_GONE: Final = "task: the container is gone"
+CONTAINER_GONE: Final = "task: the container no longer exists"
 HOST_SHUT_DOWN: Final = "the node was shut down"
 KILLED: Final = frozenset({137, 143})
 """Exit codes after SIGKILL and SIGTERM: what the program wrote last is not the reason."""
 LOST_WITH_NODE: Final = "its node lost power or was restarted"
-CUT_OFF: Final = "task: the node has had no manager for longer than swarmd.disconnect.stop-after"
+CUT_OFF: Final = (
+    "task: the node was disconnected from the managers for longer than swarmd.disconnect.stop-after"
+)
 
 
 # --------------------------------------------------------------------------- what can come next

@@ -133,7 +133,7 @@ class VolumeSync:
         finally:
             for parts in (self._sources, self._targets, self._tasks):
                 parts.clear()
-        raise AssertionError("it runs until it is cancelled")
+        raise AssertionError("unreachable: runs until cancelled")
 
     async def _reconcile(self, group: asyncio.TaskGroup, links: "SourceLinks") -> bool:
         """Ends and starts moves; returns False if the disk failed."""

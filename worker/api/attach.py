@@ -209,7 +209,7 @@ class WebSocketClient:
             ConnectionResetError: it is gone.
         """
         if self._gone.is_set():
-            raise ConnectionResetError("the client is gone")
+            raise ConnectionResetError("the client disconnected")
         await self.socket.send_bytes(data)
 
     async def until_gone(self) -> None:

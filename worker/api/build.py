@@ -139,7 +139,7 @@ class Builds:
     @asynccontextmanager
     async def _cancellable(self, build_id: str) -> AsyncIterator[None]:
         if build_id in self._running:
-            raise ConflictError(f"build {build_id} is under way already")
+            raise ConflictError(f"build {build_id} is already in progress")
         until = asyncio.timeout(None)  # without an end, until ``cancel`` gives it one
         if build_id:
             self._running[build_id] = until

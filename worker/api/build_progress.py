@@ -21,7 +21,7 @@ SHORT: Final = 12
 """Characters of an id, as Docker shows it."""
 HELD_CHARACTERS_MAX: Final = 4 * 1024 * 1024
 """Output of steps that an earlier one keeps from being shown."""
-_HELD_BACK: Final = "\n[output clipped: the steps before took too long]\n"
+_HELD_BACK: Final = "\n[output clipped: earlier steps took too long]\n"
 
 
 class _Decoder:

@@ -92,20 +92,20 @@ class ClientSession:
             except TimeoutError:
                 self._client.abort()  # its answer would be taken for that of the next question
                 raise UnavailableError(
-                    f"the client does not answer for its {question['ask']}"
+                    f"timed out waiting for the client to provide its {question['ask']}"
                 ) from None
             except ConnectionResetError:
-                raise UnavailableError("the client is gone, and its secrets with it") from None
+                raise UnavailableError("cannot get secrets: client disconnected") from None
 
     async def _line(self) -> bytes:
         while b"\n" not in self._received:
             piece = await self._client.read()
             if not piece:
-                raise ConnectionResetError("the client is gone")
+                raise ConnectionResetError("the client disconnected")
             self._received += piece
             if len(self._received) > ANSWER_BYTES_MAX:
                 raise InvalidInputError(
-                    f"the client answers with more than {ANSWER_BYTES_MAX} bytes"
+                    f"the client's response is larger than {ANSWER_BYTES_MAX} bytes"
                 )
         line, _, rest = bytes(self._received).partition(b"\n")
         self._received = bytearray(rest)
@@ -127,7 +127,7 @@ def _data_of(line: bytes) -> bytes | None:
         data = answer["data"]
         return None if data is None else base64.b64decode(data, validate=True)
     except (ValueError, KeyError, TypeError, binascii.Error, RecursionError):
-        raise InvalidInputError("the client's answer about its secrets is malformed") from None
+        raise InvalidInputError("malformed secrets response from the client") from None
 
 
 class BuildSessions:
@@ -140,11 +140,11 @@ class BuildSessions:
         """``POST /build/session``: keeps the connection for the build that names this id."""
         session_id = request.query.get("id", "")
         if not _ID.fullmatch(session_id):
-            raise InvalidInputError("invalid session id: it has 32 hexadecimal digits")
+            raise InvalidInputError("invalid session id: expected 32 hexadecimal digits")
         if session_id in self._open:
-            raise ConflictError("there is a session with this id already")
+            raise ConflictError("a session with this id already exists")
         if len(self._open) >= SESSIONS_MAX:
-            raise UnavailableError(f"there are {SESSIONS_MAX} builds with secrets already")
+            raise UnavailableError(f"too many builds with secrets (maximum {SESSIONS_MAX})")
         await request.read()
         client = hijack(request, content_type=_MESSAGE_TYPE)
         session = self._open[session_id] = ClientSession(client)
@@ -164,7 +164,7 @@ class BuildSessions:
         """
         session = self._open.get(session_id)
         if session is None:
-            raise InvalidInputError("there is no session with this id", hint="open it first")
+            raise InvalidInputError("no such session", hint="open the session first")
         try:
             yield session
         finally:

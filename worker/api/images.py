@@ -69,7 +69,8 @@ class Images:
         source = request.query.get("fromSrc", "")
         if source != "-":
             raise NotImplementedHereError(
-                "importing from a URL is not available", hint="pipe it in"
+                "importing from a URL is not available",
+                hint="pipe the archive to standard input instead",
             )
         platform = request.query.get("platform", "")
         changes = request.query.getall("changes", [])
@@ -103,7 +104,7 @@ class Images:
         names = [request.match_info["name"]] if "name" in request.match_info else []
         names += request.query.getall("names", [])
         if not names:
-            raise InvalidInputError("no images to save", hint="name some: /images/get?names=x:1")
+            raise InvalidInputError("no images to save", hint="use /images/get?names=x:1")
         pieces = await save(self._images, names, requested_platforms(request))
         response = web.StreamResponse(headers={"Content-Type": "application/x-tar"})
         response.enable_chunked_encoding()

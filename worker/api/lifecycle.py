@@ -189,7 +189,7 @@ class Lifecycle:
             self._engine.find(name)
             raise ConflictError(
                 "Conflict, cannot remove the default link name of the container",
-                hint="name the link: CONTAINER/ALIAS",
+                hint="specify the link as CONTAINER/ALIAS",
             )
         await self._engine.unlink(self._engine.find(parent).id, alias)
 

@@ -141,7 +141,7 @@ def own_spec_of(wire: WireNetwork) -> NetworkSpec:
         _check_config_only(wire, config_from)
         driver = "null"
     if wire.scope not in ("", "local"):
-        raise InvalidInputError(f"invalid scope {wire.scope!r}: it is local or swarm")
+        raise InvalidInputError(f"invalid scope {wire.scope!r}: must be local or swarm")
     ipam = wire.ipam or WireIpam()
     if ipam.driver not in ("", "default"):
         raise NotFoundError(f"could not find IPAM driver {ipam.driver}")

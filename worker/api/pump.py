@@ -53,10 +53,10 @@ class StreamPlan:
 class EndReason(Enum):
     """Why copying ended."""
 
-    OUTPUT_ENDED = "the process has no more to say"
-    DETACHED = "the client has let go with its keys"
-    INPUT_ENDED = "the client has no more to say"
-    CLIENT_GONE = "the client is gone"
+    OUTPUT_ENDED = "the process closed its output"
+    DETACHED = "the client detached"
+    INPUT_ENDED = "the client closed its input"
+    CLIENT_GONE = "the client disconnected"
 
 
 async def copy_streams(client: Client, streams: Streams, plan: StreamPlan) -> EndReason:

@@ -38,7 +38,7 @@ class VolumeArchives:
         if self._volumes.get(name).options:
             raise ConflictError(
                 f"volume {name} has driver options, so its data is not stored on this node",
-                hint="back it up where it is stored",
+                hint="back up the underlying storage instead",
             )
         order = TreeOrder(work=Work.EXPORT_VOLUME, path=self._volumes.path(name))
         async with self._exports, a_helper(order) as helper:

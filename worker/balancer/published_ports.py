@@ -363,7 +363,7 @@ class PublishedPorts:
                         ),
                         self._conntrack_thread,
                     ),
-                    "cannot remove the flows to removed backends",
+                    "cannot delete conntrack entries of removed backends",
                 )
 
     async def _end_connections(self, servers: Collection[conntrack.Server]) -> None:
@@ -384,7 +384,7 @@ class PublishedPorts:
         try:
             return await loop.run_in_executor(thread or self._thread, job)
         except OSError as error:
-            raise SystemFailureError(f"the host's network refused: {error}") from error
+            raise SystemFailureError(f"cannot configure the host network: {error}") from error
 
 
 def merged(ports: Iterable[PublishedPort]) -> Table:
@@ -474,6 +474,6 @@ def _fault(key: Key, error: int) -> PortFault:
     reason = (
         f"port {place} is already in use on this host"
         if taken
-        else f"port {place} cannot be published: {os.strerror(error)}"
+        else f"cannot publish port {place}: {os.strerror(error)}"
     )
     return PortFault(protocol=protocol, port=port, reason=reason, address=address)

@@ -67,7 +67,7 @@ class RoutingMesh:
             network_id = min(self._ports.ingress_networks, default="")
             problems = [fault.reason for fault in self._faults]
             if self._published != self._wanted or not await self._is_complete():
-                problems.append("the rules of published ports are not as they were made")
+                problems.append("the nftables rules for published ports were modified")
             return [(network_id, problem) for problem in problems]
 
     async def clear(self) -> None:
@@ -85,5 +85,5 @@ class RoutingMesh:
         faults = tuple(await self._publish(self._wanted))
         self._published = self._wanted
         if faults and faults != self._faults:
-            log.warning("not published: %s", "; ".join(fault.reason for fault in faults))
+            log.warning("cannot publish a port: %s", "; ".join(fault.reason for fault in faults))
         self._faults = faults

@@ -143,7 +143,7 @@ class VirtualAddresses:
                 for network_id, walk in work:
                     await best_effort(
                         self._in_thread(partial(step, walk), self._conntrack_thread),
-                        f"connections of network {network_id} stay as they are",
+                        f"cannot update the tracked connections of network {network_id}",
                     )
 
     def _cleanup_of(self, network_id: str) -> "ConnectionCleanup | None":
@@ -185,7 +185,7 @@ class VirtualAddresses:
                 if not self._is_known(network_id):
                     continue
                 if opened is None or not opened.is_made or network_id in self._pending:
-                    found.append((network_id, "its virtual addresses are not made yet"))
+                    found.append((network_id, "its virtual addresses are not set up yet"))
                     continue
                 problems = await self._faults(network_id, opened)
                 found += [(network_id, problem) for problem in problems[:DIFFERENCES_MAX]]
@@ -221,7 +221,7 @@ class VirtualAddresses:
         self._cleanup_due.set()
         if failures:
             raise SystemFailureError(
-                f"virtual addresses of {len(failures)} networks failed: {failures[0]}"
+                f"cannot set up the virtual addresses of {len(failures)} networks: {failures[0]}"
             )
 
     async def _program(self, network_id: str, changed: Collection[str]) -> None:
@@ -295,7 +295,7 @@ class VirtualAddresses:
         try:
             return await loop.run_in_executor(thread or self._thread, job)
         except OSError as error:
-            raise SystemFailureError(f"the kernel refused: {error}") from error
+            raise SystemFailureError(f"the kernel rejected the change: {error}") from error
 
 
 def _make(opened: _OpenNamespace, rows: Rows) -> None:
@@ -312,9 +312,9 @@ def _change(opened: _OpenNamespace, present: Rows, wanted: Rows) -> None:
 
 def _faults(opened: _OpenNamespace, table: VirtualTable) -> list[str]:
     if not opened.is_made:
-        return ["it is not known what the kernel has"]
+        return ["the kernel state is unknown"]
     if f"table {TABLE}" not in opened.run("list tables").splitlines():
-        return ["the table of virtual addresses is gone"]
+        return ["the nftables table of virtual addresses is missing"]
     return list(faults(opened.run(f"list table {TABLE}"), table.rows))
 
 

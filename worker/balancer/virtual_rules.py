@@ -130,13 +130,13 @@ def faults(listing: str, wanted: Rows) -> Iterator[str]:
     expected = {**_RULES_OF_FRAME, **{name: 1 for name, key in wanted if not key}}
     for name, count in expected.items():
         if rules.get(name, -1) != count:
-            yield f"chain {name} is not as it was made"
+            yield f"chain {name} was modified"
     elements = {row: value for row, value in wanted.items() if row[1]}
     for row in sorted(
         row for row in elements.keys() | found.keys() if elements.get(row) != found.get(row)
     ):
         name, key = row
-        yield f"{name}: {key} leads to {_told(found, row)} instead of {_told(elements, row)}"
+        yield f"{name}: {key} maps to {_told(found, row)} instead of {_told(elements, row)}"
 
 
 def read_listing(listing: str) -> tuple[Mapping[str, int], Rows]:

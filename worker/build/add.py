@@ -96,7 +96,7 @@ class Additions:
         if checksum:
             digest = await in_build_thread(lambda _: digest_of_file(found.path))
             if digest != checksum:
-                raise InvalidInputError(f"digest mismatch: {digest} is not {checksum}")
+                raise InvalidInputError(f"digest mismatch: got {digest}, expected {checksum}")
 
         def finish(_check: Check) -> None:
             found.path.chmod(0o600)

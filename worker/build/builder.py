@@ -205,7 +205,7 @@ class ImageBuilder:
         )
         going = surplus(records, bytes_max=self._size_max(), now=self._clock.now())
         if going:
-            log.info("the build cache is full: %d of its oldest entries go", len(going))
+            log.info("the build cache is full: evicting the %d oldest entries", len(going))
             await self._remove(going)
 
     async def _shrink_contexts(self) -> None:

@@ -66,7 +66,8 @@ def cache_size(text: str, disk_bytes: int) -> int:
     if (size := numbers.size_bytes(text, base=1000, ascii_only=False)) is not None:
         return size
     raise InvalidInputError(
-        f"invalid build-cache-size {text!r}", hint="as 20GB, or 10% of the disk"
+        f"invalid build-cache-size {text!r}",
+        hint="use a size such as 20GB, or a share of the disk such as 10%",
     )
 
 

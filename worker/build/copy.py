@@ -126,7 +126,10 @@ class FileCopies:
     ) -> Sequence[Part]:
         """Where the files are; those of URLs and archives are fetched and unpacked first."""
         if copy.keep_git_dir:
-            raise InvalidInputError("ADD --keep-git-dir is not available", hint="clone it by RUN")
+            raise InvalidInputError(
+                "ADD --keep-git-dir is not available",
+                hint="clone the repository in a RUN instruction",
+            )
         if copy.checksum:
             check_checksum(copy.checksum, copy.paths)
             return [Part(paths=copy.paths, checksum=copy.checksum)]

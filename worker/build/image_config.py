@@ -125,7 +125,7 @@ def encoded(config: object) -> bytes:
         if size > DEFAULT_LIMITS.json_bytes:
             raise InvalidInputError(
                 f"the image config is larger than {DEFAULT_LIMITS.json_bytes} bytes",
-                hint="it holds the variables, labels and text of all instructions: move long ones into files",
+                hint="the config includes all variables, labels and instruction text: move long ones into files",
             )
         pieces.append(piece)
     return "".join(pieces).encode()

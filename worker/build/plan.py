@@ -108,7 +108,7 @@ def _target(dockerfile: Dockerfile, stages: StageNames, wanted: str) -> int:
         names = ", ".join(stage.name for stage in dockerfile.stages if stage.name)
         raise InvalidInputError(
             f"target stage {wanted!r} could not be found",
-            hint=f"the Dockerfile names {names}" if names else None,
+            hint=f"available stages: {names}" if names else None,
         )
     return number
 

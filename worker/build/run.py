@@ -136,7 +136,7 @@ class CommandRunner:
         if command.network == "host" != options.network:
             raise InvalidInputError(
                 "network.host is not allowed: RUN --network=host would give the command the host's network",
-                hint="allow it for the whole build: --network host",
+                hint="use --network host to allow it for the whole build",
             )
         wanted = command.network if command.network not in ("", "default") else options.network
         network = _MODES.get(wanted, wanted)
@@ -200,7 +200,7 @@ class CommandRunner:
             if free < self.reserve_of(disk.f_blocks * disk.f_frsize):
                 raise SystemFailureError(
                     f"no space left on device: the disk of {place.parent} has {free >> 20} MiB left",
-                    hint="remove what is not needed: docker system prune",
+                    hint="free up space with docker system prune",
                 )
             await self._clock.sleep(DISK_LOOK_SECONDS)
 
@@ -226,6 +226,6 @@ def _security(wanted: Sequence[str]) -> HostOptions:
         else:
             raise InvalidInputError(
                 f"invalid --security-opt for a build: {option!r}",
-                hint="seccomp=unconfined or apparmor=PROFILE",
+                hint="use seccomp=unconfined or apparmor=PROFILE",
             )
     return found

@@ -240,7 +240,8 @@ async def _add_secret(
     if data is None:
         if _is_set(options, "required"):
             raise InvalidInputError(
-                f"secret {secret_id}: not found", hint=f"--secret id={secret_id},src=FILE"
+                f"secret {secret_id}: not found",
+                hint=f"use --secret id={secret_id},src=FILE",
             )
         return
     variable = options.get("env", "")
@@ -267,7 +268,9 @@ async def _add_agent(
     socket = await secrets.ssh_agent(agent_id)
     if socket is None:
         if _is_set(options, "required"):
-            raise InvalidInputError(f"ssh agent {agent_id}: not forwarded", hint="--ssh default")
+            raise InvalidInputError(
+                f"ssh agent {agent_id}: not forwarded", hint="use --ssh default"
+            )
         return
     mounts.append(BundleMount(target=target, source=str(socket)))
     env.setdefault("SSH_AUTH_SOCK", target)

@@ -87,7 +87,7 @@ def find_sources(root: int, patterns: Sequence[str], *, parents: bool) -> list[S
                 found.append(source)
             elif not is_wild:
                 raise NotFoundError(
-                    f'"/{clean}": not found', hint="is it left out by .dockerignore?"
+                    f'"/{clean}": not found', hint="is it excluded by .dockerignore?"
                 )
         if len(found) > MATCHES_MAX:
             raise InvalidInputError(f"the sources match more than {MATCHES_MAX} files")

@@ -187,7 +187,7 @@ class Build:
                 name, self.plan.platform, next(iter(self._steps.values()))
             )
         except SwarmdError as error:
-            self.progress.warned(f"no cache from {name}: {error.message}")
+            self.progress.warned(f"cannot import cache from {name}: {error.message}")
             return
         layers = {layer.diff_id: layer.blob for layer in found.tree.layers if layer.blob}
         self._imported |= steps_of(found.raw, layers)
@@ -306,7 +306,7 @@ class Build:
         """An image, looked up once for all stages; its layers stay until the build has ended."""
         named = self.options.contexts.get(name, name)
         if not isinstance(named, str):
-            raise InvalidInputError(f"the context {name} holds files, and is no image")
+            raise InvalidInputError(f"the context {name} contains files, not an image")
         key = f"{named} {platform}"
         if key not in self._images:
             self._images[key] = self._group.create_task(self._needed_image(named, platform, step))
@@ -331,7 +331,7 @@ class Build:
         images = self.machinery.images
         await self._held.enter_async_context(images.staging.arrival(digests))
         if not all(images.content.has_layer(layer.diff_id) for layer in found.tree.layers):
-            raise NotFoundError(f"No such image: {name}: it was removed just now")
+            raise NotFoundError(f"No such image: {name}: it was removed during the build")
         return found
 
     # ------------------------------------------------------------------------------- steps
@@ -476,8 +476,8 @@ class Build:
             )
         if number is not None and number not in self._stages:
             raise InvalidInputError(
-                f"stage {name} is not built: only a variable or an ONBUILD instruction names it",
-                hint="name it in a --from of the Dockerfile",
+                f"stage {name} was not built: it is only referenced by a variable or an ONBUILD instruction",
+                hint="reference it by name in a --from flag in the Dockerfile",
             )
         return number
 
@@ -525,7 +525,7 @@ class Build:
             return found
         if (wanted.os, wanted.architecture) == (found.os, found.architecture):
             return wanted if wanted.variant else found
-        self._warn(f"the image is labelled {wanted}, but its base is for {found}", 0)
+        self._warn(f"the image is labelled {wanted}, but its base image is for {found}", 0)
         return wanted
 
     def _unused_args(self) -> list[str]:

@@ -295,12 +295,12 @@ class StageState:
     def _run(self, instruction: of.Run) -> Work:
         if instruction.security == "insecure":
             raise InvalidInputError(
-                "RUN --security=insecure is not allowed: it would give the command all rights on this host",
-                hint="run what needs them in a privileged container",
+                "RUN --security=insecure is not allowed: it would give the command full privileges on this host",
+                hint="run the command in a privileged container instead",
             )
         if not instruction.command.words:
             work = _config(instruction.source, "RUN")
-            return replace(work, warnings=("RUN has no command, and does nothing",))
+            return replace(work, warnings=("RUN without a command has no effect",))
         argv, scripts = self._argv(instruction)
         env = {"PATH": DEFAULT_PATH, **self._args, **self._env}
         if sum(map(len, (*argv, *env, *env.values()))) > COMMAND_CHARACTERS_MAX:

@@ -42,13 +42,13 @@ class Running:
             proc = Path(f"/proc/{pid}")
             self.users, self.groups = (proc / "uid_map").read_text(), (proc / "gid_map").read_text()
         except (ProcessLookupError, FileNotFoundError) as error:
-            raise ConflictError("the container has just ended", hint="try again") from error
+            raise ConflictError("the container has just exited", hint="try again") from error
         self.check()
 
     def check(self) -> None:
         """Raises ConflictError if the first process has ended: its pid may belong to another process then."""
         if select.select([self._pidfd], [], [], 0)[0]:
-            raise ConflictError("the container ended meanwhile")
+            raise ConflictError("the container exited during the operation")
 
     def without_mounts(self) -> int:
         """The root file system without the mounts in it."""

@@ -84,8 +84,8 @@ def _change(
         try:
             if _has(held, _REDIRECTED):
                 raise SystemFailureError(
-                    f"{os.fsdecode(path)!r} was renamed in a way that this kernel keeps for itself",
-                    hint="turn the overlay module's redirect_dir off",
+                    f"{os.fsdecode(path)!r} was renamed with an overlayfs redirect, which is not supported",
+                    hint="disable the overlay module's redirect_dir option",
                 )
         finally:
             os.close(held)

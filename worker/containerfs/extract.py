@@ -70,7 +70,7 @@ class Extractor:
     def _make(self, entry: tarfile.TarInfo, path: bytes, data: Meter) -> None:
         if not path:
             if not entry.isdir():
-                raise InvalidInputError(f"invalid archive: {entry.name!r} is not a file's name")
+                raise InvalidInputError(f"invalid archive: {entry.name!r} is not a valid file name")
             return
         _check_kind(entry)
         above, name = posixpath.split(path)
@@ -161,7 +161,7 @@ class Extractor:
             os.link(last, name, src_dir_fd=source, dst_dir_fd=parent, follow_symlinks=False)
         except PermissionError as error:
             raise InvalidInputError(
-                f"invalid archive: {entry.linkname!r} cannot have another name: it is a directory"
+                f"invalid archive: hard link to the directory {entry.linkname!r}"
             ) from error
         finally:
             os.close(source)
@@ -205,12 +205,12 @@ class Extractor:
 def _check_kind(entry: tarfile.TarInfo) -> None:
     """Refuses unsupported types, before anything is replaced."""
     if entry.ischr() or entry.isblk():
-        raise NotImplementedHereError(f"{entry.name!r} is a device, which is not copied")
+        raise NotImplementedHereError(f"{entry.name!r} is a device node, which cannot be copied")
     known = (entry.isdir, entry.isreg, entry.islnk, entry.issym, entry.isfifo)
     if not any(is_it() for is_it in known):
-        raise InvalidInputError(f"invalid archive: {entry.name!r} is of unknown type")
+        raise InvalidInputError(f"invalid archive: {entry.name!r} has an unknown type")
     if (entry.issym() or entry.islnk()) and (not entry.linkname or "\0" in entry.linkname):
-        raise InvalidInputError(f"invalid archive: {entry.name!r} is a link to nowhere")
+        raise InvalidInputError(f"invalid archive: {entry.name!r} is a link with an invalid target")
 
 
 def entry_path(name: str) -> bytes:
@@ -235,13 +235,13 @@ def host_ids(
     """
     user, group = to_outside(uid, users), to_outside(gid, groups)
     if user is None or group is None:
-        raise InvalidInputError(f"the container has no owner {uid}:{gid}")
+        raise InvalidInputError(f"owner {uid}:{gid} is not mapped in the container")
     return user, group
 
 
 def _modified_ns(entry: tarfile.TarInfo) -> int:
     if not -_TIME_MAX_SECONDS < entry.mtime < _TIME_MAX_SECONDS:
-        raise InvalidInputError(f"invalid archive: {entry.name!r} has a time of {entry.mtime}")
+        raise InvalidInputError(f"invalid archive: {entry.name!r} has invalid mtime {entry.mtime}")
     return int(entry.mtime * 1e9)
 
 
@@ -258,9 +258,9 @@ def _said(error: OSError, path: str) -> Exception:
     if error.errno == errno.EROFS:
         return ForbiddenError(f"{path}: mounted volume is marked read-only")
     if error.errno in (errno.EXDEV, errno.ELOOP):
-        return InvalidInputError(f"invalid archive: {path!r} leads out of the directory")
+        return InvalidInputError(f"invalid archive: {path!r} escapes the destination directory")
     if error.errno in (errno.EEXIST, errno.ENOTDIR, errno.EISDIR, errno.ENOENT, errno.ENOTEMPTY):
-        return InvalidInputError(f"{path!r}: {error.strerror}", hint="it was changed meanwhile")
+        return InvalidInputError(f"{path!r}: {error.strerror}", hint="it changed during the copy")
     if error.errno in (errno.EBUSY, errno.ENAMETOOLONG):
         return InvalidInputError(f"{path!r}: {error.strerror}")
     return error

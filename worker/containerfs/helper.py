@@ -27,7 +27,7 @@ class Helper:
 
     def __init__(self, process: Process) -> None:
         if process.stdin is None or process.stdout is None or process.stderr is None:
-            raise SystemFailureError("the helper's streams are not at hand")
+            raise SystemFailureError("cannot open the pipes of the file system helper")
         self._process = process
         self._given, self._out, self._errors = process.stdin, process.stdout, process.stderr
 
@@ -35,7 +35,7 @@ class Helper:
         """Sends the order."""
         data = order.encode()
         if len(data) > ORDER_BYTES_MAX:
-            raise SystemFailureError(f"an order of {len(data)} bytes is more than a helper takes")
+            raise SystemFailureError(f"file system helper request too large: {len(data)} bytes")
         await self._give(len(data).to_bytes(4, "big") + data)
 
     async def line(self) -> dict[str, Any]:
@@ -94,7 +94,7 @@ class Helper:
     async def _fail(self) -> None:
         async with _patience():
             answer = await self._errors.read(_LINE_BYTES_MAX)
-        raise error_of_text(answer, "a container's tree")
+        raise error_of_text(answer, "accessing the container's file system")
 
     async def close(self) -> None:
         """Kills the helper, if it still runs."""
@@ -147,5 +147,5 @@ async def _patience() -> AsyncIterator[None]:
             yield
     except TimeoutError as error:
         raise SystemFailureError(
-            f"nothing came of a container's tree for {STALLED_SECONDS_MAX:.0f} seconds"
+            f"accessing the container's file system made no progress for {STALLED_SECONDS_MAX:.0f} seconds"
         ) from error

@@ -86,8 +86,8 @@ class _Packer:
         attributes = _attributes(directory)
         if _REDIRECT in attributes:
             raise SystemFailureError(
-                f"{os.fsdecode(path)!r} was renamed in a way that this kernel keeps for itself",
-                hint="turn the overlay module's redirect_dir off",
+                f"{os.fsdecode(path)!r} was renamed with an overlayfs redirect, which is not supported",
+                hint="disable the overlay module's redirect_dir option",
             )
         seconds = self._seconds(found, directory, b".")
         self._header(path + b"/", found, seconds, _DIRECTORY, attributes=attributes)
@@ -116,7 +116,9 @@ class _Packer:
     ) -> bool:
         kind = stat.S_IFMT(found.st_mode)
         if name.startswith(_WHITEOUT):
-            reason = f"/{os.fsdecode(path)} has the name of a whiteout, which no image holds"
+            reason = (
+                f"/{os.fsdecode(path)} is named like a whiteout and cannot be stored in an image"
+            )
             self._rules.leave_out(directory, name, reason)
         elif kind == stat.S_IFREG:
             self._file(directory, name, path, found, held)
@@ -134,7 +136,7 @@ class _Packer:
         elif kind == stat.S_IFIFO:
             self._header(path, found, self._seconds(found, directory, name), _FIFO)
         else:
-            reason = f"/{os.fsdecode(path)} is a device, which no image holds"
+            reason = f"/{os.fsdecode(path)} is a device node and cannot be stored in an image"
             self._rules.leave_out(directory, name, "" if kind == stat.S_IFSOCK else reason)
         return False
 
@@ -160,7 +162,7 @@ class _Packer:
             while left:
                 data = os.read(file, min(left, READ_BYTES))
                 if not data:
-                    raise SystemFailureError(f"{os.fsdecode(path)!r} shrank while it was read")
+                    raise SystemFailureError(f"{os.fsdecode(path)!r} shrank while being read")
                 left -= len(data)
                 self._write(data)
         finally:

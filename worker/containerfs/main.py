@@ -252,7 +252,7 @@ def main() -> int:
 def _described(error: BaseException) -> str:
     if isinstance(error, OSError):
         return f"{error.filename}: {error.strerror}" if error.filename else str(error.strerror)
-    return f"the tree or the archive is too much: {type(error).__name__}"
+    return f"the file tree or archive is too large to process: {type(error).__name__}"
 
 
 def _fail(error: SwarmdError) -> int:

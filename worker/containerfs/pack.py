@@ -138,7 +138,7 @@ class Packer:
         while left:
             data = os.read(file, min(left, CHUNK_BYTES))
             if not data:
-                raise SystemFailureError(f"{name!r} shrank while it was read")
+                raise SystemFailureError(f"{name!r} shrank while being read")
             left -= len(data)
             self._write(data)
         self._write(bytes(-size % _BLOCK))

@@ -46,7 +46,7 @@ def tree_path(path: str) -> TreePath:
     if not path:
         raise InvalidInputError("missing path")
     if "\0" in path or len(path.encode("utf-8", "surrogateescape")) > PATH_BYTES_MAX:
-        raise InvalidInputError(f"invalid path: {path[:80]!r} is too long or holds a null byte")
+        raise InvalidInputError(f"invalid path: {path[:80]!r} is too long or contains a null byte")
     clean = posixpath.normpath("/" + path.lstrip("/"))
     if path.rstrip("/").rpartition("/")[2] == ".":
         return TreePath(directory=clean, name=".", shown=".")

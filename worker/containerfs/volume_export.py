@@ -46,7 +46,7 @@ class VolumeExport:
         if not sockets:
             return []
         more = f" and {sockets - 1} more" if sockets > 1 else ""
-        return [f"a tar archive cannot hold sockets: skipped {inodes.shown(first)}{more}"]
+        return [f"a tar archive cannot contain sockets: skipped {inodes.shown(first)}{more}"]
 
     def write(self, write: Callable[[bytes], object]) -> None:
         """Writes the archive; the end marker only if it is complete.
@@ -115,6 +115,6 @@ def _read(file: int, start: int, end: int, path: bytes) -> Iterator[bytes]:
     while start < end:
         data = os.pread(file, min(end - start, SEGMENT_BYTES), start)
         if not data:
-            raise ConflictError(f"{inodes.shown(path)} shrank while it was read")
+            raise ConflictError(f"{inodes.shown(path)} shrank while being read")
         start += len(data)
         yield data

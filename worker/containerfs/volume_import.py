@@ -160,9 +160,7 @@ def _explain(error: OSError, path: bytes) -> Exception:
     if error.errno in (errno.ENOSPC, errno.EDQUOT):
         return disk_full_error()
     if error.errno == errno.ELOOP:
-        return InvalidInputError(
-            f"invalid archive: {inodes.shown(path)} leads through a symbolic link"
-        )
+        return InvalidInputError(f"invalid archive: {inodes.shown(path)} traverses a symbolic link")
     if error.errno is None:  # of a decompressor
         return InvalidInputError(f"invalid archive: {error}")
     kind = InvalidInputError if error.errno in _OF_THE_ARCHIVE else SystemFailureError

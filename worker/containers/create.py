@@ -119,7 +119,9 @@ class Creator:
                     "Renaming a container with the same name as its current name"
                 )
             if container.config.task_id:
-                raise ConflictError(f"container {container.id} is a task's: its name stays")
+                raise ConflictError(
+                    f"container {container.id} belongs to a task and cannot be renamed"
+                )
             other = await self._container_named(name)
             if other is not None:
                 raise _name_taken(name, other.container.id)

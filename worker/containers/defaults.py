@@ -135,7 +135,7 @@ def _asked_for(config: HealthConfig | None, labels: Mapping[str, str]) -> Health
     test = asked_by_labels(labels)
     if test and config is not None and config.test and config.test != test:
         raise InvalidInputError(
-            f"a healthcheck of kind {config.test[0]} and one by a label exclude each other"
+            f"a healthcheck of type {config.test[0]} cannot be combined with a healthcheck label"
         )
     return replace(config or HealthConfig(), test=test) if test else config
 
@@ -220,7 +220,7 @@ def check_files(spec: ContainerSpec, files: Sequence[ContainerFile]) -> None:
     """
     if len(files) != len(spec.secrets) + len(spec.configs):
         raise InvalidInputError(
-            "a container with secrets or configs is started by its node's agent only"
+            "a container with secrets or configs can only be started by its node's agent"
         )
 
 

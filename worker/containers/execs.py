@@ -202,7 +202,7 @@ class Execs:
         try:
             code = await spawned.wait()
         except SwarmdError:
-            log.exception("nobody knows how a further process ended", extra={"exec": entry.exec.id})
+            log.exception("cannot get the exit code of an exec", extra={"exec": entry.exec.id})
             code = LOST_CODE
         self._end(entry, code)
 
@@ -262,7 +262,7 @@ class Execs:
                 known.remove(exec_id)
                 del self._entries[exec_id]
                 return
-        raise UnavailableError(f"{EXECS_MAX} further processes run in this container already")
+        raise UnavailableError(f"too many exec processes in this container (maximum {EXECS_MAX})")
 
     def _log_event(self, instance: Exec, action: str, **attributes: str) -> None:
         live = self._registry.get(instance.container_id)

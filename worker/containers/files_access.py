@@ -214,9 +214,9 @@ class ContainerFiles:
         """Checks that the helper has opened this container's files, not those of a later container."""
         container = live.container
         if not self._registry.is_here(live):
-            raise ConflictError(f"container {container.id} was removed meanwhile")
+            raise ConflictError(f"container {container.id} was removed during the operation")
         if order.pid and (not live.has_process or container.pid != order.pid):
-            raise ConflictError(f"container {container.id} ended meanwhile", hint="try again")
+            raise ConflictError(f"container {container.id} has just exited", hint="try again")
 
     def _order(self, live: LiveContainer, work: Work, path: str) -> TreeOrder:
         container = live.container

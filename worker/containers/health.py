@@ -209,7 +209,7 @@ def _socket_in_network_of(pid: int, family: socket.AddressFamily) -> socket.sock
     try:
         namespace = os.open(f"/proc/{pid}/ns/net", os.O_RDONLY | os.O_CLOEXEC)
     except OSError as error:
-        raise SystemFailureError(f"the network of process {pid} cannot be entered") from error
+        raise SystemFailureError(f"cannot enter the network namespace of process {pid}") from error
     try:
         with in_network_namespace(namespace):
             return socket.socket(family, socket.SOCK_STREAM | socket.SOCK_NONBLOCK)

@@ -76,7 +76,7 @@ async def read_journal(
         )
     except OSError as error:
         raise SystemFailureError(f"cannot read the journal: {command[0]}: {error}") from error
-    assert process.stdout is not None, "it was asked for"  # noqa: S101 - our own mistake
+    assert process.stdout is not None, "stdout is a pipe"  # noqa: S101 - our own mistake
     try:
         async for line in _lines(process.stdout, has_ended):
             record = record_of(line)

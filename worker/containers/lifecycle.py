@@ -139,7 +139,7 @@ class Lifecycle:
             raise
         except Exception as error:
             # A bug in one container's start must not affect the others, nor leave this one half started.
-            log.exception("internal error in a start", extra={"container": container.id})
+            log.exception("internal error during start", extra={"container": container.id})
             failure = SystemFailureError(f"internal error: {error!r}")
             await self._start_failed(live, starting, failure)
             raise failure from error
@@ -175,7 +175,7 @@ class Lifecycle:
         try:
             await self._assembler.teardown(container_id)
         except SwarmdError:  # removing the container tries again
-            log.exception("a container is not put down in full", extra={"container": container_id})
+            log.exception("cannot fully tear down a container", extra={"container": container_id})
 
     # ---------------------------------------------------------------------------- while it runs
 
@@ -216,7 +216,7 @@ class Lifecycle:
         try:
             self._registry.update(live, container)
         except SystemFailureError:  # the next probe tries again
-            log.exception("health is not recorded", extra={"container": container.id})
+            log.exception("cannot record the health status", extra={"container": container.id})
             return
         self._registry.log_event(container, f"health_status: {status.state.value}")
 
@@ -292,7 +292,7 @@ class Lifecycle:
         try:
             await remove(live)
         except SwarmdError:  # it is dead now, and may be removed by hand
-            log.exception("a container is not removed", extra={"container": live.container.id})
+            log.exception("cannot remove a container", extra={"container": live.container.id})
         finally:
             live.is_auto_removing = False
 
@@ -309,7 +309,7 @@ class Lifecycle:
                 await self._run(live, before, ())
             except SwarmdError as error:  # as an end of its own
                 log.warning(
-                    "a container does not start again",
+                    "cannot restart a container",
                     extra={"container": before.id, "reason": error.message},
                 )
                 now = self._clock.now()
@@ -325,7 +325,7 @@ class Lifecycle:
         while True:
             with suppress(SwarmdError):
                 return await self._runtime.wait(container_id)
-            log.warning("lost sight of a container", extra={"container": container_id})
+            log.warning("lost track of a container", extra={"container": container_id})
             await self._clock.sleep(WATCH_RETRY_SECONDS)
             with suppress(SwarmdError):
                 if container_id not in await self._runtime.running():
@@ -358,7 +358,7 @@ class Lifecycle:
             try:
                 work()
             except SystemFailureError:
-                log.exception("the end of a container is not recorded yet")
+                log.exception("cannot record a container's exit yet")
                 await self._clock.sleep(WATCH_RETRY_SECONDS)
             else:
                 return

@@ -141,7 +141,7 @@ def _files(options: Mapping[str, str], default: int) -> int:
     files = options.get("max-file", str(default))
     if not files.isascii() or not files.isdigit() or not 1 <= int(files) <= LOG_FILES_MAX:
         raise InvalidInputError(
-            f"invalid value for max-file: {files}", hint=f"1 to {LOG_FILES_MAX}"
+            f"invalid value for max-file: {files}", hint=f"use a number from 1 to {LOG_FILES_MAX}"
         )
     return int(files)
 
@@ -153,7 +153,9 @@ def _bytes(options: Mapping[str, str], option: str, default: int) -> int:
     if text == "-1":
         return 0
     if not (size := numbers.size_bytes(text, base=1000)):
-        raise InvalidInputError(f"invalid value for {option}: {text}", hint="such as 10m")
+        raise InvalidInputError(
+            f"invalid value for {option}: {text}", hint="use a size such as 10m"
+        )
     return size
 
 
@@ -202,7 +204,7 @@ def tag_of(template: str, facts: LogFacts) -> str:
     def fill(match: re.Match[str]) -> str:
         name = match.group(1)
         if name not in _PLACEHOLDERS:
-            raise InvalidInputError(f"invalid log tag {template!r}: there is no .{name}")
+            raise InvalidInputError(f"invalid log tag {template!r}: unknown field .{name}")
         return facts.placeholders.get(name, "")
 
     filled = _PLACEHOLDER.sub(fill, template)

@@ -138,7 +138,7 @@ def with_join(config: ContainerConfig, join: Join, *, runs: bool) -> ContainerCo
             f"endpoint with name {config.name} already exists in network {join.network_name}"
         )
     if len(others) >= NETWORKS_MAX:
-        raise InvalidInputError(f"more than {NETWORKS_MAX} networks of one container")
+        raise InvalidInputError(f"a container can be connected to at most {NETWORKS_MAX} networks")
     return replace(config, joins=(*others, join), network=(*others, join)[0].network_name)
 
 
@@ -208,7 +208,7 @@ def _changeable(container: Container) -> ContainerConfig:
         )
     if config.task_id:
         raise ForbiddenError(
-            f"container {config.name} is a task's: its service says which networks it is on"
+            f"container {config.name} belongs to a task: update its service to change its networks"
         )
     if config.network == HOST or joined(config.network):
         raise InvalidInputError(

@@ -142,7 +142,7 @@ class PortPublisher:
         try:
             await self._publish(released, ())
         except SwarmdError:  # the next change makes everything anew
-            log.exception("ports of a container are still published", extra={"id": container_id})
+            log.exception("cannot unpublish a container's ports", extra={"id": container_id})
 
     def adopt(self, container: Container) -> None:
         """Registers the ports of a container that has kept running; ``go_on`` publishes them again."""
@@ -156,13 +156,13 @@ class PortPublisher:
             try:
                 faults = await self._sync()
             except SwarmdError:
-                log.exception("ports of containers are not published again yet")
+                log.exception("cannot republish container ports yet")
             else:
                 if not faults:
                     return
                 reasons = [fault.reason for fault in faults]
                 if reasons != known:
-                    log.warning("not published: %s", "; ".join(reasons))
+                    log.warning("cannot publish a port: %s", "; ".join(reasons))
                 known = reasons
             await clock.sleep(RETRY_SECONDS)
 

@@ -82,7 +82,7 @@ class Remover:
         try:
             await self._stopper.record_stop_request(live)
         except SystemFailureError:  # removing is what makes room on a full disk
-            log.exception("a removal is not recorded", extra={"container": live.container.id})
+            log.exception("cannot record a removal request", extra={"container": live.container.id})
         live.cancel_restart()
         live.manual_stops += 1
         try:

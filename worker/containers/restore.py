@@ -75,7 +75,7 @@ class Restorer:
             try:
                 await self._runtime.pause(container.id)
             except SwarmdError:  # it may just be ending
-                log.exception("a container is not frozen again", extra={"container": container.id})
+                log.exception("cannot re-pause a container", extra={"container": container.id})
 
     async def _recover_exit(self, live: LiveContainer) -> None:
         try:
@@ -97,7 +97,7 @@ class Restorer:
 
     async def _kill_orphan(self, container_id: str) -> None:
         """Kills a container that has no record."""
-        log.warning("ending a container without a record", extra={"container": container_id})
+        log.warning("killing a container that has no record", extra={"container": container_id})
         await self._runtime.kill(container_id)
         await self._lifecycle.recorded_exit(container_id)
         await self._lifecycle.teardown_or_log(container_id)

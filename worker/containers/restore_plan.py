@@ -9,7 +9,7 @@ from worker.runtime.bundle import Exit
 
 UNKNOWN_EXIT_CODE = 255
 """Exit code of a container whose exit was not observed, as in Docker."""
-ENDED_WITH_HOST = "the host was shut down while it ran"
+ENDED_WITH_HOST = "the host was shut down while the container was running"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -88,10 +88,7 @@ def throttle_counters(directory: str = "/sys/devices/system/cpu") -> tuple[str, 
 DISABLED = "disabled"
 """The mode of a service's ``Privileges.AppArmor`` that takes the profile away."""
 _EVERYTHING_ALLOWED = ("a",)
-NVIDIA_ADVICE = (
-    "NVIDIA's GPUs have no CDI specification yet: nvidia-ctk cdi generate"
-    " --output=/etc/cdi/nvidia.yaml"
-)
+NVIDIA_ADVICE = "no CDI specification found for NVIDIA GPUs: run nvidia-ctk cdi generate --output=/etc/cdi/nvidia.yaml"
 
 
 def confinement_of(config: ContainerConfig, hardware: Hardware = THIS_HOST) -> Confinement:
@@ -161,9 +158,9 @@ def _profile_of_service(options: SeccompOptions | None) -> str:
     try:
         text = base64.b64decode(options.profile, validate=True).decode()
     except (binascii.Error, UnicodeDecodeError) as error:
-        raise InvalidInputError("the seccomp profile is not text in base64") from error
+        raise InvalidInputError("the seccomp profile is not base64-encoded text") from error
     if not text.strip():
-        raise InvalidInputError("seccomp mode custom needs a profile")
+        raise InvalidInputError("seccomp mode custom requires a profile")
     return text
 
 

@@ -126,8 +126,8 @@ class Stopper:
         await self._thaw_locked(live)
         if not await self._ends_within(live, KILL_WAIT_SECONDS):
             raise SystemFailureError(
-                f"container {live.container.id} was killed but does not end",
-                hint="a process of it may hang in the kernel, waiting for a disk or a network file system",
+                f"container {live.container.id} was killed but did not exit",
+                hint="one of its processes may be blocked in the kernel on a disk or a network file system",
             )
 
     async def _ends_within(self, live: LiveContainer, seconds: float) -> bool:

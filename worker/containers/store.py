@@ -49,7 +49,7 @@ class ContainerStore:
         for path in sorted(self._root.iterdir()):
             container = self._read(path)
             if container is None:
-                log.warning("removing a container half made", extra={"container": path.name})
+                log.warning("removing an incomplete container", extra={"container": path.name})
                 remove_tree(str(path))
             else:
                 found.append(container)
@@ -161,4 +161,4 @@ def disk_errors() -> Iterator[None]:
     try:
         yield
     except OSError as error:
-        raise SystemFailureError(f"the disk of containers: {error}") from error
+        raise SystemFailureError(f"container storage error: {error}") from error

@@ -48,7 +48,7 @@ class Waits:
             future.set_result(_ended(container))
             return future
         if len(self._for_end) + len(self._for_removal) >= WAITS_MAX:
-            raise UnavailableError(f"{WAITS_MAX} wait for this container already")
+            raise UnavailableError(f"too many waits on this container (maximum {WAITS_MAX})")
         waiting = self._for_removal if condition is WaitCondition.REMOVED else self._for_end
         waiting.add(future)
         future.add_done_callback(waiting.discard)

@@ -104,7 +104,7 @@ class ClusterNetworks:
             "encryption": self._encryption,
             "overlay": self.overlays,
             "virtual addresses": self.virtual,
-            "networks of nodes": self._node_made,
+            "node networks": self._node_made,
             **self._parts,
         }
         self._dataplane = dataplane = Dataplane(

@@ -112,7 +112,7 @@ class DnsStandby:
     async def _linked(self) -> DescriptorClient:
         if self._link is None or not self._link.is_open:
             await self._doors.open()
-            self._link = link = DescriptorClient(await self._connected(), wire.NAME)
+            self._link = link = DescriptorClient(await self._connected(), wire.TITLE)
             for container_id, sockets in tuple(self._sockets.items()):
                 if sockets[0].fileno() >= 0:
                     await link.ask(wire.KEEP_NAMES, container_id, sockets)
@@ -125,7 +125,7 @@ class DnsStandby:
             check_root(peer, self._doors.socket)
         except OSError as error:
             peer.close()
-            raise ProcessLostError(wire.NAME) from error
+            raise ProcessLostError(wire.TITLE) from error
         except SystemFailureError:
             peer.close()
             raise

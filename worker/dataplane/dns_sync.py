@@ -76,7 +76,7 @@ class DnsSync:
             SystemFailureError: the kernel refused.
         """
         if self._servers.names.differences(self._records):
-            log.warning("correcting names that differ from the managers' records")
+            log.warning("correcting DNS names that differ from the managers' records")
             self._sync_all()
         await self._servers.check()
 

@@ -120,14 +120,14 @@ class FailureDetector:
                 peer.rests = self._rounds_between - 1
             elif peer.answered >= BACK_ANSWERS:
                 peer.is_suspected = False
-                _log.info("a node answers again", extra={"node": node_id})
+                _log.info("a node is responding again", extra={"node": node_id})
             return
         peer.answered = 0
         peer.lost += 1
         if peer.is_judged and not peer.is_suspected and peer.lost >= LOST_MAX:
             peer.is_suspected = True
             _log.warning(
-                "a node does not answer: its tasks get new connections last",
+                "a node is not responding: new connections prefer tasks on other nodes",
                 extra={"node": node_id},
             )
 
@@ -150,7 +150,7 @@ class EchoRequests:
                 self._sockets[family, device] = Echo(family, self._identifier, device)
             self._sockets[family, device].ask(address)
         except OSError as error:
-            _log.debug("no echo request can be sent", extra={"to": address, "reason": error})
+            _log.debug("cannot send an echo request", extra={"to": address, "reason": error})
             self._close(family, device)  # The link may have been created again.
 
     def answers(self) -> Iterator[str]:

@@ -101,7 +101,10 @@ class Dataplane:
                 try:
                     await self._sync_all(changed)
                 except SystemFailureError as error:
-                    log.warning("suspected nodes still get connections", extra={"error": error})
+                    log.warning(
+                        "cannot avoid unresponsive nodes",
+                        extra={"error": error},
+                    )
 
     def peers(self) -> Mapping[str, Sequence[str]]:
         """The nodes with serving tasks, and the addresses to probe."""
@@ -135,7 +138,7 @@ class Dataplane:
     async def report(self) -> NetworkReport:
         """The digests of all records, and the differences. A part that failed is a difference, too."""
         failed = [
-            ("", f"{kept.name} could not do all that the records say")
+            ("", f"{kept.name} could not apply all network records")
             for kept in self._parts
             if kept.pending
         ]

@@ -164,7 +164,7 @@ class Forwarder:
                     )
             except (OSError, TimeoutError) as error:
                 _log.debug(
-                    "a nameserver does not answer", extra={"server": server, "reason": error}
+                    "a nameserver is not responding", extra={"server": server, "reason": error}
                 )
                 continue
             if code_of(answer) not in _GIVEN_UP:
@@ -213,6 +213,6 @@ async def _receive(server: socket.socket, count: int) -> bytes:
     while len(received) < count:
         data = await loop.sock_recv(server, count - len(received))
         if not data:
-            raise OSError(errno.ECONNRESET, "the connection was closed within an answer")
+            raise OSError(errno.ECONNRESET, "the connection was closed in the middle of a response")
         received += data
     return bytes(received)

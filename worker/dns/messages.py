@@ -56,7 +56,7 @@ class MessageError(Exception):
     """The message is not a valid query. ``code`` is the response code; None: no response at all."""
 
     def __init__(self, code: ResponseCode | None) -> None:
-        super().__init__(f"not a question: {code!r}")
+        super().__init__(f"invalid DNS query: {code!r}")
         self.code = code
 
 
@@ -258,10 +258,10 @@ def packed_name(name: str) -> bytes:
     packed = bytearray()
     for label in name.encode(errors="surrogateescape").split(b"."):
         if not 0 < len(label) <= LABEL_BYTES_MAX:
-            raise ValueError(f"{name!r} is no name")
+            raise ValueError(f"invalid DNS name {name!r}")
         packed += bytes((len(label),)) + label
     if len(packed) >= NAME_BYTES_MAX:
-        raise ValueError(f"{name!r} is too long a name")
+        raise ValueError(f"DNS name {name!r} is too long")
     return bytes(packed) + b"\0"
 
 

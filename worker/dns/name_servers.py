@@ -122,13 +122,13 @@ class NameServers:
     async def __aenter__(self) -> Self:
         await self._background.open()
         if self._standby is not None:
-            with _logged("cannot get the DNS sockets of the earlier swarmd"):
+            with _logged("cannot take over the DNS sockets of the previous swarmd process"):
                 self._on_standby = dict.fromkeys(await self._standby.held())
         return self
 
     async def __aexit__(self, kind: object, error: BaseException | None, trace: object) -> None:
         if self._standby is not None:
-            with _logged("containers get no DNS answers while swarmd is away"):
+            with _logged("container DNS will fail while swarmd is stopped"):
                 for container_id, server in self._servers.items():
                     server.pause()
                     await self._standby.leave(container_id, server.sockets, server.left())
@@ -164,7 +164,10 @@ class NameServers:
         try:
             return await standby.take(container_id)
         except SwarmdError as error:
-            _log.warning("a container gets new DNS sockets", extra={"reason": error})
+            _log.warning(
+                "recreating a container's DNS sockets",
+                extra={"reason": error},
+            )
             return None
 
     def _take_over(
@@ -190,7 +193,7 @@ class NameServers:
         answers: dict[str, Mapping[bytes, bytes]] = {}
         while True:
             begun = clock.monotonic()
-            with _logged("containers get no DNS answers while swarmd is away"):
+            with _logged("container DNS will fail while swarmd is stopped"):
                 if not await standby.check():
                     versions.clear()
                     answers.clear()
@@ -202,7 +205,7 @@ class NameServers:
                     versions[container_id], left = server.version, server.left()
                     if answers.get(container_id) != left.answers:
                         answers[container_id] = left.answers
-                        with _logged("containers get no DNS answers while swarmd is away"):
+                        with _logged("container DNS will fail while swarmd is stopped"):
                             await standby.leave(
                                 container_id, server.sockets, StandbyState(answers=left.answers)
                             )
@@ -268,7 +271,7 @@ class NameServers:
 
     async def _keep(self, standby: Standby, container_id: str, server: NameServer) -> None:
         """Runs in the background: the standby needs the sockets only once this swarmd has ended."""
-        with _logged("containers get no DNS answers while swarmd is away"):
+        with _logged("container DNS will fail while swarmd is stopped"):
             await standby.keep(container_id, server.sockets)
 
     async def show(self, container_id: str, places: Sequence[LocalEndpoint]) -> None:
@@ -293,9 +296,7 @@ class NameServers:
             except OSError as error:
                 failures.append(f"container {container_id[:12]}: {error}")
         if failures:
-            raise SystemFailureError(
-                f"{len(failures)} DNS servers cannot be reached: {failures[0]}"
-            )
+            raise SystemFailureError(f"cannot reach {len(failures)} DNS servers: {failures[0]}")
 
     async def close(self, container_id: str) -> None:
         """Closes the container's DNS server, before its network is removed. Closing an unknown one has no effect."""
@@ -307,7 +308,7 @@ class NameServers:
         if self._standby is not None and (server is not None or container_id in self._on_standby):
             self._on_standby.pop(container_id, None)
             with _logged(
-                "cannot close the DNS sockets of a container: its network namespace stays"
+                "cannot close a container's DNS sockets: its network namespace is not released"
             ):
                 await self._standby.drop([container_id])
 
@@ -348,7 +349,7 @@ def _open_sockets(container_id: str, namespace: str) -> Sockets:
             return _bind_and_rewrite(container_id)
     except OSError as error:
         raise SystemFailureError(
-            f"container {container_id[:12]} cannot have a DNS server: {error}"
+            f"cannot start a DNS server for container {container_id[:12]}: {error}"
         ) from error
 
 
@@ -370,7 +371,7 @@ def _bind_and_rewrite(container_id: str) -> Sockets:
             rewrite_dns_port(ADDRESS, port)
             stack.pop_all()
             return udp, tcp
-    raise OSError(errno.EADDRINUSE, f"{PORT_TRIES_MAX} ports of {ADDRESS} are taken")
+    raise OSError(errno.EADDRINUSE, f"no free port on {ADDRESS} after {PORT_TRIES_MAX} attempts")
 
 
 def _candidates(container_id: str) -> Iterator[int]:

@@ -162,7 +162,10 @@ class Names:
     def differences(self, records: Mapping[str, Record]) -> Sequence[tuple[str, str]]:
         """Differences from these records: network id and description."""
         return [
-            (_network_of(self._known.get(key) or records[key]), f"{key} is not as the managers say")
+            (
+                _network_of(self._known.get(key) or records[key]),
+                f"{key} differs from the managers' record",
+            )
             for key in sorted(changed_keys(self._known, records))
         ]
 

@@ -333,7 +333,10 @@ class NameServer:
                 while not self._deps.names.are_known(clusters):
                     await self._deps.wait_for_records()
         except TimeoutError:
-            _log.debug("no records of a container's networks", extra={"networks": clusters})
+            _log.debug(
+                "timed out waiting for network records",
+                extra={"networks": clusters},
+            )
         return self.answer(data, by_tcp=by_tcp)
 
     def _has_way_out(self) -> bool:
@@ -369,7 +372,7 @@ class NameServer:
             async with asyncio.timeout(CONNECTION_SECONDS_MAX):
                 await connection.ended
         except (OSError, TimeoutError) as error:
-            _log.debug("a connection ends", extra={"reason": error})
+            _log.debug("closing a DNS connection", extra={"reason": error})
         finally:
             connection.end()
             self._connections.discard(connection)

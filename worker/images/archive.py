@@ -108,7 +108,7 @@ def content_of(member: tarfile.TarInfo, *, sparse_bytes_max: int) -> Content:
     end = 0
     for offset, size in extents:
         if offset < end or size < 0:
-            raise BadArchiveError(f"invalid archive: {member.name!r} has parts out of order")
+            raise BadArchiveError(f"invalid archive: {member.name!r} has segments out of order")
         end = offset + size
     if end > member.size:
         raise BadArchiveError(f"invalid archive: {member.name!r} has data beyond its end")
@@ -138,7 +138,7 @@ class Meter:
         """Exactly ``size`` bytes of an entry's headers, or fewer at the end."""
         self._header_bytes += size
         if not 0 <= size <= HEADER_BYTES_MAX:
-            raise BadArchiveError(f"invalid archive: a header of {size} bytes")
+            raise BadArchiveError(f"invalid archive: invalid header size ({size} bytes)")
         if self._header_bytes > ENTRY_HEADERS_BYTES_MAX:
             raise BadArchiveError(
                 f"invalid archive: an entry with more than {ENTRY_HEADERS_BYTES_MAX} bytes of headers"
@@ -151,7 +151,7 @@ class Meter:
             data += more
         self._position += len(data)
         if self._position > self._bytes_max:
-            raise BadArchiveError(f"the archive holds more than {self._bytes_max} bytes")
+            raise BadArchiveError(f"the archive contains more than {self._bytes_max} bytes")
         if self._hash is not None:
             self._hash.update(data)
         self._last, self.is_at_end = data, len(data) < size
@@ -222,7 +222,7 @@ class Meter:
         """
         if self._last == _ZEROS or (self._last == b"" and not marked):
             return
-        what = "unexpected end of data" if len(self._last) < _BLOCK else "damaged header"
+        what = "unexpected end of data" if len(self._last) < _BLOCK else "corrupt header"
         raise BadArchiveError(f"invalid archive: {what}")
 
     def finish(self) -> str:

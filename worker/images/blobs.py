@@ -63,7 +63,7 @@ class Blobs:
         """
         data = self.path(digest).read_bytes()
         if digest_of(data) != digest:
-            raise SystemFailureError(f"the blob {digest} is damaged on the disk")
+            raise SystemFailureError(f"blob {digest} is corrupt on disk")
         return data
 
     def read_if_stored(self, digest: str) -> bytes:

@@ -143,8 +143,11 @@ class ImageCatalog:
             if found is not None:
                 return await in_thread(self._content.blobs.read, stored.manifest), found
         raise ConflictError(
-            f"image {stored.id[7:19]} was stored by a release of swarmd that kept no archives of its layers",
-            hint="load or pull it again; or `swarmctl create` a container of it, and `export` and `import` that",
+            f"image {stored.id[7:19]} was stored by an earlier swarmd release that did not keep layer archives",
+            hint=(
+                "load or pull it again, or `swarmctl create` a container from it, "
+                "then `export` and `import` that container"
+            ),
         )
 
     async def stored_manifest(self, name: Reference) -> bytes:
@@ -154,7 +157,7 @@ class ImageCatalog:
         try:
             return await in_thread(self._content.blobs.read_if_stored, name.digest)
         except SystemFailureError as error:
-            log.warning("a stored manifest is downloaded again: %s", error)
+            log.warning("cannot read a stored manifest, downloading it again: %s", error)
             return b""
 
     async def config_json(self, image_id: str) -> bytes:

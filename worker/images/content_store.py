@@ -167,7 +167,7 @@ class Workspace:
             )
         if expected and found.diff_id != expected:
             raise BadArchiveError(
-                f"invalid archive: a layer has the digest {found.diff_id}, its image's config says {expected}"
+                f"invalid archive: layer digest mismatch: got {found.diff_id}, the image config expects {expected}"
             )
         self.layers[found.diff_id] = await in_thread(self._take_layer, name, found)
         if found.blob:
@@ -193,11 +193,11 @@ class Workspace:
         place.mkdir()
         (self._seen / name).rename(place / _FILES)
         if not stat.S_ISDIR((place / _FILES).lstat().st_mode):
-            raise SystemFailureError("an unpacker gives something else than a directory")
+            raise SystemFailureError("the unpacker did not return a directory")
         for kind in ("opaque", _IMPLICIT):
             listed = (self._seen / f"{name}.{kind}").rename(place / kind).lstat()
             if not stat.S_ISREG(listed.st_mode) or listed.st_size > LIST_BYTES_MAX:
-                raise SystemFailureError("an unpacker returned an invalid list of directories")
+                raise SystemFailureError("the unpacker returned an invalid list of directories")
         mark_opaque(str(place / _FILES), _paths_in(place / "opaque"))
         (place / "opaque").unlink()
         (place / _SIZE).write_text(str(found.size_bytes))
@@ -207,7 +207,7 @@ class Workspace:
         place = self.path / name
         (self._seen / name).rename(place)
         if not stat.S_ISREG(place.lstat().st_mode) or digest_of_file(place) != digest:
-            raise SystemFailureError("an unpacker gives something else than the blob that it names")
+            raise SystemFailureError("the unpacker did not return the blob that it reported")
         return place
 
 
@@ -238,7 +238,7 @@ class ContentStore:
         index = self._read_index()
         whole = {key for key, image in index.images.items() if self._is_whole(image)}
         for lost in index.images.keys() - whole:
-            log.error("image lost a layer or its config and is forgotten", extra={"image": lost})
+            log.error("dropping an image with a missing layer or config", extra={"image": lost})
         index = index.only(whole)
         self.blobs.open(self.needed_blobs(index) | kept, now)
         self._inherited = {
@@ -260,7 +260,7 @@ class ContentStore:
             try:
                 found = parse_manifest(self.blobs.read(digest))
             except (FileNotFoundError, SwarmdError) as error:
-                log.warning("a manifest cannot be used: %s", error, extra={"manifest": digest})
+                log.warning("cannot use a manifest: %s", error, extra={"manifest": digest})
                 return None
             if isinstance(found, ImageManifest):
                 self._manifests[digest] = found
@@ -288,8 +288,8 @@ class ContentStore:
             return Index()
         except SwarmdError as error:
             raise SystemFailureError(
-                f"the index of images {self._index} is damaged: {error}",
-                hint="move it away to start without images",
+                f"the image index {self._index} is corrupt: {error}",
+                hint="move the file elsewhere to start without images",
             ) from error
 
     def _is_whole(self, image: StoredImage) -> bool:

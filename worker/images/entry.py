@@ -66,7 +66,7 @@ def entry_of(
     if not path and not member.isdir():
         if is_layer:
             return Entry(kind=Kind.NOTHING)
-        raise BadArchiveError(f"invalid archive: {member.name!r} is not a file's name")
+        raise BadArchiveError(f"invalid archive: {member.name!r} is not a valid file name")
     if is_layer and member.ischr() and not (member.devmajor or member.devminor):
         return Entry(kind=Kind.WHITEOUT, path=path)  # as overlayfs stores it
     kind, target = _kind(member), b""
@@ -76,7 +76,7 @@ def entry_of(
         target = _symlink_target(member)
     if not (0 <= member.uid <= ID_MAX and 0 <= member.gid <= ID_MAX):
         raise BadArchiveError(
-            f"invalid archive: {member.name!r} has owner {member.uid}:{member.gid}"
+            f"invalid archive: {member.name!r} has an invalid owner {member.uid}:{member.gid}"
         )
     return Entry(
         kind=kind,
@@ -105,7 +105,7 @@ def safe_path(name: str, *, stops_at_root: bool = False) -> bytes:
     for part in name.encode("utf-8", "surrogateescape").split(b"/"):
         if part == b"..":
             if not parts and not stops_at_root:
-                raise BadArchiveError(f"invalid archive: {name!r} leads out of the image")
+                raise BadArchiveError(f"invalid archive: {name!r} escapes the image root")
             del parts[-1:]
         elif part not in (b"", b"."):
             parts.append(part)
@@ -123,7 +123,7 @@ def _whiteout(parent: bytes, name: bytes) -> Entry:
     if hidden.startswith(_WHITEOUT):
         return Entry(kind=Kind.NOTHING)
     if hidden in (b"", b".", b".."):
-        raise BadArchiveError(f"invalid archive: {name!r} hides nothing that can be")
+        raise BadArchiveError(f"invalid archive: {name!r} is not a valid whiteout")
     return Entry(kind=Kind.WHITEOUT, path=b"/".join(filter(None, (parent, hidden))))
 
 
@@ -140,14 +140,14 @@ def _kind(member: tarfile.TarInfo) -> Kind:
     for test, kind in tests:
         if test():
             return kind
-    raise BadArchiveError(f"invalid archive: {member.name!r} is of unknown type {member.type!r}")
+    raise BadArchiveError(f"invalid archive: {member.name!r} has an unknown type {member.type!r}")
 
 
 def _symlink_target(member: tarfile.TarInfo) -> bytes:
     """Any target is safe: links are only ever resolved within the root of a layer or a container."""
     target = member.linkname.encode("utf-8", "surrogateescape")
     if not target or len(target) > PATH_BYTES_MAX or b"\0" in target:
-        raise BadArchiveError(f"invalid archive: {member.name!r} is a link to nowhere")
+        raise BadArchiveError(f"invalid archive: {member.name!r} is a link with an invalid target")
     return target
 
 

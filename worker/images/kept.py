@@ -50,7 +50,7 @@ class KeptImages:
                     failures[image] = failure
                     if failure != before.get(image):
                         _log.warning(
-                            "an image that a service needs cannot be kept here: %s",
+                            "cannot keep a copy of a service's image on this node: %s",
                             failure,
                             extra={"image": image},
                         )
@@ -64,6 +64,6 @@ class KeptImages:
         except SwarmdError as error:
             return str(error)
         except Exception as error:  # noqa: BLE001 - one image must not end the agent
-            _log.exception("an image cannot be brought", extra={"image": image})
+            _log.exception("cannot pull an image", extra={"image": image})
             return f"internal error: {error!r}"
         return ""

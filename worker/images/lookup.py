@@ -71,7 +71,7 @@ class Lookup:
         if len(matching) == 1:
             return images[matching[0]]
         if matching:
-            raise InvalidInputError(f"image id {text} is ambiguous", hint="give more digits")
+            raise InvalidInputError(f"image id {text} is ambiguous", hint="use a longer prefix")
         raise NotFoundError(f"No such image: {name.tagged().familiar if name else text}")
 
     def _by_digest(self, name: Reference) -> str | None:

@@ -106,17 +106,17 @@ def read_images(
     else:
         raise BadArchiveError(
             "invalid archive: it has neither manifest.json nor index.json",
-            hint="make it with docker save, or import a root file system as an image",
+            hint="create it with docker save, or use import for a root file system",
         )
     if len(found) > limits.images:
-        raise BadArchiveError(f"the archive holds more than {limits.images} images")
+        raise BadArchiveError(f"the archive contains more than {limits.images} images")
     found = [image for image in found if provides(image.config, platforms)]
     if not found:
         wanted = ", ".join(map(str, platforms))
         raise BadArchiveError(
             f"the archive does not provide the specified platform ({wanted})"
             if wanted
-            else "invalid archive: it holds no image for this machine"
+            else "invalid archive: it contains no image for this platform"
         )
     for image in found:
         check_linux(platform_of(image.config))
@@ -204,7 +204,7 @@ class _Contents:
             raise BadArchiveError(f"invalid archive: {digest!r} is not a sha256 digest")
         data = self.read(layout_path(digest))
         if digest_of(data) != digest:
-            raise BadArchiveError(f"invalid archive: the content of {digest} has another digest")
+            raise BadArchiveError(f"invalid archive: digest mismatch for {digest}")
         return data, digest
 
 
@@ -225,7 +225,7 @@ def _image(
     config = parse_config(config_json, layers_max=limits.layers)
     if len(config.diff_ids) != len(layers):
         raise BadArchiveError(
-            f"invalid archive: the config names {len(config.diff_ids)} layers, the manifest {len(layers)}"
+            f"invalid archive: the config lists {len(config.diff_ids)} layers, but the manifest lists {len(layers)}"
         )
     image_id = digest_of(config_json)
     return ArchivedImage(
@@ -243,7 +243,7 @@ def _name(text: object) -> Reference:
         return parse_reference(str(text)).tagged()
     except InvalidInputError as error:
         raise BadArchiveError(
-            f"invalid archive: the name {str(text)[:300]!r}: {error.message}"
+            f"invalid archive: invalid image name {str(text)[:300]!r}: {error.message}"
         ) from error
 
 
@@ -279,7 +279,7 @@ def _docker_image(
     config_json = contents.read(item.get("Config"))
     layers, tags = item.get("Layers") or [], item.get("RepoTags") or []
     if not isinstance(layers, list) or not isinstance(tags, list):
-        raise BadArchiveError("invalid archive: manifest.json names no layers")
+        raise BadArchiveError("invalid archive: manifest.json lists no layers")
     return _image(
         config_json,
         tuple(contents.blob(name) for name in layers[: contents.limits.layers + 1]),
@@ -326,7 +326,7 @@ def _platform_manifest(
         if not fitting:
             return None
         descriptor = fitting[0]
-    raise BadArchiveError("invalid archive: indexes within indexes")
+    raise BadArchiveError("invalid archive: image indexes are nested too deeply")
 
 
 def _fits(descriptor: dict[str, Any], platforms: Sequence[Platform]) -> bool:

@@ -37,7 +37,7 @@ SECOND_TRY_SECONDS_MAX: Final = 2.0
 """For a registry that the leader has waited for already: this node may reach it nevertheless."""
 PLATFORM_SECONDS_MAX: Final = 1.5
 """For the config of an image that no node has yet; without it a revision records no platform."""
-_FOR_SERVICES: Final = "a service gets it from other nodes, if they have it"
+_FOR_SERVICES: Final = "services can still pull it from other nodes that have it"
 """The hint where a registry is away, which alone can say who may pull its image by name."""
 _log = logging.getLogger("swarmd.images")
 
@@ -154,10 +154,10 @@ class NamedImages:
         found = await self._ask_managers(name, credentials)
         if found is None:
             raise UnavailableError(
-                f"the leader cannot be asked for image {image}", hint="try again"
+                f"cannot reach the leader to look up image {image}", hint="try again"
             )
         if not found.digest:
-            reason = found.error or found.warning or "the managers cannot look it up"
+            reason = found.error or found.warning or "the managers cannot look up the image"
             return ImageLookup(
                 warning=unresolved_warning(image, reason),
                 is_missing=found.is_missing and id_prefix(image) is None,
@@ -183,7 +183,7 @@ class NamedImages:
                 [platform_of(await within(config, name, PLATFORM_SECONDS_MAX))]
             )
         except SwarmdError as error:
-            _log.info("the platform of an image is not known: %s", error)
+            _log.info("cannot determine the platform of an image: %s", error)
             return ()
 
     async def _ask_managers(self, name: Reference, credentials: Credentials) -> ImageFound | None:
@@ -228,7 +228,7 @@ class NamedImages:
             name, body = name.with_digest(found.digest), found.body
         elif not name.digest:
             if self._supply.is_only_here(name):
-                raise NotFoundError(f"{name.familiar} is an image of this node, and of no registry")
+                raise NotFoundError(f"{name.familiar} exists only on this node, not in a registry")
             seconds = SECOND_TRY_SECONDS_MAX if found.warning else REGISTRY_SECONDS_MAX
             resolving = self._registries.resolve(name, credentials)
             name = name.with_digest((await within(resolving, name, seconds, found.warning)).digest)

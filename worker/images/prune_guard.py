@@ -25,6 +25,6 @@ async def needed_ids(
     try:
         needed = await find_needed(held)
     except UnavailableError as error:
-        _log.warning("the prune leaves all images that no registry has: %s", error)
+        _log.warning("prune is skipping all images that are not in a registry: %s", error)
         return kept | {image.id for image in held if image.is_local}
     return kept if needed is None else needed

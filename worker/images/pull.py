@@ -225,7 +225,7 @@ class Puller:
         source.begin()
         manifest = parse_manifest(bodies[-1])
         if not isinstance(manifest, ImageManifest):
-            raise InvalidInputError("invalid manifest: indexes within indexes")
+            raise InvalidInputError("invalid manifest: image indexes are nested too deeply")
         limits = self._store.limits
         source.pull.expect_config(manifest.config.digest, manifest.config.size)
         config_json = await self._config_json(source, manifest.config)
@@ -279,7 +279,7 @@ class Puller:
             if not isinstance(parsed, ImageIndex):
                 return bodies
             by_digest = by_digest.with_digest(choose(parsed, platform, source.name.familiar).digest)
-        raise InvalidInputError("invalid manifest: indexes within indexes")
+        raise InvalidInputError("invalid manifest: image indexes are nested too deeply")
 
     def _check_room(self, layers: Iterable[Descriptor]) -> None:
         """Fails early if the disk has no room for the compressed layers."""
@@ -289,7 +289,7 @@ class Puller:
         needed = missing + FREE_BYTES_MIN
         if needed > free:
             raise SystemFailureError(
-                f"no space left on device: a pull needs {needed // _MIB} MiB here, {free // _MIB} MiB are free",
+                f"no space left on device: the pull needs {needed // _MIB} MiB, but only {free // _MIB} MiB are free",
                 hint="remove images with `swarmctl image prune`",
             )
 
@@ -504,7 +504,7 @@ async def config_json_of(
     """
     if blob.media_type and blob.media_type not in _CONFIG_TYPES:
         raise InvalidInputError(
-            f"{name.familiar} is no image of a container: its config is of type {blob.media_type[:100]!r}"
+            f"{name.familiar} is not a container image: its config has media type {blob.media_type[:100]!r}"
         )
     if blob.size > limits.json_bytes:
         raise InvalidInputError(
@@ -535,14 +535,15 @@ async def config_of(
 def _check(config: ImageConfig, manifest: ImageManifest, limits: Limits) -> None:
     if len(config.diff_ids) != len(manifest.layers):
         raise InvalidInputError(
-            f"invalid image: its config names {len(config.diff_ids)} layers, its manifest {len(manifest.layers)}"
+            f"invalid image: its config lists {len(config.diff_ids)} layers, "
+            f"but its manifest lists {len(manifest.layers)}"
         )
     pairs = {
         (layer.digest, diff_id)
         for layer, diff_id in zip(manifest.layers, config.diff_ids, strict=True)
     }
     if len(pairs) != len({layer.digest for layer in manifest.layers}):
-        raise InvalidInputError("invalid image: its config names several layers for one blob")
+        raise InvalidInputError("invalid image: its config lists several layers for one blob")
     if sum(layer.size for layer in manifest.layers) > limits.archive_bytes:
         raise InvalidInputError(f"the image is larger than {limits.archive_bytes} bytes")
     check_linux(platform_of(config))
@@ -550,5 +551,5 @@ def _check(config: ImageConfig, manifest: ImageManifest, limits: Limits) -> None
 
 def _wrong_digest(name: Reference, blob: Descriptor) -> WrongDigestError:
     return WrongDigestError(
-        f"the registry of {name.familiar} gives other bytes than {blob.digest} names"
+        f"digest mismatch: the registry of {name.familiar} returned the wrong content for {blob.digest}"
     )

@@ -85,8 +85,8 @@ class ImageSupply:
         more = len(self._closed) - CLOSED_SHOWN
         shown = ", ".join(sorted(self._closed)[:CLOSED_SHOWN])
         return (
-            f"images of other nodes come through the managers, slowly: no TCP connection to {shown}"
-            f"{f' and {more} more' if more > 0 else ''}. A firewall must let this port through"
+            "images from other nodes are relayed through the managers, which is slow: "
+            f"no TCP connection to {shown}{f' and {more} more' if more > 0 else ''}. Open this port in the firewall"
         )
 
     # ------------------------------------------------------------------------------ for tasks
@@ -169,7 +169,7 @@ class ImageSupply:
 
     def _joined(self) -> Swarm:
         if self.swarm is None:
-            raise UnavailableError("this node leaves the swarm")
+            raise UnavailableError("this node is leaving the swarm")
         return self.swarm
 
     @contextmanager
@@ -238,7 +238,7 @@ class ImageSupply:
     @staticmethod
     def _go_on_with(image: str, error: SwarmdError) -> None:
         _log.warning(
-            "the tag could not be checked: using the local image",
+            "cannot check the tag: using the local image",
             extra={"image": image, "reason": str(error)},
         )
 
@@ -292,6 +292,6 @@ async def within(
             return await work
     except TimeoutError:
         raise UnavailableError(
-            f"the registry of {name.familiar} did not answer within {seconds:.0f} seconds",
+            f"the registry of {name.familiar} did not respond within {seconds:.0f} seconds",
             hint=hint or None,
         ) from None

@@ -53,7 +53,7 @@ class ReadableBlob:
             async with asyncio.timeout(seconds_max):
                 await progress.beyond(offset)
         if progress.has_stopped and progress.available <= offset:
-            raise UnavailableError("the download of this blob was broken off")
+            raise UnavailableError("the download of this blob was interrupted")
         return progress.available
 
 

@@ -93,4 +93,4 @@ def _disk_errors() -> Iterator[None]:
     try:
         yield
     except OSError as error:
-        raise SystemFailureError(f"the disk of images: {error.strerror or error}") from error
+        raise SystemFailureError(f"image storage error: {error.strerror or error}") from error

@@ -304,7 +304,7 @@ def _decompress(source: IO[bytes], archive: Path, bytes_max: int) -> None:
         while chunk := source.read(EXTRACT_CHUNK_BYTES):
             total += len(chunk)
             if total > bytes_max:
-                raise BadArchiveError(f"the archive holds more than {bytes_max} bytes")
+                raise BadArchiveError(f"the archive contains more than {bytes_max} bytes")
             out.write(chunk)
     expanded.rename(archive)
 

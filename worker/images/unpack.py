@@ -73,7 +73,7 @@ def _unpack(
             entry = entry_of(member, is_layer=is_layer, stops_at_root=not marked_end)
             size += entry.content.stored_bytes
             if size > limits.layer_bytes:
-                raise BadArchiveError(f"the layer holds more than {limits.layer_bytes} bytes")
+                raise BadArchiveError(f"the layer contains more than {limits.layer_bytes} bytes")
             layer.make(entry, meter)
         layer.finish()
     finally:

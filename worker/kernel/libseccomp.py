@@ -135,8 +135,8 @@ def compile_filter(wanted: Filter) -> bytes:
         program = _unknown_as_missing(newest) + program
     if len(program) // 8 > INSTRUCTIONS_MAX:
         raise InvalidInputError(
-            f"the seccomp profile makes {len(program) // 8} instructions,"
-            f" more than the kernel's {INSTRUCTIONS_MAX}"
+            f"the seccomp profile compiles to {len(program) // 8} instructions, "
+            f"more than the kernel's limit of {INSTRUCTIONS_MAX}"
         )
     return program
 
@@ -164,7 +164,7 @@ def _set_architectures(
     if native not in tokens:
         _check(library.seccomp_arch_remove(context, native), "architecture")
     if not tokens:
-        raise InvalidInputError("the seccomp profile is for no architecture of this machine")
+        raise InvalidInputError("the seccomp profile covers no architecture of this machine")
     return tokens
 
 

@@ -355,7 +355,7 @@ def map_owners(tree_fd: int, user_namespace_fd: int) -> None:
     size = ctypes.c_size_t(len(wanted))
     flags = ctypes.c_uint(_AT_EMPTY_PATH)
     result = _LIBC.syscall(_SYS_MOUNT_SETATTR, tree_fd, b"", flags, wanted, size)
-    _check(result, "mount_setattr with mapped owners")
+    _check(result, "mount_setattr with an ID mapping")
 
 
 def move_mount(tree_fd: int, target_fd: int) -> None:

@@ -75,7 +75,7 @@ class MacAddresses:
             wanted = requested.lower() or mac_of(address)
             owner = self._owners.get(wanted)
             if owner is not None:
-                _log.info("container %s has MAC address %s already", owner, wanted)
+                _log.info("container %s already has MAC address %s", owner, wanted)
                 wanted = _own(container_id)
             self._given[container_id] = wanted
             self._owners[wanted] = container_id

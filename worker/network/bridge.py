@@ -170,7 +170,9 @@ def _ours(wanted: Bridge, host: Host) -> netlink.Interface | None:
     present = host.interface(wanted.name)
     if present is not None and present.alias != wanted.alias:
         hint = "choose another name with --bridge" if wanted.alias == ALIAS else None
-        raise ConflictError(f"interface {wanted.name} exists and is not swarmd's", hint=hint)
+        raise ConflictError(
+            f"interface {wanted.name} exists but was not created by swarmd", hint=hint
+        )
     return present
 
 
@@ -205,7 +207,7 @@ def decide_subnet(
         return recorded
     if in_use:
         _log.warning(
-            "the containers' subnet overlaps a route of the host; it changes when no container is left",
+            "the container subnet overlaps a host route; a new subnet will be chosen once no containers remain",
             extra={"subnet": recorded, "route": obstacle},
         )
         return recorded
@@ -244,7 +246,7 @@ def _recorded(record: Path) -> ipaddress.IPv4Network | None:
         return None
     except (ValueError, KeyError, TypeError) as error:
         _log.warning(
-            "the record of the bridge's subnet is unreadable; another is chosen",
+            "cannot read the saved bridge subnet; choosing a new one",
             extra={"file": record, "error": error},
         )
         return None

@@ -37,7 +37,7 @@ def check_options(options: Mapping[str, str]) -> None:
         if not _SYSCTL.fullmatch(text):
             raise InvalidInputError(
                 f"invalid endpoint sysctl setting {text!r}",
-                hint="as in net.ipv4.conf.IFNAME.log_martians=1",
+                hint="use the form net.ipv4.conf.IFNAME.log_martians=1",
             )
 
 

@@ -90,7 +90,9 @@ class AddressAllocator:
                 f"invalid address {address}: it does not belong to the network's subnet {subnet.network}"
             )
         if value in self._used or value in self._kept:
-            raise ForbiddenError("Address already in use", hint=f"{address} of {subnet.network}")
+            raise ForbiddenError(
+                "Address already in use", hint=f"{address} in subnet {subnet.network}"
+            )
         self._used.add(value)
         if value in self._resting:
             self._resting.remove(value)
@@ -208,7 +210,7 @@ class AddressBook:
         if missing:
             address = requested_addresses[min(missing)]
             raise InvalidInputError(
-                f"invalid address {address}: the network has no subnet of IPv{address.version}"
+                f"invalid address {address}: the network has no IPv{address.version} subnet"
             )
         made: list[IpAddress] = []
         try:
@@ -314,7 +316,7 @@ def choose_subnet(
                 return found
     raise SystemFailureError(
         "every subnet of the address pools overlaps a route or an address of this host",
-        hint="give another pool with --default-address-pool",
+        hint="specify another pool with --default-address-pool",
     )
 
 

@@ -115,7 +115,7 @@ def _ensure_link(network: Network, host: Host) -> None:
         return
     alias, vlan = _parent_alias(name), vlan_of(network.spec)
     if not vlan and network.spec.driver.options.get(PARENT_OPTION):
-        raise SystemFailureError(f"there is no interface {name}")
+        raise SystemFailureError(f"interface {name} not found")
     if not vlan:  # The dummy is a bridge without ports.
         mac = mac_of(subnets_of(network)[0].gateway)
         with NetlinkSocket() as kernel:
@@ -125,12 +125,12 @@ def _ensure_link(network: Network, host: Host) -> None:
         return
     carrier = host.interface(name.rpartition(".")[0])
     if carrier is None:
-        raise SystemFailureError(f"there is no interface {name.rpartition('.')[0]}")
+        raise SystemFailureError(f"interface {name.rpartition('.')[0]} not found")
     try:
         netlink.create_vlan(name, alias=alias, parent=carrier.index, vlan=vlan)
     except OSError as error:
         raise SystemFailureError(
-            f"interface {name} cannot be made: {error}", hint="VLANs need the module 8021q"
+            f"cannot create interface {name}: {error}", hint="VLANs require the 8021q kernel module"
         ) from error
     ignore_router_advertisements(name)
 
@@ -147,7 +147,7 @@ def check_addresses(network: Network, host: Host) -> None:
         for found in host.addresses:
             if found.address.version == subnet.version and found.address.ip in subnet.network:
                 raise ForbiddenError(
-                    f"invalid pool request: subnet {subnet.network} has this host's own address {found.address.ip}"
+                    f"invalid pool request: subnet {subnet.network} contains this host's address {found.address.ip}"
                 )
 
 
@@ -163,6 +163,6 @@ def check_parent(spec: NetworkSpec, host: Host) -> None:
     carrier = name.rpartition(".")[0] if vlan_of(spec) else name
     present = host.interface(name) or host.interface(carrier)
     if present is None:
-        raise InvalidInputError(f"invalid parent interface {name}: there is no interface {carrier}")
+        raise InvalidInputError(f"invalid parent interface {name}: interface {carrier} not found")
     if is_ours(present) and present.name == carrier:
-        raise InvalidInputError(f"invalid parent interface {name}: it is swarmd's own")
+        raise InvalidInputError(f"invalid parent interface {name}: it is managed by swarmd")

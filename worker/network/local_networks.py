@@ -152,7 +152,7 @@ class LocalNetworks:
     def fault(self, network_id: str) -> str:
         """Why containers cannot join the network; "" if they can."""
         missing = self.macvlans.missing(network_id)
-        return self._faults.get(network_id, f"there is no interface {missing}" if missing else "")
+        return self._faults.get(network_id, f"interface {missing} not found" if missing else "")
 
     def retry(self, network_id: str) -> None:
         """Tries again to create a network that failed at the start.
@@ -289,7 +289,7 @@ class LocalNetworks:
                 [found for bridge in new for found in elements(bridge)],
             )
         except NetfilterError as error:
-            log.warning("the bridges' rules are written again", extra={"reason": error})
+            log.warning("rewriting all bridge rules", extra={"reason": error})
             return False
         return True
 

@@ -62,7 +62,7 @@ def plan(network: Network, host: UsedOnHost) -> Network:
     if not spec.config_only:
         check_options(spec)
     if len(host.others) >= NETWORKS_MAX:
-        raise ForbiddenError(f"this node has {NETWORKS_MAX} networks already")
+        raise ForbiddenError(f"too many networks on this node (maximum {NETWORKS_MAX})")
     bridge = bridge_name(network)
     if host.others.named(spec.name):
         raise ConflictError(f"network with name {spec.name} already exists")
@@ -146,7 +146,7 @@ def _check_macvlan(spec: NetworkSpec) -> None:
         and spec.driver.options.get(PARENT_OPTION)
         and spec.driver.name == MACVLAN_DRIVER
     ):
-        raise InvalidInputError("an internal macvlan network has no parent interface")
+        raise InvalidInputError("an internal macvlan network cannot have a parent interface")
 
 
 def mtu_of(spec: NetworkSpec, default: int) -> int:
@@ -173,7 +173,7 @@ def vlan_of(spec: NetworkSpec) -> int:
     if not dot or not parent:
         return 0
     if not number.isascii() or not number.isdigit() or not 1 <= int(number) <= 4094:  # noqa: PLR2004 - of IEEE 802.1Q
-        raise InvalidInputError(f"invalid parent interface {parent}.{number}: no such VLAN")
+        raise InvalidInputError(f"invalid parent interface {parent}.{number}: invalid VLAN ID")
     return int(number)
 
 
@@ -200,11 +200,11 @@ def _subnets(network: Network, host: UsedOnHost) -> tuple[IpamConfig, ...]:
         subnet = ipaddress.ip_network(settled.subnet)
         if not enabled[subnet.version]:
             raise InvalidInputError(
-                f"subnet {subnet} is of IPv{subnet.version}, which is not enabled for this network"
+                f"subnet {subnet} is IPv{subnet.version}, which is not enabled for this network"
             )
         if subnet.version in found:
             raise NotImplementedHereError(
-                f"several subnets of IPv{subnet.version} on one network of driver {spec.driver.name} are not available"
+                f"multiple IPv{subnet.version} subnets on one {spec.driver.name} network are not available"
             )
         if host.others.overlaps(subnet):
             raise ForbiddenError(
@@ -230,13 +230,13 @@ def _first_gateway(subnet: IpNetwork) -> IpamConfig:
 def _settled(config: IpamConfig) -> IpamConfig:
     """One subnet as asked for, checked, with a gateway."""
     if not config.subnet:
-        raise InvalidInputError("invalid network config: a gateway or a range needs a subnet")
+        raise InvalidInputError("invalid network config: a gateway or range requires a subnet")
     subnet = _network(config.subnet, "subnet")
     if subnet.num_addresses < 4:  # noqa: PLR2004 - network, gateway, one container, broadcast
         raise InvalidInputError(f"invalid network config: subnet {subnet} is too small")
     if subnet.is_loopback or subnet.is_multicast:
         raise InvalidInputError(
-            f"invalid network config: subnet {subnet} has no addresses that a container can have"
+            f"invalid network config: subnet {subnet} has no usable container addresses"
         )
     if config.ip_range:
         part = _network(config.ip_range, "ip-range")

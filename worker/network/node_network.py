@@ -436,4 +436,4 @@ def _kernel_errors() -> Iterator[None]:
     try:
         yield
     except OSError as error:
-        raise SystemFailureError(f"the host's network refused: {error}") from error
+        raise SystemFailureError(f"cannot configure the host network: {error}") from error

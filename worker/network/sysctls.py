@@ -44,7 +44,7 @@ def enable_forwarding6(record: Path, root: Path = PROC_SYS) -> None:
         SystemFailureError: the kernel has no IPv6.
     """
     if (known := _read(root, FORWARDING6)) is None:
-        raise SystemFailureError("this host's kernel has no IPv6")
+        raise SystemFailureError("IPv6 is not available in this host's kernel")
     if known == "1":
         return
     former = former_values6(root)

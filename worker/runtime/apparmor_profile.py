@@ -94,7 +94,7 @@ class AppArmor:
         """Logs a warning if AppArmor is enabled but containers run unconfined."""
         if self.default_profile == UNCONFINED:
             reason = "CAP_MAC_ADMIN is missing" if self._parser else f"{PARSER} is not installed"
-            log.warning("containers have no AppArmor profile", extra={"reason": reason})
+            log.warning("containers will run without an AppArmor profile", extra={"reason": reason})
 
     async def load(self) -> None:
         """Loads the profile if the kernel has lost it: other programs may unload profiles not in /etc/apparmor.d.
@@ -151,6 +151,6 @@ def _reads(path: Path) -> str:
 
 def _failure(reason: str) -> SystemFailureError:
     return SystemFailureError(
-        f"AppArmor is on, and its profile {DEFAULT_PROFILE} could not be loaded: {reason}",
-        hint="--security-opt apparmor=unconfined does without",
+        f"AppArmor is enabled, but the profile {DEFAULT_PROFILE} could not be loaded: {reason}",
+        hint="use --security-opt apparmor=unconfined to run without it",
     )

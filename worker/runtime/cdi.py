@@ -304,7 +304,7 @@ def _sequence(value: object, origin: str) -> list[object]:
 
 def _text(value: object, what: str, origin: str) -> str:
     if not isinstance(value, str) or not value or "\0" in value:
-        raise CdiError(f"{origin}: {what} is not a text")
+        raise CdiError(f"{origin}: {what} is not a string")
     return value
 
 
@@ -353,7 +353,7 @@ def selected_devices(wanted: DeviceSelection, registry: Registry) -> list[str]:
     each = _each_once(kind, registry)
     if wanted.count > len(each):
         raise InvalidInputError(
-            f"{wanted.count} devices of {kind} wanted, and {len(each)} are there"
+            f"{wanted.count} devices of kind {kind} requested, but only {len(each)} available"
         )
     return each if wanted.count < 0 else each[: wanted.count]
 

@@ -68,7 +68,7 @@ def _files(directory: Path, problems: list[str]) -> list[Path]:
         return []
     paths = [directory / name for name in names if Path(name).suffix in _SUFFIXES]
     if len(paths) > FILES_MAX:
-        problems.append(f"{directory}: only the first {FILES_MAX} of {len(paths)} files are read")
+        problems.append(f"{directory}: reading only the first {FILES_MAX} of {len(paths)} files")
     return paths[:FILES_MAX]
 
 

@@ -106,7 +106,7 @@ class RuntimeClient:
         seconds = REQUEST_SECONDS + sum(map(seconds_of, order["hooks"]))
         pid = await self._supervision.ask(wire.START, order, seconds)
         if not isinstance(pid, int):
-            raise SystemFailureError(f"not a pid: {pid!r}")
+            raise SystemFailureError(f"invalid pid from the supervisor: {pid!r}")
         return pid
 
     async def signal(self, container_id: str, number: int) -> None:
@@ -139,7 +139,7 @@ class RuntimeClient:
                 await self._clock.sleep(_AGAIN_SECONDS)
                 continue
             return Exit(id=container_id, code=code, oom_killed=oom_killed, at=at)
-        raise SystemFailureError(f"the supervisor was lost {_LOST_MAX} times")
+        raise SystemFailureError(f"lost the connection to the supervisor {_LOST_MAX} times")
 
     async def exec(
         self,
@@ -151,7 +151,7 @@ class RuntimeClient:
     ) -> ExecResult:
         """Runs a command with the first process's user, environment and confinement, and collects its output."""
         if not argv or any("\0" in word for word in argv):
-            raise InvalidInputError("no command specified, or a null byte in it")
+            raise InvalidInputError("no command specified, or the command contains a null byte")
         order = ExecOrder(
             id=container_id,
             argv=list(argv),
@@ -164,7 +164,7 @@ class RuntimeClient:
             case (int() as code, bytes() as output):
                 return ExecResult(code=code, output=output)
             case _:
-                raise SystemFailureError(f"not the end of a program: {answer!r}")
+                raise SystemFailureError(f"invalid exec result from the supervisor: {answer!r}")
 
     async def attach(
         self,
@@ -195,7 +195,7 @@ class RuntimeClient:
                 await streams.ask((container_id, before_start, with_input, with_output))
         except TimeoutError as error:
             streams.close()
-            raise SystemFailureError("the supervisor did not answer") from error
+            raise SystemFailureError("the supervisor did not respond") from error
         except BaseException:
             streams.close()
             raise
@@ -227,7 +227,7 @@ class RuntimeClient:
             async with asyncio.timeout(REQUEST_SECONDS):
                 await spawned.begin(peer, order, ends)
         except TimeoutError as error:
-            raise SystemFailureError("the supervisor did not answer") from error
+            raise SystemFailureError("the supervisor did not respond") from error
         finally:
             ends.close()
         return spawned
@@ -262,7 +262,7 @@ class RuntimeClient:
             if self._clock.monotonic() > deadline:
                 await self.resume(container_id)
                 raise SystemFailureError(
-                    f"processes of container {container_id} do not stand still"
+                    f"timed out freezing the processes of container {container_id}"
                 )
             await self._clock.sleep(_AGAIN_SECONDS)
 
@@ -303,14 +303,14 @@ class RuntimeClient:
         """Ids of running containers."""
         answer = await self._supervision.ask_again(wire.RUNNING, None)
         if not isinstance(answer, list):
-            raise SystemFailureError(f"not a list of containers: {answer!r}")
+            raise SystemFailureError(f"invalid container list from the supervisor: {answer!r}")
         return frozenset(map(str, answer))
 
     async def first_processes(self) -> Mapping[str, int]:
         """Pids, on the host, of the first processes of running containers; 0 from an old supervisor."""
         answer = await self._supervision.ask_again(wire.RUNNING, wire.WITH_PIDS)
         if not isinstance(answer, list):
-            raise SystemFailureError(f"not a list of containers: {answer!r}")
+            raise SystemFailureError(f"invalid container list from the supervisor: {answer!r}")
         return dict((one, 0) if isinstance(one, str) else one for one in answer)
 
 
@@ -319,4 +319,4 @@ def _triple(answer: object) -> tuple[int, bool, float]:
         case (int() as code, bool() as oom_killed, float() as at):
             return code, oom_killed, at
         case _:
-            raise SystemFailureError(f"not an exit: {answer!r}")
+            raise SystemFailureError(f"invalid exit status from the supervisor: {answer!r}")

@@ -33,7 +33,7 @@ class Ends:
                 self._outputs = {self._output(): wire.STDOUT, self._output(): wire.STDERR}
         except OSError as error:
             self.close()
-            raise SystemFailureError(f"no descriptors for a further process: {error}") from error
+            raise SystemFailureError(f"cannot create the exec's streams: {error}") from error
 
     def _socket(self) -> int:
         ours, child = socket.socketpair()
@@ -70,9 +70,9 @@ class Ends:
         try:
             master = terminal.receive(self._console)
         except OSError as error:
-            raise SystemFailureError(f"its terminal did not come: {error}") from error
+            raise SystemFailureError(f"no terminal received for the exec: {error}") from error
         if master < 0:
-            raise SystemFailureError("its terminal did not come")
+            raise SystemFailureError("no terminal received for the exec")
         return ProcessStreams(master, {master: wire.STDOUT}, is_terminal=True)
 
     def close(self) -> None:
@@ -152,7 +152,7 @@ class SpawnedProcess(Framed):
 
     @override
     def _cannot_read(self, error: frames.FrameError) -> None:
-        self._fail(SystemFailureError(f"the supervisor's answer cannot be read: {error}"))
+        self._fail(SystemFailureError(f"cannot read the supervisor's response: {error}"))
 
     @override
     def _take(self, value: object) -> None:
@@ -165,7 +165,7 @@ class SpawnedProcess(Framed):
             case (_, str() as outcome, answer) if outcome != frames.OK:
                 self._fail(refused(outcome, answer))
             case _:
-                raise frames.FrameError(f"not an answer: {value!r}")
+                raise frames.FrameError(f"invalid response: {value!r}")
 
     @override
     def connection_lost(self, exc: Exception | None) -> None:

@@ -57,7 +57,7 @@ def _no_device(path: str, reason: str) -> InvalidInputError:
 
 def _bounded(found: tuple[DeviceNode, ...]) -> tuple[DeviceNode, ...]:
     if len(found) > DEVICES_MAX:
-        raise InvalidInputError(f"{len(found)} devices are more than {DEVICES_MAX}")
+        raise InvalidInputError(f"too many devices: {len(found)} (maximum {DEVICES_MAX})")
     return found
 
 

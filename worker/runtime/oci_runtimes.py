@@ -60,7 +60,7 @@ class Runtimes:
         if found is None:
             raise InvalidInputError(
                 f"unknown or invalid runtime name: {name}",
-                hint=f"{OWN}, or the name of an OCI runtime on the daemon's PATH, such as crun",
+                hint=f"use {OWN}, or the name of an OCI runtime on the daemon's PATH, such as crun",
             )
         return found
 
@@ -81,7 +81,7 @@ class Runtimes:
         init = next(filter(None, map(self._find, INITS)), None)
         if init is None:
             raise NotImplementedHereError(
-                f"an init under the runtime {name} needs one of {', '.join(INITS)} on the host"
+                f"running an init with the runtime {name} requires one of {', '.join(INITS)} on the host"
             )
         mount = BundleMount(target=INIT_TARGET, source=init, read_only=True)
         return replace(

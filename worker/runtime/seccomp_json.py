@@ -82,7 +82,7 @@ def parse_profile(text: str) -> Profile:
         )
     rules = tuple(_rule(item) for item in _list(top, "syscalls"))
     if sum(len(rule.names) for rule in rules) > PROFILE_NAMES_MAX:
-        raise _invalid(f"it names more than {PROFILE_NAMES_MAX} system calls")
+        raise _invalid(f"it lists more than {PROFILE_NAMES_MAX} system calls")
     return Profile(
         default_action=_action(top.get("defaultAction"), top.get("defaultErrnoRet")),
         architectures=tuple(map(_architecture, architectures)),
@@ -214,7 +214,7 @@ def _texts(content: Mapping[str, object], name: str) -> tuple[str, ...]:
 
 def _text(value: object, what: str) -> str:
     if not isinstance(value, str) or not value or "\0" in value:
-        raise _invalid(f"{what}: {value!r} is not a text")
+        raise _invalid(f"{what}: {value!r} is not a string")
     return value
 
 

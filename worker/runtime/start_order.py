@@ -164,7 +164,7 @@ def spawn_order(container_id: str, process: FurtherProcess) -> SpawnOrder:
         raise InvalidInputError(f"the working directory {process.cwd} is not an absolute path")
     for text in (*process.argv, *process.env, process.cwd, process.user):
         if "\0" in text:
-            raise InvalidInputError("a null byte in command, environment, user or directory")
+            raise InvalidInputError("null byte in the command, environment, user or directory")
     return SpawnOrder(
         id=container_id,
         argv=list(process.argv),
@@ -183,10 +183,12 @@ def _check_bundle(bundle: Bundle) -> None:
         raise InvalidInputError("no command specified")
     if not bundle.rootfs.lower or len(bundle.rootfs.lower) > LAYERS_MAX:
         count = len(bundle.rootfs.lower)
-        raise InvalidInputError(f"an image of {count} layers cannot be run: 1 to {LAYERS_MAX} can")
+        raise InvalidInputError(
+            f"cannot run an image with {count} layers: it must have 1 to {LAYERS_MAX}"
+        )
     for name in (bundle.hostname, bundle.domainname):
         if len(name) > _HOSTNAME_MAX:
-            raise InvalidInputError(f"the hostname {name} is longer than {_HOSTNAME_MAX}")
+            raise InvalidInputError(f"the hostname {name} exceeds {_HOSTNAME_MAX} characters")
     if not bundle.cwd.startswith("/") and bundle.cwd:
         raise InvalidInputError(f"the working directory {bundle.cwd} is not an absolute path")
     for text in (
@@ -198,7 +200,7 @@ def _check_bundle(bundle: Bundle) -> None:
         bundle.domainname,
     ):
         if "\0" in text:
-            raise InvalidInputError("a null byte in command, environment, user or directory")
+            raise InvalidInputError("null byte in the command, environment, user or directory")
     _check_files(bundle)
     check_id(bundle.id)
 
@@ -207,7 +209,7 @@ def _check_files(bundle: Bundle) -> None:
     files = sum(len(mount.content.data) for mount in bundle.mounts if mount.content is not None)
     if files > FILES_BYTES_MAX:
         raise InvalidInputError(
-            f"secrets and configs of {files} bytes are more than a container's {FILES_BYTES_MAX}"
+            f"secrets and configs total {files} bytes, more than the limit of {FILES_BYTES_MAX} per container"
         )
 
 
@@ -219,7 +221,7 @@ def check_id(container_id: str) -> None:
     """
     plain = container_id.replace("-", "").replace("_", "").replace(".", "")
     if not (plain.isascii() and plain.isalnum()) or container_id.startswith("."):
-        raise InvalidInputError(f"{container_id!r} is not a container's id")
+        raise InvalidInputError(f"invalid container id {container_id!r}")
 
 
 def _cgroup_parent(requested: str) -> str:
@@ -251,7 +253,7 @@ def _sysctl(bundle: Bundle, name: str, value: str) -> tuple[str, str]:
     """Accepts only sysctls of the container's own namespaces."""
     in_network = name.startswith(_NETWORK_PREFIX)
     if in_network and bundle.network_namespace == HOST_NETWORK:
-        raise InvalidInputError(f"sysctl '{name}' is not allowed in the host's network")
+        raise InvalidInputError(f"sysctl '{name}' is not allowed in the host's network namespace")
     in_ipc = name.startswith(_MQUEUE_PREFIX) or name in _IPC_SYSCTLS
     if in_ipc and bundle.namespaces.ipc == HOST_NETWORK:
         raise InvalidInputError(f"sysctl '{name}' is not allowed in the host's ipc namespace")
@@ -259,7 +261,7 @@ def _sysctl(bundle: Bundle, name: str, value: str) -> tuple[str, str]:
         raise InvalidInputError(f"invalid value for sysctl '{name}': {value!r}")
     own = in_network or in_ipc
     if not own or "/" in name or "" in name.split("."):
-        raise InvalidInputError(f"sysctl '{name}' is not allowed: it is not a container's own")
+        raise InvalidInputError(f"sysctl '{name}' is not allowed: it is not namespaced")
     return (name, value)
 
 
@@ -378,10 +380,11 @@ def _namespaces(bundle: Bundle) -> NamespacesOrder:
         raise InvalidInputError(f"invalid cgroup namespace mode: {requested.cgroup}")
     if bundle.runtime and requested.uid_mappings:
         raise NotImplementedHereError(
-            "another runtime than swarmd's own maps no users yet", hint="--userns host"
+            "user namespace remapping is only supported by swarmd's built-in runtime",
+            hint="use --userns host",
         )
     if bool(requested.uid_mappings) != bool(requested.gid_mappings):
-        raise InvalidInputError("users are mapped and groups are not, or the other way round")
+        raise InvalidInputError("UID and GID mappings must be specified together")
     return modes
 
 

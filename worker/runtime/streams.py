@@ -59,7 +59,7 @@ class AttachedStreams(Framed):
             case (_, str() as outcome, answer):
                 self._be_answered(outcome, answer)
             case _:
-                raise frames.FrameError(f"not a piece of output: {value!r}")
+                raise frames.FrameError(f"invalid output frame: {value!r}")
         self._arrived.set()
 
     def _be_answered(self, outcome: str, answer: object) -> None:
@@ -117,7 +117,7 @@ class AttachedStreams(Framed):
             if self._is_ended or self._is_closed:
                 return None
             if self._is_lost:
-                raise UnavailableError("the container's output broke off: the supervisor let go")
+                raise UnavailableError("the container's output was interrupted by the supervisor")
             self._arrived.clear()
             await self._arrived.wait()
         stream, piece = self._pieces.popleft()
@@ -254,4 +254,4 @@ def _read(fd: int) -> bytes | None:
     try:
         return terminal.read_piece(fd, PIECE_BYTES)
     except OSError as error:
-        raise SystemFailureError(f"a process's output cannot be read: {error}") from error
+        raise SystemFailureError(f"cannot read the output of a process: {error}") from error

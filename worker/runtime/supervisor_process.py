@@ -41,7 +41,7 @@ SOURCES = (
 class SupervisorProcess(ShimProcess):
     """The supervisor of one exec root, and the connection to it."""
 
-    name = wire.NAME
+    name = title = wire.NAME
     protocol = wire.PROTOCOL
     handover = wire.HANDOVER
 
@@ -85,7 +85,7 @@ class SupervisorProcess(ShimProcess):
         if parent == self._cgroup_parent:
             return await super()._greeted(found, hello)
         message = f"the supervisor on {self._exec_root} runs containers in {parent}"
-        hint = f"start with --cgroup-parent {parent}, or end them first"
+        hint = f"start with --cgroup-parent {parent}, or stop those containers first"
         return await self._begin_anew(found, ConflictError(message, hint=hint))
 
     @override

@@ -65,8 +65,8 @@ def remap_of(setting: str, subuid: Path = SUBUID, subgid: Path = SUBGID) -> Rema
     for kind, path, mappings in (("user", subuid, found.uids), ("group", subgid, found.gids)):
         if not mappings:
             raise InvalidInputError(
-                f"invalid userns-remap {setting!r}: no range of {kind} ids is its in {path}",
-                hint=f"a line such as {user}:{FIRST_FREE}:{RANGE_SIZE}",
+                f"invalid userns-remap {setting!r}: no subordinate {kind} id range found in {path}",
+                hint=f"add a line such as {user}:{FIRST_FREE}:{RANGE_SIZE}",
             )
     return found
 
@@ -104,7 +104,7 @@ def free_range(taken: Sequence[Range]) -> tuple[IdMapping, ...]:
         if one.first < first + RANGE_SIZE and first < one.first + one.size:
             first = one.first + one.size
     if first + RANGE_SIZE - 1 > _LAST_ID:
-        raise InvalidInputError("invalid userns-remap 'default': no range of ids is free")
+        raise InvalidInputError("invalid userns-remap 'default': no free id range")
     return (IdMapping(container_id=0, host_id=first, size=RANGE_SIZE),)
 
 
@@ -120,7 +120,7 @@ def _names_of_user(user: str) -> set[str]:
     try:
         found = pwd.getpwuid(int(user)) if user.isdigit() else pwd.getpwnam(user)
     except KeyError:
-        raise InvalidInputError(f"invalid userns-remap: there is no user {user!r}") from None
+        raise InvalidInputError(f"invalid userns-remap: user {user!r} not found") from None
     return {found.pw_name, str(found.pw_uid)}
 
 
@@ -128,5 +128,5 @@ def _names_of_group(group: str) -> set[str]:
     try:
         found = grp.getgrgid(int(group)) if group.isdigit() else grp.getgrnam(group)
     except KeyError:
-        raise InvalidInputError(f"invalid userns-remap: there is no group {group!r}") from None
+        raise InvalidInputError(f"invalid userns-remap: group {group!r} not found") from None
     return {found.gr_name, str(found.gr_gid)}

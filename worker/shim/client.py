@@ -83,7 +83,7 @@ class ProcessLostError(UnavailableError):
     """The connection ended before the answer came."""
 
     def __init__(self, name: str) -> None:
-        super().__init__(f"the {name} ended or was replaced")
+        super().__init__(f"the {name} exited or was replaced")
 
 
 class Link(Framed):
@@ -101,7 +101,7 @@ class Link(Framed):
 
     @override
     def _cannot_read(self, error: frames.FrameError) -> None:
-        logger.error("the answer of the %s cannot be read", self._name, exc_info=error)
+        logger.error("cannot read the response of the %s", self._name, exc_info=error)
         self.close()
 
     @override
@@ -110,7 +110,7 @@ class Link(Framed):
             case (int() as number, str() as outcome, answer):
                 future = self._waiting.pop(number, None)
             case _:
-                raise frames.FrameError(f"not an answer: {value!r}")
+                raise frames.FrameError(f"invalid response: {value!r}")
         if future is None or future.done():
             return
         if outcome == frames.OK:
@@ -139,7 +139,7 @@ class Link(Framed):
         try:
             frame = frames.encode_frame((number, verb, arguments))
         except frames.FrameError as error:
-            raise InvalidInputError(f"that is too large for the {self._name}: {error}") from error
+            raise InvalidInputError(f"request too large for the {self._name}: {error}") from error
         future = asyncio.get_running_loop().create_future()
         self._waiting[number] = future
         self._transport.write(frame)
@@ -147,7 +147,7 @@ class Link(Framed):
             async with asyncio.timeout(seconds):
                 return await future
         except TimeoutError as error:
-            raise SystemFailureError(f"the {self._name} did not answer in {seconds} s") from error
+            raise SystemFailureError(f"the {self._name} did not respond in {seconds} s") from error
         finally:
             self._waiting.pop(number, None)
 
@@ -198,7 +198,7 @@ class DescriptorClient:
         except BlockingIOError:
             return True
         except OSError as error:
-            _log.debug("the link to the %s has failed", self._name, extra={"reason": error})
+            _log.debug("the connection to the %s failed", self._name, extra={"reason": error})
         self.close()
         return False
 
@@ -265,4 +265,4 @@ def _answer(value: object) -> object:
         case (_, str() as kind, message):
             raise refused(kind, message)
         case _:
-            raise frames.FrameError(f"not an answer: {value!r}")
+            raise frames.FrameError(f"invalid response: {value!r}")

@@ -137,7 +137,7 @@ class Connection:
                 count = len(content) // size
                 self._descriptors += struct.unpack(f"{count}i", content[: count * size])
         if flags & _socket.MSG_CTRUNC or len(self._descriptors) > DESCRIPTORS_MAX:
-            raise FrameError("more descriptors than a request can have")
+            raise FrameError("too many file descriptors in a request")
         return bytes(piece)
 
     def _handle(self, value: object) -> None:
@@ -149,7 +149,7 @@ class Connection:
         action = self._verbs.get(verb)
         try:
             if action is None:
-                request.refuse(Refusal(INVALID, f"there is no verb {verb!r}"))
+                request.refuse(Refusal(INVALID, f"unknown request {verb!r}"))
             else:
                 action(request, arguments)
         except Refusal as refusal:
@@ -157,7 +157,7 @@ class Connection:
         except OSError as error:
             request.refuse(Refusal(SYSTEM, describe(error)))
         except Exception as error:
-            request.refuse(Refusal(SYSTEM, f"an error of our own: {describe(error)}"))
+            request.refuse(Refusal(SYSTEM, f"internal error: {describe(error)}"))
             raise
 
     def send(self, value: object, descriptors: "list[int] | None" = None) -> None:

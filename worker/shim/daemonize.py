@@ -33,9 +33,9 @@ OOM_SCORE = -999
 class Home:
     """The shim's files: ``<exec root>/<name>.sock``, and so on."""
 
-    def __init__(self, exec_root: str, name: str) -> None:
+    def __init__(self, exec_root: str, name: str, title: str = "") -> None:
         self._stem = f"{exec_root}/{name}"
-        self.name = name
+        self.title = title or name
 
     @property
     def socket(self) -> str:
@@ -59,7 +59,7 @@ class Home:
             else:
                 return lock
         os.close(lock)
-        raise OSError(11, f"another {self.name} has {path}")
+        raise OSError(11, f"another {self.title} has locked {path}")
 
     def settle(self) -> None:
         """Writes the pid file, and protects the process from the OOM killer."""
@@ -128,7 +128,7 @@ def serve(home: Home, make: "Callable[[int], Program]") -> "Never":
     try:
         program = make(memory)
     except OSError as error:
-        words = f"the {home.name} cannot start: {describe(error)}\n"
+        words = f"the {home.title} cannot start: {describe(error)}\n"
         os.write(1, words.encode(errors="replace"))
         home.log(words)
         os._exit(1)

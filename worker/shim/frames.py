@@ -44,7 +44,7 @@ def encode_frame(value: object) -> bytes:
     except ValueError as error:
         raise FrameError(f"not a plain value: {error}") from error
     if len(body) > FRAME_MAX:
-        raise FrameError(f"{len(body)} bytes are more than the {FRAME_MAX} of a frame")
+        raise FrameError(f"a message of {len(body)} bytes exceeds the frame limit of {FRAME_MAX}")
     return len(body).to_bytes(HEADER_BYTES, "big") + body
 
 
@@ -56,7 +56,7 @@ def body_length(header: bytes) -> int:
     """
     length = int.from_bytes(header[:HEADER_BYTES], "big")
     if length > FRAME_MAX:
-        raise FrameError(f"a frame of {length} bytes is more than {FRAME_MAX}")
+        raise FrameError(f"a frame of {length} bytes exceeds the limit of {FRAME_MAX}")
     return length
 
 
@@ -69,7 +69,7 @@ def decode_body(body: bytes) -> object:
     try:
         return marshal.loads(body)  # noqa: S302 - both ends check that the peer is root
     except (ValueError, EOFError, TypeError) as error:
-        raise FrameError(f"not a frame: {error}") from error
+        raise FrameError(f"invalid frame: {error}") from error
 
 
 class FrameReader:

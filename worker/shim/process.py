@@ -39,7 +39,9 @@ class ShimProcess(ABC):
     """The shim of one exec root, and the connection to it."""
 
     name: ClassVar[str]
-    """In words, and of its socket and its log below the exec root."""
+    """Of its socket and its log below the exec root."""
+    title: ClassVar[str]
+    """What messages call it."""
     protocol: ClassVar[int]
     """Which one we speak."""
     handover: ClassVar[int]
@@ -92,7 +94,7 @@ class ShimProcess(ABC):
         try:
             await self.ask(frames.SHUTDOWN, None)
         except ProcessLostError:
-            logger.info("the %s ended before it answered", self.name)
+            logger.info("the %s exited before responding", self.title)
         async with asyncio.timeout(REQUEST_SECONDS):
             await lost.wait()
         await self.close()
@@ -131,7 +133,7 @@ class ShimProcess(ABC):
             try:
                 self._link = await self._connect(starts=starts)
             except OSError as error:
-                raise SystemFailureError(f"the {self.name} cannot be reached: {error}") from error
+                raise SystemFailureError(f"cannot reach the {self.title}: {error}") from error
             await self._leave_service(self._link)
             return self._link
 
@@ -141,8 +143,8 @@ class ShimProcess(ABC):
             await leave_service(self.name, found.peer_pid, stops_after=self.stops_after)
         except SystemFailureError as error:
             logger.warning(
-                "the %s stays in the control group of swarmd's unit",
-                self.name,
+                "the %s remains in the control group of swarmd's unit",
+                self.title,
                 extra={"reason": error},
             )
 
@@ -151,12 +153,12 @@ class ShimProcess(ABC):
             found = await self._linked()
         except (FileNotFoundError, ConnectionRefusedError):
             if not starts:
-                raise ProcessLostError(self.name) from None
+                raise ProcessLostError(self.title) from None
             await self._launch()
             found = await self._linked()
         hello = await found.ask(frames.HELLO, None, REQUEST_SECONDS)
         if not isinstance(hello, dict):
-            raise SystemFailureError(f"not a {self.name}: it says {hello!r}")
+            raise SystemFailureError(f"unexpected greeting from the {self.title}: {hello!r}")
         return await self._greeted(found, hello)
 
     async def _greeted(self, found: Link, hello: dict[str, object]) -> Link:
@@ -168,7 +170,7 @@ class ShimProcess(ABC):
     async def _linked(self) -> Link:
         loop = asyncio.get_running_loop()
         transport, found = await loop.create_unix_connection(
-            lambda: Link(self.name), str(self.socket)
+            lambda: Link(self.title), str(self.socket)
         )
         try:
             found.peer_pid = check_root(transport.get_extra_info("socket"), self.socket)
@@ -180,7 +182,7 @@ class ShimProcess(ABC):
     async def _launch(self) -> None:
         output = await self._first_output(self.command())
         if output != frames.READY:
-            reason = output.decode(errors="replace").strip() or f"the {self.name} did not start"
+            reason = output.decode(errors="replace").strip() or f"the {self.title} did not start"
             raise SystemFailureError(reason, hint=f"see {self._exec_root}/{self.name}.log")
 
     async def _upgrade(self, found: Link, protocol: int) -> Link:
@@ -199,9 +201,9 @@ class ShimProcess(ABC):
             await found.lost.wait()
             return await self._linked()
         if protocol != self.protocol:
-            message = f"the {self.name} is of another version: {reason}"
+            message = f"the {self.title} has an incompatible version: {reason}"
             return await self._begin_anew(found, SystemFailureError(message))
-        logger.warning("the %s goes on with older code: %s", self.name, reason)
+        logger.warning("the %s keeps running its previous version: %s", self.title, reason)
         return found
 
     def _successor(self, _protocol: int) -> object:
@@ -229,7 +231,7 @@ class ShimProcess(ABC):
             start_new_session=True,
         )
         if process.stdout is None:
-            raise SystemFailureError(f"the {self.name}'s output is not at hand")
+            raise SystemFailureError(f"cannot read the output of the {self.title}")
         try:
             async with asyncio.timeout(START_SECONDS):
                 output = await process.stdout.read(_SAID_MAX)
@@ -237,7 +239,7 @@ class ShimProcess(ABC):
         except TimeoutError as error:
             process.kill()
             await process.wait()
-            message = f"the {self.name} did not start in {START_SECONDS} s"
+            message = f"the {self.title} did not start within {START_SECONDS} s"
             raise SystemFailureError(message) from error
         return output
 

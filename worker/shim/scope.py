@@ -79,7 +79,7 @@ def command_of(scope: Scope, pid: int, *, after: Sequence[str], unified: str) ->
     before = [scope.service, *([scope.stops_after] if scope.stops_after else [])]
     return [
         *("systemd-run", "--scope", "--quiet", "--collect", f"--unit={scope.unit}"),
-        f"--description=What outlasts {scope.service}: {scope.unit.removesuffix('.scope')}",
+        f"--description=Processes that outlive {scope.service}: {scope.unit.removesuffix('.scope')}",
         f"--property=After={' '.join(needed)}",
         f"--property=Before={' '.join(before)}",
         f"--property=TimeoutStopSec={STOP_SECONDS_MAX}",
@@ -101,7 +101,7 @@ async def leave_service(name: str, pid: int, *, stops_after: str = "") -> None:
         shim_cgroups, own_cgroups = read_text(f"/proc/{pid}/cgroup"), read_text("/proc/self/cgroup")
         unified = find_hierarchies(read_text("/proc/self/mountinfo")).unified
     except OSError as error:
-        raise SystemFailureError(f"its control group is not known: {error}") from error
+        raise SystemFailureError(f"cannot determine its control group: {error}") from error
     scope = scope_of(
         name, shim_cgroups=shim_cgroups, own_cgroups=own_cgroups, stops_after=stops_after
     )
@@ -125,7 +125,7 @@ async def _ask(command: Sequence[str]) -> str:
     except TimeoutError as error:
         process.kill()
         await process.wait()
-        message = f"{command[0]} did not answer in {ASK_SECONDS_MAX} s"
+        message = f"{command[0]} did not respond within {ASK_SECONDS_MAX} s"
         raise SystemFailureError(message) from error
     text = output[:_SAID_MAX].decode(errors="replace").strip()
     if process.returncode:

@@ -72,7 +72,7 @@ class AssignedVolumes:
         except FileNotFoundError:
             return
         except CodecError as error:
-            _log.warning("ignoring the damaged file %s: %s", path, error)
+            _log.warning("ignoring the corrupt file %s: %s", path, error)
         self._saved, self._needs_write = self._state, self._is_all_frozen
 
     async def save(self) -> None:

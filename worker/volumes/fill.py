@@ -71,5 +71,5 @@ def _copy(layers: Sequence[str], path: bytes, directory: str, workspace: Path) -
     finally:
         os.close(source)
     if done.returncode != 0:
-        raise OSError(5, f"filling a volume: {done.stderr.decode(errors='replace').strip()}")
+        raise OSError(5, f"cannot fill a volume: {done.stderr.decode(errors='replace').strip()}")
     return True

@@ -89,13 +89,11 @@ def _try(plan: MountPlan, directory: str) -> str:
             check=False,
         )
     except subprocess.TimeoutExpired:
-        return f"no answer within {MOUNT_SECONDS_MAX:.0f} seconds"
+        return f"no response within {MOUNT_SECONDS_MAX:.0f} seconds"
     if done.returncode == 0:
         return ""
     output = done.stderr[:MOUNT_ERROR_BYTES_MAX].decode(errors="replace").strip()
-    return (
-        output.splitlines()[-1] if output else f"the mounting process ended with {done.returncode}"
-    )
+    return output.splitlines()[-1] if output else f"mount exited with code {done.returncode}"
 
 
 def _without_secrets(data: str) -> str:
@@ -108,5 +106,5 @@ def _without_secrets(data: str) -> str:
 def _hint(plan: MountPlan) -> str | None:
     known = Path("/proc/filesystems").read_text().split()
     if not plan.flags & BIND and plan.kind not in known:
-        return f'the kernel of this machine has no file system "{plan.kind}"'
+        return f'the kernel does not support the file system type "{plan.kind}"'
     return None

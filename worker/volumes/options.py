@@ -98,7 +98,7 @@ def check_options(options: Mapping[str, str]) -> None:
         if name not in OPTIONS:
             raise InvalidInputError(f'invalid option: "{name}"')
         if len(value.encode()) > OPTION_BYTES_MAX or "\0" in value:
-            raise InvalidInputError(f'invalid option: "{name}" is too long or holds a null byte')
+            raise InvalidInputError(f'invalid option: "{name}" is too long or contains a null byte')
         for needed in _NEEDS[name]:
             if not options.get(needed):
                 raise InvalidInputError(f'missing required option: "{needed}"')

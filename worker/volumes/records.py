@@ -130,4 +130,4 @@ async def on_disk(work: Callable[..., T], *args: object) -> T:
     except SwarmdError:
         raise
     except OSError as error:
-        raise SystemFailureError(f"the disk of volumes: {error}") from error
+        raise SystemFailureError(f"volume storage error: {error}") from error

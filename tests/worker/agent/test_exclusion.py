@@ -77,7 +77,7 @@ async def test_the_second_writer_starts_when_the_first_has_ended(
         await world.clock.advance(60)
         assert running(world) == ["old"]
         assert world.state("new") is TaskState.READY
-        assert world.err("new").startswith("waiting for task old to stop, which uses ")
+        assert world.err("new").startswith("waiting for task old to stop and release ")
         await let_stop(world)
         assert running(world) == ["new"]
         assert (world.state("new"), world.err("new")) == (TaskState.RUNNING, "")
@@ -180,7 +180,7 @@ async def test_a_port_of_the_host_and_an_address_are_one_tasks_at_a_time_whateve
         await assign(world, "port", slot=2, ports=[PORT], order=START_FIRST)
         await assign(world, "address", slot=3, address="10.0.1.5/24")
         assert running(world) == ["old"]
-        assert world.err("port").endswith("uses port 5432/tcp of the host")
+        assert world.err("port").endswith("release host port 5432/tcp")
         assert world.err("address").endswith("uses address 10.0.1.5 of network net")
 
 
@@ -195,7 +195,7 @@ def test_what_a_container_uses() -> None:
     assert set(exclusive_resources(config)) == {
         ExclusiveResource(what="volume data", slot="db.1"),
         ExclusiveResource(what="directory /srv/data", slot="db.1"),
-        ExclusiveResource(what="port 8080/tcp of the host"),
+        ExclusiveResource(what="host port 8080/tcp"),
         ExclusiveResource(what="address 10.0.1.5 of network back"),
         ExclusiveResource(what="address fd00::5 of network back"),
     }

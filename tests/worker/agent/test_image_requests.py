@@ -164,7 +164,7 @@ async def test_without_a_manager_a_name_is_not_waited_for(agent: Agent) -> None:
     await agent.clock.advance(SESSION_SECONDS_MAX)
     began = asyncio.get_running_loop().time()
 
-    with pytest.raises(UnavailableError, match="no manager can be asked"):
+    with pytest.raises(UnavailableError, match="no manager is reachable"):
         await agent.requests.find_named("web:1", "")
 
     assert asyncio.get_running_loop().time() - began < TELL_SECONDS_MAX / 2
@@ -180,7 +180,7 @@ async def test_a_manager_that_does_not_answer_is_given_up(agent: Agent) -> None:
 
         await agent.clock.advance(FIND_SECONDS_MAX)
 
-        with pytest.raises(UnavailableError, match="did not answer in time"):
+        with pytest.raises(UnavailableError, match="timed out waiting"):
             await finding
 
 
@@ -200,9 +200,9 @@ async def test_without_a_manager_nothing_waits_for_long(agent: Agent) -> None:
     early = asyncio.ensure_future(agent.requests.find_image("t1"))
     await agent.clock.advance(SESSION_SECONDS_MAX)
 
-    with pytest.raises(UnavailableError, match="no manager can be asked"):
+    with pytest.raises(UnavailableError, match="no manager is reachable"):
         await early
-    with pytest.raises(UnavailableError, match="no manager can be asked"):
+    with pytest.raises(UnavailableError, match="no manager is reachable"):
         await agent.requests.find_image("t1")
     assert await agent.requests.may_serve("n3", "sha256:b") is False
 
@@ -210,7 +210,7 @@ async def test_without_a_manager_nothing_waits_for_long(agent: Agent) -> None:
 async def test_a_manager_of_the_former_release_is_not_waited_for(agent: Agent) -> None:
     agent.requests.expect_nothing()
 
-    with pytest.raises(UnavailableError, match="no manager can be asked"):
+    with pytest.raises(UnavailableError, match="no manager is reachable"):
         await agent.requests.find_image("t1")
 
 
@@ -222,7 +222,7 @@ async def test_questions_without_an_answer_are_few(agent: Agent) -> None:
         ]
         await settle()
 
-        with pytest.raises(UnavailableError, match="too many requests"):
+        with pytest.raises(UnavailableError, match="too many pending"):
             await agent.requests.find_image("t1")
 
         for one in asking:
@@ -250,7 +250,7 @@ async def test_an_answer_of_another_kind_is_refused(agent: Agent) -> None:
 
         agent.requests.handle(ServeDecision(request_id=asked.request_id, may=True))
 
-        with pytest.raises(UnavailableError, match="does not fit"):
+        with pytest.raises(UnavailableError, match="unexpected response"):
             await finding
 
 

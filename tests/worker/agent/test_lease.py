@@ -80,7 +80,7 @@ def test_a_moment_that_has_not_come_yet_is_not_believed(world: World) -> None:
 def test_a_damaged_file_counts_as_none(world: World, caplog: pytest.LogCaptureFixture) -> None:
     world.file.write_bytes(b"\xff")
     assert world.again().is_over(LEASED)
-    assert "is unreadable" in caplog.text
+    assert "cannot read the time" in caplog.text
 
 
 def test_a_disk_that_does_not_take_it_is_told_of_once(

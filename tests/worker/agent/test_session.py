@@ -172,7 +172,7 @@ async def test_a_manager_of_a_former_release_is_not_asked_for_images(world: Worl
     async with world.running():
         await world.say(replace(OPENED, protocol=PROTOCOL_OF_IMAGES - 1))
 
-        with pytest.raises(UnavailableError, match="no manager can be asked"):
+        with pytest.raises(UnavailableError, match="no manager is reachable"):
             await world.image_requests.find_image("t1")
 
         assert await world.heard() == []
@@ -249,8 +249,8 @@ async def test_an_outage_is_told_once(world: World, caplog: pytest.LogCaptureFix
         world.manager.close()
         await settle()
     told = [record.getMessage() for record in caplog.records]
-    assert told[0] == "no manager can be reached: no manager"
-    assert told[1].startswith("a manager can be reached again, after 6")
+    assert told[0] == "cannot reach any manager: no manager"
+    assert told[1].startswith("reconnected to a manager after 6")
     assert told[2].startswith("the session with the manager ended")
     assert len(told) == 3
 
@@ -397,7 +397,7 @@ async def test_too_many_logs_at_once_are_refused_without_ending_the_session(worl
         for number in range(ANSWERS_MAX):
             await world.say(LogRequest(request_id=f"r{number}", task_ids=("a",)))
         assert await world.say(LogRequest(request_id="more", task_ids=("a",))) == [
-            LogEnd(request_id="more", error="too many logs are being read")
+            LogEnd(request_id="more", error="too many concurrent log streams")
         ]
 
 

@@ -93,7 +93,7 @@ def test_a_torn_end_is_dropped(file: Path, caplog: pytest.LogCaptureFixture) -> 
         torn.write_bytes(file.read_bytes()[:size])
         with caplog.at_level(logging.WARNING):
             assert loaded(torn) == {"a": TaskState.RUNNING}
-    assert "damaged" in caplog.text
+    assert "corrupt" in caplog.text
 
 
 @settings(

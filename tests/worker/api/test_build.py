@@ -200,7 +200,7 @@ async def test_a_build_is_cancelled_by_its_id(node: Node) -> None:
         last = json.loads(await answer.content.readline())
 
     assert last["error"] == "the build was cancelled"
-    assert "under way already" in text, again
+    assert "already in progress" in text, again
     assert (await node.send("POST", "/build/cancel", id="b1"))[0] == 200
     assert (await node.send("POST", "/build/cancel"))[0] == 400
 

@@ -196,7 +196,7 @@ DEVICE_REQUEST = {
     "Count": refused(7, "could not select", Driver="no-such"),
     "DeviceIDs": refused(["a.org/b=c"], "a.org/b=c"),
     "Capabilities": refused([["tpu"]], "[[tpu]]", Driver="no-such"),
-    "Options": warns({"a": "b"}, "Options of device requests are discarded"),
+    "Options": warns({"a": "b"}, "Device request options are discarded"),
 }
 MOUNTS = {
     "Type": refused("image", "not available"),

@@ -90,7 +90,7 @@ async def test_what_fails_later_is_the_last_line(node: Node) -> None:
 
     assert status == 200
     assert told[-1]["error"] == told[-1]["errorDetail"]["message"]
-    assert "gives other bytes" in told[-1]["error"]
+    assert "digest mismatch" in told[-1]["error"]
 
 
 async def test_an_image_is_pushed_with_the_manifest_that_it_has_from_then_on(node: Node) -> None:

@@ -159,14 +159,14 @@ BAD = {
     "gzip with a wrong checksum": (ZIPPED[:-8] + b"\0\0\0\0" + ZIPPED[-4:], "invalid archive"),
     "cut zstd": (zstandard.compress(GOOD)[:-9], "invalid archive"),
     "a path with ..": (archive_of(("../../source/_data/new", {})), "outside"),
-    "a file through a link": (archive_of(LINK, ("link/new", {})), "through a symbolic link"),
+    "a file through a link": (archive_of(LINK, ("link/new", {})), "traverses a symbolic link"),
     "a directory over a link": (
         archive_of(LINK, ("link", {"type": tarfile.DIRTYPE})),
-        "through a symbolic link",
+        "traverses a symbolic link",
     ),
     "a hard link through a link": (
         archive_of(LINK, ("h", {"type": tarfile.LNKTYPE, "linkname": "link/file"})),
-        "through a symbolic link",
+        "traverses a symbolic link",
     ),
     "a hard link to itself": (
         archive_of(("h", {"type": tarfile.LNKTYPE, "linkname": "h"})),
@@ -202,7 +202,7 @@ async def test_export_reports_what_it_cannot_pack(node):
     assert (await node.export("nfs"))[0] == 409
     os.mknod(node.path("source") / "db.sock", stat.S_IFSOCK)
     assert (await node.export("source"))[0] == 200
-    assert node.warnings == ["a tar archive cannot hold sockets: skipped 'db.sock'"]
+    assert node.warnings == ["a tar archive cannot contain sockets: skipped 'db.sock'"]
     os.mknod(node.path("source") / "null", stat.S_IFCHR, os.makedev(1, 3))
     status, body = await node.export("source")
     assert (status, b"device node" in body) == (409, True)

@@ -61,7 +61,7 @@ BAD = {
     "RUN make": "run is not a valid change command",
     "STOPSIGNAL SOON": "invalid signal: SOON",
     "ENV A": "ENV must have two arguments",
-    "ENV A='": "a single quote has no end",
+    "ENV A='": "unterminated single quote",
     "EXPOSE 0": "invalid containerPort: 0",
     "EXPOSE 70000": "invalid containerPort",
     "EXPOSE web": "invalid containerPort",

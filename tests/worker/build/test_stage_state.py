@@ -125,8 +125,8 @@ def test_a_stage_has_a_path_and_none_of_the_arguments_below_it() -> None:
 
 
 WARNINGS = {
-    "RUN": "RUN has no command",
-    "RUN []": "RUN has no command",
+    "RUN": "RUN without a command",
+    "RUN []": "RUN without a command",
     "COPY --link a b": "--link has no effect",
     "RUN --mount=type=ssh,uid=5 a": "uid, gid and mode of an ssh mount have no effect",
 }

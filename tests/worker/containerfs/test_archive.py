@@ -138,7 +138,7 @@ def test_a_file_that_shrinks_breaks_the_archive_off(tmp_path: Path) -> None:
             os.truncate(tmp_path / "f", 10)
 
     root = os.open(tmp_path, os.O_PATH)
-    with pytest.raises(SystemFailureError, match="shrank while it was read"):
+    with pytest.raises(SystemFailureError, match="shrank while being read"):
         Packer(write).tree(root, "top")
     os.close(root)
 
@@ -150,19 +150,19 @@ REFUSED: dict[str, tuple[bytes, type[Exception], str]] = {
     "through an absolute link of its own": (
         tar(symlink("l", "/"), file("l/f")),
         InvalidInputError,
-        "leads out",
+        "escapes",
     ),
     "through a relative one": (
         tar(symlink("l", "../beside"), file("l/f", b"other")),
         InvalidInputError,
-        "leads out",
+        "escapes",
     ),
     "a link as the directory above a hard link": (
         tar(symlink("l", "../beside"), hardlink("h", "l/f")),
         InvalidInputError,
-        "leads out",
+        "escapes",
     ),
-    "a file as the directory itself": (tar(file("./")), InvalidInputError, "not a file's name"),
+    "a file as the directory itself": (tar(file("./")), InvalidInputError, "not a valid file name"),
 }
 
 

@@ -68,10 +68,10 @@ def test_a_file_with_the_name_of_a_whiteout_does_not_become_one(
     upper: Path, tmp_path: Path
 ) -> None:
     (upper / ".wh.etc/inner").mkdir(parents=True)
-    with pytest.raises(SystemFailureError, match="has the name of a whiteout"):
+    with pytest.raises(SystemFailureError, match="is named like a whiteout"):
         committed(upper)
     built = make_archive(upper, tmp_path / "blob", LowerLayers([]))
-    assert built.left_out == ("/.wh.etc has the name of a whiteout, which no image holds",)
+    assert built.left_out == ("/.wh.etc is named like a whiteout and cannot be stored in an image",)
     assert not (upper / ".wh.etc").exists()
     with tarfile.open(tmp_path / "blob") as archive:
         assert not [name for name in archive.getnames() if ".wh." in name]

@@ -106,7 +106,7 @@ RENAMES: dict[str, tuple[str, str, type[SwarmdError], str]] = {
     "to itself": ("web", "web", InvalidInputError, "with the same name as its current name"),
     "to what cannot be": ("web", "a b", InvalidInputError, "Invalid container name"),
     "to another's": ("web", "taken", ConflictError, 'name "/taken" is already in use by container'),
-    "a task's": ("web.1.t1", "shop", ConflictError, "is a task's: its name stays"),
+    "a task's": ("web.1.t1", "shop", ConflictError, "belongs to a task and cannot be renamed"),
 }
 
 

@@ -158,7 +158,7 @@ async def test_secrets_come_with_the_start_and_touch_no_disk(
     machine: Machine, engine: LocalEngine
 ) -> None:
     container = await engine.create(config(secrets=(SecretReference(secret_name="key"),)))
-    with pytest.raises(InvalidInputError, match="is started by its node's agent only"):
+    with pytest.raises(InvalidInputError, match="can only be started by its node's agent"):
         await engine.start(container.id)
     await engine.start(container.id, (KEY,))
     (mount,) = [one for one in machine.runtime.bundles[container.id].mounts if one.content]
@@ -189,7 +189,7 @@ async def test_what_survives_sigkill_is_an_error_and_may_be_removed_later(
     async with asyncio.TaskGroup() as group:
         removing = group.create_task(_outcome(engine, container))
         await machine.clock.advance(20)
-    assert "does not end" in removing.result()
+    assert "did not exit" in removing.result()
 
     machine.runtime.ignored_signals.clear()
     await engine.remove(container.id)

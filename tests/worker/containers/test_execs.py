@@ -167,7 +167,9 @@ async def test_too_many_that_run_are_too_many(
     for _ in range(2):
         await engine.execs.start(engine.execs.create(one, shell()).id, detach=True)
 
-    with pytest.raises(UnavailableError, match="2 further processes run in this container already"):
+    with pytest.raises(
+        UnavailableError, match=r"too many exec processes in this container \(maximum 2\)"
+    ):
         engine.execs.create(one, shell())
 
 

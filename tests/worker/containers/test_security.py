@@ -229,8 +229,8 @@ def test_masks_can_be_chosen() -> None:
 
 REFUSED = {
     "an unknown mode": (of_service("strict"), InvalidInputError, "unknown seccomp mode 'strict'"),
-    "no base64": (of_service("custom", "{}"), InvalidInputError, "not text in base64"),
-    "no profile": (of_service("custom"), InvalidInputError, "needs a profile"),
+    "no base64": (of_service("custom", "{}"), InvalidInputError, "not base64-encoded text"),
+    "no profile": (of_service("custom"), InvalidInputError, "requires a profile"),
     "no JSON": (
         config(HostOptions(seccomp_profile="{")), InvalidInputError, "decoding seccomp profile",
     ),

@@ -200,7 +200,7 @@ async def test_a_full_disk_keeps_nobody_from_removing_a_container(
     one = (await engine.start((await engine.create(restarting(policy))).id)).id
 
     def full(*_: object) -> None:
-        raise SystemFailureError("the disk of containers: No space left on device")
+        raise SystemFailureError("container storage error: No space left on device")
 
     monkeypatch.setattr(ContainerStore, "write", full)
     async with asyncio.TaskGroup() as group:

@@ -80,5 +80,5 @@ def test_the_file_does_not_grow_without_end(records: ContainerStore) -> None:
 def test_a_container_that_is_gone_cannot_be_recorded(records: ContainerStore) -> None:
     records.remove(CREATED.id)
 
-    with pytest.raises(SystemFailureError, match="the disk of containers"):
+    with pytest.raises(SystemFailureError, match="container storage error"):
         records.write(RUNNING)

@@ -27,7 +27,7 @@ async def test_names_follow_the_records() -> None:
     await part.sync(table("other"), {*table("web"), *table("other")})
     assert servers.names.find(["n"], "web") is None
     servers.names.update({}, table("other").keys())
-    assert await part.differences() == [("n", "service/n/other is not as the managers say")]
+    assert await part.differences() == [("n", "service/n/other differs from the managers' record")]
     await part.check()
     assert await part.differences() == []
 

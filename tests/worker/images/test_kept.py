@@ -87,7 +87,9 @@ async def test_a_failure_is_told_once_and_tried_again(
 
     assert len(node.asked) == 4
     warnings = [one.getMessage() for one in caplog.records if one.levelname == "WARNING"]
-    assert warnings == [f"an image that a service needs cannot be kept here: {one}" for one in told]
+    assert warnings == [
+        f"cannot keep a copy of a service's image on this node: {one}" for one in told
+    ]
 
 
 @pytest.mark.parametrize("known_as", [ID, MANIFEST, INDEX])

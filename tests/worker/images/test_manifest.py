@@ -67,10 +67,10 @@ def test_of_several_platforms_the_machines_own_is_taken() -> None:
 
 
 FAULTS = {
-    "a blob of another digest": "another digest",
+    "a blob of another digest": "digest mismatch",
     "a missing blob": "is missing",
-    "no image for this machine": "no image for this machine",
-    "indexes within indexes": "indexes within indexes",
+    "no image for this platform": "no image for this platform",
+    "nested too deeply": "nested too deeply",
     "a digest that is a path": "is not a sha256 digest",
 }
 
@@ -84,10 +84,10 @@ def test_refuses_a_layout_with(name: str) -> None:
             layout.blobs[image["digest"]] += b" "
         case "a missing blob":
             del layout.blobs[image["digest"]]
-        case "no image for this machine":
+        case "no image for this platform":
             other = layout.image(platform={"os": "plan9", "architecture": "x"})
             image = layout.add(layout.index(other), mediaType=INDEX_TYPE)
-        case "indexes within indexes":
+        case "nested too deeply":
             for _ in range(6):
                 image = layout.add(layout.index(image), mediaType=INDEX_TYPE)
         case _:

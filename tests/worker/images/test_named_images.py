@@ -152,7 +152,7 @@ CASES = {
     "nodes differ": Case(ImageFound(request_id="1", error=CONFLICT), CONFLICT, "has nothing"),
     "the registry cannot say who may have its image": Case(
         None,
-        "cannot reach registry (a service gets it from other nodes, if they have it)",
+        "cannot reach registry (services can still pull it from other nodes that have it)",
         "is away",
         knows=True,
     ),

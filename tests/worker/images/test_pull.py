@@ -141,7 +141,7 @@ async def test_an_image_whose_manifest_a_former_release_forgot_is_downloaded_aga
     names = {name.key: stored.id for name in node.store.catalog.inspect(stored.id).names}
     node.store.content.write_index(Index(images={stored.id: stored}, names=names))
     await node.open()
-    with pytest.raises(ConflictError, match="kept no archives of its layers"):
+    with pytest.raises(ConflictError, match="did not keep layer archives"):
         await node.store.catalog.manifest_of(stored.id)
 
     again = await node.pull()
@@ -211,12 +211,12 @@ async def test_a_broken_download_goes_on_where_it_was_also_after_a_restart(node:
 async def test_a_download_that_nobody_goes_on_with_is_forgotten_after_a_day(node: Node) -> None:
     for tag in ("1", "2"):
         node.registry.add(tag, [tar(file(f"zeros{tag}", bytes(2_000_000)))])
-    with pytest.raises(InvalidInputError, match="holds more than"):
+    with pytest.raises(InvalidInputError, match="contains more than"):
         await node.pull()
     (former,) = node.downloads()
     os.utime(former, (0, 0))
 
-    with pytest.raises(InvalidInputError, match="holds more than"):
+    with pytest.raises(InvalidInputError, match="contains more than"):
         await node.pull("reg.example/web:2")
 
     assert len(node.downloads()) == 1
@@ -242,7 +242,7 @@ async def test_a_disk_that_fills_up_ends_the_pull_and_gets_its_space_back(node: 
     before = resource.getrlimit(resource.RLIMIT_FSIZE)
     resource.setrlimit(resource.RLIMIT_FSIZE, (10_000, before[1]))  # writes fail as on a full disk
     try:
-        with pytest.raises(SystemFailureError, match="the disk of images"):
+        with pytest.raises(SystemFailureError, match="image storage error"):
             await node.pull()
     finally:
         resource.setrlimit(resource.RLIMIT_FSIZE, before)
@@ -371,7 +371,7 @@ async def test_an_image_that_is_pruned_while_it_is_found_to_be_here_is_pulled_ag
 
 async def test_a_download_that_was_pruned_is_made_again(node: Node) -> None:
     node.registry.add("1", [BASE, tar(file("zeros", bytes(2_000_000)))])
-    with pytest.raises(InvalidInputError, match="holds more than"):
+    with pytest.raises(InvalidInputError, match="contains more than"):
         await node.pull()
     await node.store.pruner.prune(lambda _: True)
     assert node.downloads() == []
@@ -468,14 +468,14 @@ def _huge(registry: FakeRegistries) -> None:
 
 HOSTILE = {
     "more layers in the config than in the manifest": (_wrong_count, "names 2 layers"),
-    "a helm chart": (_chart, "is no image of a container"),
-    "a layer that the config does not name": (_lying_diff_id, "its image's config says"),
+    "a helm chart": (_chart, "is not a container image"),
+    "a layer that the config does not name": (_lying_diff_id, "layer digest mismatch"),
     "one blob as two layers": (_one_blob_for_two_layers, "several layers for one blob"),
-    "a decompression bomb": (_bomb, "holds more than 1000000 bytes"),
+    "a decompression bomb": (_bomb, "contains more than 1000000 bytes"),
     "more layers than overlayfs takes": (_many_layers, "more than 127 layers"),
     "an image of windows": (_windows, "cannot be used on this platform"),
-    "other bytes than the manifest names": (_lying_blobs, "gives other bytes"),
-    "indexes within indexes": (_endless_index, "indexes within indexes"),
+    "other bytes than the manifest names": (_lying_blobs, "returned the wrong content"),
+    "nested too deeply": (_endless_index, "nested too deeply"),
     "a layer of an exabyte": (_huge, "larger than"),
 }
 
@@ -498,7 +498,7 @@ async def test_a_layer_that_is_here_is_no_answer_for_a_blob_that_is_another(node
     await node.pull("reg.example/web:private")
     _lying_diff_id_of(node.registry, [TOP], [digest(BASE)])
 
-    with pytest.raises(InvalidInputError, match="its image's config says"):
+    with pytest.raises(InvalidInputError, match="layer digest mismatch"):
         await node.pull()
 
 

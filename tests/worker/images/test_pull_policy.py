@@ -100,7 +100,7 @@ async def test_nobody_is_asked_for_an_image_of_this_node_alone(node: Node) -> No
     await node.store.load(chunks(docker_archive([OLD], tags=["hello:1"])))
 
     await node.supply.ensure("hello:1", policy=None, auth="")
-    with pytest.raises(NotFoundError, match="hello:1 is an image of this node"):
+    with pytest.raises(NotFoundError, match="hello:1 exists only on this node"):
         await node.names.distribution(parse_reference("hello:1"))
 
     assert node.registry.asked.total() == 0
@@ -226,7 +226,7 @@ async def test_a_node_to_which_only_managers_have_a_connection_is_named(node: No
     await node.store.pruner.remove(NAME, force=True, is_running=lambda _: False)
     await node.supply.ensure(NAME, policy=None, auth="", task_id="t1")
 
-    assert "no TCP connection to 10.0.0.1:7946. A firewall must" in closed
+    assert "no TCP connection to 10.0.0.1:7946. Open this port" in closed
     assert node.supply.fault == ""
 
 

@@ -111,7 +111,7 @@ async def test_a_reader_learns_at_once_that_a_pull_has_failed(store: Store) -> N
         waiting = asyncio.ensure_future(found.available(4, 60.0))
         await settle()
 
-    with found, pytest.raises(UnavailableError, match="broken off"):
+    with found, pytest.raises(UnavailableError, match="interrupted"):
         await waiting
     assert await store.read() is None
 
@@ -125,6 +125,6 @@ async def test_a_wrong_download_is_read_no_further_once_it_is_begun_anew(store: 
             store.blobs.partial(BLOB).write_bytes(DATA)
             pull.add_download(BLOB, DownloadProgress(len(DATA), len(DATA)))
 
-            with pytest.raises(UnavailableError, match="broken off"):
+            with pytest.raises(UnavailableError, match="interrupted"):
                 await former.available(4, 60.0)
         assert await store.read() == DATA

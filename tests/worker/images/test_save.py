@@ -83,7 +83,7 @@ async def test_what_is_not_whole_is_refused_before_anything_is_sent(tmp_path: Pa
         path.unlink()
 
     assert (await store_in(tmp_path)).resolve("old:1")
-    with pytest.raises(ConflictError, match="kept no archives"):
+    with pytest.raises(ConflictError, match="did not keep layer archives"):
         await save(await store_in(tmp_path), ["old:1"])
 
 

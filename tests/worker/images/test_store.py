@@ -175,18 +175,18 @@ async def _load_compressed(store: ImageStore, layer: bytes) -> None:
 
 WAYS = {"import": _import, "load": _load, "load compressed": _load_compressed}
 HOSTILE_LAYERS = {
-    "a hard link above the root": ([hardlink("a", "../../etc/passwd")], "leads out|not in this layer"),
+    "a hard link above the root": ([hardlink("a", "../../etc/passwd")], "escapes|not in this layer"),
     "an absolute hard link": ([hardlink("a", "/etc/passwd")], "not in this layer"),
     "a hard link to what is not in the layer": ([hardlink("a", "etc/passwd")], "not in this layer"),
     "a loop of symlinks": ([symlink("a", "b"), symlink("b", "a"), file("a/f")], "Too many levels"),
     "a symlink that grows": ([symlink("a", "a/" * 2000), file("a/f")], "Too many levels"),
     "a hard link through a symlink": ([symlink("a", "/outside"), hardlink("b", "a/secret")], "not in this layer"),
     "a file below a file": ([file("a"), file("a/b")], "a/b"),
-    "a whiteout of the parent": ([file(".wh...", b"")], "hides nothing"),
+    "a whiteout of the parent": ([file(".wh...", b"")], "not a valid whiteout"),
     "too many entries": ([file(f"f{number}") for number in range(51)], "more than 50 entries"),
     "too many directories without entries": ([file(f"{n}/" + "d/" * 25 + "f") for n in range(2)], "more than 50"),
     "too many bytes": ([file("zeros", bytes(1_000_001))], "more than 1000000 bytes"),
-    "an owner beyond 32 bits": ([entry("a", uid=2**40)], "has owner"),
+    "an owner beyond 32 bits": ([entry("a", uid=2**40)], "has an invalid owner"),
     "a path of 5,000 bytes": ([file("/".join(["d" * 99] * 50))], "too long"),
 }  # fmt: skip
 
@@ -220,17 +220,17 @@ ARCHIVES = {
     "is a truncated gzip": (gzip.compress(docker_archive([LAYER]))[:-20], "invalid archive"),
     "has a damaged gzip": (gzip.compress(docker_archive([LAYER]))[:200] + b"x" * 300, "invalid archive"),
     "names a layer it does not have": (LAYERS_MISSING, "'l' is missing"),
-    "has a layer of another digest": (docker_archive([LAYER], diff_ids=[digest(b"x")]), "has the digest"),
+    "has a layer of another digest": (docker_archive([LAYER], diff_ids=[digest(b"x")]), "layer digest mismatch"),
     "has a truncated layer": (docker_archive([LAYER], compressed=[LAYER[:2000]]), "invalid archive"),
     "has a layer that is no tar": (docker_archive([LAYER], compressed=[b"x" * 3000]), "invalid archive"),
     "has a config that is none": (docker_archive([LAYER], config={"Env": "A"}), "Env is not a list of strings"),
-    "has other layers": (docker_archive([LAYER], diff_ids=[digest(LAYER)] * 2), "names 2 layers, the manifest 1"),
+    "has other layers": (docker_archive([LAYER], diff_ids=[digest(LAYER)] * 2), "2 layers, but the manifest lists 1"),
     "has a name that is no name": (docker_archive([LAYER], tags=["Hello:1"]), "must be lowercase"),
-    "climbs out": (tar(file("../manifest.json")), "leads out of the image"),
+    "climbs out": (tar(file("../manifest.json")), "escapes the image root"),
     "has a device": (tar(entry("d", kind=tarfile.CHRTYPE)), "is a device node"),
-    "has a link that climbs out": (tar(symlink("manifest.json", "../passwd")), "leads out of the image"),
+    "has a link that climbs out": (tar(symlink("manifest.json", "../passwd")), "escapes the image root"),
     "has a manifest that is its own link": (tar(symlink("manifest.json", "manifest.json")), "neither"),
-    "has a pax header of 4 GiB": (HUGE_HEADER.tobuf(tarfile.GNU_FORMAT) + bytes(2048), "a header of 4294967296 bytes"),
+    "has a pax header of 4 GiB": (HUGE_HEADER.tobuf(tarfile.GNU_FORMAT) + bytes(2048), "header size .4294967296 bytes"),
     "is a gzip bomb": (gzip.compress(bytes(3_000_000)), "more than 2000000 bytes"),
     "has a gzip bomb for a layer": (docker_archive([LAYER], compressed=[GZIP_BOMB]), "more than 1000000 bytes"),
     "has JSON too deep": (tar(file("manifest.json", b"[" * 100_000)), "not JSON"),
@@ -426,10 +426,10 @@ async def test_what_an_unpacker_gives_is_checked(store: ImageStore, tmp_path: Pa
         seen = workspace.path / "unpackers"
         seen.mkdir()
         (seen / "layer0").symlink_to(victim)
-        with pytest.raises(SystemFailureError, match="something else than a directory"):
+        with pytest.raises(SystemFailureError, match="did not return a directory"):
             workspace._take_layer("layer0", found)
         (seen / "layer0.blob").write_bytes(b"evil")
-        with pytest.raises(SystemFailureError, match="something else than the blob"):
+        with pytest.raises(SystemFailureError, match="did not return the blob"):
             workspace._take_blob("layer0.blob", found.blob)
     assert list(victim.iterdir()) == []
 
@@ -517,5 +517,5 @@ async def test_an_image_that_the_swarm_needs_here_stays_until_somebody_removes_i
 
 
 async def test_an_import_with_a_name_above_the_root_is_refused(store: ImageStore) -> None:
-    with pytest.raises(InvalidInputError, match="leads out of the image"):
+    with pytest.raises(InvalidInputError, match="escapes the image root"):
         await _import(store, tar(file("a/../../evil")))

@@ -118,12 +118,12 @@ def sparse(size: int, *numbers: int, data: bytes = b"") -> bytes:
 
 
 LYING = {
-    "parts over one another": (sparse(100, 0, 10, 5, 10, data=bytes(20)), "parts out of order"),
-    "a part of negative size": (sparse(100, 50, -10), "parts out of order"),
-    "a part before the beginning": (sparse(100, -5, 10, data=bytes(10)), "parts out of order"),
+    "parts over one another": (sparse(100, 0, 10, 5, 10, data=bytes(20)), "segments out of order"),
+    "a part of negative size": (sparse(100, 50, -10), "segments out of order"),
+    "a part before the beginning": (sparse(100, -5, 10, data=bytes(10)), "segments out of order"),
     "data beyond its end": (sparse(5, 0, 10, data=bytes(10)), "data beyond its end"),
     "a size that no disk has": (sparse(2**60), "larger than 2199023255552 bytes"),
-    "more data than a layer may have": (sparse(64 * GIB, 0, 64 * GIB), "holds more than"),
+    "more data than a layer may have": (sparse(64 * GIB, 0, 64 * GIB), "contains more than"),
     "more parts than anybody can keep": (
         sparse(2**40, *(number for at in range(400_000) for number in (1_000_000 * at, 1))),
         "more than 4194304 bytes of headers",

@@ -25,7 +25,7 @@ def network(subnet: str, driver: str = "bridge") -> Network:
 
 @pytest.mark.parametrize("subnet", ["10.0.0.0/24", "10.0.0.0/16"])
 def test_no_bridge_has_the_hosts_own_address_in_its_subnet(subnet: str) -> None:
-    with pytest.raises(ForbiddenError, match=f"{subnet} has this host's own address 10.0.0.5"):
+    with pytest.raises(ForbiddenError, match=f"{subnet} contains this host's address 10.0.0.5"):
         check_addresses(network(subnet), HOST)
 
 

@@ -119,12 +119,12 @@ REFUSALS: dict[str, tuple[Network, type[SwarmdError], str]] = {
     "of loopback": (
         network(config("127.1.0.0/24")),
         InvalidInputError,
-        "has no addresses that a container can have",
+        "has no usable container addresses",
     ),
     "a gateway without a subnet": (
         network(config("", "10.9.0.1")),
         InvalidInputError,
-        "needs a subnet",
+        "requires a subnet",
     ),
     "a gateway of elsewhere": (
         network(config("10.9.0.0/24", "10.8.0.1")),
@@ -144,12 +144,12 @@ REFUSALS: dict[str, tuple[Network, type[SwarmdError], str]] = {
     "IPv6 unasked": (
         network(config("fd00::/64")),
         InvalidInputError,
-        "is of IPv6, which is not enabled",
+        "is IPv6, which is not enabled",
     ),
     "two of one kind": (
         network(config("10.9.0.0/24"), config("10.8.0.0/24")),
         NotImplementedHereError,
-        "several subnets of IPv4",
+        "multiple IPv4 subnets",
     ),
     "neither": (network(ipv4_enabled=False), InvalidInputError, "IPv4 or IPv6 must be enabled"),
     "a driver": (network(driver="weave"), NotImplementedHereError, "could not find plugin weave"),
@@ -172,12 +172,12 @@ REFUSALS: dict[str, tuple[Network, type[SwarmdError], str]] = {
     "a path for a name": (
         network(options={"com.docker.network.bridge.name": "../x"}),
         InvalidInputError,
-        "cannot be the name of an interface",
+        "is not a valid interface name",
     ),
     "a template for a name": (
         network(options={"com.docker.network.bridge.name": "x%d"}),
         InvalidInputError,
-        "cannot be the name of an interface",
+        "is not a valid interface name",
     ),
     "a mode": (
         network(driver="macvlan", options={"macvlan_mode": "l3"}),
@@ -187,12 +187,12 @@ REFUSALS: dict[str, tuple[Network, type[SwarmdError], str]] = {
     "a VLAN": (
         network(driver="macvlan", options={"parent": "eth0.5000"}),
         InvalidInputError,
-        "no such VLAN",
+        "invalid VLAN ID",
     ),
     "internal with a parent": (
         network(driver="macvlan", options={"parent": "eth0"}, internal=True),
         InvalidInputError,
-        "has no parent interface",
+        "cannot have a parent interface",
     ),
 }
 

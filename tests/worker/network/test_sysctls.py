@@ -129,5 +129,5 @@ def test_ipv6_is_forwarded_and_routers_are_heeded_as_before(tmp_path: Path) -> N
 
 
 def test_a_kernel_without_ipv6_is_said_to_be_so(tmp_path: Path) -> None:
-    with pytest.raises(SystemFailureError, match="has no IPv6"):
+    with pytest.raises(SystemFailureError, match="IPv6 is not available"):
         sysctls.enable_forwarding6(tmp_path / "record", tmp_path)

@@ -87,7 +87,7 @@ def test_where_no_profile_can_be_loaded_containers_are_unconfined_and_the_log_sa
     apparmor = AppArmor(system, parser=parser(system), has_right=False)
     assert apparmor.default_profile == "unconfined"
     apparmor.tell()
-    assert "containers have no AppArmor profile" in caplog.text
+    assert "containers will run without an AppArmor profile" in caplog.text
 
 
 def test_in_a_container_apparmor_is_the_hosts(

@@ -135,7 +135,7 @@ async def test_what_does_not_stand_still_goes_on(root: Path) -> None:
         return ("ok", False)
 
     async with supervised(root, answer) as client:
-        with pytest.raises(SystemFailureError, match="do not stand still"):
+        with pytest.raises(SystemFailureError, match="timed out freezing"):
             await client.pause("a")
     assert asked[-1] == wire.RESUME
     assert set(asked[:-1]) == {wire.PAUSE}

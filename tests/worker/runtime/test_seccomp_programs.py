@@ -164,5 +164,5 @@ def test_a_program_that_the_kernel_would_not_take_is_refused() -> None:
         FilterRule("read", ALLOW, (Condition(1, Comparison.EQ, number << 33 | number),))
         for number in range(2000)
     )
-    with pytest.raises(InvalidInputError, match="more than the kernel's 4096"):
+    with pytest.raises(InvalidInputError, match="more than the kernel's limit of 4096"):
         compile_filter(replace(FILTER, rules=rules))

@@ -60,13 +60,13 @@ def test_the_largest_files_fit_a_frame() -> None:
 
 REFUSED = {
     "files of too many bytes": (
-        replace(BUNDLE, mounts=(LARGE, replace(LARGE, target="/g"))), "are more than a container's",
+        replace(BUNDLE, mounts=(LARGE, replace(LARGE, target="/g"))), "more than the limit",
     ),
     "no command": (replace(BUNDLE, argv=()), "no command specified"),
     "a null byte": (replace(BUNDLE, env=("A=\0",)), "null byte"),
     "a relative directory": (replace(BUNDLE, cwd="tmp"), "not an absolute path"),
-    "an id that leads elsewhere": (replace(BUNDLE, id="../x"), "is not a container's id"),
-    "a hidden id": (replace(BUNDLE, id=".x"), "is not a container's id"),
+    "an id that leads elsewhere": (replace(BUNDLE, id="../x"), "invalid container id"),
+    "a hidden id": (replace(BUNDLE, id=".x"), "invalid container id"),
     "an unknown capability": (
         replace(BUNDLE, capabilities=frozenset({"CAP_X"})), 'invalid capability: "CAP_X"',
     ),
@@ -118,7 +118,7 @@ NO_FURTHER_PROCESS = {
     "a program without a name": ("a", FurtherProcess(argv=("", "x")), "No exec command"),
     "a directory that is not absolute": ("a", FurtherProcess(argv=("ls",), cwd="x"), "absolute"),
     "a null byte": ("a", FurtherProcess(argv=("ls", "\0")), "null byte"),
-    "a name that is no container's": ("../a", FurtherProcess(argv=("ls",)), "container's id"),
+    "a name that is no container's": ("../a", FurtherProcess(argv=("ls",)), "invalid container id"),
 }
 
 
@@ -158,9 +158,9 @@ def test_without_a_user_namespace_ids_are_the_same() -> None:
 NAMESPACES_REFUSED = {
     "a mode that there is not": (Namespaces(pid="mine"), "invalid pid mode: mine"),
     "no memory of processes": (Namespaces(pid="none"), "invalid pid mode: none"),
-    "an id that leads elsewhere": (Namespaces(ipc="container:../x"), "is not a container's id"),
+    "an id that leads elsewhere": (Namespaces(ipc="container:../x"), "invalid container id"),
     "another's control groups": (Namespaces(cgroup="container:x"), "cgroup namespace mode"),
-    "users without groups": (Namespaces(uid_mappings=MAPPED), "groups are not"),
+    "users without groups": (Namespaces(uid_mappings=MAPPED), "must be specified together"),
     "a terminal's group that is not mapped": (
         Namespaces(uid_mappings=MAPPED[:1], gid_mappings=(replace(MAPPED[0], size=5),)),
         "id 5 is not mapped",

@@ -146,7 +146,7 @@ async def test_a_connection_that_breaks_is_no_end() -> None:
         theirs.send(frames.encode_frame((wire.STDOUT, b"a")))
         theirs.close()
         assert await streams.read() == (1, b"a")
-        with pytest.raises(UnavailableError, match="broke off"):
+        with pytest.raises(UnavailableError, match="was interrupted"):
             await streams.read()
         await streams.write(b"dropped")
 

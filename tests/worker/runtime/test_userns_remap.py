@@ -54,8 +54,8 @@ def test_a_user_by_name_or_number(files: tuple[Path, Path], setting: str) -> Non
 
 REFUSED = {
     "nobody": ("no-such-user", "no user 'no-such-user'"),
-    "no such group": ("daemon:no-such-group", "no group 'no-such-group'"),
-    "no range": ("daemon", "no range of user ids"),
+    "no such group": ("daemon:no-such-group", "group 'no-such-group' not found"),
+    "no range": ("daemon", "no subordinate user id range"),
 }
 
 
@@ -95,7 +95,7 @@ def test_free_ranges(taken: list[tuple[int, int]], first: int) -> None:
 
 
 def test_no_range_is_free() -> None:
-    with pytest.raises(InvalidInputError, match="no range of ids is free"):
+    with pytest.raises(InvalidInputError, match="no free id range"):
         free_range([Range(owner="x", first=0, size=(1 << 32) - 1)])
 
 

@@ -266,7 +266,7 @@ async def test_a_dead_peer_fails_a_move_whose_users_are_stopped(tmp_path, dead):
         await stop_users(a, b)
         gone, left = (a, b) if dead == "a" else (b, a)
         await gone.stop()
-        expected = "source node is not reachable" if dead == "a" else "no answer from the target"
+        expected = "source node is not reachable" if dead == "a" else "no response from the target"
         assert expected in await error_of(left)
 
 

@@ -86,6 +86,6 @@ class ClientContext:
     def _ignore_file(self, name: str, found: Mapping[str, bytes | None]) -> bytes | None:
         if name in found and found[name] is None:
             self._progress.warned(
-                f"{name} is not applied: it is neither a file nor a link to a file in its directory"
+                f"ignoring {name}: it is neither a file nor a link to a file in its directory"
             )
         return found.get(name)

@@ -48,7 +48,7 @@ class Upgraded:
             raise InvalidInputError(f"this path requires an upgrade to {PROTOCOL}")
         transport = request.transport
         if transport is None or transport.is_closing():
-            raise UnavailableError("the client is gone")
+            raise UnavailableError("the client disconnected")
         self._transport, self._before = transport, transport.get_protocol()
         self._gone = asyncio.Event()
 
@@ -113,7 +113,7 @@ class Tunnel(asyncio.Transport):
                 while (message := await self._stream.recv_message()) and not self._is_closing:
                     protocol.data_received(message.data)
                     if len(self._unsent) > 16 * TUNNEL_BUFFER_BYTES:
-                        raise UnavailableError("the client does not read from its session")
+                        raise UnavailableError("the client stopped reading from its session")
         finally:
             self._is_closing = True
             protocol.connection_lost(None)

@@ -116,7 +116,7 @@ class _Solve:
     def choose(self, name: str) -> None:
         """Lets the build begin."""
         if (name and name not in self.frontends) or self.chosen not in (None, name):
-            raise NotImplementedHereError("a build has one result here")
+            raise NotImplementedHereError("only one result per build is supported")
         self.chosen = name
         self.is_chosen.set()
 
@@ -226,7 +226,7 @@ class BuildKit:
 
     async def _solve(self, asked: pb.SolveRequest, _build: str) -> pb.SolveResponse:
         if not asked.ref or asked.ref in self._solves or len(self._solves) >= SOLVES_MAX:
-            raise UnavailableError("a build has this ref already, or too many are under way")
+            raise UnavailableError("build ref already in use, or too many builds running")
         status = BuildStatus(self._clock, asked.options.get("filename", ""))
         solve = self._solves[asked.ref] = _Solve(asked, status, AsyncExitStack())
         async with solve.stack:
@@ -273,7 +273,7 @@ class BuildKit:
             not asked.frontend
         ):  # "not found" makes buildx continue without a policy; the build warns if there is one
             raise NotFoundError(
-                "source not found: builds are made from Dockerfiles, LLB is not available"
+                "source not found: only Dockerfile builds are supported, LLB is not available"
             )
         if len(solve.frontends) >= FRONTENDS_MAX:
             raise InvalidInputError(f"a build has more than {FRONTENDS_MAX} results")
@@ -313,7 +313,7 @@ class BuildKit:
             *(ref.id for ref in asked.result.refs.refs.values()),
         } - {""}
         if solve.has_returned.is_set():
-            raise InvalidInputError("this build has its result already")
+            raise InvalidInputError("this build has already returned its result")
         if asked.error.code:
             status = (
                 Status(asked.error.code) if asked.error.code in _STATUS_CODES else Status.UNKNOWN
@@ -332,7 +332,7 @@ class BuildKit:
                 await self._changed.wait_for(lambda: ref in self._solves)
                 return self._solves[ref]
         except TimeoutError:
-            raise UnavailableError("there is no build with this ref") from None
+            raise UnavailableError("no such build ref") from None
 
     async def _build(self, solve: _Solve, wanted: _Frontend) -> pb.SolveResponse:
         build = wanted.options.build
@@ -411,13 +411,14 @@ def _pairs(exporters: Sequence[pb.Exporter]) -> list[Exporter]:
 
 
 def _refuse_operations() -> NoReturn:
-    raise NotImplementedHereError("builds are made from Dockerfiles: LLB is not available")
+    raise NotImplementedHereError("only Dockerfile builds are supported: LLB is not available")
 
 
 def _refuse_filters(given: Sequence[str]) -> None:
     if any(given):
         raise NotImplementedHereError(
-            f"filters are not available here: {list(given)}", hint="swarmctl builder prune has them"
+            f"filters are not supported by this endpoint: {list(given)}",
+            hint="use swarmctl builder prune to filter",
         )
 
 

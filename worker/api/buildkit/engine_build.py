@@ -133,7 +133,7 @@ class EngineBuilds:
     async def _offer(self, request: web.Request, build_id: str) -> web.Response:
         """Keeps the request with the archive open until its build has ended."""
         if build_id in self._uploads or len(self._uploads) >= SESSIONS_MAX:
-            raise ConflictError("this build has an archive already, or too many are waiting")
+            raise ConflictError("duplicate archive for this build, or too many are pending")
         upload = self._uploads[build_id] = _Upload(request)
         try:
             async with self._changed:
@@ -142,7 +142,7 @@ class EngineBuilds:
                 await upload.is_taken.wait()
             await while_connected(request, _until(upload.is_done))
         except TimeoutError:
-            raise UnavailableError("no build has asked for this archive") from None
+            raise UnavailableError("no build requested this archive") from None
         finally:
             del self._uploads[build_id]
         return web.Response()
@@ -154,7 +154,7 @@ class EngineBuilds:
                 await self._changed.wait_for(lambda: build_id in self._uploads)
                 upload = self._uploads[build_id]
         except TimeoutError:
-            raise UnavailableError("the client has not sent the archive of its build") from None
+            raise UnavailableError("the client did not send the build context archive") from None
         upload.is_taken.set()
         try:
             yield aiter(upload.request.content.iter_any())

@@ -125,7 +125,7 @@ async def _send_directory(
                 f"the client cannot write the output: {packet.data.decode(errors='replace')}"
             )
         if packet.type != pb.Packet.REQUEST or packet.id not in unsent:
-            raise InvalidInputError("the client requests a file that was not offered")
+            raise InvalidInputError("the client requested a file that was not offered")
         unsent.remove(packet.id)
         entry = entries[packet.id]
         for offset in range(0, entry.size, PIECE_BYTES):
@@ -133,7 +133,7 @@ async def _send_directory(
             await call.send_message(pb.Packet(type=pb.Packet.DATA, id=packet.id, data=data))
         await call.send_message(pb.Packet(type=pb.Packet.DATA, id=packet.id))
     await call.recv_trailing_metadata()  # raises the client's error
-    raise UnavailableError("the client stopped before it had the whole output")
+    raise UnavailableError("the client disconnected before receiving the complete output")
 
 
 def _read(root: int, path: bytes, offset: int) -> bytes:

@@ -99,8 +99,8 @@ def frontend_options(
     platform = given.get("platform", "")
     if "," in platform:
         raise NotImplementedHereError(
-            f"an image for several platforms ({platform}) is not available",
-            hint="build one for each",
+            f"multi-platform builds ({platform}) are not available",
+            hint="build each platform separately",
         )
     uncached = [name.strip() for name in given.get("no-cache", "").split(",") if name.strip()]
     contexts = _contexts(given)
@@ -171,7 +171,7 @@ def _remote(given: Mapping[str, str]) -> str:
 def _check_frontend(frontend: str, given: Mapping[str, str]) -> None:
     if frontend not in FRONTENDS:
         raise NotImplementedHereError(
-            f"the frontend {frontend or 'of LLB'} is not available: builds are made from Dockerfiles"
+            f"the frontend {frontend or 'LLB'} is not available: only Dockerfile builds are supported"
         )
     source = given.get("source", "").partition("@")[0]
     if frontend == "gateway.v0" and source.rpartition(":")[0] not in _OWN_IMAGES:
@@ -194,7 +194,7 @@ def _contexts(given: Mapping[str, str]) -> dict[str, dict[str, str]]:
         prefix = next(prefix for prefix in found if value.startswith(prefix))
         if "::" in name:
             raise NotImplementedHereError(
-                f"a build context for one platform ({name}) is not available"
+                f"platform-specific build contexts ({name}) are not available"
             )
         if not prefix and git_source(value) is None:
             raise NotImplementedHereError(

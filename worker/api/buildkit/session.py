@@ -172,7 +172,7 @@ class Session:
         self, directory: str, paths: Sequence[str], excludes: Sequence[str]
     ) -> AsyncIterator[Call[pb.Packet, pb.Packet]]:
         if _DIFF_COPY not in self._methods:
-            raise InvalidInputError("the client offers no files")
+            raise InvalidInputError("the client did not provide any files")
         lists = {
             "followpaths": paths,
             "exclude-patterns": bounded_excludes(excludes),
@@ -188,7 +188,7 @@ class Session:
     async def upload(self, path: str) -> AsyncIterator[bytes]:
         """An archive that the client has read from its standard input."""
         if _PULL not in self._methods:
-            raise InvalidInputError("the client offers no archive")
+            raise InvalidInputError("the client did not provide an archive")
         method = StreamStreamMethod(self._channel, _PULL, pb.Bytes, pb.Bytes)
         with _failures():
             async with method.open(metadata=[("urlpath", f"/{path}")]) as call:
@@ -280,7 +280,7 @@ class _Transfer:
                 await self._ask()
             packet = await _packet(self._call)
             if packet.type != pb.Packet.DATA or packet.id not in self._coming:
-                raise InvalidInputError("the client sends files that it was not asked for")
+                raise InvalidInputError("the client sent files that were not requested")
             held.setdefault(packet.id, (self._coming[packet.id], []))[1].append(packet.data)
             held_bytes += len(packet.data)
             self.received += len(packet.data)
@@ -307,7 +307,7 @@ class _Transfer:
 async def _packet(call: Call[pb.Packet, pb.Packet]) -> pb.Packet:
     packet = await call.recv_message()
     if packet is None:
-        raise UnavailableError("the client has stopped sending its files")
+        raise UnavailableError("the client stopped sending files")
     if packet.type == pb.Packet.ERROR:
         raise InvalidInputError(
             f"the client cannot send its files: {packet.data.decode(errors='replace')}"
@@ -369,9 +369,9 @@ def _failures() -> Iterator[None]:
         yield
     except GRPCError as error:
         if error.status in (Status.NOT_FOUND, Status.UNIMPLEMENTED):
-            raise NotFoundError(error.message or "the client has no such thing") from error
+            raise NotFoundError(error.message or "not found on the client") from error
         raise UnavailableError(
-            f"the client refuses: {error.message or error.status.name}"
+            f"the client refused the request: {error.message or error.status.name}"
         ) from error
     except (
         StreamTerminatedError,
@@ -380,7 +380,7 @@ def _failures() -> Iterator[None]:
         OSError,
         TimeoutError,
     ) as error:
-        raise UnavailableError("the client is gone, and its files and secrets with it") from error
+        raise UnavailableError("cannot get files or secrets: client disconnected") from error
 
 
 class Sessions:
@@ -412,9 +412,9 @@ class Sessions:
     ) -> AsyncIterator[None]:
         session_id = "".join(header(_ID_HEADER))
         if not session_id or session_id in self._open:
-            raise InvalidInputError(f"{_ID_HEADER} is missing, or another session has it")
+            raise InvalidInputError(f"{_ID_HEADER} is missing or already used by another session")
         if len(self._open) >= SESSIONS_MAX:
-            raise UnavailableError(f"there are {SESSIONS_MAX} builds already")
+            raise UnavailableError(f"too many concurrent builds (maximum {SESSIONS_MAX})")
         channel = ClientChannel(connection)
         await channel.__connect__()
         session = Session(channel, frozenset(header(_METHOD_HEADER)))
@@ -438,4 +438,4 @@ class Sessions:
                 await self._changed.wait_for(lambda: session_id in self._open)
                 return self._open[session_id]
         except TimeoutError:
-            raise UnavailableError("the client has opened no session for its build") from None
+            raise UnavailableError("the client did not open a session for the build") from None

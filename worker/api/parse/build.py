@@ -213,7 +213,9 @@ def registry_credentials(header: str) -> Mapping[str, Credentials]:
     if raw is None:  # Go's encoding of no credentials
         return {}
     if not isinstance(raw, dict):
-        raise InvalidInputError(f"invalid {REGISTRY_CONFIG_HEADER}: not base64 of a JSON object")
+        raise InvalidInputError(
+            f"invalid {REGISTRY_CONFIG_HEADER}: expected a base64-encoded JSON object"
+        )
     return {_domain(str(server)): credentials_of(given) for server, given in raw.items()}
 
 

@@ -72,7 +72,7 @@ def read_create(raw: Any) -> WireCreate:  # noqa: ANN401
         raise InvalidInputError("config cannot be empty in order to create a container")
     wire = parse(WireCreate, _with_lists(raw), "config")
     if not wire.image:
-        raise InvalidInputError("no image is named: config.Image is empty")
+        raise InvalidInputError("no image specified: config.Image is empty")
     check_counts(wire)
     return wire
 

@@ -64,7 +64,7 @@ def joins_of(wire: WireCreate, network: str, find: FindNetwork) -> tuple[Join, .
     given = wire.networking_config.endpoints_config
     endpoints = {_name(reference, find): endpoint for reference, endpoint in given.items()}
     if len(endpoints) < len(given):
-        raise InvalidInputError("a network is named more than once")
+        raise InvalidInputError("a network is specified more than once")
     others = [name for name in endpoints if name != network]
     is_alone = network in (HOST, NONE) or network.startswith(CONTAINER)
     if others and (is_alone or {HOST, NONE}.intersection(others)):
@@ -76,7 +76,7 @@ def joins_of(wire: WireCreate, network: str, find: FindNetwork) -> tuple[Join, .
         _check_nothing(endpoints.get(network), wire.mac_address)
         return ()
     if len(endpoints) > NETWORKS_MAX:
-        raise InvalidInputError(f"more than {NETWORKS_MAX} networks of one container")
+        raise InvalidInputError(f"a container can be connected to at most {NETWORKS_MAX} networks")
     first = _with_mac(endpoints.get(network) or WireEndpoint(), wire.mac_address)
     first = replace(first, links=(*wire.host_config.links, *first.links))
     joins = [join_of(network, first, find)]
@@ -126,7 +126,7 @@ def connect_of(raw: Any) -> tuple[str, WireEndpoint]:  # noqa: ANN401
     """
     wire: WireConnect = parse(WireConnect, _object(raw), "NetworkConnectRequest")
     if not wire.container:
-        raise InvalidInputError("no container is named: NetworkConnectRequest.Container is empty")
+        raise InvalidInputError("no container specified: NetworkConnectRequest.Container is empty")
     return wire.container, wire.endpoint_config or WireEndpoint()
 
 
@@ -139,7 +139,7 @@ def disconnect_of(raw: Any) -> WireDisconnect:  # noqa: ANN401
     wire: WireDisconnect = parse(WireDisconnect, _object(raw), "NetworkDisconnectRequest")
     if not wire.container:
         raise InvalidInputError(
-            "no container is named: NetworkDisconnectRequest.Container is empty"
+            "no container specified: NetworkDisconnectRequest.Container is empty"
         )
     return wire
 

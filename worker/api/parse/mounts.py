@@ -86,7 +86,7 @@ def _check_driver(name: str) -> None:
     if name not in ("", "local"):
         raise InvalidInputError(
             f'error looking up volume plugin {name}: plugin "{name}" not found',
-            hint="the only driver is local",
+            hint="only the local driver is supported",
         )
 
 
@@ -229,16 +229,16 @@ def _check_options(wire: WireMount, kind: MountType) -> None:
         )
     if bind.read_only_force_recursive and bind.propagation not in ("", "rprivate"):
         raise InvalidInputError(
-            'invalid mount config for type "bind": BindOptions.ReadOnlyForceRecursive needs "rprivate"'
+            'invalid mount config for type "bind": BindOptions.ReadOnlyForceRecursive requires "rprivate"'
         )
     if bind.read_only_force_recursive and bind.read_only_non_recursive:
         raise InvalidInputError(
-            'invalid mount config for type "bind": BindOptions.ReadOnlyForceRecursive and '
-            "BindOptions.ReadOnlyNonRecursive exclude each other"
+            'invalid mount config for type "bind": '
+            "BindOptions.ReadOnlyForceRecursive and BindOptions.ReadOnlyNonRecursive are mutually exclusive"
         )
     if (bind.read_only_force_recursive or bind.read_only_non_recursive) and not wire.read_only:
         raise InvalidInputError(
-            'invalid mount config for type "bind": mount must be read-only for its recursion to be chosen'
+            'invalid mount config for type "bind": recursive read-only options require a read-only mount'
         )
 
 

@@ -48,7 +48,8 @@ def bindings_of(
         first, last, protocol = _parsed(key)
         if first != last:
             raise NotImplementedHereError(
-                f"publishing the range {key} at once is not available", hint="name each port"
+                f"publishing the range {key} as one binding is not available",
+                hint="specify each port separately",
             )
         found += [
             _binding(first, protocol, binding) for binding in bindings or (WirePortBinding(),)
@@ -87,5 +88,5 @@ def _parsed(key: str) -> tuple[int, int, str]:
         raise InvalidInputError(f"invalid port specification: {key!r}")
     protocol = (found[3] or "tcp").lower()
     if protocol not in _PROTOCOLS:
-        raise InvalidInputError(f"invalid port specification: {key!r}: no such protocol")
+        raise InvalidInputError(f"invalid port specification: {key!r}: unknown protocol")
     return first, last, protocol

@@ -162,7 +162,7 @@ def _other_fault(wire: WireResources) -> str:
         return f"Invalid value {wire.pids_limit} for pids limit: the maximum is {PIDS_MAX}"
     for limit in wire.ulimits:
         if not limit.name:
-            return "invalid ulimit: a limit has no name"
+            return "invalid ulimit: missing name"
         if -1 < limit.hard < limit.soft:
             return f"ulimit soft limit must be less than or equal to hard limit: {limit.soft} > {limit.hard}"
     return ""
@@ -241,7 +241,7 @@ def check_resources_of_update(wire: WireUpdate, *, cpus: int) -> None:
             continue
         if value and field.name not in _CHANGES and field.name not in (*_NOT_HERE, *_WINDOWS):
             raise NotImplementedHereError(
-                f"{api_name(field.name)} of a container that exists cannot be changed"
+                f"{api_name(field.name)} cannot be changed on an existing container"
             )
     without_memory = wire.memory == 0 and wire.memory_swap > 0
     check_resources(wire if not without_memory else _as_if_limited(wire), cpus=cpus)

@@ -87,6 +87,6 @@ def _check_label(line: str, value: str, *, has_selinux: bool) -> None:
         raise InvalidInputError(f'invalid --security-opt 2: "{line}"')
     if has_selinux and value != "disable":
         raise NotImplementedHereError(
-            f"the security option {line} is not available: containers have swarmd's own SELinux label",
-            hint="--security-opt label=disable",
+            f"the security option {line} is not available: containers use swarmd's SELinux label",
+            hint="use --security-opt label=disable to run without it",
         )

@@ -57,7 +57,7 @@ def _resources(config: ContainerConfig, node: Node) -> Mapping[str, object]:
         ),
         "Your kernel does not support memory swappiness capabilities or the cgroup is not mounted. "
         "Memory swappiness discarded.": host.memory_swappiness >= 0 and on_v2,
-        "Options of device requests are discarded: the CDI specification configures the devices.": (
+        "Device request options are discarded: the CDI specification configures the devices.": (
             any(request.options for request in host.device_requests)
         ),
     }
@@ -80,7 +80,7 @@ def _security(wire: WireCreate, config: ContainerConfig, node: Node) -> Mapping[
         f"Annotations are not passed to the runtime {host.runtime}.": (
             host.annotations and host.runtime not in ("", OWN, DOCKERS_DEFAULT)
         ),
-        f"Volume driver {host.volume_driver} is discarded: the only driver is local.": (
+        f"Volume driver {host.volume_driver} is discarded: only the local driver is supported.": (
             host.volume_driver not in ("", "local")
         ),
     }
@@ -102,7 +102,7 @@ def _namespaces(config: ContainerConfig, node: Node) -> Mapping[str, object]:
             dns is not None and joined(config.network)
         ),
         "Domainname is not set in a shared UTS namespace.": host.domainname and host.uts_mode,
-        "ShmSize is discarded: the container has no /dev/shm of its own in this IPC mode.": (
+        "ShmSize is discarded: the container has no private /dev/shm in this IPC mode.": (
             host.shm_bytes not in (0, SHM_BYTES)
             and host.ipc_mode not in ("", "private", "shareable")
         ),

@@ -39,6 +39,7 @@ class UserlandProxy(ShimProcess):
     """Starts the userland proxy of an exec root when the first port is published, and sends it the ports."""
 
     name = wire.NAME
+    title = wire.TITLE
     protocol = wire.PROTOCOL
     handover = wire.HANDOVER
     stops_after = "supervisor"
@@ -123,7 +124,7 @@ class UserlandProxy(ShimProcess):
         try:
             await self.ask_again(wire.SUSPECT, [*backends])
         except InvalidInputError:  # One of 0.1.0 that could not become newer code.
-            _log.warning("UDP clients of an unreachable task move to another one")
+            _log.warning("the userland proxy is too old to keep UDP clients on an unreachable task")
         self._suspected = frozenset(backends)
 
     async def _request(self, verb: str, wanted: Collection[Any]) -> Refused:

@@ -43,7 +43,7 @@ def main() -> None:
         return
     exec_root, stamp = sys.argv[1:3]
     daemonize.hide(b"swarmd-doors")
-    home = daemonize.Home(exec_root, wire.NAME)
+    home = daemonize.Home(exec_root, wire.NAME, wire.TITLE)
     daemonize.serve(home, lambda memory: _Program(home, stamp, memory))
 
 
@@ -61,7 +61,7 @@ class _Program:
         else:
             version, self._lock, socket_fd, state = read_memory(memory)
             if not 1 <= version <= wire.HANDOVER:
-                raise OSError(22, f"a handover of version {version} is not understood")
+                raise OSError(22, f"unsupported handover version {version}")
             set_living_over_exec([self._lock, socket_fd], lives=False)
             listening = unix_socket(fileno=socket_fd)
             self._proxy.restore(state)

@@ -32,7 +32,7 @@ def take(key: "Key") -> list[socket.socket]:
             opened.close()
         raise
     if not taken:  # published on all addresses of IPv6 alone
-        raise OSError(errno.EAFNOSUPPORT, "this host's kernel has no IPv6")
+        raise OSError(errno.EAFNOSUPPORT, "IPv6 is not available in this host's kernel")
     return taken
 
 

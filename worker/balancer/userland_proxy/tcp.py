@@ -131,7 +131,7 @@ class TcpProxy:
         now_ns = after_ms(0)
         if now_ns >= self._quiet_until_ns:
             self._quiet_until_ns = after_ms(REFUSAL_LOG_SECONDS * _MILLISECONDS)
-            self.log(f"port {self._port} refuses {client}, which has too many connections")
+            self.log(f"port {self._port}: rejecting {client}: too many connections")
 
     def _resume(self) -> None:
         if self._is_open:
@@ -190,7 +190,7 @@ class Dial:
             kind = socket.SOCK_STREAM | socket.SOCK_NONBLOCK
             server = socket.socket(family_of(backend[0]), kind)
         except OSError as error:
-            self._proxy.log(f"cannot hand a connection on: {error.strerror}")
+            self._proxy.log(f"cannot forward a connection: {error.strerror}")
             return False
         server.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         said = server.connect_ex(backend)

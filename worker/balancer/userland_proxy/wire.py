@@ -15,7 +15,8 @@ if TYPE_CHECKING:
     """Ports that cannot be had, and the number of the operating system's error."""
 
 NAME = "doorkeeper"
-"""The process in messages, and the name of its socket and log below the exec root."""
+"""The name of its socket and log below the exec root; released versions use it."""
+TITLE = "userland proxy"
 PROTOCOL = 2
 """Grows when a frame's meaning changes."""
 HANDOVER = 2

@@ -131,8 +131,8 @@ class Contexts:
         while self.free_bytes() >= self._spared_bytes:  # noqa: ASYNC110 - the kernel does not tell
             await asyncio.sleep(DISK_LOOK_SECONDS)
         raise SystemFailureError(
-            f"no space left on device: a build's files would leave less than {self._spared_bytes >> 20} MiB",
-            hint="remove what is not needed: swarmctl system prune",
+            f"no space left on device: the build's files would leave less than {self._spared_bytes >> 20} MiB free",
+            hint="free up space with swarmctl system prune",
         )
 
     async def _unpacked(

@@ -187,7 +187,8 @@ class _Repository:
         """
         if shutil.which("git") is None:
             raise SystemFailureError(
-                "a git repository needs git, which is not installed", hint="install it on this node"
+                "building from a git repository requires git, which is not installed",
+                hint="install it on this node",
             )
         place = (f"--git-dir={self._place}", f"--work-tree={self._work_tree}") if inside else ()
         process = await asyncio.create_subprocess_exec(
@@ -209,14 +210,14 @@ class _Repository:
 
 async def _result(process: asyncio.subprocess.Process, words: tuple[str, ...]) -> str:
     if process.stdout is None or process.stderr is None:
-        raise SystemFailureError("the output of git is not at hand")
+        raise SystemFailureError("cannot read the output of git")
     try:
         async with asyncio.timeout(FETCH_SECONDS_MAX):
             out, errors = await gather_all([_read(process.stdout), _read(process.stderr)])
             await process.wait()
     except TimeoutError:
         raise UnavailableError(
-            f"git {words[0]} was not done after {FETCH_SECONDS_MAX:.0f} seconds"
+            f"git {words[0]} timed out after {FETCH_SECONDS_MAX:.0f} seconds"
         ) from None
     finally:
         if process.returncode is None:
@@ -234,7 +235,7 @@ async def _read(stream: asyncio.StreamReader) -> bytes:
     while piece := await stream.read(OUTPUT_BYTES_MAX):
         found += piece
         if len(found) > OUTPUT_BYTES_MAX:
-            raise TooLargeError("the git repository has too many submodules or too long names")
+            raise TooLargeError("the git repository has too many submodules or overlong names")
     return bytes(found)
 
 
@@ -249,7 +250,7 @@ def _end(process: asyncio.subprocess.Process) -> None:
 def _reason(errors: str, words: tuple[str, ...]) -> str:
     lines = [line for line in errors.splitlines() if line.strip()]
     last = next((line for line in lines if line.startswith(("fatal:", "error:"))), "")
-    said = last or (lines[-1] if lines else "it failed")
+    said = last or (lines[-1] if lines else "unknown error")
     return f"git {words[0]}: {without_password(said.removeprefix('fatal: '))}"
 
 

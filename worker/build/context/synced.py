@@ -65,7 +65,7 @@ class SyncedFiles:
             if here is not None:
                 if stat.S_IFMT(here.mode) != stat.S_IFMT(entry.mode):
                     raise InvalidInputError(
-                        f"{path[:200]!r} of the build context has changed during the build"
+                        f"{path[:200]!r} in the build context changed during the build"
                     )
                 if stat.S_ISDIR(here.mode):
                     self._wanted[path] = here
@@ -163,13 +163,13 @@ def check_entries(listed: Sequence[tuple[str, FileEntry]]) -> dict[str, FileEntr
         if len(os.fsencode(path)) > PATH_BYTES_MAX or path in found:
             raise InvalidInputError(f"invalid path in the build context: {path[:200]!r}")
         if above and (above not in found or not stat.S_ISDIR(found[above].mode)):
-            raise InvalidInputError(f"{path[:200]!r} of the build context is in no directory")
+            raise InvalidInputError(f"{path[:200]!r} in the build context has no parent directory")
         if _is_hard_link(entry) and (
             entry.target not in found or not stat.S_ISREG(found[entry.target].mode)
         ):
-            raise InvalidInputError(f"{path[:200]!r} of the build context is a link to nothing")
+            raise InvalidInputError(f"invalid link {path[:200]!r} in the build context")
         if stat.S_ISLNK(entry.mode) and not entry.target:
-            raise InvalidInputError(f"{path[:200]!r} of the build context is a link to nothing")
+            raise InvalidInputError(f"invalid link {path[:200]!r} in the build context")
         if stat.S_IFMT(entry.mode) in (stat.S_IFREG, stat.S_IFDIR, stat.S_IFLNK):
             found[path] = entry  # devices, fifos and sockets are no use to a build
     return found

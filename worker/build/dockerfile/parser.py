@@ -145,7 +145,10 @@ def parse_dockerfile(data: bytes) -> Dockerfile:
         else:
             raise fault(statement.source.first_line, "no build stage in current context")
     if not stages:
-        raise InvalidInputError("dockerfile contains no stages to build", hint="begin it with FROM")
+        raise InvalidInputError(
+            "dockerfile contains no stages to build",
+            hint="start the Dockerfile with a FROM instruction",
+        )
     return Dockerfile(
         global_args=tuple(args),
         stages=tuple(replace(stage, instructions=tuple(below)) for stage, below in stages),
@@ -164,7 +167,7 @@ def _warnings(statements: Statements) -> Iterator[LintWarning]:
         names = Counter(flag.removeprefix("--").partition("=")[0] for flag in statement.flags)
         for name, count in names.items():
             if count > 1 and name not in _REPEATED_FLAGS:
-                message = f"--{name} is given {count} times: the last one counts"
+                message = f"--{name} is specified {count} times: the last value is used"
                 yield LintWarning(
                     rule="DuplicateFlag", message=message, line=statement.source.first_line
                 )
@@ -188,7 +191,7 @@ def parse_trigger(text: str) -> Instruction:
     """
     statements = read_statements(text.encode("utf-8", "surrogateescape"))
     if len(statements.all) != 1:
-        raise InvalidInputError(f"an ONBUILD trigger is not one instruction: {text!r}")
+        raise InvalidInputError(f"an ONBUILD trigger must be a single instruction: {text!r}")
     return _instruction(statements.all[0], "\\")
 
 
@@ -372,7 +375,7 @@ def _healthcheck(given: _Given) -> of.Healthcheck:
         raise given.fault("Missing command after HEALTHCHECK CMD")
     retries = digits(given.flag("retries", "0"))
     if retries is None:
-        raise given.fault(f"--retries must be a whole number, not {given.flag('retries')!r}")
+        raise given.fault(f"--retries must be an integer, not {given.flag('retries')!r}")
     return of.Healthcheck(
         source=given.source,
         check=HealthConfig(

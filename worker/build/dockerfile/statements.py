@@ -88,7 +88,7 @@ def _text(data: bytes) -> str:
     else:
         text = data.removeprefix(codecs.BOM_UTF8).decode("utf-8", "surrogateescape")
     if "\0" in text:
-        raise InvalidInputError("the Dockerfile is not a text file: it has NUL characters")
+        raise InvalidInputError("the Dockerfile is not a text file: it contains NUL characters")
     return text
 
 
@@ -210,7 +210,7 @@ class _Reader:
             if line == name:
                 return
             yield line + "\n"
-        raise fault(first, f"unterminated heredoc: no line is {name!r} alone")
+        raise fault(first, f"unterminated heredoc: missing terminator {name!r}")
 
 
 def _partition(text: str) -> tuple[str, str, str]:

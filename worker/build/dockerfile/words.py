@@ -145,7 +145,7 @@ class _Expansion:
     def _single_quoted(self) -> str:
         end = self._text.find("'", self._at)
         if end < 0:
-            raise InvalidInputError(f"a single quote has no end in {self._text!r}")
+            raise InvalidInputError(f"unterminated single quote in {self._text!r}")
         inner, self._at = self._text[self._at : end], end + 1
         return inner
 
@@ -159,7 +159,7 @@ class _Expansion:
                 yield self._next()
             else:
                 yield char + self._plain()
-        raise InvalidInputError(f"a double quote has no end in {self._text!r}")
+        raise InvalidInputError(f"unterminated double quote in {self._text!r}")
 
     def _variable(self) -> str:
         if self._peek() != "{":
@@ -171,7 +171,7 @@ class _Expansion:
             raise InvalidInputError(f"syntax error: bad substitution in {self._text!r}")
         self._depth += 1
         if self._depth > DEPTH_MAX:
-            raise InvalidInputError(f"more than {DEPTH_MAX} substitutions in each other")
+            raise InvalidInputError(f"substitutions are nested more than {DEPTH_MAX} deep")
         value = self._substituted(name)
         self._depth -= 1
         return value

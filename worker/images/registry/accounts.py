@@ -142,4 +142,4 @@ def _results(body: bytes) -> Sequence[dict[str, Any]]:
             for item in listed
         ]
     except (ValueError, TypeError, LookupError, AttributeError, RecursionError):
-        raise InvalidAnswerError("invalid answer to a search") from None
+        raise InvalidAnswerError("invalid search response") from None

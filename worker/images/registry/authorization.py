@@ -163,7 +163,7 @@ class Authorization:
         realm = self._transport.target(host, host.url, challenge.parameters.get("realm", ""))
         if not may_be_asked_for_tokens(host.url, realm):
             raise InvalidAnswerError(
-                f"registry {host.url.raw_host} wants credentials to go to {realm.raw_host} without TLS"
+                f"registry {host.url.raw_host} asked for credentials to be sent to {realm.raw_host} without TLS"
             )
         return realm
 
@@ -242,11 +242,11 @@ def parse_token(body: bytes, now: float) -> Token:
     except (ValueError, RecursionError):
         raw = None
     if not isinstance(raw, dict):
-        raise InvalidAnswerError("invalid answer of a token server: not a JSON object")
+        raise InvalidAnswerError("invalid token server response: not a JSON object")
     token = raw.get("token") or raw.get("access_token")
     identity = raw.get("refresh_token") or ""
     if not _is_token(token):
-        raise InvalidAnswerError("invalid answer of a token server: no token")
+        raise InvalidAnswerError("invalid token server response: no token")
     return Token(
         token=str(token),
         seconds=_seconds(raw, now),

@@ -76,7 +76,7 @@ class Catalog:
             if not link:
                 return
             request = Request(url=self._requests.transport.target(self._host, response.url, link))
-        raise InvalidAnswerError(f"registry {self._name.domain}: a list without end")
+        raise InvalidAnswerError(f"registry {self._name.domain}: the list has too many pages")
 
 
 def _tags(page: bytes) -> Sequence[str]:

@@ -177,7 +177,7 @@ class Registries:
         expected = name.digest or header_digest or digest
         if digest != expected:
             raise InvalidAnswerError(
-                f"manifest verification failed for {name.familiar}: it is {digest}, not {expected}"
+                f"manifest verification failed for {name.familiar}: got {digest}, expected {expected}"
             )
         found = manifest_from(body, kind)
         if len(body) <= CACHED_BYTES_MAX:
@@ -265,7 +265,7 @@ class Registries:
                 header_digest = _digest_header(response)
             if header_digest not in ("", digest):
                 raise InvalidAnswerError(
-                    f"registry {name.domain} keeps {name.familiar} as {header_digest}, not as {digest}"
+                    f"registry {name.domain} stored {name.familiar} as {header_digest} instead of {digest}"
                 )
             return Descriptor(media_type=media_type, digest=digest, size=len(body))
 

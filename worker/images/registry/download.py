@@ -44,7 +44,7 @@ class Decoder:
             InvalidAnswerError: it is another one than gzip or deflate.
         """
         if encoding not in _WINDOWS:
-            raise InvalidAnswerError(f"a registry sends content encoded with {encoding[:40]!r}")
+            raise InvalidAnswerError(f"unsupported Content-Encoding {encoding[:40]!r}")
         self._zlib = zlib.decompressobj(_WINDOWS[encoding])
 
     def decode(self, data: bytes) -> Iterator[bytes]:
@@ -60,7 +60,7 @@ class Decoder:
                 data = self._zlib.unconsumed_tail
         except zlib.error:
             raise InvalidAnswerError(
-                "a registry sends content that is not encoded as it says"
+                "the registry sent content that does not match its Content-Encoding"
             ) from None
 
 
@@ -129,7 +129,7 @@ class Download:
             wanted = piece[part.skip :] if part.skip else piece
             part.skip = 0
             if self._position + len(wanted) > self._blob.size:
-                raise InvalidAnswerError(f"{self._what} is longer than its {self._blob.size} bytes")
+                raise InvalidAnswerError(f"{self._what} is larger than {self._blob.size} bytes")
             yield wanted
 
     async def _open(self, place: Host | str) -> _Part:
@@ -187,7 +187,7 @@ class Download:
         ):  # a storage may call a packed layer encoded
             expected = size - at if is_partial else size
             if length is not None and length != expected:
-                raise InvalidAnswerError(f"{self._what} has {length} bytes, not {expected}")
+                raise InvalidAnswerError(f"{self._what} has {length} bytes, expected {expected}")
             return _Part(response, skip=0 if is_partial else at)
         return _Part(response, skip=at, decoder=Decoder(encoding))
 
@@ -196,7 +196,7 @@ class Download:
         if isinstance(place, Host) and response.url.raw_host != place.url.raw_host:
             # an address that expired looks like this
             return RegistryUnavailableError(
-                f"{self._what}: {response.url.raw_host} answers {refusal.words}",
+                f"{self._what}: {response.url.raw_host} returned {refusal.words}",
                 after_seconds=refusal.after_seconds,
             )
         return pull_error(refusal, self._name)
@@ -216,13 +216,15 @@ class _Reader:
         try:
             data = await self._response.content.readany()
         except TimeoutError:
-            raise RegistryUnavailableError(f"{where} fell silent", was_silent=True) from None
+            raise RegistryUnavailableError(
+                f"{where} stopped sending data", was_silent=True
+            ) from None
         except (aiohttp.ClientError, OSError):
-            raise RegistryUnavailableError(f"{where} broke off the connection") from None
+            raise RegistryUnavailableError(f"{where} closed the connection unexpectedly") from None
         self._waited += self._clock.monotonic() - began
         self._received += len(data)
         if self._waited >= PACE_SECONDS:
             if self._received < PACE_BYTES_MIN:
-                raise RegistryUnavailableError(f"{where} sends too slowly", was_silent=True)
+                raise RegistryUnavailableError(f"{where} is sending too slowly", was_silent=True)
             self._waited, self._received = 0.0, 0
         return data

@@ -92,7 +92,7 @@ def _read(
 ) -> tuple[Host, tuple[Host, ...]]:
     hosts = raw.get("host") or {}
     if not isinstance(hosts, Mapping):
-        raise TypeError('hosts are written as [host."https://mirror.example"]')
+        raise TypeError('specify hosts as [host."https://mirror.example"]')
     if server := raw.get("server"):
         own = replace(own, url=host_url(str(server), raw), has_scheme=True)
     own = _settled(own, raw, directory)
@@ -112,7 +112,7 @@ def _settled(host: Host, raw: Mapping[str, Any], directory: Path) -> Host:
         if not isinstance(capabilities, list) or not CAPABILITIES.issuperset(
             map(str, capabilities)
         ):
-            raise ValueError(f"capabilities are {', '.join(sorted(CAPABILITIES))}")
+            raise ValueError(f"valid capabilities are {', '.join(sorted(CAPABILITIES))}")
         host = replace(host, capabilities=frozenset(map(str, capabilities)))
     headers = raw.get("header") or {}
     authorities = tuple(directory / path for path in _strings(raw.get("ca"), "ca"))
@@ -139,7 +139,7 @@ def _pairs(raw: object, directory: Path) -> list[tuple[Path, Path]]:
     for item in items:
         names = _strings(item, "client")
         if not names or len(names) > 2:  # noqa: PLR2004 - a certificate and its key
-            raise ValueError("client is a file, or a list of [certificate, key]")
+            raise ValueError("client must be a file or a list of [certificate, key]")
         pairs.append((directory / names[0], directory / names[-1]))
     return pairs
 
@@ -148,7 +148,7 @@ def _strings(raw: object, name: str) -> tuple[str, ...]:
     items: list[object] = raw if isinstance(raw, list) else [raw] if raw else []
     texts = tuple(item for item in items if isinstance(item, str))
     if len(texts) < len(items):
-        raise TypeError(f"{name} is a string or a list of strings")
+        raise TypeError(f"{name} must be a string or a list of strings")
     return texts
 
 
@@ -160,9 +160,9 @@ def host_url(address: str, settings: Mapping[str, Any] | None = None) -> URL:
     """
     url = URL(address if "://" in address else f"https://{address}")
     if url.scheme not in ("http", "https") or not url.raw_host or url.query_string or url.fragment:
-        raise ValueError(f"{address!r} is no address of a registry")
+        raise ValueError(f"{address!r} is not a valid registry address")
     if url.raw_user or url.raw_password:
-        raise ValueError(f"the address of {url.raw_host} holds a password: write it as a header")
+        raise ValueError(f"the address of {url.raw_host} contains a password: use a header")
     if settings and settings.get("override_path") is True:
         return url
     path = url.raw_path.rstrip("/")

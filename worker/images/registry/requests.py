@@ -169,7 +169,7 @@ class Requests:
             key = response.url.raw_host, text
             if not self._reported.get(key):
                 self._reported.keep(key, value=True)
-                _log.warning("a registry warns", extra={"registry": key[0], "warning": text})
+                _log.warning("warning from a registry", extra={"registry": key[0], "warning": text})
 
     async def refusal(self, response: aiohttp.ClientResponse, access: Access) -> Refusal:
         """Why a request was refused."""
@@ -237,7 +237,8 @@ def _limit_of(host: Host, access: Access, request: Request) -> tuple[Hashable, s
 def note_next(name: Reference, error: SwarmdError) -> None:
     """Logs why the next host is asked."""
     _log.info(
-        "another host is asked", extra={"repository": name.familiar_name, "reason": error.message}
+        "trying the next registry host",
+        extra={"repository": name.familiar_name, "reason": error.message},
     )
 
 

@@ -25,7 +25,7 @@ async def read_answer(response: aiohttp.ClientResponse, bytes_max: int) -> bytes
     body = await _read(response, bytes_max + 1)
     if len(body) > bytes_max:
         raise InvalidAnswerError(
-            f"registry {response.url.raw_host}: an answer of more than {bytes_max} bytes"
+            f"registry {response.url.raw_host}: the response is larger than {bytes_max} bytes"
         )
     return body
 
@@ -52,6 +52,6 @@ async def _read(response: aiohttp.ClientResponse, count: int) -> bytes:
                 left -= len(part)
     except (aiohttp.ClientError, TimeoutError, OSError):
         raise RegistryUnavailableError(
-            f"registry {response.url.raw_host} broke off its answer"
+            f"registry {response.url.raw_host} sent an incomplete response"
         ) from None
     return b"".join(parts)

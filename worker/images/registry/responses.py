@@ -162,9 +162,7 @@ def other_error(answer: Refusal, registry: str) -> RegistryError:
         is_long = wait is not None and wait > RETRY_AFTER_SECONDS_MAX
         return RegistryUnavailableError(
             message,
-            hint=f"the registry asks to come again in {_duration(wait)}"
-            if wait and is_long
-            else None,
+            hint=f"the registry asks to retry in {_duration(wait)}" if wait and is_long else None,
             is_worth_a_retry=answer.status in _WORTH_A_RETRY and not is_long,
             after_seconds=wait,
         )

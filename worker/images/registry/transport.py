@@ -217,8 +217,8 @@ class Transport:
         if not is_good:
             where = f"{led.scheme}://{led.raw_host}" if led.raw_host else readable(location)[:100]
             raise InvalidAnswerError(
-                f"registry {_shown(host.url)} leads to {where}, which is refused",
-                hint="a registry must not lead to addresses of this node",
+                f"registry {_shown(host.url)} redirected to {where}, which is not allowed",
+                hint="a registry must not redirect to addresses of this node",
             )
         return led
 
@@ -291,7 +291,7 @@ class Transport:
             raise RegistryUnavailableError(words, is_worth_a_retry=False)
 
     def _no_answer(self, url: URL, host: Host) -> RegistryUnavailableError:
-        words = f"cannot reach registry {_shown(url)}: no answer"
+        words = f"cannot reach registry {_shown(url)}: timed out"
         seconds = DEAD_MIRROR_SECONDS if host.mirrored else DEAD_SECONDS
         self._dead.keep(_place(url), words, seconds)
         return RegistryUnavailableError(words, is_worth_a_retry=False)
@@ -311,17 +311,17 @@ def _failure(where: str, error: Exception) -> RegistryUnavailableError | Invalid
     """What a failed request means; never in the library's words, which may hold a signed address."""
     match error:
         case TimeoutError():
-            return RegistryUnavailableError(f"registry {where} does not answer", was_silent=True)
+            return RegistryUnavailableError(f"registry {where} is not responding", was_silent=True)
         case aiohttp.ClientConnectorError():
             return _no_connection(where, error)
         case aiohttp.ClientConnectionError() | aiohttp.ClientPayloadError():
-            return RegistryUnavailableError(f"registry {where} broke off the connection")
+            return RegistryUnavailableError(f"registry {where} closed the connection unexpectedly")
         case aiohttp.ClientHttpProxyError():
             return RegistryUnavailableError(
-                f"cannot reach registry {where}: the proxy answers {error.status}"
+                f"cannot reach registry {where}: the proxy returned {error.status}"
             )
         case _:
-            return InvalidAnswerError(f"registry {where}: the answer is not valid HTTP")
+            return InvalidAnswerError(f"registry {where}: the response is not valid HTTP")
 
 
 def _no_connection(
@@ -331,21 +331,26 @@ def _no_connection(
         case aiohttp.ClientConnectorCertificateError():
             reason = str(getattr(error.certificate_error, "verify_message", ""))
             return InvalidAnswerError(
-                f"registry {where} has a certificate that does not count: {readable(reason)}",
-                hint=f"put its CA into /etc/docker/certs.d/{where}/ca.crt, or add it to insecure-registries",
+                f"registry {where}: certificate verification failed: {readable(reason)}",
+                hint=(
+                    f"save its CA certificate as /etc/docker/certs.d/{where}/ca.crt, "
+                    "or add the registry to insecure-registries"
+                ),
             )
         case aiohttp.ClientConnectorSSLError():
             return RegistryUnavailableError(
-                f"registry {where}: no HTTPS: {readable(str(error.os_error.strerror or ''))}",
-                hint="add it to insecure-registries if it speaks HTTP",
+                f"registry {where}: HTTPS connection failed: {readable(str(error.os_error.strerror or ''))}",
+                hint="add it to insecure-registries if it only supports HTTP",
                 is_worth_a_retry=False,
             )
         case aiohttp.ClientConnectorDNSError(os_error=OwnAddressError()):
-            return InvalidAnswerError(f"a registry leads to {where}, an address of this node")
+            return InvalidAnswerError(f"a registry redirected to {where}, an address of this node")
         case _:
             number = error.os_error.errno or 0
             reason = (
-                os.strerror(number) if number > 0 else error.os_error.strerror or "no connection"
+                os.strerror(number)
+                if number > 0
+                else error.os_error.strerror or "connection failed"
             )
             return RegistryUnavailableError(
                 f"cannot reach registry {where}: {readable(reason)}", is_worth_a_retry=False

@@ -138,7 +138,7 @@ class Upload:
             self._go_on_at(response)
         if self._url is None:
             raise InvalidAnswerError(
-                f"registry {self._name.domain} does not say where to upload to"
+                f"registry {self._name.domain} did not return an upload location"
             )
 
     def _go_on_at(self, response: aiohttp.ClientResponse) -> None:
@@ -156,12 +156,14 @@ class Upload:
             if await self._is_too_much(response):
                 return False
             if response.status == HTTPStatus.REQUESTED_RANGE_NOT_SATISFIABLE:
-                raise RegistryUnavailableError(f"registry {self._name.domain} wants another part")
+                raise RegistryUnavailableError(
+                    f"registry {self._name.domain} rejected a chunk's range"
+                )
             await self._check_taken(response)
             self._go_on_at(response)
             taken = received_bytes(response.headers.get("Range", ""))
         if taken is not None and (not self._offset < taken <= end or taken == 1 < end):
-            raise RegistryUnavailableError(f"registry {self._name.domain} did not take a part")
+            raise RegistryUnavailableError(f"registry {self._name.domain} rejected a chunk")
         self._offset = end if taken is None else taken
         return True
 

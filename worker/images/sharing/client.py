@@ -93,7 +93,7 @@ class NodeBlobsClient:
         ends_at = further_at + max(seconds_max, SILENCE_SECONDS_MAX)
         while start < end:
             if self._clock.monotonic() >= ends_at:  # each answer may bring a single byte
-                raise SlowError(f"node {source.name} gives too little at a time")
+                raise SlowError(f"node {source.name} is sending too slowly")
             parts, known = await self._request("GET", source, digest, seconds_max, start, end)
             found += parts
             start += sum(map(len, parts))
@@ -101,7 +101,7 @@ class NodeBlobsClient:
             if parts or known > available:
                 available, further_at = max(available, known), now
             elif now - further_at > min(seconds_max, SILENCE_SECONDS_MAX):
-                raise SlowError(f"node {source.name} gets no further with its own download")
+                raise SlowError(f"the download on node {source.name} has stalled")
         return found
 
     async def _request(
@@ -115,7 +115,7 @@ class NodeBlobsClient:
     ) -> tuple[Sequence[bytes], int]:
         """Some bytes from ``start`` on; or none yet, and how much of the blob the node has."""
         if self._session is None:
-            raise UnavailableError("this node leaves the swarm")
+            raise UnavailableError("this node is leaving the swarm")
         headers = {"Range": f"bytes={start}-{end - 1}"} if end else {}
         try:
             async with self._session.request(
@@ -136,16 +136,16 @@ class NodeBlobsClient:
                     return (), _number(response.headers.get(AVAILABLE, ""))
                 length = response.content_length or 0
                 if response.status != HTTPStatus.PARTIAL_CONTENT or not 0 < length <= end - start:
-                    raise UnavailableError(f"node {source.name} answers {response.status}")
+                    raise UnavailableError(f"node {source.name} returned status {response.status}")
                 return [part async for part in response.content.iter_any()], 0
         except (aiohttp.ClientConnectorError, aiohttp.ConnectionTimeoutError) as error:
-            raise UnreachableError(
-                f"node {source.name} cannot be reached: {reason_of(error)}"
-            ) from None
+            raise UnreachableError(f"cannot reach node {source.name}: {reason_of(error)}") from None
         except TimeoutError:
-            raise SlowError(f"node {source.name} did not answer in time") from None
+            raise SlowError(f"node {source.name} did not respond in time") from None
         except (aiohttp.ClientError, OSError, ValueError) as error:
-            raise UnavailableError(f"node {source.name} broke off: {reason_of(error)}") from None
+            raise UnavailableError(
+                f"node {source.name}: transfer interrupted: {reason_of(error)}"
+            ) from None
 
     async def through_managers(
         self, source: BlobSource, digest: str, offset: int

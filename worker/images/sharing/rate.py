@@ -19,7 +19,8 @@ def bytes_per_second(text: str) -> int:
     rate = size_bytes(text.strip().lower().removesuffix("/s"), base=1000)
     if rate is None or (rate == 0 and "." in text):  # "0.5" must not turn the limit off
         raise InvalidInputError(
-            f"invalid share-rate {text!r}", hint="bytes a second, as 100MB; 0 is no limit"
+            f"invalid share-rate {text!r}",
+            hint="use bytes per second, such as 100MB, or 0 for no limit",
         )
     return rate
 

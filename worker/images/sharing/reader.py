@@ -93,7 +93,7 @@ class BlobReader:
                     task.cancel()
         if is_cut:
             reasons = "; ".join(dict.fromkeys(self.failed.values()))
-            raise SourcesFailedError(f"no node gives {self._blob.digest}: {reasons}")
+            raise SourcesFailedError(f"no node can provide {self._blob.digest}: {reasons}")
 
     def _may_request(self, pending: int) -> bool:
         at_once = PIECES_PER_SOURCE * max(1, len(self._greeted))

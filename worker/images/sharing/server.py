@@ -64,9 +64,9 @@ class BlobServer:
         """
         digest = request.query.get(DIGEST, "")
         if not is_digest(digest):
-            raise InvalidInputError("the digest of a blob is missing")
+            raise InvalidInputError("missing blob digest")
         if self._count >= REQUESTS_MAX:
-            raise UnavailableError("this node gives images to too many others already")
+            raise UnavailableError("this node is serving too many image requests")
         self._count += 1
         try:
             await self._check(node_id, digest)
@@ -85,7 +85,7 @@ class BlobServer:
         if self._allowed.get((node_id, digest), 0.0) > now:
             return
         if not await self._managers.may_serve(node_id, digest):
-            raise ForbiddenError(f"node {node_id} needs no image with {digest}")
+            raise ForbiddenError(f"node {node_id} does not need an image that contains {digest}")
         if len(self._allowed) >= DECISIONS_MAX:
             self._allowed = {key: end for key, end in self._allowed.items() if end > now}
         if len(self._allowed) < DECISIONS_MAX:
@@ -112,7 +112,7 @@ class BlobServer:
         except (SwarmdError, ConnectionError) as error:
             if request.transport is not None:
                 request.transport.abort()  # the other node sees that this is not the end
-            raise UnavailableError(f"a blob was not sent to its end: {error}") from error
+            raise UnavailableError(f"cannot finish sending a blob: {error}") from error
         return response
 
     async def _copy(
@@ -123,12 +123,12 @@ class BlobServer:
             await self._rate.take(count)
             piece = await blob.read_at(start, count)
             if not piece:
-                raise UnavailableError("the blob has fewer bytes than it had")
+                raise UnavailableError("the blob was truncated")
             try:
                 async with asyncio.timeout(WRITE_SECONDS_MAX):
                     await write(piece)
             except TimeoutError:
-                raise UnavailableError("the other node takes nothing") from None
+                raise UnavailableError("the other node stopped reading") from None
             start += len(piece)
 
     async def send(self, stream: ByteStream, digest: str, offset: int) -> None:
@@ -140,7 +140,7 @@ class BlobServer:
                     while offset < found.size:
                         stop = await found.available(offset, RELAYED_WAIT_SECONDS_MAX)
                         if stop <= offset:
-                            raise UnavailableError("the download of this blob makes no progress")
+                            raise UnavailableError("the download of this blob has stalled")
                         await self._copy(found, offset, stop, stream.write)
                         offset = stop
                 await stream.end()
@@ -159,5 +159,5 @@ def _range_of(request: web.Request, size: int) -> tuple[int, int]:
     found = _RANGE.fullmatch(request.headers.get("Range", ""))
     start, last = (int(found[1]), int(found[2])) if found else (0, -1)
     if not start <= last < size:
-        raise InvalidInputError(f"a range within the blob's {size} bytes is missing")
+        raise InvalidInputError(f"a range within the blob's {size} bytes is required")
     return start, last + 1

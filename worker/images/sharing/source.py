@@ -121,7 +121,7 @@ class SwarmSource:
             try:
                 found = await self._ask(manifest)
             except UnavailableError as error:
-                _log.info("the registry is asked: %s", error)
+                _log.info("falling back to the registry: %s", error)
                 found = ImageFound(request_id="")
             if found.digest and digest_of(found.body) != found.digest:
                 found = ImageFound(request_id="")
@@ -190,7 +190,7 @@ class SwarmSource:
         download.begin(offset, was_wrong=not mirrors)
         if download.liars:
             liars = ", ".join(sorted(download.liars))
-            _log.warning("nodes gave a wrong blob", extra={"nodes": liars, "blob": blob.digest})
+            _log.warning("nodes sent a corrupt blob", extra={"nodes": liars, "blob": blob.digest})
         avoid, rounds = set(download.liars), 0
         # First the place, then the managers are asked: other nodes may wait for what this one has announced.
         async with self._ahead.downloads:
@@ -199,7 +199,7 @@ class SwarmSource:
                 if self.is_local or (rounds < ROUNDS_MAX and download.wrong < WRONG_MAX - 1):
                     sources = await self._find_blob(blob, avoid)
                 if sources and rounds >= ROUNDS_MAX:
-                    raise UnavailableError(f"no node gives {blob.digest}")
+                    raise UnavailableError(f"no node can provide {blob.digest}")
                 rounds += 1
                 if sources:
                     few = sources if mirrors else sources[:1]
@@ -226,7 +226,7 @@ class SwarmSource:
         except UnavailableError as error:
             if self.is_local:
                 raise
-            _log.info("the registry is asked: %s", error)
+            _log.info("falling back to the registry: %s", error)
             return ()
         self._asked.add(blob.digest)
         return sources
@@ -274,7 +274,7 @@ class SwarmSource:
                     offset += len(piece)
                     yield piece
         except SourcesFailedError as error:
-            _log.info("a blob does not come from these nodes: %s", error)
+            _log.info("cannot download a blob from these nodes: %s", error)
         finally:
             self._note(blob, reader.givers)
         avoid.update(source.node_id for source in sources)
@@ -299,7 +299,7 @@ class SwarmSource:
                     if offset >= blob.size:
                         return
         except UnavailableError as error:
-            _log.info("a blob does not come through the managers: %s", error)
+            _log.info("cannot download a blob through the managers: %s", error)
 
     def _note(self, blob: Descriptor, givers: Mapping[str, str]) -> None:
         self._downloads[blob.digest].givers.update(givers)

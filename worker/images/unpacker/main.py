@@ -65,7 +65,7 @@ class PartialFile(Window):
         place = self._offset + self._position
         count = os.preadv(self._file.fileno(), [memoryview(buffer)[:wanted]], place)
         if count == 0:
-            raise SystemFailureError("a layer's file is shorter than it was said to be")
+            raise SystemFailureError("the layer file is shorter than its declared size")
         self._position += count
         if self._position - self._reported >= PROGRESS_BYTES:
             self._reported = self._position
@@ -76,7 +76,7 @@ class PartialFile(Window):
         while self._available < position:
             available = self._more()
             if available <= self._available:
-                raise SystemFailureError("the layer's download was broken off")
+                raise SystemFailureError("the layer download was interrupted")
             self._available = available
 
     def finish(self) -> None:
@@ -217,7 +217,7 @@ def _unpacked(order: dict[str, Any], source: PartialFile) -> dict[str, Any]:
 def _described(error: BaseException) -> str:
     if isinstance(error, OSError):
         return str(error.strerror or error)
-    return f"the layer takes more than {MEMORY_BYTES_MAX} bytes of memory"
+    return f"unpacking the layer needs more than {MEMORY_BYTES_MAX} bytes of memory"
 
 
 if __name__ == "__main__":

@@ -82,7 +82,7 @@ class Unpacker:
 
     def __init__(self, process: Process, orders: socket.socket, limits: Limits) -> None:
         if process.stdout is None or process.stderr is None:
-            raise SystemFailureError("the unpacker's streams are not at hand")
+            raise SystemFailureError("cannot open the pipes of the unpacker")
         self._process, self._orders, self._limits = process, orders, limits
         self._out, self._errors = process.stdout, process.stderr
 
@@ -124,7 +124,7 @@ class Unpacker:
             with path.open("rb", buffering=0) as file:
                 socket.send_fds(self._orders, [json.dumps(order).encode()], [file.fileno()])
         except OSError as error:
-            raise SystemFailureError(f"a layer cannot be given to its unpacker: {error}") from error
+            raise SystemFailureError(f"cannot send a layer to the unpacker: {error}") from error
 
     async def _feed(self, growth: DownloadProgress, known: int) -> None:
         loop = asyncio.get_running_loop()

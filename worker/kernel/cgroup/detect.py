@@ -25,7 +25,7 @@ def open_cgroups(parent: str, mountinfo: str = "", *, links: str = "") -> "Cgrou
     found = find_hierarchies(mountinfo or read_text(_MOUNTINFO))
     relative = parent.strip("/")
     if not relative or ".." in relative.split("/"):
-        raise OSError(22, f"the cgroup parent {parent!r} is not the path of a group")
+        raise OSError(22, f"the cgroup parent {parent!r} is not a valid cgroup path")
     if found.controllers.get("memory") or found.controllers.get("pids"):
         return CgroupsV1(found, relative, GroupNames(links))
     if found.unified:

@@ -155,7 +155,7 @@ class CgroupsV1:
     def _directory(self, controller: str, name: str) -> str:
         place = self._cpuset if controller == CPUSET else self._places.get(controller)
         if not place:
-            raise OSError(2, f"the kernel has no {controller} cgroup controller here")
+            raise OSError(2, f"the {controller} cgroup controller is not available")
         return self._at(place, name)
 
     def place(self, controller: str, name: str) -> str:
@@ -188,7 +188,7 @@ class CgroupsV1:
                 return
             for pid in outside:
                 _move(pid, directory)
-        raise OSError(16, f"processes of {name} start faster than they can be moved")
+        raise OSError(16, f"processes in {name} are forking faster than they can be moved")
 
     def entrance(self, name: str, beside: int = 0) -> Entrance:  # noqa: ARG002 - any group takes processes
         """A ``tasks`` file per controller; the unified group is where the process is born."""

@@ -322,7 +322,7 @@ def enable_controllers(directory: str, write: "Callable[[str, str], None]" = wri
         if (
             error.errno == errno.EBUSY
         ):  # It would take cpu and pids alone, and then no process below.
-            message = f"{directory} holds processes and groups both: move the processes to a leaf"
+            message = f"{directory} contains both processes and child cgroups: move the processes to a leaf cgroup"
             raise OSError(error.errno, message) from error
         enabled = [name for name in missing if _is_enabled(control, name, write)]
         if not enabled:

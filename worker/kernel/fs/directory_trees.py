@@ -72,7 +72,7 @@ def walk(root: int, *, cross_mounts: bool = False) -> Iterator[tuple[bytes, int,
         path = waiting.pop()
         if path.count(b"/") >= DEPTH_MAX:
             raise TooLargeTreeError(
-                errno.ENAMETOOLONG, "directories are too deep", os.fsdecode(path[:80])
+                errno.ENAMETOOLONG, "directories are nested too deeply", os.fsdecode(path[:80])
             )
         try:
             directory = open_beneath(
@@ -89,7 +89,7 @@ def walk(root: int, *, cross_mounts: bool = False) -> Iterator[tuple[bytes, int,
                     for one in islice(found, NAMES_MAX + 1)
                 )
             if len(entries) > NAMES_MAX:
-                message = f"more than {NAMES_MAX} names in a directory"
+                message = f"more than {NAMES_MAX} entries in a directory"
                 raise TooLargeTreeError(errno.EFBIG, message, os.fsdecode(path))
             names = [name for name, _ in entries]
             yield path, directory, names

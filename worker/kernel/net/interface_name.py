@@ -28,8 +28,8 @@ def check_interface_name(text: str) -> None:
     """
     if not is_interface_name(text):
         raise InvalidInputError(
-            f"{text!r} cannot be the name of an interface",
-            hint=f"letters, digits, _, ., @, + and -, at most {BYTES_MAX} bytes",
+            f"{text!r} is not a valid interface name",
+            hint=f"use letters, digits, _, ., @, + and -, at most {BYTES_MAX} bytes",
         )
 
 

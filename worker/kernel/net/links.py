@@ -81,7 +81,7 @@ def index_of(kernel: NetlinkSocket, name: str) -> int:
     """
     answer = look(kernel, name)
     if answer is None:
-        raise OSError(errno.ENODEV, f"there is no interface {name}")
+        raise OSError(errno.ENODEV, f"interface {name} not found")
     return int(IFINFO.unpack_from(answer)[2])
 
 
@@ -125,7 +125,7 @@ def free_name(kernel: NetlinkSocket, start: int = 0) -> str:
     for number in range(start, INTERFACES_MAX):
         if not exists(kernel, f"eth{number}"):
             return f"eth{number}"
-    raise OSError(errno.ENOSPC, f"it has {INTERFACES_MAX} interfaces already")
+    raise OSError(errno.ENOSPC, f"too many interfaces (maximum {INTERFACES_MAX})")
 
 
 def up(name: str = "", *more: bytes, index: int = 0) -> Message:
@@ -171,8 +171,8 @@ def require_ipv6() -> None:
     """
     if not has_ipv6():
         raise SystemFailureError(
-            "this host's kernel has no IPv6",
-            hint="boot it without ipv6.disable=1, or make the network without IPv6",
+            "IPv6 is not available in this host's kernel",
+            hint="boot without ipv6.disable=1, or create the network without IPv6",
         )
 
 

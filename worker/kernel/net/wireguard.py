@@ -80,7 +80,7 @@ def family(generic: NetlinkSocket) -> int:
     answer = attributes(generic.get(Message(_GENL_ID_CTRL, body)), _GENL.size)
     number = answer.get(_CTRL_ATTR_FAMILY_ID, b"")
     if not number:
-        raise OSError(errno.ENOENT, "the kernel has no WireGuard")
+        raise OSError(errno.ENOENT, "the kernel does not support WireGuard")
     return int(struct.unpack_from("=H", number)[0])
 
 

@@ -91,7 +91,7 @@ class Netfilter:
             try:
                 elements.change(self._elements, TABLE.partition(" ")[2], gone, new)
             except OSError as error:
-                raise NetfilterError(f"nftables refused: {error}") from error
+                raise NetfilterError(f"nftables error: {error}") from error
 
     def _run(self, commands: str, *, flags: int) -> str:
         with self._lock:
@@ -103,7 +103,7 @@ class Netfilter:
             complaint: bytes = self._library.nft_ctx_get_error_buffer(self._context)
         if failed:
             reason = complaint.decode(errors="replace").strip()[:_ERROR_CHARACTERS_MAX]
-            raise NetfilterError(f"nftables refused: {reason}")
+            raise NetfilterError(f"nftables error: {reason}")
         return printed.decode(errors="replace")
 
     def contents(self) -> Contents:

@@ -32,7 +32,9 @@ from worker.network.encryption.peers import Device, Peer, Present
 from worker.network.encryption.userspace import PROGRAM, UserspaceDevice
 from worker.network.overlay.overlays import find_underlay
 
-LACKING: Final = f"neither this kernel has WireGuard nor this host the program {PROGRAM}"
+LACKING: Final = (
+    f"WireGuard is not available: the kernel does not support it and {PROGRAM} is not installed"
+)
 TICK_SECONDS: Final = 1.0
 """How often the programs and the period are checked."""
 _KEY_FILE: Final = "wireguard-keys"
@@ -106,7 +108,7 @@ class Encryption:
             SystemFailureError: it is not there yet.
         """
         if self.devices and not self._is_open:
-            raise SystemFailureError("the encryption of this node is not up")
+            raise SystemFailureError("encryption is not ready on this node")
         return self._path if self._is_open else None
 
     async def sync(self, records: Mapping[str, Record], changed: Collection[str]) -> None:
@@ -157,13 +159,13 @@ class Encryption:
             if own is None or not peers.needs_encryption(self._records or {}):
                 return []
             if not self._is_open:
-                return [("", "its encryption is not up" if self.devices else LACKING)]
+                return [("", "its encryption is not ready" if self.devices else LACKING)]
             found = []
             for slot, device in enumerate(self.devices):
                 try:
                     present = await device.look()
                 except OSError as error:
-                    found.append(("", f"{device.name} does not answer: {error}"))
+                    found.append(("", f"{device.name} is not responding: {error}"))
                     continue
                 found += [
                     ("", text) for text in self._device_faults(slot, device.name, own, present)
@@ -294,13 +296,13 @@ class Encryption:
         wanted = peers.peers_of(self._records or {}, own, slot, WIREGUARD_PORTS[slot])
         change = peers.change_of(wanted, present, wanted)
         if present.public_key != keys.public_of(self._slots[slot].installed):
-            yield f"{name} has another key"
+            yield f"{name} has the wrong key"
         if keys.slot_of(own.wireguard_key, slot) != keys.slot_of(self.public_keys, slot):
-            yield f"the managers have another key of {name}"
+            yield f"the managers have a different key for {name}"
         for peer in change.upserts:
-            yield f"{name} does not know {peer.inside} at {peer.address}"
+            yield f"{name} is missing peer {peer.inside} at {peer.address}"
         for key in change.removals:
-            yield f"{name} knows somebody who is nobody's node: {key.hex()[:12]}"
+            yield f"{name} has a peer that is not a node of the swarm: {key.hex()[:12]}"
 
     def _is_current(self) -> bool:
         return self._in_use == keys.slot_in_use(self._clock.now()) and all(
@@ -324,7 +326,7 @@ class Encryption:
         try:
             self._keep(slots)
         except OSError as error:
-            raise SystemFailureError(f"cannot keep {self._key_file}: {error}") from error
+            raise SystemFailureError(f"cannot save {self._key_file}: {error}") from error
 
     def _keep(self, slots: tuple[SlotKey, ...]) -> None:
         replace_durably(self._key_file, keys.packed(slots))

@@ -139,7 +139,7 @@ class UserspaceDevice:
         program = shutil.which(PROGRAM)
         if program is None:
             raise SystemFailureError(
-                "encrypted networks need WireGuard, and neither the kernel nor this host has it",
+                "encrypted networks require WireGuard, which is neither in the kernel nor installed on this host",
                 hint=f"install the package {PROGRAM}, or a kernel with WireGuard",
             )
         self._see_that_port_is_free()
@@ -179,10 +179,10 @@ class UserspaceDevice:
         end = self._clock.monotonic() + START_SECONDS_MAX
         while not await asyncio.to_thread(self._listens):
             if not self.is_alive():
-                raise SystemFailureError(f"{PROGRAM} ended: {self._last_words()}")
+                raise SystemFailureError(f"{PROGRAM} exited: {self._last_words()}")
             if self._clock.monotonic() > end:
                 await self.close()
-                raise SystemFailureError(f"{PROGRAM} does not come up")
+                raise SystemFailureError(f"{PROGRAM} did not start")
             await self._clock.sleep(_LOOK_SECONDS)
 
     def _listens(self) -> bool:
@@ -203,16 +203,16 @@ class UserspaceDevice:
                     while not answer.endswith(UAPI_END):
                         chunk = await reader.read(65_536)
                         if not chunk or len(answer) > ANSWER_BYTES_MAX:
-                            raise OSError(errno.EPROTO, f"{PROGRAM} does not answer")
+                            raise OSError(errno.EPROTO, f"{PROGRAM} is not responding")
                         answer += chunk
                 finally:
                     writer.close()
         except TimeoutError:
-            raise OSError(errno.ETIMEDOUT, f"{PROGRAM} does not answer") from None
+            raise OSError(errno.ETIMEDOUT, f"{PROGRAM} is not responding") from None
         try:
             return decode_uapi(bytes(answer))
         except ValueError as error:
-            raise OSError(errno.EPROTO, f"{PROGRAM} is not understood: {error}") from error
+            raise OSError(errno.EPROTO, f"invalid response from {PROGRAM}: {error}") from error
 
     def _trim_log(self) -> None:
         with contextlib.suppress(FileNotFoundError):
@@ -221,9 +221,9 @@ class UserspaceDevice:
 
     def _last_words(self) -> str:
         try:
-            return self._log.read_text(errors="replace")[-400:].strip() or "without a word"
+            return self._log.read_text(errors="replace")[-400:].strip() or "no output"
         except FileNotFoundError:
-            return "without a word"
+            return "no output"
 
     def _release(self) -> None:
         """Closes the descriptors, and waits for the process if it is our child."""
@@ -289,7 +289,7 @@ def decode_uapi(answer: bytes) -> Present:
             case "allowed_ip":
                 peer.add(value)
             case "errno" if code := abs(int(value)):
-                raise OSError(code, f"WireGuard refused: {_meaning(code)}")
+                raise OSError(code, f"WireGuard error: {_meaning(code)}")
             case _:
                 pass
     frozen = {key: frozenset(allowed) for key, allowed in peers.items()}

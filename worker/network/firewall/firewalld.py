@@ -110,7 +110,7 @@ class Firewalld:
 
 def _run(*arguments: str) -> str:
     if shutil.which(PROGRAM) is None:
-        raise SystemFailureError(f"this host has no program {PROGRAM}")
+        raise SystemFailureError(f"{PROGRAM} is not installed on this host")
     try:
         done = subprocess.run(
             [PROGRAM, *arguments],

@@ -140,7 +140,7 @@ class HostFirewall:
             watched.update(chain.name for chain in chains)
             faults += self._settle_all(tables, chains, only_adds=only_adds)
         if faults and tuple(faults) != self.faults:
-            log.warning("another firewall blocks containers: %s", "; ".join(faults))
+            log.warning("another firewall is blocking container traffic: %s", "; ".join(faults))
         self.faults, self.watched = tuple(faults), frozenset(watched)
 
     def _settle_all(
@@ -154,7 +154,7 @@ class HostFirewall:
             try:
                 is_needed = self._is_needed(tables, chain)
                 if is_needed and not self._may_change:
-                    faults.append(f"{chain.described} drops containers' packets")
+                    faults.append(f"{chain.described} drops container traffic")
                 if chain.is_firewalld:
                     self._settle_firewalld()
                 elif is_needed and self._may_change:
@@ -164,13 +164,13 @@ class HostFirewall:
                     tables.close(chain, tables.rules_of(chain, chain.name))
             except SwarmdError as error:
                 asked.add(chain.in_table)
-                faults.append(f"{chain.described} may drop containers' packets: {error}")
+                faults.append(f"{chain.described} may drop container traffic: {error}")
         for table, chain in {one.in_table: one for one in chains if one.has_ours}.items():
             try:
                 if table not in asked and not only_adds:
                     tables.remove(chain)
             except SwarmdError as error:
-                faults.append(f"chain {CHAIN} stays in table {table}: {error}")
+                faults.append(f"cannot remove chain {CHAIN} from table {table}: {error}")
         return faults
 
     def _is_needed(self, tables: ForeignTables, chain: ForwardChain) -> bool:

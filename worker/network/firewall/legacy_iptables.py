@@ -150,7 +150,7 @@ def _restore(chain: ForwardChain, *lines: str) -> None:
 def _run(program: str, *arguments: str, text: str = "") -> str:
     if shutil.which(program) is None:
         raise SystemFailureError(
-            f"the kernel has tables of iptables-legacy, and this host has no program {program}"
+            f"the kernel has iptables-legacy tables, but {program} is not installed on this host"
         )
     try:
         done = subprocess.run(

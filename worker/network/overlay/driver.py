@@ -96,12 +96,12 @@ def addresses_of(join: Join, plan: Plan) -> list[vxlan.Interface]:
             (gateway.network for gateway in plan.gateways if address in gateway.network), None
         )
         if subnet is None:
-            raise InvalidInputError(f"{text} is no address of network {join.network_name}")
+            raise InvalidInputError(f"{text} is not in a subnet of network {join.network_name}")
         found.append(ipaddress.ip_interface((address, subnet.prefixlen)))
     if not found:
-        raise InvalidInputError(f"no address was given on network {join.network_name}")
+        raise InvalidInputError(f"no address was assigned on network {join.network_name}")
     if join.mac_address and not _is_of_the_network(join.mac_address, plan):
-        raise InvalidInputError("a MAC address cannot be chosen on an overlay network")
+        raise InvalidInputError("a custom MAC address is not supported on an overlay network")
     return found
 
 

@@ -72,22 +72,22 @@ def _fault_of_link(
 ) -> str:
     outer, inner = vxlan.links(host).get(MESH_LINK), vxlan.links(segment.inside).get(MESH_PORT)
     if outer is None or inner is None:
-        return "the host's link into it is missing"
+        return "the host's link to the network is missing"
     if not outer.is_up or not inner.is_up or inner.master != segment.bridge:
-        return "the host's link into it is down"
+        return "the host's link to the network is down"
     if outer.mac != packed_mac(mesh) or {outer.mtu, inner.mtu} != {plan.mtu}:
-        return "the host's link into it has another MAC or MTU"
+        return "the host's link to the network has the wrong MAC address or MTU"
     if vxlan.addresses(host).get(mesh) != outer.index:
-        return "the host's link into it lacks its address"
+        return "the host's link to the network is missing its address"
     return ""
 
 
 def _fault_of_way(segment: Segment, plan: Plan, host: NetlinkSocket) -> str:
     index = links.index_of(host, MESH_LINK)
     if not all(_leads(host, index, gateway, plan) for gateway in _gateways(plan)):
-        return "the host's way to its tasks does not lead by its link"
+        return "the host's route to the network's tasks does not use its link"
     if not _has_rules(segment, plan):
-        return "the rules are missing by which the host reaches its tasks"
+        return "the rules that let the host reach the network's tasks are missing"
     return ""
 
 
@@ -95,7 +95,7 @@ def _ensure_pair(segment: Segment, plan: Plan, mac: bytes, host: NetlinkSocket) 
     """The link's two ends are there and up; connections live on where they were there before."""
     outer, inner = vxlan.links(host).get(MESH_LINK), vxlan.links(segment.inside).get(MESH_PORT)
     if outer is not None and not _is_ours(outer):
-        raise ConflictError(f"interface {MESH_LINK} exists and is not swarmd's")
+        raise ConflictError(f"interface {MESH_LINK} exists but was not created by swarmd")
     if outer is None or inner is None or outer.mac != mac:
         if outer is not None:
             links.delete(host, outer.index)

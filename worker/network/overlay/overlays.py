@@ -97,7 +97,7 @@ class Overlays:
             for network_id, plan in self._plans().items():
                 segment = self._segments.get(network_id)
                 if segment is None or segment.plan is None:
-                    found.append((network_id, "it has no namespace here"))
+                    found.append((network_id, "it has no namespace on this node"))
                     continue
                 try:
                     problems = [
@@ -105,7 +105,7 @@ class Overlays:
                         *await _segment_faults(segment, plan, self._desired.rows[network_id]),
                     ]
                 except (OSError, SwarmdError) as error:
-                    problems = [f"the kernel cannot be asked: {error}"]
+                    problems = [f"cannot query the kernel: {error}"]
                 found += [(network_id, problem) for problem in problems[:DIFFERENCES_MAX]]
                 if len(problems) > DIFFERENCES_MAX:
                     found.append((network_id, f"{len(problems) - DIFFERENCES_MAX} more"))
@@ -145,8 +145,8 @@ class Overlays:
             record = self._desired.networks.get(network_id)
             if record is not None and record.network.is_encrypted and self._encrypted() is None:
                 name = record.network.spec.name
-                text = f"network {name} is encrypted, and this node has no WireGuard"
-                raise UnavailableError(text, hint="install the package wireguard-go there")
+                text = f"network {name} is encrypted, but WireGuard is not available on this node"
+                raise UnavailableError(text, hint="install the package wireguard-go on that node")
             if record is not None and network_id in self._faults:
                 name = record.network.spec.name
                 raise UnavailableError(f"network {name}: {self._faults[network_id]}")
@@ -194,7 +194,9 @@ class Overlays:
                 self._faults[network_id] = str(error)
                 failures.append(f"network {network_id}: {error}")
         if failures:
-            raise SystemFailureError(f"{len(failures)} overlay networks failed: {failures[0]}")
+            raise SystemFailureError(
+                f"cannot set up {len(failures)} overlay networks: {failures[0]}"
+            )
 
     def _find(self) -> None:
         """Takes in what an earlier swarmd has left."""
@@ -280,7 +282,7 @@ class Overlays:
     def _encrypted_socket(self) -> NetlinkSocket:
         path = self._encrypted()
         if path is None:
-            raise SystemFailureError("this node has no WireGuard")
+            raise SystemFailureError("WireGuard is not available on this node")
         with in_network_namespace_at(path):
             return NetlinkSocket()
 
@@ -301,11 +303,11 @@ def explained(error: OSError, device: vxlan.Vxlan) -> str:
     """An error message for users: the missing kernel feature, or the conflict."""
     match error.errno:
         case errno.EOPNOTSUPP:
-            return "the kernel has no VXLAN or bridge devices (modules vxlan and bridge)"
+            return "the kernel does not support VXLAN or bridge devices (modules vxlan and bridge)"
         case errno.ENOENT if "bridge-nf" in str(error.filename):
-            return "the kernel does not show bridged packets to nftables (module br_netfilter)"
+            return "the kernel does not pass bridged packets to nftables (module br_netfilter)"
         case errno.EEXIST:
-            return f"another VXLAN device on this host has identifier {device.vni}, too: {_another_port(device)}"
+            return f"another VXLAN device on this host already uses VNI {device.vni}: {_another_port(device)}"
         case errno.EADDRINUSE:
             return f"UDP port {device.port} is in use on this host: {_another_port(device)}"
         case _:
@@ -314,14 +316,14 @@ def explained(error: OSError, device: vxlan.Vxlan) -> str:
 
 def _another_port(device: vxlan.Vxlan) -> str:
     return (
-        f"if Docker's own swarm runs here on port {device.port}, leave that one, "
-        "or make this swarm with another --data-path-port"
+        f"if a Docker swarm on this host uses port {device.port}, leave it, "
+        "or create this swarm with a different --data-path-port"
     )
 
 
 async def _segment_faults(segment: Segment, plan: Plan, rows: Rows) -> list[str]:
     if segment.plan != plan:
-        return ["its links are not as planned"]
+        return ["its links are misconfigured"]
     problems = list(segment.faults())
     if problems:
         return problems
@@ -336,12 +338,12 @@ def _problem(slot: EntryKey, wanted: bytes | None) -> str:
         else str(ipaddress.ip_address(slot.key))
     )
     what = {
-        EntryTable.FORWARDING: "the way to",
-        EntryTable.ANSWERS: "the answer about",
-        EntryTable.BRIDGE: "the bridge's neighbour",
+        EntryTable.FORWARDING: "the forwarding entry for",
+        EntryTable.ANSWERS: "the neighbour entry for",
+        EntryTable.BRIDGE: "the bridge's neighbour entry for",
     }[slot.place]
     if wanted is None:
-        return f"{what} {name} is there and should not be"
+        return f"{what} {name} should not exist"
     return f"{what} {name} is missing or wrong"
 
 
@@ -350,4 +352,4 @@ def _kernel_errors() -> Iterator[None]:
     try:
         yield
     except OSError as error:
-        raise SystemFailureError(f"the host's network refused: {error}") from error
+        raise SystemFailureError(f"cannot configure the host network: {error}") from error

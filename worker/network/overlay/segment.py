@@ -217,7 +217,7 @@ class Segment:
             yield "a link is missing"
             return
         if device.vxlan != plan.vxlan or device.master != bridge.index:
-            yield "the VXLAN device is not as planned"
+            yield "the VXLAN device is misconfigured"
         if not device.is_up or not bridge.is_up:
             yield "a link is down"
         if {device.mtu, bridge.mtu} != {plan.mtu}:

@@ -92,7 +92,7 @@ def run_hooks(
         code, output = _run(hook, state, seconds, become or execute_hook)
         text = output.decode(errors="replace").strip()
         if code is None:
-            raise Refusal(SYSTEM, f"{words}: it did not end within {seconds} seconds: {text}")
+            raise Refusal(SYSTEM, f"{words}: timed out after {seconds} seconds: {text}")
         if code != 0:
             raise Refusal(SYSTEM, f"{words}: exit status {code}: {text}")
 

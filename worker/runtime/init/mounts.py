@@ -97,7 +97,7 @@ def _open_source(source: str, subpath: str, *, recursive: bool) -> int:
         fd = syscalls.openat2(base, subpath, os.O_PATH, RESOLVE_BENEATH | RESOLVE_NO_MAGICLINKS)
     except OSError as error:
         why = (
-            "it leads out of the volume"
+            "path escapes the volume"
             if error.errno == errno.EXDEV
             else os.strerror(error.errno or 0)
         )
@@ -159,7 +159,7 @@ def map_owners(tree: int, owners_fd: int, path: str) -> None:
     except OSError as error:
         if error.errno != errno.EINVAL:
             raise
-        message = f"{path}: its file system, or the kernel (before 5.19), does not map owners"
+        message = f"{path}: ID-mapped mounts are not supported by its file system, or by the kernel (before 5.19)"
         raise Refusal(SYSTEM, message) from error
 
 

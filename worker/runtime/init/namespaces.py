@@ -23,7 +23,7 @@ _SIOCSIFFLAGS = 0x8914
 _IFF_UP = 1
 _LOOPBACK_UP = struct.pack("16sh22x", b"lo", _IFF_UP)
 _FILES = {"network": "net"}
-_HAS_ENDED = "the container that was to be joined has ended"
+_HAS_ENDED = "the container whose namespace was to be joined has exited"
 _KINDS = {
     "pid": syscalls.CLONE_NEWPID,
     "ipc": syscalls.CLONE_NEWIPC,

@@ -158,7 +158,7 @@ def _is_there(name: str, parent_fd: int, kind: int, number: int) -> bool:
     except FileNotFoundError:
         return False
     if stat.S_IFMT(status.st_mode) != kind or status.st_rdev != number:
-        raise Refusal(INVALID, f"device {name}: something else is there")
+        raise Refusal(INVALID, f"device {name}: the path is taken by another file")
     return True
 
 
@@ -254,7 +254,7 @@ def map_layers(order: "StartOrder", owners_fd: int) -> None:
     writable = os.path.dirname(order["upper"])
     if os.path.dirname(order["work"]) != writable:
         raise Refusal(
-            INVALID, "the writable layer and its work directory are not beside each other"
+            INVALID, "the writable layer and its work directory must have the same parent directory"
         )
     paths = [*order["lower"], writable]
     for mount in order["mounts"]:

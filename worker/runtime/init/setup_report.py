@@ -48,7 +48,7 @@ class Report:
             return decode_refusal(words)
         code = exit_code(status)
         hint = ": the memory limit is too small" if code == SIGNALLED + 9 else ""
-        return Refusal(SYSTEM, f"the container's set-up ended with code {code}{hint}")
+        return Refusal(SYSTEM, f"container setup exited with code {code}{hint}")
 
     def close(self) -> None:
         """Closes the pipe."""

@@ -36,7 +36,7 @@ def make_target(path: str, *, is_directory: bool, links: int = 0) -> int:
         ) from error
     parent, name = os.path.split(path.rstrip("/"))
     if name in ("", ".", "..") or links > LINKS_MAX:
-        raise Refusal(INVALID, f"{path} in the container cannot be made")
+        raise Refusal(INVALID, f"cannot create {path} in the container")
     parent_fd = make_target(parent or "/", is_directory=True, links=links)
     try:
         _make_entry(name, parent_fd, is_directory=is_directory)

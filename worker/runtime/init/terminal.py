@@ -58,7 +58,9 @@ def open_console(console_fd: int, rows: int, columns: int) -> None:
     )
     found = os.fstat(master)
     if not stat.S_ISCHR(found.st_mode) or found.st_rdev != _MULTIPLEXER_DEVICE:
-        raise Refusal(SYSTEM, f"{_MULTIPLEXER} in the container is not the terminals' multiplexer")
+        raise Refusal(
+            SYSTEM, f"{_MULTIPLEXER} in the container is not the pseudoterminal multiplexer"
+        )
     fcntl.ioctl(master, _TIOCSPTLCK, struct.pack("i", 0))
     # By descriptor, not by name: the container cannot put another device in its place.
     slave = fcntl.ioctl(master, _TIOCGPTPEER, os.O_RDWR | os.O_NOCTTY | os.O_CLOEXEC)

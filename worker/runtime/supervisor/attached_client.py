@@ -174,7 +174,7 @@ class Attached:
 
     def _cut_off_if_stalled(self) -> None:
         self._attachments.log(
-            f"who was attached took nothing for {STALL_SECONDS} s and was cut off"
+            f"disconnecting an attached client that read nothing for {STALL_SECONDS} s"
         )
         self.close()
 

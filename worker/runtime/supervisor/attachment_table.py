@@ -73,7 +73,10 @@ class AttachmentTable:
         if not may_wait:
             raise Refusal(NOT_FOUND, f"container {container_id} is not running")
         if len(self._announced) >= ANNOUNCED_MAX:
-            raise Refusal(UNAVAILABLE, f"{ANNOUNCED_MAX} containers are waited for already")
+            raise Refusal(
+                UNAVAILABLE,
+                f"too many pending attaches (maximum {ANNOUNCED_MAX})",
+            )
         self._announced[container_id] = attachments
         attachments.on_relief = lambda: self._forget_if_left(container_id)
 

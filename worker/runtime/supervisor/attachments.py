@@ -69,7 +69,10 @@ class Attachments:
             for member in [one for one in self.members if one.is_hung_up]:
                 member.close()
         if len(self.members) >= MEMBERS_MAX:
-            raise Refusal(UNAVAILABLE, f"{MEMBERS_MAX} are attached to the container already")
+            raise Refusal(
+                UNAVAILABLE,
+                f"too many attached clients (maximum {MEMBERS_MAX})",
+            )
 
     def admit(self, member: Attached) -> None:
         """Adds a client."""

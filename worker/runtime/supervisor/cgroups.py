@@ -79,7 +79,7 @@ class StaleCgroups:
         tries = self._tries.get(container_id, 0) + 1
         self._tries[container_id] = tries
         if tries > LEFTOVER_TRIES_MAX:
-            self._log(f"the control group of {container_id} stays busy; cleanup will try again")
+            self._log(f"the control group of {container_id} is still busy; cleanup will be retried")
             del self._tries[container_id]
         self._loop.call_at("leftovers", after_ms(_AGAIN_MS), self.remove_all)
         return False

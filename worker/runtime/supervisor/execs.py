@@ -48,10 +48,10 @@ class Execs:
 
     def _check_room(self, container_id: str) -> None:
         if len(self._by_pid) >= EXECUTIONS_MAX:
-            raise Refusal(UNAVAILABLE, f"{EXECUTIONS_MAX} further processes run already")
+            raise Refusal(UNAVAILABLE, f"too many exec processes (maximum {EXECUTIONS_MAX})")
         of_one = sum(one.container_id == container_id for one in self._by_pid.values())
         if of_one >= EXECUTIONS_OF_ONE_MAX:
-            words = f"{of_one} further processes run in container {container_id} already"
+            words = f"container {container_id} already has {of_one} exec processes running"
             raise Refusal(UNAVAILABLE, words)
 
     # -- health checks -----------------------------------------------------------------------------
@@ -92,7 +92,7 @@ class Execs:
             return
         execution.is_answered = True
         if execution.is_spawned:
-            words = f"the process did not come to run in {SETUP_SECONDS} s"
+            words = f"the process did not start within {SETUP_SECONDS} s"
             execution.request.refuse(Refusal(SYSTEM, words))
         else:
             execution.request.answer((LATE_CODE, bytes(execution.output)))

@@ -96,7 +96,7 @@ def read_handover(memory: int) -> Handover:
         containers = [(*item, None) for item in containers]
         further = [[], []]
     elif version != HANDOVER:
-        raise OSError(22, f"a handover of version {version} is not understood")
+        raise OSError(22, f"unsupported handover version {version}")
     set_living_over_exec(list(own), lives=False)
     taken = Handover(Kept(own[0], own[1], nofile), [_read_container(item) for item in containers])
     taken.attached, taken.spawned = further

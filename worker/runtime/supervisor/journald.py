@@ -65,7 +65,7 @@ class JournalLog:
             self._socket.connect(path)
         except OSError as error:
             self._socket.close()
-            raise OSError(error.errno, f"no journal of systemd takes logs at {path}") from error
+            raise OSError(error.errno, f"systemd-journald is not listening on {path}") from error
 
     @property
     def rule(self) -> "Rule":

@@ -192,7 +192,10 @@ class Launcher:
         wanted = (0, 1) if order["tty"] else (0, _OUTPUTS, _STANDARD_STREAMS)
         count = len(descriptors)
         if count not in wanted:
-            raise Refusal(INVALID, f"{count} descriptors came with a process that has {wanted}")
+            raise Refusal(
+                INVALID,
+                f"received {count} file descriptors, expected one of {wanted}",
+            )
         process = further_process(held.process, order)
         with Pipes() as pipes:
             stdio = Stdio(self._nothing)

@@ -108,11 +108,13 @@ class Supervisor:
     def _start(self, request: "Request", order: "Any") -> None:  # noqa: ANN401 - from the wire
         container_id = order["id"]
         if self._host_shutdown.has_begun:
-            raise Refusal(UNAVAILABLE, "all containers are being stopped: the host shuts down")
+            raise Refusal(UNAVAILABLE, "stopping all containers: the host is shutting down")
         if container_id in self.held:
             raise Refusal(CONFLICT, f"container {container_id} is already running")
         if self._markers.has(container_id):
-            raise Refusal(CONFLICT, f"processes of a former run of {container_id} do not die")
+            raise Refusal(
+                CONFLICT, f"cannot kill the processes of a previous run of {container_id}"
+            )
         forget_exit(self._exec_root, container_id)
         self._markers.set(container_id)
         attachments = self.attachment_table.take(container_id)
@@ -226,9 +228,7 @@ class Supervisor:
         held.finish(self._loop)
         held.pid = 0
         if held.lost_entries:
-            self._log(
-                f"container {held.id}: the disk did not take {held.lost_entries} lines of log"
-            )
+            self._log(f"container {held.id}: cannot write {held.lost_entries} log lines to disk")
         self._tell_end(held, refusal, exit_code(status))
 
     def _tell_end(self, held: RunningContainer, refusal: Refusal | None, code: int) -> None:
@@ -257,7 +257,7 @@ class Supervisor:
             if not self._host_shutdown.has_begun:
                 write_exit(self._exec_root, held.id, code=code, oom_killed=oom_killed, at_ns=at_ns)
         except OSError as error:
-            self._log(f"the end of container {held.id} cannot be recorded: {describe(error)}")
+            self._log(f"cannot record the exit of container {held.id}: {describe(error)}")
             self._loop.call_at(
                 f"record {held.id}",
                 after_ms(_RECORD_AGAIN_MS),
@@ -327,7 +327,7 @@ class Supervisor:
         if held is None:
             self._answer_wait(request, container_id)
         elif len(held.waiters) >= WAITERS_MAX:
-            raise Refusal(UNAVAILABLE, f"too many wait for container {container_id}")
+            raise Refusal(UNAVAILABLE, f"too many clients are waiting for container {container_id}")
         else:
             held.waiters.append(request)
 
@@ -374,10 +374,10 @@ class Supervisor:
             if container_id in self.held:
                 continue
             if not self._kill_leftover(container_id):
-                self._log(f"processes of container {container_id} do not die; it is tried again")
+                self._log(f"cannot kill the processes of container {container_id}; retrying")
                 self._loop.call_at("sweep", after_ms(_SWEEP_AGAIN_MS), self.sweep)
                 continue
-            self._log(f"container {container_id} was left by a supervisor that was killed")
+            self._log(f"container {container_id} was orphaned by a killed supervisor")
             if read_exit(self._exec_root, container_id) is None:
                 oom_killed = self._cgroups.oom_kills(container_id) > 0
                 root = self._exec_root
@@ -398,19 +398,19 @@ class Supervisor:
     def _reexec(self, request: "Request", arguments: "Any") -> None:  # noqa: ANN401
         command, handover = arguments if isinstance(arguments, tuple) else (arguments, 0)
         if handover < wire.HANDOVER:
-            raise Refusal(UNAVAILABLE, "a supervisor of older code would not understand this one")
+            raise Refusal(UNAVAILABLE, "an older supervisor cannot read the state of this one")
         busy = [one.id for one in self.held.values() if one.report is not None or not one.pid]
         if self._host_shutdown.has_begun:
             raise Refusal(UNAVAILABLE, "all containers are being stopped")
         if busy or self.executions.are_busy:
-            raise Refusal(UNAVAILABLE, "containers are being started, or programs run in them")
+            raise Refusal(UNAVAILABLE, "containers are starting or have exec processes running")
         self.successor = list(command)
         request.answer()
 
     def _shutdown(self, request: "Request", _: object) -> None:
         self.end_if_idle()
         if not self.wants_to_end:
-            raise Refusal(CONFLICT, f"{len(self.held)} containers still run")
+            raise Refusal(CONFLICT, f"{len(self.held)} containers are still running")
         request.answer()
 
     def end_if_idle(self) -> None:
@@ -431,9 +431,9 @@ class Supervisor:
             try:
                 self.reap()
             except OSError as error:
-                self._log(f"recording an end failed: {describe(error)}")
+                self._log(f"cannot record an exit: {describe(error)}")
         if SIGTERM in numbers:
-            self._log(f"SIGTERM: {len(self.held)} containers are stopped")
+            self._log(f"SIGTERM: stopping {len(self.held)} containers")
             self._host_shutdown.begin(list(self.held.values()))
             self.end_if_idle()
 
@@ -444,5 +444,5 @@ class Supervisor:
             self._cgroups.thaw(container_id)
 
     def _give_up(self) -> None:
-        self._log(f"containers that do not die of SIGKILL are left: {' '.join(self.held)}")
+        self._log(f"abandoning containers that survived SIGKILL: {' '.join(self.held)}")
         self.wants_to_end = True

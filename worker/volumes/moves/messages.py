@@ -79,13 +79,13 @@ async def receive(stream: ByteStream, kind: type[M]) -> M:
             while len(data) < size <= MESSAGE_BYTES_MAX:
                 piece = await stream.read()
                 if not piece:
-                    raise UnavailableError("the other node has closed the connection")
+                    raise UnavailableError("the other node closed the connection")
                 data += piece
                 size = _LENGTH_BYTES + int.from_bytes(data[:_LENGTH_BYTES], "big")
     except TimeoutError:
-        raise UnavailableError(f"no answer within {ANSWER_SECONDS_MAX:g} s") from None
+        raise UnavailableError(f"no response within {ANSWER_SECONDS_MAX:g} s") from None
     if len(data) != size:
-        raise InvalidInputError("a message of the other node has an invalid length")
+        raise InvalidInputError("invalid message length from the other node")
     try:
         return decode(kind, bytes(data[_LENGTH_BYTES:]))
     except CodecError as error:

@@ -66,7 +66,7 @@ class MoveSource:
             async with run_alongside(self._watch_volumes()), run_alongside(self._watch_target()):
                 await self._freeze()
         except (SwarmdError, OSError) as error:
-            _log.warning("move %s has failed: %s", self._move.id, error)
+            _log.warning("move %s failed: %s", self._move.id, error)
             self._error = str(error)[:ERROR_CHARACTERS_MAX]
             self._volumes.changed.notify()
 
@@ -93,7 +93,9 @@ class MoveSource:
         while (left := self._heard_at + SILENCE_SECONDS_MAX - self._clock.monotonic()) > 0:
             await self._clock.sleep(left)
         if not self._is_installed:
-            raise UnavailableError(f"no answer from the target node for {SILENCE_SECONDS_MAX:g} s")
+            raise UnavailableError(
+                f"no response from the target node for {SILENCE_SECONDS_MAX:g} s"
+            )
 
     async def _freeze(self) -> Never:
         """``LocalVolumes`` admits no new user in the phase SYNCING; this waits for the last ones."""
@@ -151,7 +153,7 @@ class MoveSource:
         await self._volumes.changed.until(
             lambda: self._phase is None or self._connection != connection
         )
-        raise UnavailableError("the move has ended, or its target has connected again")
+        raise UnavailableError("the move has ended, or its target has reconnected")
 
     async def _serve_data(self, stream: ByteStream, name: str) -> None:
         from worker.volumes.transfer.session import send_tree  # noqa: PLC0415 - seldom needed
@@ -203,8 +205,10 @@ async def serve_stream(
             refusal = "the source node has no active move of this volume to this node"
             with suppress(UnavailableError):
                 await send(stream, SourceStatus(error=refusal))
-            raise ForbiddenError(f"refused a request of node {node_id or 'behind the leader'}")
+            raise ForbiddenError(
+                f"refused a request from node {node_id or 'unknown (relayed by the leader)'}"
+            )
     except (SwarmdError, OSError) as error:
-        _log.info("a stream of a volume move has ended: %s", error)
+        _log.info("a volume move stream ended: %s", error)
     finally:
         stream.close()

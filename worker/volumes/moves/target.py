@@ -119,10 +119,10 @@ class MoveTarget:
                 await self._prepare(staging)
                 await self._transfer()
         except (SwarmdError, OSError) as error:
-            _log.warning("move %s has failed: %s", self.move.id, error)
+            _log.warning("move %s failed: %s", self.move.id, error)
             self._report(error=str(error)[:ERROR_CHARACTERS_MAX] or type(error).__name__)
         except Exception as error:  # noqa: BLE001 - a bug in one move must not end the agent
-            _log.exception("move %s has failed", self.move.id)
+            _log.exception("move %s failed", self.move.id)
             self._report(error=f"internal error: {error!r}"[:ERROR_CHARACTERS_MAX])
         else:
             self._report(stage=TransferStage.INSTALLED)
@@ -217,7 +217,7 @@ class MoveTarget:
     async def _limit_outage(self) -> None:
         while not self._is_overdue():
             await self._clock.sleep(RETRY_SECONDS)
-        raise UnavailableError("no answer in time")
+        raise UnavailableError("timed out")
 
     async def _dial(self) -> ByteStream:
         links, move = self._deps.links, self.move
@@ -265,7 +265,7 @@ class MoveTarget:
         async with self._open("") as (control, status):
             self._connections += 1
             if status.records.keys() != set(self.move.volumes):
-                raise SystemFailureError("the source node has sent the records of other volumes")
+                raise SystemFailureError("the source node sent records for the wrong volumes")
             async with run_alongside(self._follow_source(control)):
                 await self._copy()
                 await self._install(status.records)

@@ -172,7 +172,7 @@ class Receiver:
     def _enter(self, name: bytes) -> None:
         parent = self._open[-1]
         if len(self._open) > DEPTH_MAX + 1:
-            raise wire.protocol_error("directories are too deep")
+            raise wire.protocol_error("directories are nested too deeply")
         if parent.id != TOP:
             _check_name(name)
         elif name != wire.ROOT:

@@ -87,13 +87,13 @@ REFUSED = {
         "",
         {},
         (),
-        "the frontend of LLB is not available: builds are made from Dockerfiles",
+        "the frontend LLB is not available: only Dockerfile builds are supported",
     ),
     "several platforms": (
         "dockerfile.v0",
         {"platform": "linux/amd64,linux/arm64"},
         (),
-        "an image for several platforms (linux/amd64,linux/arm64) is not available",
+        "multi-platform builds (linux/amd64,linux/arm64) are not available",
     ),
     "an image archive": (
         "dockerfile.v0",

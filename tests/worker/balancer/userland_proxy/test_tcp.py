@@ -96,7 +96,7 @@ async def test_a_client_with_too_many_connections_is_refused_and_others_are_not(
             other = connect(listener, "127.0.0.3")
             await until(lambda: len(opened.relay.pairs) == 2)
             assert told == [
-                f"port {backend(listener)[1]} refuses client 127.0.0.2, which has too many connections"
+                f"port {backend(listener)[1]}: rejecting client 127.0.0.2: too many connections"
             ]
             first.close()
             other.close()

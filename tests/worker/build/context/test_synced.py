@@ -57,7 +57,7 @@ def test_a_later_transfer_adds_files_and_leaves_those_that_a_step_may_have_read(
 
 def test_a_link_does_not_become_a_directory_in_a_later_transfer(tree):
     synchronized(tree, [("d", a_link("/etc"))])
-    with pytest.raises(InvalidInputError, match="has changed during the build"):
+    with pytest.raises(InvalidInputError, match="changed during the build"):
         tree.apply([("d", a_directory()), ("d/passwd", a_file())])
 
 

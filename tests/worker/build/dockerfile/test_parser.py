@@ -119,7 +119,7 @@ FAULTS = {
     "ONBUILD FROM a": "on line 2: FROM isn't allowed as an ONBUILD trigger",
     "ONBUILD ONBUILD RUN a": "on line 2: Chaining ONBUILD via `ONBUILD ONBUILD` isn't allowed",
     "ONBUILD RUNN a": "on line 2: unknown instruction: RUNN (did you mean RUN?)",
-    "\n\nRUN <<EOF\na": "on line 4: unterminated heredoc: no line is 'EOF' alone",
+    "\n\nRUN <<EOF\na": "on line 4: unterminated heredoc: missing terminator 'EOF'",
 }
 
 
@@ -136,7 +136,7 @@ HEADS = {
     b"ARG a": "dockerfile contains no stages to build",
     b"# escape=x\nFROM a": "invalid escape token 'x' does not match ` or \\",
     b"# escape=`\n# escape=`\nFROM a": "dockerfile parse error on line 2: only one escape parser directive can be used",
-    b"\x7fELF\0\0": "the Dockerfile is not a text file: it has NUL characters",
+    b"\x7fELF\0\0": "the Dockerfile is not a text file: it contains NUL characters",
     b"x" * 4194305: "the Dockerfile is larger than 4194304 bytes",
 }
 
@@ -168,12 +168,12 @@ def test_an_empty_line_after_a_continued_one_is_told():
 
 def test_a_trigger_is_one_instruction():
     assert parse_trigger("RUN a").command.words[0] == "a"
-    with pytest.raises(InvalidInputError, match="not one instruction"):
+    with pytest.raises(InvalidInputError, match="must be a single instruction"):
         parse_trigger("RUN a\nRUN b")
 
 
 WARNINGS = {
-    "FROM x\nCOPY --chown=1 --chown=2 a b": "--chown is given 2 times: the last one counts",
+    "FROM x\nCOPY --chown=1 --chown=2 a b": "--chown is specified 2 times: the last value is used",
     "# check=error=true\nFROM x": "check=error=true has no effect: build checks are not run",
 }
 

@@ -38,15 +38,18 @@ def test_word(name):
 
 
 FAULTS = {
-    "a quote": ("'a", 'a single quote has no end in "\'a"'),
-    "a double quote": ('"a', "a double quote has no end in '\"a'"),
+    "a quote": ("'a", 'unterminated single quote in "\'a"'),
+    "a double quote": ('"a', "unterminated double quote in '\"a'"),
     "a brace": ("${a", "syntax error: missing '}' in '${a'"),
     "a brace after a default": ("${a:-b", "syntax error: missing '}' in '${a:-b'"),
     "no name": ("${}", "syntax error: bad substitution in '${}'"),
     "an unknown modifier": ("${a^}", "unsupported modifier (^) in substitution: '${a^}'"),
     "a variable that is needed": ("${none:?}", "none: is not allowed to be empty"),
     "a variable that is needed, with a reason": ("${none?give it}", "none: give it"),
-    "too many in each other": ("${n:-" * 40 + "}" * 40, "more than 32 substitutions in each other"),
+    "too many in each other": (
+        "${n:-" * 40 + "}" * 40,
+        "substitutions are nested more than 32 deep",
+    ),
 }
 
 

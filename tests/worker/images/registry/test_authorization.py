@@ -207,7 +207,10 @@ async def test_a_registry_that_is_never_satisfied_is_not_asked_for_ever(
 
 
 NONSENSE = {
-    "megabytes": (b'{"token": "' + b"x" * TOKEN_ANSWER_BYTES_MAX + b'"}', "an answer of more than"),
+    "megabytes": (
+        b'{"token": "' + b"x" * TOKEN_ANSWER_BYTES_MAX + b'"}',
+        "the response is larger than",
+    ),
     "a token with a line end": (b'{"token": "a\\r\\nHost: x"}', "no token"),
     "no token": (b"{}", "no token"),
     "a page": (b"<html>", "not a JSON object"),

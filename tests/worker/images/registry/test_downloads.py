@@ -108,7 +108,7 @@ async def test_an_encoded_bomb_ends_at_the_size_of_the_blob(registry: FaultyRegi
     layer = registry.layer(bytes(1000))
     registry.instead("GET", "/blobs/", bomb)
     async with client() as registries:
-        with pytest.raises(SystemFailureError, match="longer than its 1000 bytes"):
+        with pytest.raises(SystemFailureError, match="larger than 1000 bytes"):
             await read(registries.blob(registry.name(), layer))
 
 
@@ -128,8 +128,16 @@ async def plain_longer(_: web.Request) -> web.Response:
 
 
 WRONG_SIZES = {
-    "says that it has more": (plain_longer, SystemFailureError, "has 300004 bytes, not 300000"),
-    "sends more": (chunked(DATA + b"more"), SystemFailureError, "longer than its 300000 bytes"),
+    "says that it has more": (
+        plain_longer,
+        SystemFailureError,
+        "has 300004 bytes, expected 300000",
+    ),
+    "sends more": (
+        chunked(DATA + b"more"),
+        SystemFailureError,
+        "larger than 300000 bytes",
+    ),
     "sends less, and nothing more": (chunked(DATA[:-1]), UnavailableError, "ended early"),
 }
 
@@ -235,7 +243,7 @@ async def test_a_registry_that_sends_a_byte_now_and_then_is_given_up(
     layer = registry.layer(DATA)
     registry.instead("GET", "/blobs/", trickle)
     async with client(clock) as registries:
-        with pytest.raises(UnavailableError, match="sends too slowly"):
+        with pytest.raises(UnavailableError, match="is sending too slowly"):
             await read(registries.blob(registry.name(), layer))
 
 
@@ -340,7 +348,7 @@ async def test_an_address_that_is_none_is_passed_over(registry: FaultyRegistry) 
         media_type="", digest=f"sha256:{'0' * 64}", size=5, urls=("http://[::1", "x:")
     )
     async with client() as registries:
-        with pytest.raises(SystemFailureError, match="leads to x:, which is refused"):
+        with pytest.raises(SystemFailureError, match="redirected to x:, which is not allowed"):
             await read(registries.blob(registry.name(), gone))
 
 

@@ -162,11 +162,11 @@ async def test_a_registry_that_takes_no_connection_costs_its_time_once() -> None
             each.connect_ex(server.getsockname())
         async with client(timing=HURRIED) as registries:
             for _ in range(2):
-                with pytest.raises(UnavailableError, match="no answer"):
+                with pytest.raises(UnavailableError, match="timed out"):
                     await registries.resolve(name)
             began = time.monotonic()
             for _ in range(20):
-                with pytest.raises(UnavailableError, match="no answer"):
+                with pytest.raises(UnavailableError, match="timed out"):
                     await registries.resolve(name)
             assert time.monotonic() - began < 0.2 * 20 / 2
         for each in waiting:
@@ -202,10 +202,14 @@ async def silence(reader: asyncio.StreamReader, _: asyncio.StreamWriter) -> None
 SOON = Timing(answer_seconds=0.6)
 """For a server that never answers; one that does may take its time, as on a busy machine."""
 NO_HTTP = {
-    "sends headers without end": (forever_headers, Timing(), "not valid HTTP|broke off"),
-    "says Continue for ever": (forever_continue, SOON, "does not answer"),
+    "sends headers without end": (
+        forever_headers,
+        Timing(),
+        "not valid HTTP|closed the connection",
+    ),
+    "says Continue for ever": (forever_continue, SOON, "is not responding"),
     "speaks another protocol": (garbage, Timing(), "not valid HTTP"),
-    "says nothing": (silence, SOON, "does not answer"),
+    "says nothing": (silence, SOON, "is not responding"),
 }
 
 
@@ -283,7 +287,7 @@ async def test_a_listed_registry_may_speak_http(registry: FaultyRegistry) -> Non
     registry.add("1", BODY)
     proxies = {"http_proxy": registry.url, "https_proxy": registry.url}
     async with client(**proxies) as registries:
-        with pytest.raises(UnavailableError, match="the proxy answers 404"):
+        with pytest.raises(UnavailableError, match="the proxy returned 404"):
             await registries.manifest(PUBLIC)
     async with client(**proxies, insecure_registries=("registry.test",)) as registries:
         assert (await registries.manifest(PUBLIC)).body == BODY
@@ -308,7 +312,7 @@ async def test_a_public_registry_does_not_lead_to_this_node(registry, location: 
     settings = {"http_proxy": registry.url, "https_proxy": registry.url}
     settings |= {"insecure_registries": ("registry.test",), "no_proxy": "0x7f.1"}
     async with client(**settings) as registries:
-        with pytest.raises(SystemFailureError, match="leads to"):
+        with pytest.raises(SystemFailureError, match="redirected to"):
             await registries.manifest(PUBLIC)
     assert registry.asked(path="/x") == []
 

@@ -183,7 +183,7 @@ async def test_a_registry_that_stops_reading_is_given_up(registry: FaultyRegistr
     blob = Descriptor(media_type="", digest=digest_of(b"much"), size=256 << 20)
     sent: list[int] = []
     async with client(timing=HURRIED) as registries:
-        with pytest.raises(UnavailableError, match="does not answer"):
+        with pytest.raises(UnavailableError, match="is not responding"):
             await registries.push_blob(registry.name(), blob, much, progress=sent.append)
     assert sent[-1] < blob.size
 
@@ -267,7 +267,7 @@ async def test_a_registry_that_changes_a_manifest_is_told_of(registry: FaultyReg
 
     registry.instead("PUT", "/manifests/", other)
     async with client() as registries:
-        with pytest.raises(SystemFailureError, match=r"keeps .+ as sha256"):
+        with pytest.raises(SystemFailureError, match=r"stored .+ as sha256"):
             await registries.push_manifest(registry.name(), OCI_MANIFEST, b"{}")
 
 

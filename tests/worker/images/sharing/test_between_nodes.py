@@ -204,7 +204,7 @@ async def test_a_download_that_gets_no_further_is_given_up(
     with giver.readable.pull() as pull:
         pull.add_download(BLOB, DownloadProgress(len(DATA), 1000))
 
-        with pytest.raises(SlowError, match="gets no further"):
+        with pytest.raises(SlowError, match="has stalled"):
             await reader.piece(giver.source(), BLOB, 1000, 1000, seconds_max=0.9)
 
 
@@ -273,7 +273,7 @@ async def test_a_reader_that_goes_is_no_error(
 
     giver.handler = handle
 
-    with pytest.raises(UnavailableError, match="broke off"):
+    with pytest.raises(UnavailableError, match="interrupted"):
         await reader.piece(giver.source(), zeros, 0, PIECE_BYTES, 5.0)
 
     async with asyncio.timeout(5):
@@ -286,7 +286,7 @@ async def test_another_node_at_the_same_address_is_not_asked(
 ) -> None:
     giver.add()
 
-    with pytest.raises(UnreachableError, match="node other cannot be reached"):
+    with pytest.raises(UnreachableError, match="cannot reach node other"):
         await reader.greet(giver.source("other"), BLOB)
 
 
@@ -407,18 +407,18 @@ async def test_a_slow_line_is_no_error_where_there_is_time_but_silence_is(
 
     giver.handler = _nothing
     async with asyncio.timeout(10):
-        with pytest.raises(SlowError, match="did not answer in time"):
+        with pytest.raises(SlowError, match="did not respond in time"):
             await reader.piece(giver.source(), BLOB, 0, 9, seconds_max=60)
 
 
 HOSTILE = {
     "more than was asked for": (_too_much, "answers 206"),
     "an answer without an end": (_without_end, "answers 206"),
-    "less than it says": (_too_little, "ended a blob early|broke off"),
+    "less than it says": (_too_little, "ended a blob early|interrupted"),
     "a redirect": (_elsewhere, "answers 302"),
-    "nothing": (_nothing, "did not answer in time"),
-    "a byte now and then": (_trickle, "did not answer in time"),
-    "a number without end": (_lengths, "gets no further|did not answer in time"),
+    "nothing": (_nothing, "did not respond in time"),
+    "a byte now and then": (_trickle, "did not respond in time"),
+    "a number without end": (_lengths, "has stalled|did not respond in time"),
 }
 
 
@@ -448,5 +448,5 @@ async def test_a_node_that_always_gets_a_little_further_is_given_up(
 
     giver.handler = a_little
     async with asyncio.timeout(10):
-        with pytest.raises(SlowError, match="gives too little at a time"):
+        with pytest.raises(SlowError, match="is sending too slowly"):
             await reader.piece(giver.source(), BLOB, 0, PIECE_BYTES, seconds_max=0.7)

@@ -168,7 +168,7 @@ async def test_a_lie_that_only_its_node_tells_is_named_in_the_log(tmp_path: Path
 
     await swarm.pull()
 
-    (said,) = [one for one in caplog.records if one.message == "nodes gave a wrong blob"]
+    (said,) = [one for one in caplog.records if one.message == "nodes sent a corrupt blob"]
     assert (said.nodes, said.blob) == ("liar", swarm.layer)
 
 

@@ -205,7 +205,7 @@ def test_a_level_that_holds_processes_enables_none(v2_root: Path) -> None:
             raise OSError(errno.EBUSY, "")
         pytest.fail(f"wrote {text}")
 
-    with pytest.raises(OSError, match="holds processes and groups both"):
+    with pytest.raises(OSError, match="contains both processes and child cgroups"):
         enable_controllers(str(v2_root), kernel)
 
 

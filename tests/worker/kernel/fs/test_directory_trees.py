@@ -83,7 +83,7 @@ def test_too_deep_and_too_wide(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) 
     assert tree_size(str(tmp_path)) == UNKNOWN
     for name in "xyz":
         (tmp_path / name).touch()
-    with pytest.raises(TooLargeTreeError, match="more than 2 names"):
+    with pytest.raises(TooLargeTreeError, match="more than 2 entries"):
         walked(tmp_path)
 
 

@@ -38,7 +38,7 @@ def test_names(name: str) -> None:
 
 
 def test_says_what_a_name_may_have() -> None:
-    with pytest.raises(InvalidInputError, match="'x%d' cannot be the name of an interface"):
+    with pytest.raises(InvalidInputError, match="'x%d' is not a valid interface name"):
         check_interface_name("x%d")
 
 

@@ -127,7 +127,7 @@ async def test_a_node_without_wireguard_is_none_the_worse_but_for_encrypted_netw
 
 async def test_until_its_encryption_is_up_an_encrypted_network_waits(tmp_path: Path) -> None:
     made, _ = await started(tmp_path, FakeClock(0.0))
-    with pytest.raises(SystemFailureError, match="not up"):
+    with pytest.raises(SystemFailureError, match="not ready"):
         made.namespace()
 
 

@@ -37,10 +37,16 @@ def test_a_mac_address_that_follows_from_one_of_the_network_may_be_named(mac: st
 
 
 REFUSED = {
-    "none was given": (join(), "no address was given on network app"),
-    "of another subnet": (join("10.9.9.9"), "10.9.9.9 is no address of network app"),
-    "a MAC of another network": (join("10.0.1.5", mac="02:42:0a:00:02:05"), "cannot be chosen"),
-    "a MAC of one's own": (join("10.0.1.5", mac="02:00:00:00:00:01"), "cannot be chosen"),
+    "none was given": (join(), "no address was assigned on network app"),
+    "of another subnet": (join("10.9.9.9"), "10.9.9.9 is not in a subnet of network app"),
+    "a MAC of another network": (
+        join("10.0.1.5", mac="02:42:0a:00:02:05"),
+        "custom MAC address is not supported",
+    ),
+    "a MAC of one's own": (
+        join("10.0.1.5", mac="02:00:00:00:00:01"),
+        "custom MAC address is not supported",
+    ),
 }
 
 

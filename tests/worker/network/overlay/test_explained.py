@@ -10,10 +10,13 @@ DEVICE = Vxlan(vni=4097, port=4789, local=ipaddress.ip_address("192.0.2.1"))
 ERRORS = {
     "another device has the identifier": (
         errno.EEXIST,
-        "another VXLAN device on this host has identifier 4097, too: if Docker's own swarm runs here on port 4789",
+        "another VXLAN device on this host already uses VNI 4097: if a Docker swarm on this host uses port 4789",
     ),
     "another program has the port": (errno.EADDRINUSE, "UDP port 4789 is in use on this host"),
-    "the kernel lacks it": (errno.EOPNOTSUPP, "the kernel has no VXLAN or bridge devices"),
+    "the kernel lacks it": (
+        errno.EOPNOTSUPP,
+        "the kernel does not support VXLAN or bridge devices",
+    ),
 }
 
 

@@ -112,7 +112,7 @@ class Runtime:
             except Refusal as refusal:
                 return refusal
         name = os.path.basename(self.program)
-        return Refusal(SYSTEM, f"{name}: {message or f'ended with code {code}'}")
+        return Refusal(SYSTEM, f"{name}: {message or f'exited with code {code}'}")
 
     def _runtime_error(self) -> str:
         """The last error that it logged."""

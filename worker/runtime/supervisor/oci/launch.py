@@ -178,7 +178,7 @@ class ForeignDeletes:
         try:
             pid = self._launcher.forget(container_id)
         except OSError as error:
-            self._log(f"container {container_id} is not forgotten: {describe(error)}")
+            self._log(f"cannot delete container {container_id} from its runtime: {describe(error)}")
             then()
             return
         self._then[pid] = (container_id, then)
@@ -189,5 +189,5 @@ class ForeignDeletes:
         self._loop.cancel(f"forget {pid}")
         container_id, then = self._then.pop(pid)
         if status != 0:
-            self._log(f"the runtime of container {container_id} did not forget it in order")
+            self._log(f"the runtime failed to delete container {container_id}")
         then()

@@ -188,7 +188,7 @@ def _open_below(tree_fd: int, rest: str, path: str) -> int:
         return syscalls.openat2(tree_fd, rest or ".", os.O_PATH, resolve)
     except OSError as error:
         if error.errno == errno.ELOOP:
-            message = f"working directory {path}: an OCI runtime is led by no link in a volume"
+            message = f"working directory {path}: symbolic links in a volume are not supported with an OCI runtime"
             raise Refusal(INVALID, message) from error
         return -1
 
