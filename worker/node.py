@@ -89,6 +89,7 @@ from worker.runtime.userns_remap import Remap
 from worker.volumes.local import LocalVolumes
 
 if TYPE_CHECKING:
+    from common.access.rulings import Rulings
     from worker.volumes.moves.target import SourceLinks
 
 REMOVALS_AT_A_TIME = 16
@@ -195,17 +196,17 @@ class WorkerNode:
             str(options.data_root / "images"), clock, events, kept=self._build_cache.digests
         )
         self._registries = Registries(
-            options.registries, clock, rng, stored=self._images.stored_manifest
+            options.registries, clock, rng, stored=self._images.catalog.stored_manifest
         )
         puller = Puller(self._images, self._registries)
-        self._image_supply = ImageSupply(self._images, self._registries, puller)
+        self._image_supply = ImageSupply(self._images.catalog, self._registries, puller)
         self._named_images = NamedImages(self._images, self._registries, puller, self._image_supply)
         self._kept_images = KeptImages(self._image_supply.has, self._bring_image, clock)
-        self._tags = TagReporter(self._images, clock)
+        self._tags = TagReporter(self._images.tagger, clock)
         held = HeldContent(self._images, puller.readable, self._kept_images.keep)
         self.image_requests = ImageRequests(held, clock, id_source(rng), self._tags)
         """Asks the managers about images, and tells them what is here."""
-        self._images.on_change = puller.readable.on_change = self.image_requests.changed.ring
+        self._images.writer.on_change = puller.readable.on_change = self.image_requests.changed.ring
         self._share_rate = ShareRate(options.share_rate, clock)
         self.blob_server = BlobServer(puller.readable, self.image_requests, self._share_rate, clock)
         """Gives layers to other nodes."""
@@ -219,7 +220,7 @@ class WorkerNode:
         self._volumes = LocalVolumes(str(options.data_root / "volumes"), clock, events, new_name)
         backends = EngineBackends(
             runtime=self._runtime,
-            images=self._images,
+            images=self._images.catalog,
             networks=self._network,
             volumes=self._volumes,
             ports=self._owners.owner(lambda key: self._engine.port_holder(*key)),
@@ -271,8 +272,9 @@ class WorkerNode:
         self._runtimes.settled("")
         self._make_directories()
         self._engine_id = self._load_engine_id()
-        self._images.find_needed, self._images.share_tags = self._needed_images, self._share_tags
-        self._images.warn_of_tags = self._tag_warning
+        pruner, tagger = self._images.pruner, self._images.tagger
+        pruner.find_needed = self._needed_images
+        tagger.share_tags, tagger.warn_of_tags = self._share_tags, self._tag_warning
         async with contextlib.AsyncExitStack() as stack:
             stack.callback(self._netfilter.close)
             stack.callback(self._network.close)
@@ -314,7 +316,7 @@ class WorkerNode:
         await self._published.teardown()
         await self._cluster_networks.teardown()
         await self._network.teardown()
-        log.info("no container is left: the host's network settings are restored")
+        log.info("no containers remain: restored the host's network settings")
 
     def _nameservers_of(self, container_id: str) -> Sequence[str]:
         """The ``--dns`` servers of a container."""
@@ -345,7 +347,7 @@ class WorkerNode:
             fresh = f"{self._rng.getrandbits(128):032x}"
             replace_durably(path, fresh.encode())
         except (OSError, UnicodeDecodeError) as error:
-            raise SystemFailureError(f"cannot keep {path}: {error}") from error
+            raise SystemFailureError(f"cannot save {path}: {error}") from error
         return fresh
 
     # ------------------------------------------------------------------------ for the API
@@ -368,6 +370,12 @@ class WorkerNode:
             ),
             report_route(self.network_report),
         ]
+
+    def rulings(self) -> "Rulings":
+        """Which roles may call each of ``routes``."""
+        from worker.api.rulings import rulings  # noqa: PLC0415 - only credentials need it
+
+        return rulings()
 
     def cluster_networks(self) -> Collection[Network]:
         """The networks of the cluster that this node has: those of its containers, and ingress."""
@@ -395,7 +403,7 @@ class WorkerNode:
         return replace(
             machine,
             driver_status=self._image_traffic(),
-            images=len(self._images.all()),
+            images=len(self._images.catalog.all()),
             containers_running=running,
             containers_paused=paused,
             containers_stopped=len(states) - running - paused,
@@ -541,7 +549,7 @@ class WorkerNode:
                     await agent.run()
             finally:
                 self._image_supply.swarm = self._agent = None
-        raise AssertionError("the agent runs until it is cancelled")
+        raise AssertionError("unreachable: the agent runs until cancelled")
 
     async def abandon_volumes(self) -> None:
         """Marks the volumes of services as stale: the swarm has removed this node. No agent may run.
@@ -580,7 +588,7 @@ class WorkerNode:
         lease_file(self._state_path).unlink(missing_ok=True)
         await self._volumes.membership.leave(is_removed=False)
         if failures:
-            raise SystemFailureError(f"{len(failures)} containers cannot be removed: {failures[0]}")
+            raise SystemFailureError(f"cannot remove {len(failures)} containers: {failures[0]}")
 
     async def _disconnect_from_cluster_networks(self) -> None:
         """Disconnects running containers from the swarm's networks, as Docker does, so that they can restart."""
