@@ -68,10 +68,13 @@ def is_granted(rights: Rights, grant: Grant, value: str) -> bool:
     return any(fnmatchcase(value, pattern) for pattern in granted)
 
 
-def is_port_granted(rights: Rights, port: int, protocol: str) -> bool:
-    """Whether the rights include a published port. A grant without a protocol covers all."""
+def is_port_granted(rights: Rights, port: int, protocol: str, *, last: int = 0) -> bool:
+    """Whether one grant includes a published port, or all up to ``last``. One without a protocol covers all."""
     ranges = map(_port_range, rights.grants.get(Grant.PORT, ()))
-    return any(port in ports and only in ("", protocol) for ports, only in ranges)
+    return any(
+        port in ports and (last or port) in ports and only in ("", protocol)
+        for ports, only in ranges
+    )
 
 
 def is_bind_granted(rights: Rights, path: str, *, is_read_only: bool) -> bool:

@@ -181,6 +181,8 @@ class OneOff:
     """The service whose settings it has."""
     is_attached: bool = False
     """Until then its task is prepared, but does not start."""
+    stack: str = ""
+    """The stack of that service. The job has no such label, because it is not part of a release."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

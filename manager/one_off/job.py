@@ -103,7 +103,7 @@ def one_off_job(
         endpoint_spec=EndpointSpec(mode=EndpointMode.DNSRR),
     )
     job = transitions.created(job_id, spec, now, replace(revision.image, is_late=False))
-    one_off = OneOff(service_id=service.id)
+    one_off = OneOff(service_id=service.id, stack=service.spec.labels.get(STACK_LABEL, ""))
     return replace(job, job_status=replace(job.job_status or JobStatus(), one_off=one_off))
 
 

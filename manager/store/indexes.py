@@ -1,6 +1,7 @@
 """Indexes of the tables, updated with every change."""
 
 import bisect
+import re
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from operator import attrgetter
 from types import MappingProxyType
@@ -21,6 +22,7 @@ S = TypeVar("S", bound=Stored)
 Named = TypeVar("Named", Service, Secret, Config, Network)
 _NOTHING: Mapping[str, object] = MappingProxyType({})
 PortKey = tuple[Protocol, int]
+_FIRST_WORD = re.compile(r"(?:(?:index\.)?docker\.io/)?(?:library/)?([a-z0-9]+)[-_.][^/]*")
 
 
 class ObjectsByKey(Generic[S]):
@@ -210,6 +212,18 @@ def configs_of(service: Service) -> Iterable[str]:
 def dependencies_of(service: Service) -> Iterable[str]:
     """The names of the services that a service depends on."""
     return [one.service for one in known_dependencies(service.spec.labels)]
+
+
+def image_word(image: str) -> str:
+    """The first word of a plain image name with several, "shop" of "shop-web:1"; else ""."""
+    found = _FIRST_WORD.fullmatch(image)
+    return found[1] if found else ""
+
+
+def image_word_of(service: Service) -> str:
+    """The ``image_word`` of a service."""
+    container = service.spec.task_template.container_spec
+    return image_word(container.image) if container else ""
 
 
 def labels_of(service: Service) -> Iterable[str]:

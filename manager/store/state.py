@@ -29,6 +29,8 @@ from manager.store.indexes import (
     configs_of,
     dependencies_of,
     host_ports_of,
+    image_word,
+    image_word_of,
     labels_of,
     networks_of,
     networks_of_task,
@@ -95,6 +97,7 @@ class State:
         self._network_uses = ObjectsByKeys(networks_of)
         self._labelled = ObjectsByKeys(labels_of)
         self._dependents = ObjectsByKeys(dependencies_of)
+        self._image_words = ObjectsByKey(image_word_of)
         self._attachment_tasks = AttachmentTasks()
         self._task_ports = ServicesByTask(ports_of_task, "ports")
         self._task_networks = ServicesByTask(networks_of_task, "networks")
@@ -138,6 +141,10 @@ class State:
     def services_labelled(self, label: str) -> Collection[Service]:
         """The services with a label, written ``key=value``."""
         return self._labelled.of(label)
+
+    def services_with_image_like(self, stack: str) -> Collection[Service]:
+        """The services whose image may be named after a stack: it begins with the same word."""
+        return self._image_words.of(image_word(f"{stack}-"))
 
     def services_publishing(self, protocol: Protocol, port: int) -> Collection[Service]:
         """The services that publish an ingress port, requested or allocated."""
@@ -385,6 +392,7 @@ class State:
         old, new = _put(self._services, item)
         self._service_names.note(old, new)
         self.volumes.note_service(old, new)
+        self._image_words.note(old, new)
         ids, names = self._service_prefixes
         ids.note(old.id if old else None, new.id if new else None)
         names.note(old.spec.name if old else None, new.spec.name if new else None)

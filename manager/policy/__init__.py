@@ -1,0 +1,1 @@
+"""The policy of the role ``deploy``: what belongs to its stacks, and what it may store."""

@@ -1,0 +1,147 @@
+"""Decides which objects and names belong to the stacks of a ``deploy`` credential, and which it may see. Pure."""
+
+from collections.abc import Iterator, Mapping
+from functools import cached_property
+from typing import Final
+
+from common.access.caller import Caller
+from common.access.grants import Grant, is_granted
+from common.images.reference import Reference
+from common.model.access import Credential
+from common.model.cluster import Cluster
+from common.model.config import Config
+from common.model.network import Network
+from common.model.node import Node
+from common.model.secret import Secret
+from common.model.service import Service
+from common.model.stack import STACK_LABEL, Release, Stack
+from common.model.task import Task
+from common.model.volume import VolumeCopy, VolumeMove
+from manager.store.changes import StoredObject
+from manager.store.state import State
+
+GRANT_OF: Final[Mapping[type, Grant]] = {
+    Secret: Grant.SECRET,
+    Config: Grant.CONFIG,
+    Network: Grant.NETWORK,
+}
+_STACK_CHARACTERS_MAX: Final = 63
+
+
+def stack_of(service: Service) -> str:
+    """The stack of a service; for a one-off command, that of the service that it was derived from."""
+    one_off = service.job_status.one_off if service.job_status is not None else None
+    return service.spec.labels.get(STACK_LABEL, "") if one_off is None else one_off.stack
+
+
+class Ownership:
+    """Answers for one caller during one request. On a worker, ``state`` is empty and the caller's scope stands in."""
+
+    def __init__(self, state: State, caller: Caller) -> None:
+        self.state, self.caller = state, caller
+        self.stacks: Final = caller.rights.stacks
+
+    def owns(self, item: StoredObject) -> bool:
+        """Whether the caller may change an object."""
+        match item:
+            case Task():
+                service = self.state.services.get(item.service_id)
+                stack = stack_of(service) if service else item.service_labels.get(STACK_LABEL)
+            case Service():
+                stack = stack_of(item)
+            case Secret() | Config() | Network():
+                stack = item.spec.labels.get(STACK_LABEL)
+            case Stack():
+                stack = item.id
+            case Release():
+                stack = item.stack
+            case VolumeCopy():
+                return self.owns_name(item.name)
+            case VolumeMove():
+                return all(map(self.owns_name, item.volumes))
+            case _:
+                return False
+        return stack in self.stacks
+
+    def sees(self, item: StoredObject) -> bool:
+        """Whether the caller may read an object, and refer to it."""
+        match item:
+            case Cluster() | Node():
+                return True
+            case Secret() | Config() | Network():
+                return self.owns(item) or self.has(GRANT_OF[type(item)], item.spec.name)
+            case VolumeCopy():
+                return self.sees_volume(item.name)
+            case VolumeMove():
+                return all(map(self.sees_volume, item.volumes))
+            case Credential():
+                return item.id == self.caller.credential_id
+            case _:
+                return self.owns(item)
+
+    def has(self, grant: Grant, value: str) -> bool:
+        """Whether the caller has a grant."""
+        return is_granted(self.caller.rights, grant, value)
+
+    def sees_volume(self, name: str) -> bool:
+        """Whether the caller may mount a volume."""
+        return self.owns_name(name) or self.has(Grant.VOLUME, name)
+
+    def owns_name(self, name: str, separators: str = "_") -> bool:
+        """Whether a name is ``STACK_…`` for one of the caller's stacks, and no longer stack name matches."""
+        if not name.startswith(self.stacks):
+            return False
+        candidates = [*_prefixes(name, separators)]
+        for place, stack in enumerate(candidates):
+            if stack in self.stacks:
+                return not any(map(self._is_known, candidates[:place]))
+        return False
+
+    def owns_names_from(self, prefix: str) -> bool:
+        """Whether the caller owns every name that begins with a prefix."""
+        others = (f"{stack}_" for stack in self.other_stacks)
+        return self.owns_name(prefix) and not any(other.startswith(prefix) for other in others)
+
+    def owns_image(self, image: Reference) -> bool:
+        """Whether a repository is named after one of the caller's stacks."""
+        return image.is_plain and self.owns_name(image.familiar_name, "_-")
+
+    def may_use_image(self, image: Reference) -> bool:
+        """Whether the caller may use a repository without asking its registry."""
+        name = image.familiar_name
+        return (
+            self.owns_image(image)
+            or self.has(Grant.IMAGE, name)
+            or self.has(Grant.BASE_IMAGE, name)
+        )
+
+    @cached_property
+    def other_stacks(self) -> tuple[str, ...]:
+        """Other stacks whose names begin with the name of one of the caller's and a separator."""
+        prefixes = tuple(stack + separator for stack in self.stacks for separator in "_-")
+        services = (one for text in prefixes for one in self.state.services_with_name_prefix(text))
+        known = {*self.state.stacks, *self._reserved, *map(stack_of, services)}
+        return tuple(
+            sorted(one for one in known.difference(self.stacks) if one.startswith(prefixes))
+        )
+
+    def _is_known(self, stack: str) -> bool:
+        return (
+            stack in self.state.stacks
+            or bool(self.state.services_labelled(f"{STACK_LABEL}={stack}"))
+            or stack in self._reserved
+        )
+
+    @cached_property
+    def _reserved(self) -> frozenset[str]:
+        """Stacks that credentials name: their volumes and images outlive their services."""
+        credentials = self.state.credentials.values()
+        named = (stack for one in credentials for stack in one.rights.stacks)
+        return frozenset((*named, *self.caller.scope.other_stacks))
+
+
+def _prefixes(name: str, separators: str) -> Iterator[str]:
+    """The stack names that a name could begin with, the longest first."""
+    for end in range(min(len(name) - 1, _STACK_CHARACTERS_MAX), 0, -1):
+        if name[end] in separators:
+            yield name[:end]
