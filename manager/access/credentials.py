@@ -8,6 +8,7 @@ from typing import Final
 from common.errors import ConflictError, InvalidInputError, NotFoundError
 from common.model.access import Credential
 from common.model.cluster import RootCa
+from common.text.wording import and_more
 from manager.store.changes import Delete
 from manager.store.state import State
 
@@ -106,6 +107,13 @@ def find_credential(state: State, reference: str) -> Credential:
     if len(matches) != 1:
         raise NotFoundError(f"credential {reference[:100]} not found")
     return matches[0]
+
+
+def rotation_warnings(state: State, now: float) -> list[str]:
+    """What to tell a user who has started a rotation of the root CA."""
+    names = sorted(one.name for one in _named(state) if _end(one) > now and not one.revoked_at)
+    warning = f"these credentials stop working when the rotation is complete: {and_more(names)}"
+    return [f"{warning}. Issue new files with `swarmctl access renew`"] if names else []
 
 
 def outdated_records(state: State, now: float) -> list[Delete]:

@@ -19,7 +19,7 @@ from common.pki.api_certificates import api_server_context
 from common.protocol.acceptor import AcceptBounds, Acceptor, bound_tcp, start_listening
 from common.system.clock import Clock
 from manager.access.gate import Gate
-from manager.ca.roots import ca_cluster, issuing_root, trust_of
+from manager.ca.roots import issuing_root, trust_of
 from manager.store.changes import Update
 from manager.store.store import Store
 from manager.store.watch import WatchLaggedError
@@ -60,7 +60,7 @@ class ApiPort:
         """Runs until the port is closed in the settings, and this manager has reported that."""
         async with self._listening, self._store.watch(Cluster) as watch:
             while True:
-                cluster = ca_cluster(self._store.state)
+                cluster = self._cluster()
                 await self._apply(cluster)
                 is_reported = await self._report(
                     ApiListener(settings=cluster.api, error=self._error)
@@ -72,6 +72,11 @@ class ApiPort:
                         None if is_reported and not self._error else RETRY_SECONDS
                     ):
                         await watch.take()
+
+    def _cluster(self) -> Cluster:
+        cluster = self._store.state.cluster()
+        assert cluster is not None, "its settings have opened the port"  # noqa: S101
+        return cluster
 
     async def _apply(self, cluster: Cluster) -> None:
         port, error = cluster.api.port, ""
@@ -123,7 +128,7 @@ class ApiPort:
     async def _report(self, listener: ApiListener) -> bool:
         """Stores this manager's report, and drops those of former managers; False if it has to be tried again."""
         state, node_id = self._store.state, self._host.node_id
-        cluster = ca_cluster(state)
+        cluster = self._cluster()
         wanted = listener if listener.settings.port else None
         if cluster.api_listeners.get(node_id) == wanted:
             return True

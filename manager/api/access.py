@@ -55,6 +55,7 @@ class Access:
 
     def __init__(self, node: SwarmNode, clock: Clock, rng: random.Random) -> None:
         self._node, self._clock, self._new_id = node, clock, id_source(rng)
+        self._creating = asyncio.Lock()
 
     async def inspect_port(self, _request: web.Request) -> web.Response:
         """``GET /swarmd/access/port``."""
@@ -149,7 +150,8 @@ class Access:
             fence = Update(object=ca_cluster(state))
             return [fence, Create(object=credential), *credentials.outdated_records(state, now)]
 
-        await update_in_sequence(store, decide)
+        async with self._creating:
+            await update_in_sequence(store, decide)
         return issued(manager, credential.id, certificate, self._clock.now())
 
     async def renew(self, request: web.Request) -> web.Response:

@@ -20,6 +20,7 @@ from common.model.node import ManagerStatus, NodeState, Reachability
 from common.pki.lock import Lock
 from common.pki.tokens import new_token
 from common.system.clock import Clock
+from manager.access.credentials import rotation_warnings
 from manager.api.interfaces import LocalState, SwarmNode
 from manager.api.manager_access import has_leader, manager_of, state_of, swarm_exists
 from manager.api.parse import no_effect
@@ -148,6 +149,8 @@ class Swarm:
             raise out_of_sequence() from None
         known = no_effect.of_swarm(cluster.spec) if requested.raft == cluster.spec.raft else []
         warnings = [text for text in no_effect.of_swarm(requested) if text not in known]
+        if changed.root_ca.rotation not in (None, cluster.root_ca.rotation):
+            warnings += rotation_warnings(store.state, self._clock.now())
         return json_response({"Warnings": warnings}) if warnings else web.Response()
 
     async def _with_authority(self, cluster: Cluster, requested: ClusterSpec) -> Cluster:

@@ -10,7 +10,6 @@ from pathlib import Path
 
 import aiohttp
 from aiohttp import web
-from manager.api.rulings import rulings
 
 from cli.swarmd.local_api import api_runner
 from common.access.rulings import ANY_ROLE, restricted
@@ -21,6 +20,7 @@ from common.model.cluster import RootCa
 from common.pki.authority import new_request, new_root
 from manager.access.gate import Gate
 from manager.access.port import ApiPort, ManagerHost
+from manager.api.rulings import rulings
 from manager.api.services import until
 from manager.store.changes import Update
 from tests.support.api_swarm import NOW, ApiSwarm, api_swarm
