@@ -4,10 +4,9 @@ import dataclasses
 import re
 import runpy
 
-import click
 import pytest
 
-from cli.swarmctl.commands import node, service
+from cli.swarmctl.command_table import find
 from cli.swarmctl.compose.load import Request, load
 from cli.swarmctl.compose.service_spec import Placed
 from cli.swarmctl.compose.stack import stack_of
@@ -165,18 +164,14 @@ def test_refused_on_a_service(name, value, message):
 
 # ------------------------------------------------------------------------------------------ swarmctl
 
-GROUPS = {"service": service.command, "node": node.command}
 FLAGS = {f"{command} --{row.flag}": row for row in LABELS if row.flag for command in row.commands}
 
 
 @pytest.mark.parametrize("words", FLAGS)
 def test_each_flag_of_the_table_exists_with_its_choices(words):
     noun, verb, flag = words.split()
-    group = GROUPS[noun]
-    command = group.get_command(click.Context(group), verb)
-    (option,) = [param for param in command.params if flag in param.opts]
-    is_switch = getattr(option, "is_flag", False)
-    choices = ("true", "false") if is_switch else getattr(option.type, "choices", ())
+    (option,) = [one for one in find([noun, verb]).parameters if flag in one.flags]
+    choices = option.choices if option.metavar else ("true", "false")
     assert set(choices) == set(FLAGS[words].type.choices)
 
 

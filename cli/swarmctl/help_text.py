@@ -1,46 +1,68 @@
-"""``swarmctl --help``. It is made from the table of commands, without loading any."""
+"""Formats ``--help`` and the usage line from the declaration of a command."""
 
-from collections.abc import Iterator
-from textwrap import wrap
+from collections.abc import Iterator, Mapping, Sequence
+from textwrap import dedent, indent, wrap
 from typing import Final
 
-from cli.swarmctl.command_table import COMMANDS
+from cli.swarmctl.command_table import ALIASES, OVERVIEW, find
+from cli.swarmctl.flags.declaration import Command, Parameter
+from cli.swarmctl.parser import flags_of
 
 COLUMNS: Final = 78
-
-_ABOUT = """\
-Usage: swarmctl [OPTIONS] COMMAND [ARGS]...
-
-  Run containers on a cluster.
-
-  Also at the top level, as with docker: commit, create, diff, export,
-  history, import, kill, load, pause, port, rename, rmi, save, tag, unpause,
-  update, wait.
-
-  Without -H the address is taken from SWARM_HOST, else from DOCKER_HOST, else
-  it is unix:///run/swarmd/swarmd.sock.
-
-Options:
-  -H, --host ADDRESS  swarmd to talk to: unix:///path, tcp://address:port or
-                      ssh://user@host
-  --stale             read the manager's local state, which may be stale;
-                      works without a leader
-  -v, --version       Show the version and exit.
-  -h, --help          Show this message and exit."""
+_TERM_COLUMNS_MAX: Final = 32
+"""A longer flag has its description on the next line."""
 
 
-def help_text() -> str:
-    """All of it."""
-    return "\n".join(_lines())
+def usage(path: Sequence[str], command: Command) -> str:
+    """The usage line."""
+    arguments = [one.metavar for one in command.parameters if not one.flags]
+    words = ["COMMAND [ARGS]..."] if command.subcommands else arguments
+    return " ".join(["Usage: swarmctl", *path, "[OPTIONS]", *words])
 
 
-def _lines() -> Iterator[str]:
-    yield _ABOUT
-    for section in dict.fromkeys(lazy.section for lazy in COMMANDS.values() if lazy.section):
-        names = [name for name, lazy in COMMANDS.items() if lazy.section == section]
-        width = max(map(len, names))
-        yield f"\n{section}:"
-        for name in names:
-            first, *more = wrap(COMMANDS[name].help, COLUMNS - width - 4)
-            yield f"  {name:<{width}}  {first}"
-            yield from (f"  {'':<{width}}  {line}" for line in more)
+def summary(command: Command) -> str:
+    """The first line of a command's help."""
+    return command.help.partition("\n")[0].removesuffix(".")
+
+
+def help_text(path: Sequence[str], command: Command) -> str:
+    """The usage line, the description, the flags and the subcommands."""
+    sections = {"Options": _options(command), **(_subcommands(path, command) if path else OVERVIEW)}
+    lists = ("\n".join([f"{title}:", *_rows(rows)]) for title, rows in sections.items() if rows)
+    return "\n\n".join([usage(path, command), *_paragraphs(command.help), *lists])
+
+
+def _paragraphs(docstring: str) -> Iterator[str]:
+    """Wraps each paragraph, except for indented ones."""
+    first, _, rest = docstring.partition("\n")
+    for text in f"{first}\n{dedent(rest)}".strip().split("\n\n"):
+        yield indent(text if text[0] == " " else "\n".join(wrap(text, COLUMNS - 2)), "  ")
+
+
+def _options(command: Command) -> dict[str, str]:
+    spellings: dict[Parameter, list[str]] = {}
+    for flag, one in sorted(flags_of(command).items(), key=lambda item: item[1].label):
+        if not one.hidden:
+            spellings.setdefault(one, []).append(flag)
+    return {
+        f"{'    ' * (flags[0][1] == '-')}{', '.join(flags)} {one.metavar}".rstrip(): (
+            f"{one.help} (default {'true' if one.default is True else one.default})"
+            if one.default
+            else one.help
+        )
+        for one, flags in spellings.items()
+    }
+
+
+def _subcommands(path: Sequence[str], group: Command) -> dict[str, dict[str, str]]:
+    names = [name for name in sorted(group.subcommands) if " ".join([*path, name]) not in ALIASES]
+    found = {name: find([*path, name]) for name in names}
+    return {"Commands": {name: summary(one) for name, one in found.items() if not one.hidden}}
+
+
+def _rows(rows: Mapping[str, str]) -> Iterator[str]:
+    width = max((len(term) for term in rows if len(term) <= _TERM_COLUMNS_MAX), default=0)
+    for term, text in rows.items():
+        lines = wrap(text, COLUMNS - width - 4, break_on_hyphens=False, break_long_words=False)
+        yield f"  {term}" if len(term) > width else f"  {term:<{width}}  {lines.pop(0)}"
+        yield from (f"{'':<{width + 4}}{line}" for line in lines)

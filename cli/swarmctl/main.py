@@ -1,14 +1,13 @@
-"""swarmctl: the command line. The usual commands run without click; it reads all others, and writes help and errors."""
+"""swarmctl: runs one command, and turns its errors into messages and exit codes."""
 
-import importlib
-import os
 import sys
 from collections.abc import Sequence
+from contextvars import copy_context
 
-from cli.swarmctl.client import ApiError, CannotConnectError, Client, chosen_host, use_client
-from cli.swarmctl.command_table import found
+from cli.swarmctl.client import ApiError, CannotConnectError
 from cli.swarmctl.errors import CommandError
 from cli.swarmctl.output.display import echo, protect_terminal
+from cli.swarmctl.parser import HELP, Level, bind, split
 
 
 def main(arguments: list[str] | None = None) -> None:
@@ -16,7 +15,7 @@ def main(arguments: list[str] | None = None) -> None:
     protect_terminal()
     words = sys.argv[1:] if arguments is None else arguments
     try:
-        sys.exit(0 if _runs_directly(words) else _run_by_click(words))
+        sys.exit(copy_context().run(_run, words))  # context variables last for one command
     except ApiError as error:
         echo(f"Error response from daemon: {error}", err=True)
         sys.exit(1)
@@ -28,6 +27,8 @@ def main(arguments: list[str] | None = None) -> None:
         echo(str(error), err=True)
         sys.exit(1)
     except KeyboardInterrupt:
+        if sys.stderr.isatty():
+            echo(err=True)  # ends the line with the terminal's "^C"
         sys.exit(130)
     except BrokenPipeError:
         sys.stderr.close()
@@ -35,65 +36,52 @@ def main(arguments: list[str] | None = None) -> None:
     except OSError as error:  # a file that cannot be read or written
         echo(f"Error: {error}", err=True)
         sys.exit(1)
-    except Exception as error:  # noqa: BLE001 - those that are none of ours are raised again
+    except Exception as error:  # noqa: BLE001 - unexpected errors are raised again
         sys.exit(_exit_code(error, words))
 
 
-def _runs_directly(words: Sequence[str]) -> bool:
-    """Runs a usual command line without click; False: nothing was done."""
-    host, stale, rest = None, False, list(words)
-    while rest and rest[0][:1] == "-":
-        flag = rest.pop(0)
-        name, sign, value = flag.partition("=")
-        if flag == "--stale":
-            stale = True
-        elif name == "--host" and sign:
-            host = value
-        elif flag in ("-H", "--host") and rest:
-            host = rest.pop(0)
-        elif flag in ("-h", "--help"):
-            from cli.swarmctl.help_text import help_text  # noqa: PLC0415 - only here
-
-            echo(help_text())
-            return True
-        else:
-            return False
-    if rest[:1] == ["__complete"]:
+def _run(words: Sequence[str]) -> int:
+    levels = split(words)
+    last = levels[-1]
+    if last.has(HELP):
+        echo(_help(last))
+        return 0
+    if last.path == () and last.arguments[:1] == ["__complete"]:
         from cli.swarmctl.completion.complete import candidates  # noqa: PLC0415 - only here
 
-        sys.stdout.writelines(f"{name}\n" for name in candidates(rest[1:]))
-        return True
-    lazy, given = found(rest)
-    if lazy is None:
-        return False
-    command = getattr(importlib.import_module(lazy.module), lazy.attribute)
-    if not hasattr(command, "run_directly"):
-        return False
-    use_client(Client(chosen_host(host, os.environ), stale=stale))
-    return bool(command.run_directly(given))
+        sys.stdout.writelines(f"{name}\n" for name in candidates(last.arguments[1:]))
+        return 0
+    calls = [bind(level) for level in levels]
+    if last.command.subcommands:
+        calls[0]()  # --version needs no command
+        echo(_help(last), err=True)
+        return 2
+    for call in calls:
+        call()
+    return 0
 
 
-def _run_by_click(words: Sequence[str]) -> int:
-    from cli.swarmctl.root import root  # noqa: PLC0415 - slow to load
+def _help(level: Level) -> str:
+    from cli.swarmctl.help_text import help_text  # noqa: PLC0415 - only here
 
-    code = root.main(args=list(words), prog_name="swarmctl", standalone_mode=False)
-    return code if isinstance(code, int) else 0
+    return help_text(level.path, level.command)
 
 
 def _exit_code(error: Exception, words: Sequence[str]) -> int:
-    """Shows one of click's errors or of our own, and returns the exit code; raises any other error again."""
+    """Prints an error of click or of swarmd's own code, and returns the exit code; raises any other error again."""
     import click  # noqa: PLC0415 - slow to load
 
+    from cli.swarmctl.help_text import usage  # noqa: PLC0415 - only here
     from common.errors import SwarmdError  # noqa: PLC0415 - slow to load
 
     if isinstance(error, click.exceptions.Exit):
         return error.exit_code
     if isinstance(error, click.exceptions.Abort):
         return 130
-    if isinstance(error, click.UsageError) and error.ctx is None:
-        from cli.swarmctl.root import context_of  # noqa: PLC0415 - slow to load
-
-        error.ctx = context_of(words)
+    if isinstance(error, click.UsageError):
+        last = split(words)[-1]
+        name = " ".join(["swarmctl", *last.path])
+        echo(f"{usage(last.path, last.command)}\nTry '{name} --help' for help.\n", err=True)
     if isinstance(error, click.ClickException):
         error.show()
         return error.exit_code

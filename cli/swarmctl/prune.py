@@ -1,15 +1,13 @@
 """The ``prune`` commands of containers, images, networks and volumes."""
 
-from collections.abc import Callable, Sequence
-from typing import Any, NamedTuple, TypeVar
-
-import click
+from collections.abc import Sequence
+from typing import Any, NamedTuple
 
 from cli.swarmctl.client import current_client
-from cli.swarmctl.flags.filters import query
+from cli.swarmctl.flags.declaration import repeatable, switch
+from cli.swarmctl.flags.list_flags import query
 from cli.swarmctl.output import formatting
-
-F = TypeVar("F", bound=Callable[..., Any])
+from cli.swarmctl.output.display import echo
 
 
 class _Kind(NamedTuple):
@@ -34,32 +32,22 @@ KINDS = {
 """What each ``prune`` removes, in docker's words."""
 
 
-def force_option(function: F) -> F:
-    """The ``-f/--force`` flag."""
-    return click.option("-f", "--force", is_flag=True, help="do not prompt for confirmation")(
-        function
-    )
-
-
-def prune_filter_option(function: F) -> F:
-    """The ``--filter`` flag."""
-    return click.option(
-        "--filter",
-        "filters",
-        multiple=True,
-        metavar="KEY=VALUE",
-        help="provide filter values (e.g. until=24h)",
-    )(function)
+PRUNE_FLAGS = (
+    switch("-f --force", "Do not prompt for confirmation"),
+    repeatable("--filter KEY=VALUE", "Provide filter values, such as until=24h", to="filters"),
+)
 
 
 def ask(warnings: Sequence[str]) -> bool:
     """Asks for confirmation."""
+    import click  # noqa: PLC0415 - slow to load
+
     text = (
         f"This will remove {warnings[0]}."
         if len(warnings) == 1
         else "This will remove:\n" + "".join(f"  - {item}\n" for item in warnings)
     )
-    click.echo(f"WARNING! {text}")
+    echo(f"WARNING! {text}")
     return click.confirm("Are you sure you want to continue?", default=False)
 
 
@@ -68,10 +56,10 @@ def prune(kind: str, filters: Sequence[str], **more: Sequence[str]) -> int:
     answer = current_client().post(f"/{kind}/prune", **query(filters, **more)) or {}
     gone = answer.get(KINDS[kind].key) or []
     if gone:
-        click.echo(KINDS[kind].heading)
+        echo(KINDS[kind].heading)
         for item in gone:
-            click.echo(_line(item))
-        click.echo()
+            echo(_line(item))
+        echo()
     return int(answer.get("SpaceReclaimed") or 0)
 
 
@@ -94,4 +82,4 @@ def prune_one(
         return
     freed = prune(kind, filters, **more)
     if kind != "networks":  # networks take no disk space
-        click.echo(f"Total reclaimed space: {formatting.size(freed)}")
+        echo(f"Total reclaimed space: {formatting.size(freed)}")

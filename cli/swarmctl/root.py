@@ -1,39 +1,36 @@
-"""The root of the commands for click: global flags, ``--help``, and every command line that is not a usual one."""
+"""The global flags, and the client that they select."""
 
 import os
-from collections.abc import Sequence
-
-import click
-from typing_extensions import override
 
 from cli.swarmctl.client import Client, chosen_host, use_client
-from cli.swarmctl.command_table import COMMANDS
-from cli.swarmctl.flags.command_line import LazyGroup
-from cli.swarmctl.help_text import help_text
-from common.version import VERSION
+from cli.swarmctl.errors import CommandError
+from cli.swarmctl.flags.declaration import command, option, switch
+from cli.swarmctl.output.display import echo
 
 
-class _Root(LazyGroup):
-    @override
-    def get_help(self, ctx: click.Context) -> str:
-        return help_text()
+def _print_version(is_on: object) -> None:
+    from common.version import VERSION  # noqa: PLC0415 - only for this flag
+
+    if is_on:
+        echo(f"swarmctl version {VERSION}")
+        raise CommandError(exit_code=0)
 
 
-@click.group(cls=_Root, lazy=COMMANDS, context_settings={"help_option_names": ["-h", "--help"]})
-@click.option("-H", "--host")
-@click.option("--stale", is_flag=True)
-@click.version_option(VERSION, "-v", "--version", message="%(prog)s version %(version)s")
-def root(host: str | None, *, stale: bool) -> None:
-    """Run containers on a cluster; ``help_text`` tells more."""
+@command(
+    option(
+        "-H --host ADDRESS",
+        "Daemon to connect to: unix:///path, tcp://address:port or ssh://user@host",
+    ),
+    switch("--stale", "Read the manager's local state, which may be stale; works without a leader"),
+    switch("-v --version", "Print version information and quit", action=_print_version),
+)
+def setup(host: str | None, *, stale: bool) -> None:
+    """Run containers on a cluster.
+
+    As in Docker, these commands also work at the top level: commit, create, diff, export, history, import, kill,
+    load, pause, port, rename, rmi, save, tag, unpause, update, wait.
+
+    Without -H, the address is taken from SWARM_HOST, then DOCKER_HOST. The default is
+    unix:///run/swarmd/swarmd.sock.
+    """
     use_client(Client(chosen_host(host, os.environ), stale=stale))
-
-
-def context_of(words: Sequence[str]) -> click.Context:
-    """The context of the command on this command line, for the usage that errors begin with."""
-    context = click.Context(root, info_name="swarmctl")
-    for word in words:
-        group = context.command
-        found = group.get_command(context, word) if isinstance(group, click.Group) else None
-        if found is not None:
-            context = click.Context(found, parent=context, info_name=word)
-    return context

@@ -7,13 +7,13 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-import click
-
 from cli.swarmctl.client import current_client
+from cli.swarmctl.errors import wrong_usage
 from cli.swarmctl.flags import arguments
-from cli.swarmctl.flags.command_line import Group
-from cli.swarmctl.flags.filters import filter_option, format_option, query, quiet_option
+from cli.swarmctl.flags.declaration import Command, argument, command, option, repeatable
+from cli.swarmctl.flags.list_flags import FILTER, FORMAT, INSPECT_FORMAT, PRETTY, QUIET, query
 from cli.swarmctl.output import formatting
+from cli.swarmctl.output.display import echo
 from cli.swarmctl.output.table import each, exit_on_failure, inspect_each, show_list
 from common.system.stopwatch import now
 
@@ -32,57 +32,42 @@ class Noun:
     has_drivers: bool = False
 
 
-def group(noun: Noun) -> click.Group:
-    """The command group of secrets or of configs."""
-
-    @click.group(name=noun.word, cls=Group, help=f"Manage Swarm {noun.word}s.")
-    def command() -> None:
-        pass
-
-    for made in (_create(noun), _list(noun), _inspect(noun), _remove(noun)):
-        command.add_command(made)
-    return command
+def subcommands(noun: Noun) -> tuple[Command, Command, Command, Command]:
+    """The commands create, inspect, ls and rm of secrets or of configs."""
+    return _create(noun), _inspect(noun), _list(noun), _remove(noun)
 
 
-def _create(noun: Noun) -> click.Command:
-    def create(name: str, file: str | None, label: tuple[str, ...], **more: str | None) -> None:
+def _create(noun: Noun) -> Command:
+    @command(
+        argument("name", noun.word.upper(), completes=""),
+        argument("file", "[FILE|-]"),
+        repeatable(
+            "-l --label KEY[=VALUE]", f"Set a label on the {noun.word}", read=arguments.label
+        ),
+        option("--template-driver DRIVER", "Template driver that expands placeholders: golang"),
+        *([option("-d --driver DRIVER", "Secret driver")] if noun.has_drivers else []),
+        help=f"Create a {noun.word} from a file or STDIN (-).",
+    )
+    def create(
+        name: str, file: str | None, label: tuple[tuple[str, str], ...], **more: str | None
+    ) -> None:
         driver = more.get("driver")
         if (file is None) is (driver is None):
-            raise click.UsageError(
-                f"the {noun.word}'s data comes from one file"
+            raise wrong_usage(
+                f"the {noun.word}'s data is missing: specify a file, or - for STDIN"
                 if driver is None
-                else f"a {noun.word} of a driver has no file"
+                else "conflicting options: cannot specify both a file and --driver"
             )
-        spec: Json = {"Name": name, "Labels": _labels(label)}
+        spec: Json = {"Name": name, "Labels": dict(label)}
         if file is not None:
             spec["Data"] = base64.b64encode(_read(file)).decode()
         if driver is not None:
             spec["Driver"] = {"Name": driver}
         if more["template_driver"]:
             spec["Templating"] = {"Name": more["template_driver"]}
-        click.echo(current_client().post(f"/{noun.word}s/create", spec)["ID"])
+        echo(current_client().post(f"/{noun.word}s/create", spec)["ID"])
 
-    made = Group.command_class(
-        "create",
-        callback=create,
-        help=f"Create a {noun.word} from a file or STDIN (-).",
-        params=[
-            click.Argument(["name"], metavar=noun.word.upper()),
-            click.Argument(["file"], required=False, metavar="[FILE|-]"),
-            click.Option(["-l", "--label"], multiple=True, metavar="KEY[=VALUE]", help="a label"),
-            click.Option(["--template-driver"], help="fills in placeholders: golang"),
-        ],
-    )
-    if noun.has_drivers:
-        made.params.append(click.Option(["-d", "--driver"], help="where its data is kept"))
-    return made
-
-
-def _labels(texts: tuple[str, ...]) -> dict[str, str]:
-    try:
-        return dict(map(arguments.label, texts))
-    except ValueError as error:
-        raise click.BadParameter(str(error), param_hint="--label") from None
+    return create
 
 
 def _read(file: str) -> bytes:
@@ -92,11 +77,8 @@ def _read(file: str) -> bytes:
         return opened.read(READ_BYTES_MAX)
 
 
-def _list(noun: Noun) -> click.Command:
-    @click.command("ls", cls=Group.command_class, help=f"List {noun.word}s.")
-    @filter_option()
-    @format_option()
-    @quiet_option()
+def _list(noun: Noun) -> Command:
+    @command(FILTER, FORMAT, QUIET, help=f"List {noun.word}s.")
     def list_all(filters: tuple[str, ...], format_: str | None, *, quiet: bool) -> None:
         found = current_client().get(f"/{noun.word}s", **query(filters))
         found.sort(key=lambda item: formatting.natural(str(item["Spec"]["Name"])))
@@ -118,15 +100,13 @@ def _row(item: Json, at: float) -> dict[str, str]:
     }
 
 
-def _inspect(noun: Noun) -> click.Command:
-    @click.command(
-        "inspect",
-        cls=Group.command_class,
+def _inspect(noun: Noun) -> Command:
+    @command(
+        argument("names", f"{noun.word.upper()}..."),
+        INSPECT_FORMAT,
+        PRETTY,
         help=f"Display detailed information on one or more {noun.word}s.",
     )
-    @click.argument("names", nargs=-1, required=True, metavar=f"{noun.word.upper()}...")
-    @click.option("-f", "--format", "format_", metavar="FORMAT", help="json or a Go template")
-    @click.option("--pretty", is_flag=True, help="readable text")
     def inspect(names: tuple[str, ...], format_: str | None, *, pretty: bool) -> None:
         inspect_each(
             names,
@@ -138,13 +118,12 @@ def _inspect(noun: Noun) -> click.Command:
     return inspect
 
 
-def _remove(noun: Noun) -> click.Command:
-    @click.command("rm", cls=Group.command_class, help=f"Remove one or more {noun.word}s.")
-    @click.argument("names", nargs=-1, required=True, metavar=f"{noun.word.upper()}...")
+def _remove(noun: Noun) -> Command:
+    @command(argument("names", f"{noun.word.upper()}..."), help=f"Remove one or more {noun.word}s.")
     def remove(names: tuple[str, ...]) -> None:
         def act(name: str) -> None:
             current_client().delete(f"/{noun.word}s/{name}")
-            click.echo(name)
+            echo(name)
 
         exit_on_failure(each(names, act)[1])
 

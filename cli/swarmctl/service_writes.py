@@ -1,6 +1,7 @@
 """Writes a service: retries after a concurrent update, and finds out whether an interrupted write was committed."""
 
 from collections.abc import Callable, Mapping
+from contextvars import ContextVar
 from typing import Any, Final, NamedTuple
 
 import click
@@ -23,6 +24,7 @@ ATTEMPTS_MAX: Final = 8
 _OUT_OF_SEQUENCE: Final = "update out of sequence"
 _REFUSALS: Final = ("This node is not a swarm manager.", "The swarm does not have a leader.")
 """Errors with status 503 that come before anything is proposed."""
+_SHOWN_WARNINGS: ContextVar[set[str]] = ContextVar("shown_warnings")
 Json = Mapping[str, Any]
 
 
@@ -222,7 +224,8 @@ def require_route(error: ApiError, command: str) -> None:
 
 def show_warnings_once(answer: Json) -> None:
     """Prints each warning once per command: services that share a volume get the same one."""
-    shown: set[str] = click.get_current_context().meta.setdefault(f"{__name__}.warnings", set())
+    shown = _SHOWN_WARNINGS.get(set())
+    _SHOWN_WARNINGS.set(shown)
     for warning in answer.get("Warnings") or []:
         if warning not in shown:
             shown.add(warning)

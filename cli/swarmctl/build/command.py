@@ -4,11 +4,9 @@ import json
 import os
 import sys
 from collections import deque
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from pathlib import Path
-from typing import Any, Final, NamedTuple, TextIO, TypeVar
-
-import click
+from typing import Any, Final, NamedTuple, TextIO
 
 from cli.swarmctl.build.build import Build, build_image
 from cli.swarmctl.build.display import Display, PlainLines, Quiet, Screen
@@ -16,209 +14,56 @@ from cli.swarmctl.build.outputs import STDOUT, parse_output
 from cli.swarmctl.build.secrets import build_secrets
 from cli.swarmctl.client import current_client
 from cli.swarmctl.credentials.store import authorized_if_possible
+from cli.swarmctl.errors import wrong_usage
 from cli.swarmctl.flags import arguments
-from cli.swarmctl.flags.command_line import NodeCommand, not_yet, without_effect
 from cli.swarmctl.flags.container_arguments import extra_host
+from cli.swarmctl.flags.declaration import (
+    NODE,
+    always_on,
+    argument,
+    command,
+    integer,
+    option,
+    repeatable,
+    switch,
+    unsupported,
+)
+from cli.swarmctl.flags.shared_flags import CONTENT_TRUST
 from cli.swarmctl.images.progress import checked, show_progress
+from cli.swarmctl.output.display import echo
 from common.images.reference import parse_reference
 
-T = TypeVar("T")
-
-_TEXTS: Final[Mapping[str, tuple[str, str, Callable[[str], object]]]] = {
-    "cgroup-parent": ("cgroupparent", "set the parent cgroup for the RUN instructions", str),
-    "cpu-period": ("cpuperiod", "limit the CPU CFS period, in microseconds", arguments.count),
-    "cpu-quota": ("cpuquota", "limit the CPU CFS quota, in microseconds", int),
-    "cpuset-cpus": ("cpusetcpus", "CPUs in which to allow execution (0-3, 0,1)", str),
-    "cpuset-mems": ("cpusetmems", "MEMs in which to allow execution (0-3, 0,1)", str),
-    "isolation": ("isolation", "container isolation technology: only default", str),
-    "memory-swap": ("memswap", "memory and swap together; -1 is unlimited swap", arguments.swap),
-    "network": (
-        "networkmode",
-        "network of the RUN instructions: default, none, host or a name",
-        str,
+_QUERY_FLAGS: Final = {
+    "cgroupparent": option("--cgroup-parent CGROUP", "Set the parent cgroup for RUN instructions"),
+    "cpuperiod": option(
+        "--cpu-period N", "Limit the CPU CFS period, in microseconds", read=arguments.count
     ),
-    "platform": ("platform", "platform of the image, as linux/arm64", str),
-    "shm-size": ("shmsize", "size of /dev/shm", arguments.size),
+    "cpuquota": option("--cpu-quota N", "Limit the CPU CFS quota, in microseconds", read=integer()),
+    "cpusetcpus": option("--cpuset-cpus LIST", "CPUs in which to allow execution (0-3, 0,1)"),
+    "cpusetmems": option("--cpuset-mems LIST", "MEMs in which to allow execution (0-3, 0,1)"),
+    "isolation": option("--isolation default", "Container isolation technology"),
+    "memory": option("-m --memory BYTES", "Memory limit for RUN instructions", read=arguments.size),
+    "memswap": option(
+        "--memory-swap BYTES",
+        "Limit of memory plus swap; -1 for unlimited swap",
+        read=arguments.swap,
+    ),
+    "networkmode": option(
+        "--network NETWORK", "Network for RUN instructions: default, none, host or a name"
+    ),
+    "platform": option("--platform PLATFORM", "Platform of the image, such as linux/arm64"),
+    "shmsize": option("--shm-size BYTES", "Size of /dev/shm", read=arguments.size),
 }
-"""Flags with one value: the parameter of ``POST /build``, the help, and how it is read."""
-_WITHOUT_EFFECT: Final = {
-    "--compress": "accepted for compatibility",
-    "--disable-content-trust": "accepted for compatibility; signatures are never verified",
-    "--force-rm": "accepted for compatibility; no containers are left",
-    "--load": "accepted for compatibility; the image is on the node in any case",
-    "--rm": "accepted for compatibility; no containers are left",
-}
-_NOT_YET: Final = {
+"""Flags whose value is a query parameter of ``POST /build``, by that parameter."""
+_UNSUPPORTED: Final = {
     "--annotation": "annotations",
     "--attest": "attestations",
-    "--cache-to": "caches in other places",
-    "--metadata-file": "files with a build's result; --iidfile has the image",
+    "--cache-to": "cache exports",
+    "--metadata-file": "metadata files (use --iidfile for the image ID)",
     "--provenance": "attestations",
     "--sbom": "attestations",
     "--squash": "squashed images",
 }
-
-
-def _several(name: str, short: str, text: str, metavar: str) -> click.Option:
-    words = [f"-{short}"] if short else []
-    return click.Option([*words, f"--{name}"], multiple=True, help=text, metavar=metavar)
-
-
-@click.command(cls=NodeCommand)
-@click.argument("context", metavar="PATH|URL|-")
-@click.option(
-    "-f",
-    "--file",
-    "dockerfile",
-    default="",
-    metavar="PATH",
-    help="name of the Dockerfile (PATH/Dockerfile)",
-)
-@click.option("-c", "--cpu-shares", type=int, default=0, help="CPU shares (relative weight)")
-@click.option("-m", "--memory", help="memory limit of the RUN instructions")
-@click.option("--iidfile", type=click.Path(path_type=Path), help="write the image ID to the file")
-@click.option("--no-cache", is_flag=True, help="do not use the cache when building the image")
-@click.option(
-    "--progress",
-    type=click.Choice(["auto", "plain", "tty", "quiet"]),
-    default="auto",
-    help="how the progress is shown",
-)
-@click.option("--pull", is_flag=True, help="always attempt to pull a newer version of the image")
-@click.option("--push", is_flag=True, help="push the image under its names")
-@click.option(
-    "-q",
-    "--quiet",
-    is_flag=True,
-    help="suppress the build output and print the image ID on success",
-)
-@click.option("--target", default="", help="set the target build stage to build")
-def command(
-    context: str,
-    dockerfile: str,
-    iidfile: Path | None,
-    progress: str,
-    **given: Any,  # noqa: ANN401
-) -> None:
-    """Build an image from a Dockerfile.
-
-    The files of PATH are sent without what .dockerignore leaves out. URL is a git repository
-    (#ref:directory), an archive or a Dockerfile; "-" reads an archive or a Dockerfile from STDIN.
-    """
-    outputs = _read("--output", parse_output, given["output"])
-    tags = list(dict.fromkeys([*given["tag"], *(name for one in outputs for name in one.names)]))
-    pushes = given["push"] or any(one.pushes for one in outputs)
-    if pushes and not tags:
-        raise click.UsageError("--push: the image has no name; give one by --tag")
-    if iidfile and not tags and outputs and all(one.destination for one in outputs):
-        raise click.UsageError("--iidfile: the outputs local and tar create no image")
-    contexts = _read("--build-context", _named_context, given["build_context"])
-    build = Build(
-        context=context,
-        dockerfile=dockerfile,
-        tags=tags,
-        outputs=outputs,
-        args=_args(given["build_arg"], os.environ),
-        labels=dict(_read("--label", arguments.label, given["label"])),
-        target=given["target"],
-        more=_parameters(given, contexts),
-        directories={one.name: one.directory for one in contexts if one.directory},
-        secrets=_secrets(given["secret"], given["ssh"]),
-    )
-    is_quiet = given["quiet"] or progress == "quiet"
-    image_id = build_image(current_client(), build, _display("quiet" if is_quiet else progress))
-    if pushes:
-        _push(tags, out=None if is_quiet else sys.stderr)
-    if iidfile is not None:
-        iidfile.write_text(image_id)
-    if not image_id or any(one.destination == STDOUT for one in outputs):
-        return
-    if given["quiet"]:
-        click.echo(image_id)
-        return
-    click.echo(f"Built {image_id}")
-    for tag in tags:
-        click.echo(f"Tagged {tag}")
-
-
-command.params += [
-    _several("tag", "t", 'name and optionally a tag, as "name:tag"', "NAME"),
-    _several("build-arg", "", "set build-time variables", "NAME=VALUE"),
-    _several("label", "", "set metadata for an image", "KEY=VALUE"),
-    _several("add-host", "", "add a custom host-to-IP mapping", "HOST:IP"),
-    _several("cache-from", "", "images to consider as cache sources", "IMAGE"),
-    _several(
-        "build-context",
-        "",
-        "a directory or an image by the name that FROM and COPY --from use",
-        "NAME=DIRECTORY|docker-image://IMAGE",
-    ),
-    _several(
-        "output",
-        "o",
-        "write the result to a directory, a tar archive or a registry",
-        "type=local|tar,dest=PATH|type=registry",
-    ),
-    _several("no-cache-filter", "", "stages that are built without the cache", "STAGE"),
-    _several(
-        "secret", "", "secret for RUN --mount=type=secret", "id=NAME[,src=PATH|,env=VARIABLE]"
-    ),
-    _several("ssh", "", "ssh agent for RUN --mount=type=ssh", "default|NAME=SOCKET"),
-    _several("security-opt", "", "security options of the RUN instructions", "OPTION"),
-    _several("ulimit", "", "ulimit options of the RUN instructions", "NAME=SOFT[:HARD]"),
-    *(click.Option([f"--{name}"], help=text) for name, (_, text, _) in _TEXTS.items()),
-    *(without_effect(name, why) for name, why in _WITHOUT_EFFECT.items()),
-    *(not_yet(name, what) for name, what in _NOT_YET.items()),
-]
-
-
-def _push(tags: Sequence[str], *, out: TextIO | None) -> None:
-    """Pushes the image from the node that has built it."""
-    for tag in tags:
-        name = parse_reference(tag).tagged()
-        sending = authorized_if_possible(current_client(), name.domain)
-        messages = sending.progress(f"/images/{name.familiar_name}/push", tag=name.tag)
-        if out is not None:
-            show_progress(messages, out)
-        else:
-            deque(checked(messages), maxlen=0)
-
-
-def _parameters(
-    given: Mapping[str, Any], contexts: Sequence["_Named"]
-) -> dict[str, str | Sequence[str]]:
-    """The parameters of ``POST /build`` that have a flag each."""
-    found: dict[str, str | Sequence[str]] = {}
-    for flag, (name, _, read) in _TEXTS.items():
-        text = given[flag.replace("-", "_")]
-        if text is not None:
-            found[name] = str(_read(f"--{flag}", read, [text])[0])
-    if given["memory"]:
-        found["memory"] = str(_read("--memory", arguments.size, [given["memory"]])[0])
-    if given["cpu_shares"]:
-        found["cpushares"] = str(given["cpu_shares"])
-    for name, is_set in {"nocache": given["no_cache"], "pull": given["pull"]}.items():
-        if is_set:
-            found[name] = "1"
-    lists = {
-        "cachefrom": list(given["cache_from"]),
-        "securityopt": list(given["security_opt"]),
-        "ulimits": _read("--ulimit", arguments.ulimit, given["ulimit"]),
-        "contexts": {name: image for name, image, _ in contexts if image},
-    }
-    found |= {name: json.dumps(values) for name, values in lists.items() if values}
-    if given["add_host"]:
-        found["extrahosts"] = _read("--add-host", extra_host, given["add_host"])
-    if given["no_cache_filter"]:
-        found["nocachefilter"] = list(given["no_cache_filter"])
-    return found
-
-
-def _read(flag: str, read: Callable[[str], T], texts: Sequence[str]) -> list[T]:
-    try:
-        return [read(text) for text in texts]
-    except ValueError as error:
-        raise click.BadParameter(str(error), param_hint=flag) from None
 
 
 class _Named(NamedTuple):
@@ -235,8 +80,156 @@ def _named_context(text: str) -> _Named:
     if image != value:
         return _Named(name, image, None)
     if not Path(value).is_dir():
-        raise ValueError(f"{text!r}: there is no directory {value}")
+        raise ValueError(f"{text!r}: no such directory: {value}")
     return _Named(name, "", Path(value))
+
+
+def _warn_about_compress(is_on: object) -> None:
+    if is_on:
+        echo("WARNING: --compress has no effect", err=True)
+
+
+@command(
+    argument("context", "PATH|URL|-"),
+    option(
+        "-f --file PATH",
+        "Name of the Dockerfile (default PATH/Dockerfile)",
+        to="dockerfile",
+        default="",
+    ),
+    repeatable("-t --tag NAME[:TAG]", "Name and optionally a tag of the image"),
+    option("--target STAGE", "Set the target build stage to build", default=""),
+    repeatable("--build-arg NAME=VALUE", "Set build-time variables"),
+    repeatable(
+        "--build-context NAME=SOURCE",
+        "Additional context for FROM and COPY --from: a directory, or docker-image://IMAGE",
+        read=_named_context,
+    ),
+    repeatable("--label KEY=VALUE", "Set metadata for an image", read=arguments.label),
+    repeatable(
+        "-o --output OUTPUT",
+        "Output destination: type=local|tar,dest=PATH or type=registry",
+        read=parse_output,
+    ),
+    option("--iidfile FILE", "Write the image ID to the file", read=Path),
+    switch("--push", "Push the image under each of its names"),
+    switch("--pull", "Always attempt to pull a newer version of the image"),
+    switch("--no-cache", "Do not use cache when building the image"),
+    repeatable("--no-cache-filter STAGE", "Do not use cache for this stage"),
+    repeatable("--cache-from IMAGE", "Images to consider as cache sources"),
+    option(
+        "--progress",
+        "Type of progress output",
+        choices=("auto", "plain", "tty", "quiet"),
+        default="auto",
+    ),
+    switch("-q --quiet", "Suppress the build output and print image ID on success"),
+    repeatable(
+        "--secret SECRET",
+        "Secret for RUN --mount=type=secret: id=NAME[,src=PATH|,env=VARIABLE]",
+        completes="",
+    ),
+    repeatable("--ssh default|NAME=SOCKET", "SSH agent for RUN --mount=type=ssh"),
+    repeatable("--add-host HOST:IP", "Add a custom host-to-IP mapping", read=extra_host),
+    repeatable("--security-opt OPTION", "Security options for RUN instructions"),
+    repeatable(
+        "--ulimit NAME=SOFT[:HARD]", "Ulimit options for RUN instructions", read=arguments.ulimit
+    ),
+    option("-c --cpu-shares N", "CPU shares (relative weight)", read=integer(), default=0),
+    *_QUERY_FLAGS.values(),
+    switch("--compress", "Accepted for compatibility; has no effect", action=_warn_about_compress),
+    always_on("--force-rm", "Remove intermediate containers (always done)"),
+    always_on("--rm", "Remove intermediate containers (always done)"),
+    always_on("--load", "Store the image on the node (always done)"),
+    *(unsupported(name, what) for name, what in _UNSUPPORTED.items()),
+    CONTENT_TRUST,
+    NODE,
+)
+def build(
+    context: str,
+    dockerfile: str,
+    iidfile: Path | None,
+    progress: str,
+    **given: Any,  # noqa: ANN401
+) -> None:
+    """Build an image from a Dockerfile.
+
+    The files in PATH are sent to the daemon, except those that .dockerignore excludes. URL is a Git repository
+    (#ref:directory), an archive or a Dockerfile. "-" reads an archive or a Dockerfile from STDIN.
+    """
+    outputs = given["output"]
+    tags = list(dict.fromkeys([*given["tag"], *(name for one in outputs for name in one.names)]))
+    pushes = given["push"] or any(one.pushes for one in outputs)
+    if pushes and not tags:
+        raise wrong_usage("--push: the image has no name; set one with --tag")
+    if iidfile and not tags and outputs and all(one.destination for one in outputs):
+        raise wrong_usage("--iidfile: the local and tar outputs do not create an image")
+    contexts = given["build_context"]
+    wanted = Build(
+        context=context,
+        dockerfile=dockerfile,
+        tags=tags,
+        outputs=outputs,
+        args=_args(given["build_arg"], os.environ),
+        labels=dict(given["label"]),
+        target=given["target"],
+        more=_parameters(given, contexts),
+        directories={one.name: one.directory for one in contexts if one.directory},
+        secrets=_secrets(given["secret"], given["ssh"]),
+    )
+    is_quiet = given["quiet"] or progress == "quiet"
+    image_id = build_image(current_client(), wanted, _display("quiet" if is_quiet else progress))
+    if pushes:
+        _push(tags, out=None if is_quiet else sys.stderr)
+    if iidfile is not None:
+        iidfile.write_text(image_id)
+    if not image_id or any(one.destination == STDOUT for one in outputs):
+        return
+    if given["quiet"]:
+        echo(image_id)
+        return
+    echo(f"Built {image_id}")
+    for tag in tags:
+        echo(f"Tagged {tag}")
+
+
+def _push(tags: Sequence[str], *, out: TextIO | None) -> None:
+    """Pushes the image from the node that has built it."""
+    for tag in tags:
+        name = parse_reference(tag).tagged()
+        sending = authorized_if_possible(current_client(), name.domain)
+        messages = sending.progress(f"/images/{name.familiar_name}/push", tag=name.tag)
+        if out is not None:
+            show_progress(messages, out)
+        else:
+            deque(checked(messages), maxlen=0)
+
+
+def _parameters(
+    given: Mapping[str, Any], contexts: Sequence[_Named]
+) -> dict[str, str | Sequence[str]]:
+    """The parameters of ``POST /build`` that have a flag each."""
+    found: dict[str, str | Sequence[str]] = {}
+    for name, flag in _QUERY_FLAGS.items():
+        if given[flag.name] is not None:
+            found[name] = str(given[flag.name])
+    if given["cpu_shares"]:
+        found["cpushares"] = str(given["cpu_shares"])
+    for name, is_set in {"nocache": given["no_cache"], "pull": given["pull"]}.items():
+        if is_set:
+            found[name] = "1"
+    lists = {
+        "cachefrom": list(given["cache_from"]),
+        "securityopt": list(given["security_opt"]),
+        "ulimits": list(given["ulimit"]),
+        "contexts": {name: image for name, image, _ in contexts if image},
+    }
+    found |= {name: json.dumps(values) for name, values in lists.items() if values}
+    if given["add_host"]:
+        found["extrahosts"] = list(given["add_host"])
+    if given["no_cache_filter"]:
+        found["nocachefilter"] = list(given["no_cache_filter"])
+    return found
 
 
 def _args(given: Sequence[str], environment: Mapping[str, str]) -> dict[str, str | None]:
@@ -249,7 +242,7 @@ def _secrets(secrets: Sequence[str], agents: Sequence[str]) -> Any:  # noqa: ANN
     try:
         return build_secrets(secrets, agents, os.environ)
     except ValueError as error:
-        raise click.UsageError(str(error)) from None
+        raise wrong_usage(str(error)) from None
 
 
 def _display(progress: str) -> Display:

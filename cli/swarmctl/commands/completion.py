@@ -3,26 +3,23 @@
 import os
 from pathlib import PurePath
 
-import click
-
 from cli.swarmctl.completion.scripts import SCRIPTS
-from cli.swarmctl.flags.command_line import Command
+from cli.swarmctl.errors import wrong_usage
+from cli.swarmctl.flags.declaration import argument, command
 from cli.swarmctl.output.display import echo_as_is
 
 
-@click.command(cls=Command)
-@click.argument("shell", required=False, metavar="[bash|zsh|fish]")
-def command(shell: str | None) -> None:
-    r"""Complete commands, flags and names with the tab key.
+@command(argument("shell", "[bash|zsh|fish]"))
+def completion(shell: str | None) -> None:
+    """Generate the completion script for a shell.
 
-    Prints the script for your shell. To switch it on for all new shells:
+    To enable completion of commands, flags and names in new shells:
 
-    \b
       bash  echo 'source <(swarmctl completion bash)' >> ~/.bashrc
       zsh   echo 'source <(swarmctl completion zsh)' >> ~/.zshrc
       fish  swarmctl completion fish > ~/.config/fish/completions/swarmctl.fish
     """
     name = shell or PurePath(os.environ.get("SHELL", "")).name
     if name not in SCRIPTS:
-        raise click.UsageError(f"no completion for the shell {name!r}: use bash, zsh or fish")
+        raise wrong_usage(f"unsupported shell {name!r}: use bash, zsh or fish")
     echo_as_is(SCRIPTS[name].rstrip("\n"))

@@ -1,17 +1,23 @@
-"""swarmctl compose: the application of this folder, on this node."""
+"""swarmctl compose: runs the application of the current directory on this node."""
 
 import os
 import sys
 from collections.abc import Callable, Collection
-from typing import Any, TypeVar
-
-import click
+from contextvars import ContextVar
+from functools import partial
+from typing import Any
 
 from cli.swarmctl.client import current_client
 from cli.swarmctl.commands import service_run
-from cli.swarmctl.commands.stack import services_of
-from cli.swarmctl.commands.stack_lists import in_one_stack
-from cli.swarmctl.compose.files import load_project, project_options, show_warnings
+from cli.swarmctl.commands.stack import in_one_stack
+from cli.swarmctl.commands.stack_deploy import (
+    CONFIG_FORMAT,
+    LOG_FLAGS,
+    PROJECT_FLAGS,
+    SERVICE_NAMES,
+    services_of,
+)
+from cli.swarmctl.compose.files import load_project, show_warnings
 from cli.swarmctl.compose.logs import Asked, show_logs
 from cli.swarmctl.compose.project import Project
 from cli.swarmctl.compose.remove import remove_stack, stop_stack
@@ -20,48 +26,52 @@ from cli.swarmctl.compose.screen import Screen
 from cli.swarmctl.compose.support import build_warnings
 from cli.swarmctl.compose.text import project_text
 from cli.swarmctl.compose.volumes import nodes_of_stack, remove_volumes
-from cli.swarmctl.errors import CommandError
-from cli.swarmctl.flags.command_line import Group, without_effect
-from cli.swarmctl.flags.filters import task_options
-from cli.swarmctl.flags.flag_options import choice
+from cli.swarmctl.errors import CommandError, failure, wrong_usage
+from cli.swarmctl.flags.declaration import (
+    always_on,
+    argument,
+    command,
+    integer,
+    option,
+    repeatable,
+    switch,
+)
+from cli.swarmctl.flags.list_flags import TASKS
 from cli.swarmctl.flags.moments import moment
+from cli.swarmctl.flags.shared_flags import PROCESS
+from cli.swarmctl.output.display import echo
 from cli.swarmctl.output.tasks import show_tasks
 from common.images.reference import parse_reference
 from common.system.stopwatch import Stopwatch
 
-_Function = TypeVar("_Function", bound=Callable[..., Any])
-
-
-@click.group(cls=Group)
-@click.option(
-    "-f",
-    "--file",
-    "files",
-    multiple=True,
-    metavar="FILE",
-    help="a compose file, or - (compose.yaml here)",
+_LOAD_PROJECT: ContextVar[Callable[..., Project]] = ContextVar("load_project")
+_QUIET_PULL = always_on("--quiet-pull", "Pull with brief progress output (always done)")
+_TERMINAL = (
+    switch("-t --tty", "Allocate a pseudo-TTY", default=None, hidden=True),
+    switch(
+        "-T --no-tty --no-TTY",
+        "Do not allocate a pseudo-TTY; by default there is one if STDIN and STDOUT are terminals",
+    ),
+    switch("-i --interactive", "Attach STDIN", default=True),
 )
-@click.option("-p", "--project-name", default="", help="the project's name (the folder's)")
-@project_options
-@click.pass_context
-def command(
-    context: click.Context,
-    /,
-    files: tuple[str, ...],
-    project_name: str,
-    **options: Any,  # noqa: ANN401 - how files are read
-) -> None:
-    """Run the compose file of this folder, on this node."""
 
-    def project(**overrides: Any) -> Project:  # noqa: ANN401 - like the options
-        return load_project(files, project_name, **(options | overrides))
 
-    context.meta[__name__] = project
+@command(
+    repeatable(
+        "-f --file FILE",
+        'Path to a Compose file, or "-" for STDIN (default compose.yaml)',
+        to="files",
+    ),
+    option("-p --project-name NAME", "Project name (default: the directory's name)", default=""),
+    *PROJECT_FLAGS,
+)
+def setup(files: tuple[str, ...], project_name: str, **options: Any) -> None:  # noqa: ANN401 - PROJECT_FLAGS
+    """Define and run multi-container applications on this node."""
+    _LOAD_PROJECT.set(partial(load_project, files, project_name, **options))
 
 
 def _project(**overrides: Any) -> Project:  # noqa: ANN401 - how files are read
-    make: Callable[..., Project] = click.get_current_context().meta[__name__]
-    return make(**overrides)
+    return _LOAD_PROJECT.get()(**overrides)
 
 
 def _project_with(names: Collection[str]) -> Project:
@@ -70,27 +80,31 @@ def _project_with(names: Collection[str]) -> Project:
     if not set(names) <= project.services.keys():
         project = _project(profiles=("*",))
     if unknown := [name for name in names if name not in project.services]:
-        raise click.ClickException(f"no such service: {unknown[0]}")
+        raise failure(f"no such service: {unknown[0]}")
     return project
 
 
-@command.command()
-@click.argument("names", nargs=-1, metavar="[SERVICE...]")
-@click.option(
-    "-d",
-    "--detach",
-    is_flag=True,
-    help="return when all services run, instead of showing their logs",
+@command(
+    SERVICE_NAMES,
+    switch("-d --detach", "Exit when all services are running, instead of showing their logs"),
+    switch("--build", "Build images before starting containers"),
+    switch("--no-deps", "Do not start dependencies"),
+    switch(
+        "--remove-orphans",
+        "Remove services and other objects that are no longer in the Compose file",
+    ),
+    switch(
+        "--no-log-prefix", "Do not prefix log lines with the service name", overridden_by="detach"
+    ),
+    _QUIET_PULL._replace(hidden=True),
 )
-@click.option("--build", is_flag=True, help="build images first")
-@click.option("--no-deps", is_flag=True, help="do not start the services that they depend on")
-@click.option("--remove-orphans", is_flag=True, help="remove what the files have no more")
-@click.option("--no-log-prefix", is_flag=True, help="logs without the names of services")
-@click.option("--quiet-pull", is_flag=True, hidden=True, help="taken as docker does")
 def up(
     names: tuple[str, ...], *, detach: bool, build: bool, remove_orphans: bool, **flags: bool
 ) -> None:
-    """Start or update all services, or these and their dependencies; Ctrl-C stops them."""
+    """Create or update services, and start them.
+
+    Starts all services, or the given ones and their dependencies. Ctrl-C stops them.
+    """
     client, project = current_client(), _project_with(names)
     options = Options(
         prunes=remove_orphans,
@@ -115,46 +129,24 @@ def up(
     except KeyboardInterrupt:
         if detach:
             raise
-        click.echo("\nStopping; the data of its volumes stays.", err=True)
+        echo("\nStopping services; volume data is kept.", err=True)
         stop_stack(client, project.name, Screen(), names)
         raise
 
 
-@command.command()
-@click.option(
-    "-v",
-    "--volumes",
-    is_flag=True,
-    help="remove its named and anonymous volumes from all nodes, too",
+@command(
+    switch("-v --volumes", "Also remove the project's named and anonymous volumes from all nodes"),
+    always_on("--remove-orphans", "Orphans are always removed", hidden=True),
 )
-@click.option("--remove-orphans", is_flag=True, hidden=True, help="they are removed in any case")
-def down(*, volumes: bool, remove_orphans: bool) -> None:
-    """Stop all services and remove them, with their networks, secrets and configs."""
-    del remove_orphans
+def down(*, volumes: bool) -> None:
+    """Stop and remove services, networks, secrets and configs."""
     client, project = current_client(), _project()
     task_nodes = nodes_of_stack(client, project.name) if volumes else set()
     if not remove_stack(client, project.name, Screen(), waits=True):
-        click.echo(f"Nothing found in project: {project.name}", err=True)
+        echo(f"Nothing found in project: {project.name}", err=True)
     if volumes:
         names = [one["name"] for one in project.volumes.values() if not one.get("external")]
         remove_volumes(client, project.name, names, task_nodes)
-
-
-def _terminal_options(function: _Function) -> _Function:
-    for option in (
-        click.option("-t", "--tty", is_flag=True, default=None, hidden=True),
-        click.option(
-            "-T",
-            "--no-tty",
-            "--no-TTY",
-            "no_tty",
-            is_flag=True,
-            help="allocate no pseudo-TTY; by default there is one if STDIN and STDOUT are terminals",
-        ),
-        click.option("-i", "--interactive", is_flag=True, default=True, help="attach STDIN (true)"),
-    ):
-        function = option(function)
-    return function
 
 
 def _with_tty(given: dict[str, Any]) -> dict[str, Any]:
@@ -162,16 +154,24 @@ def _with_tty(given: dict[str, Any]) -> dict[str, Any]:
     return given | {"tty": wanted and not given["no_tty"]}
 
 
-@command.command(cls=service_run.RunCommand, context_settings=service_run.STOPS_AT_ARGUMENT)
-@click.argument("service")
-@click.argument("words", nargs=-1, metavar="[COMMAND] [ARG...]")
-@_terminal_options
-@service_run.process_options
-@service_run.entrypoint_option
-@click.option("--build", is_flag=True, help="build the image first")
-@click.option("--no-deps", is_flag=True, help="do not start the services that it depends on")
+@command(
+    argument("service", completes=""),
+    argument("words", "[COMMAND] [ARG...]"),
+    switch("--build", "Build the image before starting the container"),
+    switch("--no-deps", "Do not start dependencies"),
+    always_on("--rm", "Remove the container when it exits (always done)"),
+    _QUIET_PULL,
+    service_run.ENTRYPOINT,
+    *_TERMINAL,
+    *PROCESS,
+    stops_at_argument=True,
+    usage_exit_code=125,
+)
 def run(service: str, words: tuple[str, ...], **given: Any) -> None:  # noqa: ANN401 - the options above
-    """Run a one-off command with a service's settings in the file, and exit with its exit code."""
+    """Run a one-off command on a service.
+
+    Uses the service's settings in the Compose file, and exits with the command's exit code.
+    """
     from cli.swarmctl.compose.one_off import prepare_run  # noqa: PLC0415 - needed only here
     from cli.swarmctl.containers import one_off  # noqa: PLC0415 - needed only here
 
@@ -189,20 +189,16 @@ def run(service: str, words: tuple[str, ...], **given: Any) -> None:  # noqa: AN
     raise CommandError(exit_code=code)
 
 
-run.params += [
-    without_effect("--rm", "the container is always removed"),
-    without_effect("--quiet-pull", "the progress of a pull is always brief"),
-]
-
-
-@command.command("exec", context_settings=service_run.STOPS_AT_ARGUMENT)
-@click.argument("service")
-@click.argument("words", nargs=-1, required=True, metavar="COMMAND [ARG...]")
-@_terminal_options
-@service_run.process_options
-@click.option("-d", "--detach", is_flag=True, help="run the command in the background")
-@click.option("--index", type=int, help="the slot of the replica (the first)")
-@click.option("--privileged", is_flag=True, help="give extended privileges to the command")
+@command(
+    argument("service", completes=""),
+    argument("words", "COMMAND [ARG...]"),
+    switch("-d --detach", "Detached mode: run command in the background"),
+    option("--index N", "Slot of the replica (default: the first)", read=integer()),
+    switch("--privileged", "Give extended privileges to the command"),
+    *_TERMINAL,
+    *PROCESS,
+    stops_at_argument=True,
+)
 def exec_(service: str, words: tuple[str, ...], index: int | None, **given: Any) -> None:  # noqa: ANN401
     """Execute a command in a running container of a service, on any node."""
     from cli.swarmctl.compose.one_off import running_task  # noqa: PLC0415 - needed only here
@@ -214,43 +210,33 @@ def exec_(service: str, words: tuple[str, ...], index: int | None, **given: Any)
     execute(task_id, service_run.command_words(words), options)
 
 
-@command.command()
-@task_options
+@command(*TASKS)
 def ps(filters: tuple[str, ...], format_: str | None, **more: Any) -> None:  # noqa: ANN401 - options of lists
     """List the tasks of the project."""
     show_tasks(in_one_stack(_project().name, filters), format_=format_, **more)
 
 
-@command.command()
-@click.argument("names", nargs=-1, metavar="[SERVICE...]")
-@click.option("-f", "--follow", is_flag=True, help="go on with new lines")
-@click.option("-n", "--tail", default="all", metavar="N", help="only the last lines (all)")
-@click.option("--since", help="from then on: a time, or a duration back, as 10m")
-@click.option("-t", "--timestamps", is_flag=True, help="with the time of each line")
-@click.option("--no-log-prefix", is_flag=True, help="the lines alone")
+@command(SERVICE_NAMES, *LOG_FLAGS)
 def logs(names: tuple[str, ...], *, since: str | None, no_log_prefix: bool, **more: Any) -> None:  # noqa: ANN401
-    """Show what the services wrote."""
+    """Fetch the logs of services."""
     asked = Asked(since=moment(since) if since else "", prefix=not no_log_prefix, **more)
     show_logs(current_client(), services_of(_project().name, names), asked)
 
 
-@command.command()
-@click.argument("names", nargs=-1, metavar="[SERVICE...]")
-@click.option(
-    "--build-arg", "args", multiple=True, metavar="NAME=VALUE", help="set build-time variables"
+@command(
+    SERVICE_NAMES,
+    repeatable("--build-arg NAME=VALUE", "Set build-time variables", to="args"),
+    switch("--no-cache", "Do not use cache when building the images"),
+    switch("--pull", "Always attempt to pull newer versions of the base images"),
+    switch("-q --quiet", "Suppress the build output"),
 )
-@click.option("--no-cache", is_flag=True, help="do not use the cache when building the images")
-@click.option(
-    "--pull", is_flag=True, help="always attempt to pull newer versions of the base images"
-)
-@click.option("-q", "--quiet", is_flag=True, help="suppress the build output")
 def build(names: tuple[str, ...], args: tuple[str, ...], **flags: bool) -> None:
-    """Build the images of services, or of these."""
+    """Build or rebuild the images of services."""
     from cli.swarmctl.compose import build as builds  # noqa: PLC0415 - slow to load
 
     project = _project()
     if unknown := set(names) - project.services.keys():
-        raise click.UsageError(f"no such service: {min(unknown)}")
+        raise wrong_usage(f"no such service: {min(unknown)}")
     pairs = (text.partition("=") for text in args)
     given = {name: value if sign else project.variables.get(name) for name, sign, value in pairs}
     options = builds.BuildOptions(args=given, **flags)
@@ -260,31 +246,29 @@ def build(names: tuple[str, ...], args: tuple[str, ...], **flags: bool) -> None:
     show_warnings([*project.warnings, *build_warnings(project, wanted)])
     builds.build_images(current_client(), project, wanted, builds.When.ALWAYS, options)
     for name in wanted:
-        click.echo(f"Built {builds.image_of(project, name)}")
+        echo(f"Built {builds.image_of(project, name)}")
 
 
-@command.command()
-@click.option("-q", "--quiet", is_flag=True, help="show only the images' names")
+@command(switch("-q --quiet", "Only display image names"))
 def pull(*, quiet: bool) -> None:
-    """Download the images of all services."""
+    """Pull the images of all services."""
     from cli.swarmctl.images.transfer import pull_image  # noqa: PLC0415 - needed only here
 
     services = _project().services.values()
     for image in sorted({service["image"] for service in services if "image" in service}):
-        click.echo(image)
+        echo(image)
         reference = parse_reference(image).tagged()
         pull_image(current_client(), reference, out=None if quiet else sys.stdout)
 
 
-@command.command()
-@click.option(
-    "--format", "format_", type=choice("yaml", "json"), default="yaml", help="yaml or json"
+@command(
+    CONFIG_FORMAT,
+    switch("--services", "Print the service names, one per line", overridden_by="quiet"),
+    switch("--images", "Print the image names, one per line", overridden_by="services"),
+    switch("-q --quiet", "Only validate the configuration"),
 )
-@click.option("--services", is_flag=True, help="only the names of services")
-@click.option("--images", is_flag=True, help="only the names of images")
-@click.option("-q", "--quiet", is_flag=True, help="only say what is wrong")
 def config(*, format_: str, services: bool, images: bool, quiet: bool) -> None:
-    """Show what the files mean, merged and with their variables filled in."""
+    """Output the final Compose file, after merges and interpolation."""
     project = _project()
     show_warnings(project.warnings)
     if quiet:
@@ -295,6 +279,6 @@ def config(*, format_: str, services: bool, images: bool, quiet: bool) -> None:
             if services
             else {one.get("image") for one in project.services.values()}
         )
-        click.echo("\n".join(sorted(filter(None, found))))
+        echo("\n".join(sorted(filter(None, found))))
         return
-    click.echo(project_text(project, as_json=format_ == "json"))
+    echo(project_text(project, as_json=format_ == "json"))

@@ -3,7 +3,7 @@
 import base64
 from typing import Any
 
-from cli.swarmctl.secret_and_config_commands import Noun, group, head_lines, time_lines
+from cli.swarmctl.secret_and_config_commands import Noun, head_lines, subcommands, time_lines
 
 
 def _pretty(config: dict[str, Any]) -> str:
@@ -11,7 +11,7 @@ def _pretty(config: dict[str, Any]) -> str:
     return "\n".join([*head_lines(config), *time_lines(config), "Data:", data])
 
 
-command = group(
+create, inspect, ls, rm = subcommands(
     Noun(
         word="config",
         columns={"ID": "ID", "Name": "NAME", "CreatedAt": "CREATED", "UpdatedAt": "UPDATED"},

@@ -5,9 +5,8 @@ import select
 import sys
 from collections.abc import Collection, Mapping
 
-import click
-
 from cli.swarmctl.client import current_client
+from cli.swarmctl.flags.declaration import command
 from common.engine_client.duplex import Duplex
 
 READ_BYTES = 64 * 1024
@@ -15,8 +14,8 @@ WRITE_BYTES = select.PIPE_BUF
 """A pipe that is ready to be written takes at least this much without blocking."""
 
 
-@click.command("dial-stdio", hidden=True)
-def command() -> None:
+@command(hidden=True)
+def dial_stdio() -> None:
     """Proxy the stdio stream to the daemon connection. Should not be invoked manually."""
     duplex = current_client().dial()
     try:

@@ -4,21 +4,24 @@ import json
 import time
 from typing import Any
 
-import click
-
 from cli.swarmctl.client import current_client
-from cli.swarmctl.flags.command_line import Command
-from cli.swarmctl.flags.filters import filter_option, format_option, query
+from cli.swarmctl.errors import wrong_usage
+from cli.swarmctl.flags.declaration import command, option
+from cli.swarmctl.flags.list_flags import FILTER, FORMAT, query
 from cli.swarmctl.flags.moments import moment
+from cli.swarmctl.output.display import echo
 from cli.swarmctl.output.template import TemplateError, render
 
 
-@click.command(cls=Command)
-@filter_option()
-@format_option()
-@click.option("--since", help="show all events created since timestamp, or relative (e.g. 10m)")
-@click.option("--until", help="stream events until this timestamp")
-def command(
+@command(
+    FILTER,
+    FORMAT,
+    option(
+        "--since TIME", "Show all events created since a timestamp, or a relative time such as 10m"
+    ),
+    option("--until TIME", "Stream events until this timestamp"),
+)
+def events(
     filters: tuple[str, ...],
     format_: str | None,
     since: str | None,
@@ -31,7 +34,7 @@ def command(
         *lines, pending = (pending + chunk).split(b"\n")
         for line in lines:
             if line.strip():
-                click.echo(_shown(json.loads(line), format_))
+                echo(_shown(json.loads(line), format_))
 
 
 def _shown(event: dict[str, Any], format_: str | None) -> str:
@@ -41,7 +44,7 @@ def _shown(event: dict[str, Any], format_: str | None) -> str:
         try:
             return render(format_, event)
         except TemplateError as error:
-            raise click.UsageError(str(error)) from None
+            raise wrong_usage(str(error)) from None
     nano = event.get("timeNano", 0)
     actor = event.get("Actor", {})
     details = ", ".join(

@@ -2,17 +2,14 @@
 
 from typing import Any
 
-import click
-
 from cli.swarmctl.client import current_client
-from cli.swarmctl.flags.command_line import Command
-from cli.swarmctl.flags.filters import format_option
+from cli.swarmctl.flags.declaration import command
+from cli.swarmctl.flags.list_flags import FORMAT
 from cli.swarmctl.output.table import show_objects
 
 
-@click.command(cls=Command)
-@format_option()
-def command(format_: str | None) -> None:
+@command(FORMAT)
+def info(format_: str | None) -> None:
     """Display system-wide information."""
     show_objects([current_client().get("/info")], format_=format_, pretty=_pretty)
 

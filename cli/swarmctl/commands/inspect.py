@@ -4,11 +4,11 @@ from collections.abc import Mapping
 from http import HTTPStatus
 from typing import Any
 
-import click
-
 from cli.swarmctl.client import ApiError, Client, current_client
-from cli.swarmctl.flags.command_line import NodeCommand
-from cli.swarmctl.flags.flag_options import choice
+from cli.swarmctl.errors import CommandError
+from cli.swarmctl.flags.declaration import NODE, argument, command, option, switch
+from cli.swarmctl.flags.list_flags import INSPECT_FORMAT
+from cli.swarmctl.output.display import echo
 from cli.swarmctl.output.table import show_objects
 
 _PATHS: Mapping[str, str] = {
@@ -27,24 +27,31 @@ _NOT_THERE = (HTTPStatus.NOT_FOUND, HTTPStatus.NOT_IMPLEMENTED, HTTPStatus.SERVI
 """Not found, or this node is not a swarm manager."""
 
 
-@click.command(cls=NodeCommand)
-@click.argument("names", nargs=-1, required=True, metavar="NAME|ID...")
-@click.option("-f", "--format", "format_", metavar="FORMAT", help="json or a Go template")
-@click.option(
-    "-s", "--size", is_flag=True, help="display total file sizes if the type is container"
+@command(
+    argument(
+        "names", "NAME|ID...", completes="container service image network volume node secret config"
+    ),
+    INSPECT_FORMAT,
+    switch("-s --size", "Display total file sizes if the type is container"),
+    option(
+        "--type TYPE", "Only inspect objects of the given type", to="kind", choices=tuple(_PATHS)
+    ),
+    NODE,
 )
-@click.option("--type", "kind", type=choice(*_PATHS), help="only inspect objects of the given type")
-def command(names: tuple[str, ...], format_: str | None, kind: str | None, *, size: bool) -> None:
-    """Return low-level information on containers, images, volumes, services, tasks and nodes."""
+def inspect(names: tuple[str, ...], format_: str | None, kind: str | None, *, size: bool) -> None:
+    """Return low-level information on swarmd objects.
+
+    Looks for containers, images, networks, volumes, services, tasks, nodes, secrets and configs, in this order.
+    """
     client = current_client()
     kinds = [kind] if kind else list(_PATHS)
     found = {name: _look_up(client, name, kinds, size=size) for name in names}
     show_objects([item for item in found.values() if item is not None], format_=format_)
     missing = [name for name, item in found.items() if item is None]
     for name in missing:
-        click.echo(f"Error: No such {kind or 'object'}: {name}", err=True)
+        echo(f"Error: No such {kind or 'object'}: {name}", err=True)
     if missing:
-        raise click.exceptions.Exit(1)
+        raise CommandError(exit_code=1)
 
 
 def _look_up(client: Client, name: str, kinds: list[str], *, size: bool) -> Any:  # noqa: ANN401 - any object

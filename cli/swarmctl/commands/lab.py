@@ -1,26 +1,24 @@
-"""swarmctl lab: a cluster of many hosts on this machine, for tests and failures."""
+"""swarmctl lab: a multi-host cluster on this machine, for testing and fault injection."""
 
 import sys
 from collections.abc import Callable, Iterator, Mapping
 from pathlib import Path
-from typing import Any, TypeVar
-
-import click
-from typing_extensions import override
+from typing import Any
 
 from cli.lab import lab as labs
 from cli.lab.host import Host, Power, follow, last_lines
 from cli.lab.lab import Lab, enter, need_root
 from cli.lab.lab_files import HOSTS_MAX, SWITCH, Plan, Records
+from cli.swarmctl.errors import CommandError, wrong_usage
 from cli.swarmctl.flags import arguments
-from cli.swarmctl.flags.command_line import Command, Group
-from cli.swarmctl.flags.filters import format_option, quiet_option
-from cli.swarmctl.flags.flag_options import Number, choice
+from cli.swarmctl.flags.arguments import existing_file
+from cli.swarmctl.flags.declaration import argument, command, integer, option, switch
+from cli.swarmctl.flags.list_flags import FORMAT, QUIET
+from cli.swarmctl.output.display import echo
 from cli.swarmctl.output.table import show_list
-from common.errors import SwarmdError, UnavailableError
+from common.errors import UnavailableError
 from common.system.stopwatch import Stopwatch
 
-F = TypeVar("F", bound=Callable[..., Any])
 DEFAULT_NAME = "lab"
 _COLUMNS = {
     "Lab": "LAB",
@@ -33,95 +31,67 @@ _COLUMNS = {
 }
 
 
-class _Command(Command):
-    """A command that requires root and prints errors without a traceback."""
-
-    @override
-    def invoke(self, ctx: click.Context) -> Any:
-        try:
-            need_root()
-            return super().invoke(ctx)
-        except SwarmdError as error:
-            raise click.ClickException(str(error)) from error
+_NAME = option("--name NAME", "Name of the lab", default=DEFAULT_NAME)
+_HOSTS = argument("hosts", "HOST...")
 
 
-class _Group(Group):
-    command_class = _Command
+@command()
+def setup() -> None:
+    """Manage a multi-host test cluster on this machine.
 
-
-@click.group(cls=_Group)
-def command() -> None:
-    """Manage a lab: a cluster of many hosts on this machine, for tests and failures.
-
-    Each host is a network namespace with its own swarmd, directories and hostname.
+    Each host is a network namespace with its own swarmd, directories and hostname. Failures can be injected.
     """
-
-
-def _name_option(function: F) -> F:
-    return click.option(
-        "--name", default=DEFAULT_NAME, show_default=True, metavar="NAME", help="which lab"
-    )(function)
-
-
-def _hosts_argument(function: F) -> F:
-    return click.argument("hosts", nargs=-1, required=True, metavar="HOST...")(function)
+    need_root()
 
 
 def _records() -> Records:
-    return Records(on_wait=lambda text: click.echo(text, err=True))
+    return Records(on_wait=lambda text: echo(text, err=True))
 
 
 # ------------------------------------------------------------------------------------ up and down
 
 
-@command.command()
-@_name_option
-@click.option(
-    "--managers",
-    type=Number(1, HOSTS_MAX),
-    default=3,
-    show_default=True,
-    help="hosts m1, m2, … that are managers",
+@command(
+    _NAME,
+    option(
+        "--managers N",
+        "Number of managers, named m1, m2, ...",
+        read=integer(1, HOSTS_MAX),
+        default=3,
+    ),
+    option(
+        "--workers N", "Number of workers, named w1, w2, ...", read=integer(0, HOSTS_MAX), default=3
+    ),
+    option(
+        "--dispatcher-heartbeat DURATION",
+        "Dispatcher heartbeat period",
+        to="period",
+        read=arguments.duration,
+        default="5s",
+    ),
+    option(
+        "-l --log-level",
+        "Logging level of each swarmd",
+        choices=("debug", "info", "warn", "error"),
+        default="info",
+    ),
+    switch("-q --quiet", "Only display errors"),
 )
-@click.option(
-    "--workers",
-    type=Number(0, HOSTS_MAX),
-    default=3,
-    show_default=True,
-    help="hosts w1, w2, … that are workers",
-)
-@click.option(
-    "--dispatcher-heartbeat", default="5s", metavar="DURATION", help="how often agents report (5s)"
-)
-@click.option(
-    "-l",
-    "--log-level",
-    type=choice("debug", "info", "warn", "error"),
-    default="info",
-    help="logging level of each swarmd (info)",
-)
-@click.option("-q", "--quiet", is_flag=True, help="print errors only")
-def up(name: str, managers: int, workers: int, *, quiet: bool, **given: str) -> None:
-    """Create a lab, and wait until all its nodes are Ready."""
+def up(name: str, managers: int, workers: int, period: int, log_level: str, *, quiet: bool) -> None:
+    """Create a lab, and wait until all its nodes are ready."""
     watch = Stopwatch()
     began = watch.read()
-    try:
-        period = arguments.duration(given["dispatcher_heartbeat"])
-    except ValueError as error:
-        raise click.BadParameter(str(error), param_hint="--dispatcher-heartbeat") from None
 
     def tell(text: str) -> None:
         if not quiet:
-            click.echo(f"[{watch.read() - began:5.1f} s] {text}")
+            echo(f"[{watch.read() - began:5.1f} s] {text}")
 
-    wanted = Plan(
-        name=name, managers=managers, workers=workers, network="", log_level=given["log_level"]
-    )
+    wanted = Plan(name=name, managers=managers, workers=workers, network="", log_level=log_level)
     labs.up(_records(), wanted, tell, {"Dispatcher": {"HeartbeatPeriod": period}})
     count = managers + workers
     tell(f"lab {name} is up: {count} {'node is' if count == 1 else 'nodes are'} Ready")
     if not quiet:
-        click.echo(_what_next(name))
+        echo(_what_next(name))
 
 
 def _what_next(name: str) -> str:
@@ -134,21 +104,21 @@ def _what_next(name: str) -> str:
     swarmctl lab down{flag}"""
 
 
-@command.command()
-@_name_option
+@command(_NAME)
 def down(name: str) -> None:
-    """Remove a lab completely, in any state."""
+    """Remove a lab completely, whatever its state."""
     labs.down(_records(), name)
 
 
 # ------------------------------------------------------------------------------------------ state
 
 
-@command.command("ls")
-@click.option("--name", metavar="NAME", help="only this lab")
-@format_option()
-@quiet_option("show only names of hosts")
-def list_labs(name: str | None, format_: str | None, *, quiet: bool) -> None:
+@command(
+    option("--name NAME", "Only list this lab"),
+    FORMAT,
+    QUIET._replace(help="Only display host names"),
+)
+def ls(name: str | None, format_: str | None, *, quiet: bool) -> None:
     """List labs, their hosts and their state."""
     records = _records()
     rows: list[dict[str, str]] = []
@@ -156,9 +126,9 @@ def list_labs(name: str | None, format_: str | None, *, quiet: bool) -> None:
         plan = records.read(each)
         rows += _rows(Lab(plan, records))
         if not plan.is_complete:
-            click.echo(
-                f"lab {each} is not complete: it is being created, or that was interrupted "
-                f"(then swarmctl lab down --name {each} removes it)",
+            echo(
+                f"lab {each} is not complete: it is still being created, or its creation was interrupted "
+                f"(to remove it, run swarmctl lab down --name {each})",
                 err=True,
             )
     show_list(rows, _COLUMNS, format_=format_, quiet=quiet, key="Host")
@@ -188,18 +158,17 @@ def _standing(status: Mapping[str, Any]) -> str:
     return str(status.get("Reachability", "")).capitalize()
 
 
-@command.command()
-@_name_option
-@click.option("-f", "--follow", "follows", is_flag=True, help="follow log output")
-@click.option(
-    "-n",
-    "--tail",
-    "lines",
-    type=Number(0),
-    metavar="LINES",
-    help="number of lines to show from the end of the logs",
+@command(
+    argument("host"),
+    _NAME,
+    switch("-f --follow", "Follow log output", to="follows"),
+    option(
+        "-n --tail LINES",
+        "Number of lines to show from the end of the logs",
+        to="lines",
+        read=integer(0),
+    ),
 )
-@click.argument("host")
 def logs(name: str, host: str, lines: int | None, *, follows: bool) -> None:
     """Fetch the logs of a host's swarmd."""
     path = _lab(name).host(host).log
@@ -208,7 +177,7 @@ def logs(name: str, host: str, lines: int | None, *, follows: bool) -> None:
             sys.stdout.buffer.write(piece)
             sys.stdout.buffer.flush()
     except FileNotFoundError:
-        raise UnavailableError(f"{host} has written no log yet") from None
+        raise UnavailableError(f"{host} has no log yet") from None
 
 
 def _lab(name: str) -> Lab:
@@ -219,27 +188,25 @@ def _lab(name: str) -> Lab:
 # ------------------------------------------------------------------------------------------- exec
 
 
-@command.command("exec", context_settings={"allow_interspersed_args": False})
-@_name_option
-@click.argument("host")
-@click.argument("words", nargs=-1, required=True, type=click.UNPROCESSED, metavar="-- COMMAND...")
-def execute(name: str, host: str, words: tuple[str, ...]) -> int:
-    """Run a command on a host: in its network, docker and swarmctl talking to its swarmd.
+@command(argument("host"), argument("words", "-- COMMAND..."), _NAME, stops_at_argument=True)
+def exec_(name: str, host: str, words: tuple[str, ...]) -> None:
+    """Run a command on a host.
 
-    Input, output, terminal and exit code are the command's own.
+    The command runs in the host's network namespace, where docker and swarmctl connect to the host's swarmd. Its
+    input, output, terminal and exit code are passed through.
     """
     words = words[1:] if words[:1] == ("--",) else words
     if not words:
-        raise click.UsageError("no command: swarmctl lab exec HOST -- COMMAND...")
-    return enter(_lab(name).host(host), words)
+        raise wrong_usage("missing command: use swarmctl lab exec HOST -- COMMAND...")
+    raise CommandError(exit_code=enter(_lab(name).host(host), words))
 
 
-@command.command()
-@_name_option
-@click.argument("file", type=click.Path(exists=True, dir_okay=False, path_type=Path))
-@click.argument("hosts", nargs=-1, metavar="[HOST...]")
+@command(argument("file", read=existing_file), argument("hosts", "[HOST...]"), _NAME)
 def load(name: str, file: Path, hosts: tuple[str, ...]) -> None:
-    """Load images from an archive (docker save, or an OCI layout) on hosts; on all that run, if none is named."""
+    """Load images from an archive on hosts (default: all running hosts).
+
+    FILE is the output of docker save, or an OCI layout.
+    """
     _lab(name).load(file, hosts)
 
 
@@ -253,20 +220,21 @@ def _to_each(name: str, hosts: tuple[str, ...], act: Callable[[Host], object]) -
         Lab(plan, records).to_each(hosts, act)
 
 
-@command.command()
-@_name_option
-@click.option("--daemon", is_flag=True, help="kill only swarmd; containers keep running")
-@_hosts_argument
+@command(_HOSTS, _NAME, switch("--daemon", "Kill only swarmd; containers keep running"))
 def kill(name: str, hosts: tuple[str, ...], *, daemon: bool) -> None:
-    """Simulate a power failure of hosts: everything on them is killed, and the runtime state is lost."""
+    """Simulate a power failure on hosts.
+
+    All processes on the hosts are killed, and their runtime state is lost.
+    """
     _to_each(name, hosts, Host.kill_daemon if daemon else Host.power_cut)
 
 
-@command.command()
-@_name_option
-@_hosts_argument
+@command(_HOSTS, _NAME)
 def start(name: str, hosts: tuple[str, ...]) -> None:
-    """Start swarmd on hosts, booting those that are off; returns when their APIs answer."""
+    """Start swarmd on hosts, and wait until its API responds.
+
+    Hosts that are powered off are booted first.
+    """
     _boot(name, hosts)
 
 
@@ -284,35 +252,30 @@ def _boot(
         lab.boot(hosts)
 
 
-@command.command()
-@_name_option
-@_hosts_argument
+@command(_HOSTS, _NAME)
 def stop(name: str, hosts: tuple[str, ...]) -> None:
     """Stop swarmd on hosts; containers keep running."""
     _to_each(name, hosts, Host.stop)
 
 
-@command.command()
-@_name_option
-@_hosts_argument
+@command(_HOSTS, _NAME)
 def restart(name: str, hosts: tuple[str, ...]) -> None:
     """Restart swarmd on hosts; containers keep running."""
     _boot(name, hosts, Host.stop)
 
 
-@command.command()
-@_name_option
-@_hosts_argument
+@command(_HOSTS, _NAME)
 def pause(name: str, hosts: tuple[str, ...]) -> None:
-    """Freeze swarmd on hosts; its connections stay open, and containers keep running."""
+    """Freeze swarmd on hosts.
+
+    Its connections stay open, and containers keep running.
+    """
     _to_each(name, hosts, _must_run(Host.pause))
 
 
-@command.command()
-@_name_option
-@_hosts_argument
+@command(_HOSTS, _NAME)
 def resume(name: str, hosts: tuple[str, ...]) -> None:
-    """Continue swarmd on paused hosts."""
+    """Resume swarmd on paused hosts."""
     _to_each(name, hosts, _must_run(Host.resume))
 
 
@@ -327,13 +290,17 @@ def _must_run(act: Callable[[Host], object]) -> Callable[[Host], object]:
     return checked
 
 
-@command.command()
-@_name_option
-@click.option("--from", "from_", metavar="HOST", help="only from this host")
-@click.option("--one-way", is_flag=True, help="drop only what the host sends")
-@click.argument("host")
+@command(
+    argument("host"),
+    _NAME,
+    option("--from HOST", "Partition it from this host only", to="from_"),
+    switch("--one-way", "Drop only the packets that the host sends"),
+)
 def cut(name: str, host: str, from_: str | None, *, one_way: bool) -> None:
-    """Partition a host from all others, or from one; connections stay open."""
+    """Partition a host from the other hosts.
+
+    Packets are dropped; connections stay open.
+    """
     records = _records()
     lab = Lab(records.read(name), records)
     lab.host(host)
@@ -341,11 +308,9 @@ def cut(name: str, host: str, from_: str | None, *, one_way: bool) -> None:
         labs.cut(lab, host, from_=from_, one_way=one_way)
 
 
-@command.command()
-@_name_option
-@_hosts_argument
+@command(_HOSTS, _NAME)
 def heal(name: str, hosts: tuple[str, ...]) -> None:
-    """Remove all partitions of these hosts."""
+    """Remove all network partitions of hosts."""
     records = _records()
     Lab(records.read(name), records).choose(hosts)
     with records.shared(name, hosts) as plan:

@@ -4,16 +4,24 @@ import ipaddress
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-import click
-
 from cli.swarmctl.client import ApiError, current_client
-from cli.swarmctl.commands import network_lists
+from cli.swarmctl.errors import CommandError, wrong_usage
 from cli.swarmctl.flags import arguments
-from cli.swarmctl.flags.command_line import NodeGroup, as_click
-from cli.swarmctl.flags.filters import format_option
-from cli.swarmctl.flags.flag_options import Number
+from cli.swarmctl.flags.declaration import (
+    NODE,
+    argument,
+    boolean,
+    command,
+    integer,
+    option,
+    repeatable,
+    switch,
+)
+from cli.swarmctl.flags.list_flags import FILTER, FORMAT, INSPECT_FORMAT, NO_TRUNC, QUIET, query
+from cli.swarmctl.output import formatting
+from cli.swarmctl.output.display import echo
 from cli.swarmctl.output.table import each, exit_on_failure, inspect_each, show_list
-from cli.swarmctl.prune import force_option, prune_filter_option, prune_one
+from cli.swarmctl.prune import PRUNE_FLAGS, prune_one
 
 Json = dict[str, Any]
 _NOT_FOUND = 404
@@ -21,56 +29,87 @@ _PROBLEM_COLUMNS = {"Node": "NODE", "Network": "NETWORK", "Problem": "PROBLEM"}
 _Subnets = dict[ipaddress.IPv4Network | ipaddress.IPv6Network, Json]
 
 
-@click.group(cls=NodeGroup)
-def command() -> None:
-    """Manage networks of the swarm, and of this node or with --node of another."""
+_COLUMNS = {"_ID": "NETWORK ID", "Name": "NAME", "Driver": "DRIVER", "Scope": "SCOPE"}
+_SHORT_ID = 12
 
 
-@command.command()
-@click.argument("name", metavar="NETWORK")
-@click.option("-d", "--driver", default="bridge", help="bridge, macvlan or overlay (bridge)")
-@click.option("--scope", default="", help="local or swarm")
-@click.option("--subnet", "subnets", multiple=True, help="in CIDR form; repeat for IPv6")
-@click.option("--gateway", "gateways", multiple=True, help="an address of a subnet")
-@click.option("--ip-range", "ranges", multiple=True, help="allocate container ip from a sub-range")
-@click.option(
-    "--aux-address",
-    "auxiliary",
-    multiple=True,
-    help="auxiliary IPv4 or IPv6 addresses used by the network driver, name=address",
+@command(FILTER, FORMAT, QUIET, NO_TRUNC, NODE)
+def ls(filters: tuple[str, ...], format_: str | None, *, quiet: bool, no_trunc: bool) -> None:
+    """List networks."""
+    found = current_client().get("/networks", **query(filters))
+    found.sort(key=lambda item: formatting.natural(item["Name"]))
+    rows = [_row(item, full=no_trunc) for item in found]
+    show_list(rows, _COLUMNS, format_=format_, quiet=quiet, whole=no_trunc)
+
+
+def _row(item: dict[str, Any], *, full: bool) -> dict[str, str]:
+    network_id = item["Id"] if full else item["Id"][:_SHORT_ID]
+    return {
+        "ID": network_id,
+        "_ID": network_id,
+        "Name": item["Name"],
+        "Driver": item["Driver"],
+        "Scope": item["Scope"],
+        "IPv4": str(item.get("EnableIPv4", True)).lower(),
+        "IPv6": str(item.get("EnableIPv6", False)).lower(),
+        "Internal": str(item.get("Internal", False)).lower(),
+        **formatting.labels(item.get("Labels")),
+        "CreatedAt": item.get("Created", ""),
+    }
+
+
+@command(
+    argument("name", "NETWORK", completes=""),
+    option(
+        "-d --driver DRIVER",
+        "Driver to manage the network: bridge, macvlan or overlay",
+        default="bridge",
+    ),
+    option("--scope SCOPE", "Scope of the network: local or swarm", default=""),
+    repeatable("--subnet CIDR", "Subnet in CIDR format; repeat for IPv6", to="subnets"),
+    repeatable("--gateway IP", "IPv4 or IPv6 gateway of a subnet", to="gateways"),
+    repeatable("--ip-range CIDR", "Allocate container IPs from a sub-range", to="ranges"),
+    repeatable(
+        "--aux-address NAME=IP", "Auxiliary address used by the network driver", to="auxiliary"
+    ),
+    option("--ipam-driver DRIVER", "IP Address Management driver", default="default"),
+    repeatable("--ipam-opt KEY=VALUE", "Set IPAM driver specific options", to="ipam_options"),
+    repeatable("-o --opt KEY=VALUE", "Set driver specific options", to="options"),
+    repeatable("--label KEY=VALUE", "Set metadata on a network", to="labels"),
+    switch("--ipv4", "Enable IPv4 address assignment (default true)", default=None),
+    switch(
+        "--no-ipv4",
+        "Same as --ipv4=false",
+        to="ipv4",
+        default=None,
+        read=lambda text: not boolean(text),
+    ),
+    switch("--ipv6", "Enable IPv6 address assignment"),
+    switch("--internal", "Restrict external access to the network"),
+    switch("--attachable", "Enable manual container attachment to an overlay network"),
+    switch("--ingress", "Create swarm routing-mesh network"),
+    switch("--config-only", "Create a configuration only network"),
+    option("--config-from NETWORK", "The network from which to copy the configuration", default=""),
+    NODE,
 )
-@click.option("--ipam-driver", default="default", help="IP Address Management Driver (default)")
-@click.option(
-    "--ipam-opt", "ipam_options", multiple=True, help="set IPAM driver specific options, key=value"
-)
-@click.option("-o", "--opt", "options", multiple=True, help="an option of the driver, key=value")
-@click.option("--label", "labels", multiple=True, help="a label, key=value")
-@click.option("--ipv4/--no-ipv4", "ipv4", default=None, help="give IPv4 addresses (yes)")
-@click.option("--ipv6", is_flag=True, help="give IPv6 addresses, too")
-@click.option("--internal", is_flag=True, help="restrict external access to the network")
-@click.option("--attachable", is_flag=True, help="enable manual container attachment (overlay)")
-@click.option("--ingress", is_flag=True, help="create swarm routing-mesh network")
-@click.option("--config-only", is_flag=True, help="create a configuration only network")
-@click.option("--config-from", default="", help="the network from which to copy the configuration")
-def create(name: str, **given: Any) -> None:  # noqa: ANN401 - click passes the flags by name
+def create(name: str, **given: Any) -> None:  # noqa: ANN401 - the flags
     """Create a network."""
     try:
         body = network_body(name, given)
     except ValueError as error:
-        raise click.UsageError(str(error)) from None
+        raise wrong_usage(str(error)) from None
     answer = current_client().post("/networks/create", body)
     if answer.get("Warning"):
-        click.echo(f"WARNING: {answer['Warning']}", err=True)
-    click.echo(answer["Id"])
+        echo(f"WARNING: {answer['Warning']}", err=True)
+    echo(answer["Id"])
 
 
-command.add_command(as_click(network_lists.ls))
-
-
-@command.command()
-@click.argument("names", nargs=-1, required=True, metavar="NETWORK...")
-@click.option("-f", "--format", "format_", metavar="FORMAT", help="json or a Go template")
-@click.option("-v", "--verbose", is_flag=True, help="the services and tasks on it, too")
+@command(
+    argument("names", "NETWORK..."),
+    INSPECT_FORMAT,
+    switch("-v --verbose", "Include the network's services and tasks"),
+    NODE,
+)
 def inspect(names: tuple[str, ...], format_: str | None, *, verbose: bool) -> None:
     """Display detailed information on one or more networks."""
     more = {"verbose": "true"} if verbose else {}
@@ -79,11 +118,13 @@ def inspect(names: tuple[str, ...], format_: str | None, *, verbose: bool) -> No
     )
 
 
-@command.command("rm")
-@click.argument("names", nargs=-1, required=True, metavar="NETWORK...")
-@click.option("-f", "--force", is_flag=True, help="do not error if the network does not exist")
-def remove(names: tuple[str, ...], *, force: bool) -> None:
-    """Remove networks that nothing is on."""
+@command(
+    argument("names", "NETWORK..."),
+    switch("-f --force", "Do not error if the network does not exist"),
+    NODE,
+)
+def rm(names: tuple[str, ...], *, force: bool) -> None:
+    """Remove one or more networks that are not in use."""
 
     def one(name: str) -> None:
         try:
@@ -91,55 +132,59 @@ def remove(names: tuple[str, ...], *, force: bool) -> None:
         except ApiError as error:
             if not force or error.status != _NOT_FOUND:
                 raise
-        click.echo(name)
+        echo(name)
 
     exit_on_failure(each(names, one)[1])
 
 
-@command.command()
-@force_option
-@prune_filter_option
+@command(*PRUNE_FLAGS, NODE)
 def prune(filters: tuple[str, ...], *, force: bool) -> None:
-    """Remove networks that nothing is on."""
+    """Remove all unused networks."""
     prune_one("networks", filters, force=force)
 
 
-@command.command()
-@click.argument("network")
-@click.argument("container")
-@click.option("--ip", help="its IPv4 address there")
-@click.option("--ip6", help="its IPv6 address there")
-@click.option("--alias", "aliases", multiple=True, help="a further name there")
-@click.option("--link", "links", multiple=True, help="another container under another name")
-@click.option("--link-local-ip", "link_local", multiple=True, help="a link-local address")
-@click.option("--driver-opt", "options", multiple=True, help="an option of the driver, key=value")
-@click.option(
-    "--gw-priority", type=Number(), default=0, help="the highest has the default route (0)"
+@command(
+    argument("network"),
+    argument("container"),
+    option("--ip IP", "IPv4 address"),
+    option("--ip6 IP", "IPv6 address"),
+    repeatable("--alias NAME", "Add a network-scoped alias for the container", to="aliases"),
+    repeatable("--link CONTAINER[:ALIAS]", "Add a link to another container", to="links"),
+    repeatable("--link-local-ip IP", "Add a link-local address for the container", to="link_local"),
+    repeatable(
+        "--driver-opt KEY=VALUE",
+        "Driver options for the network",
+        to="options",
+        read=arguments.key_value,
+    ),
+    option(
+        "--gw-priority N",
+        "The network with the highest priority provides the default route (default 0)",
+        read=integer(),
+        default=0,
+    ),
+    NODE,
 )
-def connect(network: str, container: str, **given: Any) -> None:  # noqa: ANN401 - click passes the flags by name
+def connect(network: str, container: str, **given: Any) -> None:  # noqa: ANN401 - the flags
     """Connect a container to a network."""
     addresses: Json = {"IPv4Address": given["ip"], "IPv6Address": given["ip6"]}
     addresses |= {"LinkLocalIPs": list(given["link_local"])}
-    try:
-        options = dict(map(arguments.key_value, given["options"]))
-    except ValueError as error:
-        raise click.UsageError(str(error)) from None
     end: Json = {
         "IPAMConfig": {key: value for key, value in addresses.items() if value},
         "Aliases": list(given["aliases"]),
         "Links": list(given["links"]),
-        "DriverOpts": options,
+        "DriverOpts": dict(given["options"]),
         "GwPriority": given["gw_priority"],
     }
     body = {"Container": container, "EndpointConfig": {k: v for k, v in end.items() if v}}
     current_client().post(f"/networks/{network}/connect", body)
 
 
-@command.command()
-@click.argument("network")
-@click.argument("container")
-@click.option(
-    "-f", "--force", is_flag=True, help="force the container to disconnect from a network"
+@command(
+    argument("network"),
+    argument("container"),
+    switch("-f --force", "Force the container to disconnect from a network"),
+    NODE,
 )
 def disconnect(network: str, container: str, *, force: bool) -> None:
     """Disconnect a container from a network."""
@@ -147,10 +192,12 @@ def disconnect(network: str, container: str, *, force: bool) -> None:
     current_client().post(f"/networks/{network}/disconnect", body)
 
 
-@command.command()
-@format_option()
+@command(FORMAT, NODE)
 def verify(format_: str | None) -> None:
-    """Compare the networks on every node with the managers' state; exits 1 if they differ."""
+    """Compare the networks on every node with the managers' state.
+
+    Exits with 1 if they differ.
+    """
     nodes = current_client().get("/swarmd/networks/verify")["Nodes"]
     problems = [_problem_row(node, problem) for node in nodes for problem in node["Problems"]]
     checked = [node for node in nodes if node["Checked"]]
@@ -158,11 +205,11 @@ def verify(format_: str | None) -> None:
         show_list(problems, _PROBLEM_COLUMNS, format_=format_, quiet=False, key="Problem")
     for node in nodes:
         if not node["Checked"]:
-            click.echo(f"{_node_name(node)} is {node['State']}: not checked", err=True)
+            echo(f"{_node_name(node)} is {node['State']}: not checked", err=True)
     if problems:
-        raise click.exceptions.Exit(1)
+        raise CommandError(exit_code=1)
     if format_ is None:
-        click.echo(f"{len(checked)} nodes checked: no differences")
+        echo(f"{len(checked)} nodes checked: no differences")
 
 
 def _problem_row(node: dict[str, Any], problem: dict[str, Any]) -> dict[str, str]:

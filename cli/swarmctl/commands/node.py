@@ -1,36 +1,94 @@
 """swarmctl node: the nodes of the swarm."""
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from typing import Any
 
-import click
-
 from cli.swarmctl.client import current_client
-from cli.swarmctl.commands import node_lists
-from cli.swarmctl.commands.node_drain import DrainWait
-from cli.swarmctl.commands.node_lists import node_id
+from cli.swarmctl.errors import failure
 from cli.swarmctl.flags import arguments
-from cli.swarmctl.flags.command_line import Group, as_click
-from cli.swarmctl.flags.flag_options import choice
+from cli.swarmctl.flags.declaration import argument, command, option, repeatable, switch
+from cli.swarmctl.flags.list_flags import (
+    FILTER,
+    FORMAT,
+    INSPECT_FORMAT,
+    PRETTY,
+    QUIET,
+    TASKS,
+    query,
+)
 from cli.swarmctl.output import formatting
-from cli.swarmctl.output.table import each, exit_on_failure, inspect_each, show_warnings
-from common.labels.table import DRAIN_DEADLINE
-from common.services import volume_labels
+from cli.swarmctl.output.display import echo
+from cli.swarmctl.output.table import each, exit_on_failure, inspect_each, show_list, show_warnings
+from cli.swarmctl.output.tasks import show_tasks
+
+_COLUMNS = {
+    "_ID": "ID",
+    "Hostname": "HOSTNAME",
+    "_Status": "STATUS",
+    "Availability": "AVAILABILITY",
+    "ManagerStatus": "MANAGER STATUS",
+    "EngineVersion": "ENGINE VERSION",
+}
 
 
-@click.group(cls=Group)
-def command() -> None:
-    """Manage Swarm nodes."""
+@command(FILTER, FORMAT, QUIET)
+def ls(filters: tuple[str, ...], format_: str | None, *, quiet: bool) -> None:
+    """List nodes in the swarm."""
+    nodes = current_client().get("/nodes", **query(filters))
+    nodes.sort(key=lambda node: formatting.natural(str(node["Description"].get("Hostname", ""))))
+    swarm = {} if quiet else current_client().get("/info").get("Swarm") or {}
+    show_list([_row(node, swarm) for node in nodes], _COLUMNS, format_=format_, quiet=quiet)
 
 
-for found in (node_lists.ls, node_lists.ps):
-    command.add_command(as_click(found))
+def _row(node: dict[str, Any], swarm: dict[str, Any]) -> dict[str, str | bool | None]:
+    manager, description = node.get("ManagerStatus") or {}, node["Description"]
+    standing = "Leader" if manager.get("Leader") else str(manager.get("Reachability", "")).title()
+    is_self = node["ID"] == swarm.get("NodeID")
+    status = node["Status"]["State"].title()
+    fault = node["Status"].get("Message") if status == "Ready" else ""
+    return {
+        "ID": node["ID"],
+        "_ID": f"{node['ID']} *" if is_self else node["ID"],
+        "Self": is_self,
+        "Hostname": description.get("Hostname", ""),
+        "Status": status,
+        "_Status": f"{status} ({fault})" if fault else status,
+        "Availability": node["Spec"]["Availability"].title(),
+        "ManagerStatus": standing,
+        "EngineVersion": description.get("Engine", {}).get("EngineVersion", ""),
+        "TLSStatus": _tls_status(description.get("TLSInfo"), swarm),
+    }
 
 
-@command.command()
-@click.argument("nodes", nargs=-1, required=True, metavar="self|NODE...")
-@click.option("-f", "--format", "format_", metavar="FORMAT", help="json or a Go template")
-@click.option("--pretty", is_flag=True, help="readable text")
+def _tls_status(node: dict[str, Any] | None, swarm: dict[str, Any]) -> str:
+    cluster = (swarm.get("Cluster") or {}).get("TLSInfo")
+    if not node or not cluster:
+        return "Unknown"
+    return "Ready" if node == cluster else "Needs Rotation"
+
+
+@command(argument("nodes", "[self|NODE...]"), *TASKS)
+def ps(nodes: tuple[str, ...], filters: tuple[str, ...], format_: str | None, **more: Any) -> None:  # noqa: ANN401 - options of lists
+    """List the tasks on one or more nodes (default: this node)."""
+    found, failed = each(
+        nodes or ("self",), lambda name: current_client().get(f"/nodes/{node_id(name)}")["ID"]
+    )
+    if found:
+        show_tasks(query(filters, node=found), format_=format_, **more)
+    exit_on_failure(failed)
+
+
+def node_id(name: str) -> str:
+    """The id of ``self``; names and ids as they are."""
+    if name != "self":
+        return name
+    own: str = current_client().get("/info").get("Swarm", {}).get("NodeID", "")
+    if not own:
+        raise failure("this node is not part of a swarm")
+    return own
+
+
+@command(argument("nodes", "self|NODE..."), INSPECT_FORMAT, PRETTY)
 def inspect(nodes: tuple[str, ...], format_: str | None, *, pretty: bool) -> None:
     """Display detailed information on one or more nodes."""
     inspect_each(
@@ -41,15 +99,13 @@ def inspect(nodes: tuple[str, ...], format_: str | None, *, pretty: bool) -> Non
     )
 
 
-@command.command()
-@click.argument("nodes", nargs=-1, required=True, metavar="NODE...")
+@command(argument("nodes", "NODE..."))
 def demote(nodes: tuple[str, ...]) -> None:
     """Demote one or more nodes from manager in the swarm."""
     _set_role(nodes, "worker", "Manager {} demoted in the swarm.", "Node {} is already a worker.")
 
 
-@command.command()
-@click.argument("nodes", nargs=-1, required=True, metavar="NODE...")
+@command(argument("nodes", "NODE..."))
 def promote(nodes: tuple[str, ...]) -> None:
     """Promote one or more nodes to manager in the swarm."""
     done = "Node {} promoted to a manager in the swarm."
@@ -59,9 +115,9 @@ def promote(nodes: tuple[str, ...]) -> None:
 def _set_role(names: Iterable[str], role: str, done: str, already: str) -> None:
     def set_role(name: str) -> None:
         if not _change(name, {"Role": role}):
-            click.echo(already.format(name))
+            echo(already.format(name))
         else:
-            click.echo(done.format(name))
+            echo(done.format(name))
 
     _, failed = each(names, set_role)
     exit_on_failure(failed)
@@ -73,118 +129,46 @@ def _change(name: str, fields: dict[str, Any]) -> bool:
     spec = {**node["Spec"], **fields}
     if spec == node["Spec"]:
         return False
-    _update(node, spec)
+    update_node(node, spec)
     return True
 
 
-def _update(node: dict[str, Any], spec: dict[str, Any], **more: str) -> None:
+def update_node(node: dict[str, Any], spec: dict[str, Any], **more: str) -> None:
+    """Writes the spec of a node, and prints the warnings of the response."""
     version = str(node["Version"]["Index"])
     show_warnings(
         current_client().post(f"/nodes/{node['ID']}/update", spec, version=version, **more)
     )
 
 
-@command.command()
-@click.argument("node", metavar="NODE")
-@click.option(
-    "--availability", type=choice("active", "pause", "drain"), help="availability of the node"
+@command(
+    argument("node"),
+    option("--availability", "Availability of the node", choices=("active", "pause", "drain")),
+    option("--role", "Role of the node", choices=("worker", "manager")),
+    repeatable("--label-add KEY[=VALUE]", "Add or update a node label", read=arguments.label),
+    repeatable("--label-rm KEY", "Remove a node label"),
 )
-@click.option("--role", type=choice("worker", "manager"), help="role of the node")
-@click.option(
-    "--label-add", multiple=True, metavar="KEY[=VALUE]", help="add or update a node label"
-)
-@click.option("--label-rm", multiple=True, metavar="KEY", help="remove a node label if exists")
 def update(
-    node: str, availability: str | None, role: str | None, **labels: tuple[str, ...]
+    node: str,
+    availability: str | None,
+    role: str | None,
+    label_add: Sequence[tuple[str, str]],
+    label_rm: Sequence[str],
 ) -> None:
     """Update a node."""
     given = {"Availability": availability, "Role": role}
     fields: dict[str, Any] = {key: value for key, value in given.items() if value}
-    if labels["label_add"] or labels["label_rm"]:
-        shown_labels = current_client().get(f"/nodes/{node_id(node)}")["Spec"].get("Labels") or {}
-        fields["Labels"] = _labels(shown_labels, **labels)
+    if label_add or label_rm:
+        present = current_client().get(f"/nodes/{node_id(node)}")["Spec"].get("Labels") or {}
+        if missing := [key for key in label_rm if key not in present]:
+            raise failure(f"key {missing[0]} doesn't exist in node's labels")
+        kept = {key: value for key, value in present.items() if key not in label_rm}
+        fields["Labels"] = kept | dict(label_add)
     _change(node, fields)
-    click.echo(node)
+    echo(node)
 
 
-@command.command()
-@click.argument("nodes", nargs=-1, required=True, metavar="NODE...")
-@click.option("-d", "--detach", is_flag=True, help="do not wait until the tasks have ended")
-@click.option(
-    "--volumes",
-    type=choice("move", "wait"),
-    default="move",
-    help="move volumes with their tasks (default), or stop the tasks until the node is active again",
-)
-@click.option(
-    f"--{DRAIN_DEADLINE.flag}",
-    metavar="DURATION",
-    help=f"{DRAIN_DEADLINE.description}; stored as a node label ({DRAIN_DEADLINE.default})",
-)
-def drain(nodes: tuple[str, ...], volumes: str, deadline: str | None, *, detach: bool) -> None:
-    """Move all tasks and their volumes off one or more nodes, and wait until they have none.
-
-    Each service replaces its tasks with the parallelism and in the order of its updates.
-    "node update --availability active NODE" lets it have tasks again.
-    """
-    moves_volumes = volumes != volume_labels.WAIT
-    try:
-        if deadline is not None:
-            DRAIN_DEADLINE.type.parse(deadline)
-    except ValueError as error:
-        raise click.BadParameter(str(error), param_hint=f"--{DRAIN_DEADLINE.flag}") from None
-    drained, failed = each(
-        nodes, lambda name: (name, _drain(name, deadline, moves_volumes=moves_volumes))
-    )
-    is_unfinished = False
-    for name, node in [] if detach else drained:
-        if node["Status"]["State"] == "down":
-            click.echo(f"{name} is drained; it is down, so its tasks stop when it reconnects")
-            continue
-        try:
-            DrainWait(current_client(), name, node["ID"], moves_volumes=moves_volumes).run()
-        except click.ClickException as error:
-            error.show()
-            is_unfinished = True
-    exit_on_failure(failed, named=True)
-    if is_unfinished:
-        raise click.exceptions.Exit(1)
-
-
-def _drain(name: str, deadline: str | None, *, moves_volumes: bool) -> dict[str, Any]:
-    """Starts the drain; returns the node as it was before."""
-    node: dict[str, Any] = current_client().get(f"/nodes/{node_id(name)}")
-    labels = dict(node["Spec"].get("Labels") or {})
-    if deadline is not None:
-        labels[DRAIN_DEADLINE.name] = deadline
-    if moves_volumes:
-        labels.pop(volume_labels.DRAIN_VOLUMES, None)
-    else:
-        labels[volume_labels.DRAIN_VOLUMES] = volume_labels.WAIT
-    spec = {**node["Spec"], "Availability": "drain", "Labels": labels}
-    if moves_volumes and node["Status"]["State"] == "down":
-        _update(node, spec, **{"abandon-volumes": "1"})
-    elif spec != {"Labels": {}, **node["Spec"]}:
-        _update(node, spec)
-    return node
-
-
-def _labels(
-    present: dict[str, str], label_add: Iterable[str], label_rm: Iterable[str]
-) -> dict[str, str]:
-    try:
-        added = dict(map(arguments.label, label_add))
-    except ValueError as error:
-        raise click.BadParameter(str(error), param_hint="--label-add") from None
-    missing = [key for key in label_rm if key not in present]
-    if missing:
-        raise click.ClickException(f"key {missing[0]} doesn't exist in node's labels")
-    return {key: value for key, value in present.items() if key not in set(label_rm)} | added
-
-
-@command.command()
-@click.argument("nodes", nargs=-1, required=True, metavar="NODE...")
-@click.option("-f", "--force", is_flag=True, help="force remove a node from the swarm")
+@command(argument("nodes", "NODE..."), switch("-f --force", "Force remove a node from the swarm"))
 def rm(nodes: tuple[str, ...], *, force: bool) -> None:
     """Remove one or more nodes from the swarm."""
 
@@ -192,7 +176,7 @@ def rm(nodes: tuple[str, ...], *, force: bool) -> None:
         show_warnings(
             current_client().delete(f"/nodes/{name}", **({"force": "1"} if force else {}))
         )
-        click.echo(name)
+        echo(name)
 
     _, failed = each(nodes, remove)
     exit_on_failure(failed)

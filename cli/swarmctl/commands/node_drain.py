@@ -1,18 +1,23 @@
-"""Waits until a drained node runs no tasks and its volumes have moved."""
+"""swarmctl node drain: starts a drain, and waits until the node runs no tasks and its volumes have moved."""
 
 from collections.abc import Mapping, Sequence
 from typing import Any, Final
 
 import click
 
-from cli.swarmctl.client import ApiError, Client
+from cli.swarmctl.client import ApiError, Client, current_client
+from cli.swarmctl.commands.node import node_id, update_node
+from cli.swarmctl.errors import CommandError, failure
 from cli.swarmctl.failover import Failover
+from cli.swarmctl.flags.declaration import argument, command, option, switch
 from cli.swarmctl.flags.list_flags import query
 from cli.swarmctl.output.display import echo
+from cli.swarmctl.output.table import each, exit_on_failure
 from cli.swarmctl.output.tasks import TaskNames
 from cli.swarmctl.output.volume_moves import Move, MoveScreen, is_active, volumes_of
 from cli.swarmctl.volume_copies import NOT_FOUND, volume_copies
 from common.labels.table import DRAIN_DEADLINE
+from common.services import volume_labels
 from common.system.stopwatch import Stopwatch
 
 POLL_SECONDS = 0.5
@@ -27,6 +32,69 @@ _NAMED_MAX: Final = 5
 _OCCUPYING: Final = ("assigned", "accepted", "preparing", "ready", "starting", "running")
 """States of tasks that are on a node, or will be."""
 Json = Mapping[str, Any]
+
+
+def _deadline(text: str) -> str:
+    DRAIN_DEADLINE.type.parse(text)
+    return text
+
+
+@command(
+    argument("nodes", "NODE..."),
+    switch("-d --detach", "Exit immediately instead of waiting for the tasks to stop"),
+    option(
+        "--volumes",
+        "Move volumes with their tasks, or stop the tasks until the node is active again",
+        choices=("move", "wait"),
+        default="move",
+    ),
+    option(
+        f"--{DRAIN_DEADLINE.flag} DURATION",
+        f"Stop the remaining tasks after this time; stored as a node label (default {DRAIN_DEADLINE.default})",
+        read=_deadline,
+    ),
+)
+def drain(nodes: tuple[str, ...], volumes: str, deadline: str | None, *, detach: bool) -> None:
+    """Move all tasks and their volumes off one or more nodes.
+
+    Waits until the nodes are empty. Each service replaces its tasks with its update parallelism and order.
+    To schedule tasks on a node again, run "node update --availability active NODE".
+    """
+    moves_volumes = volumes != volume_labels.WAIT
+    drained, failed = each(
+        nodes, lambda name: (name, _drain(name, deadline, moves_volumes=moves_volumes))
+    )
+    is_unfinished = False
+    for name, node in [] if detach else drained:
+        if node["Status"]["State"] == "down":
+            echo(f"{name} is drained; it is down, so its tasks stop when it reconnects")
+            continue
+        try:
+            DrainWait(current_client(), name, node["ID"], moves_volumes=moves_volumes).run()
+        except click.ClickException as error:
+            error.show()
+            is_unfinished = True
+    exit_on_failure(failed, named=True)
+    if is_unfinished:
+        raise CommandError(exit_code=1)
+
+
+def _drain(name: str, deadline: str | None, *, moves_volumes: bool) -> dict[str, Any]:
+    """Starts the drain; returns the node as it was before."""
+    node: dict[str, Any] = current_client().get(f"/nodes/{node_id(name)}")
+    labels = dict(node["Spec"].get("Labels") or {})
+    if deadline is not None:
+        labels[DRAIN_DEADLINE.name] = deadline
+    if moves_volumes:
+        labels.pop(volume_labels.DRAIN_VOLUMES, None)
+    else:
+        labels[volume_labels.DRAIN_VOLUMES] = volume_labels.WAIT
+    spec = {**node["Spec"], "Availability": "drain", "Labels": labels}
+    if moves_volumes and node["Status"]["State"] == "down":
+        update_node(node, spec, **{"abandon-volumes": "1"})
+    elif spec != {"Labels": {}, **node["Spec"]}:
+        update_node(node, spec)
+    return node
 
 
 class DrainWait:
@@ -73,11 +141,11 @@ class DrainWait:
             return True
         left = [*tasks, *(f"volume {copy['Name']}" for copy in copies)]
         if node["Status"]["State"] == "down":
-            raise click.ClickException(
+            raise failure(
                 f"node {self._name} went down before the drain finished; still there: {_listed(left)}"
             )
         if node["Spec"]["Availability"] != "drain":
-            raise click.ClickException(f"the drain of node {self._name} was cancelled")
+            raise failure(f"the drain of node {self._name} was cancelled")
         if len(left) != len(self._waiting):
             self._waiting = left
             self._screen.say(f"{self._name}: waiting for {_listed(left)}")
@@ -164,7 +232,7 @@ class DrainWait:
             return
         reasons = [f"volume {copy['Name']} cannot move: {copy['Blocked']}" for copy in blocked]
         services = sorted({service for copy in blocked for service in copy["Services"]})
-        raise click.ClickException(
+        raise failure(
             "\n".join(reasons)
             + f"\nAny task of {_listed(services)} keeps running on {self._name}. The node stays drained, and the "
             "volume moves as soon as it can.\nTo stop the tasks and leave the data in place, run "

@@ -2,7 +2,7 @@
 
 from typing import Any
 
-from cli.swarmctl.secret_and_config_commands import Noun, group, head_lines, time_lines
+from cli.swarmctl.secret_and_config_commands import Noun, head_lines, subcommands, time_lines
 
 
 def _pretty(secret: dict[str, Any]) -> str:
@@ -10,7 +10,7 @@ def _pretty(secret: dict[str, Any]) -> str:
     return "\n".join([*head_lines(secret), f"Driver:\t\t\t{driver}", *time_lines(secret)])
 
 
-command = group(
+create, inspect, ls, rm = subcommands(
     Noun(
         word="secret",
         columns={

@@ -1,317 +1,167 @@
-"""swarmctl service: create, update, scale and inspect services."""
+"""swarmctl service ls, ps, logs, inspect, diff and rm."""
 
-import os
-from collections.abc import Callable, Sequence
-from typing import Any, NamedTuple
+from typing import Any
 
-import click
-
-from cli.swarmctl.client import Client, current_client
-from cli.swarmctl.commands import (
-    service_jobs,
-    service_lists,
-    service_rebalance,
-    service_rollouts,
-    service_run,
+from cli.swarmctl.client import ApiError, current_client
+from cli.swarmctl.errors import failure, wrong_usage
+from cli.swarmctl.flags.declaration import argument, command, option, switch
+from cli.swarmctl.flags.list_flags import (
+    FILTER,
+    FORMAT,
+    INSPECT_FORMAT,
+    NO_TRUNC,
+    PRETTY,
+    QUIET,
+    TASKS,
+    query,
 )
-from cli.swarmctl.flags import service_flags
-from cli.swarmctl.flags.command_line import Group, as_click, not_yet
-from cli.swarmctl.flags.flag_options import (
-    Number,
-    choice,
-    collected,
-    flag,
-    given_flags,
-    wait_options,
-)
-from cli.swarmctl.flags.flag_tables import Spec
-from cli.swarmctl.flags.key_value_files import read_env_files
-from cli.swarmctl.flags.list_flags import query
-from cli.swarmctl.flags.service_files import with_ids
-from cli.swarmctl.flags.service_flags import with_network_ids
-from cli.swarmctl.output.service_text import pretty_service
-from cli.swarmctl.output.table import each, exit_on_failure, inspect_each
-from cli.swarmctl.service_images import RegistryError, pin, warn_if_unpinned, with_tag
-from cli.swarmctl.service_writes import Waiting, Written, create_service, update_service
-from common.images.reference import parse_reference
-from common.labels.table import CANARY, UPDATE_ACTION
+from cli.swarmctl.flags.log_flags import LOGS, log_query
+from cli.swarmctl.output import formatting
+from cli.swarmctl.output.display import echo
+from cli.swarmctl.output.job_text import completions, job_kind, last_run, list_note
+from cli.swarmctl.output.table import each, exit_on_failure, inspect_each, show_list
+from cli.swarmctl.output.tasks import show_tasks
 from common.system.stopwatch import now
-from common.text.numbers import digits
 
-
-@click.group(cls=Group)
-def command() -> None:
-    """Manage Swarm services."""
-
-
-# ------------------------------------------------------------------------------ create and update
-
-
-_NOT_YET = {
-    "credential-spec": "credential specs",
+SERVICE_COLUMNS = {
+    "ID": "ID",
+    "Name": "NAME",
+    "Mode": "MODE",
+    "_Replicas": "REPLICAS",
+    "Image": "IMAGE",
+    "Ports": "PORTS",
 }
+_NOT_FOUND = 404
 
 
-def _with_flags(*, creating: bool) -> Callable[[Any], Any]:
-    """Adds the flags of ``service_flags`` to a command."""
-
-    def add(made: click.Command) -> click.Command:
-        made.params += [flag(setting) for setting in service_flags.SETTINGS]
-        for item in service_flags.COLLECTIONS:
-            if creating:
-                made.params.append(collected(item.flag, item.short, item.help))
-            else:
-                made.params.append(
-                    collected(f"{item.flag}-add", "", f"add or replace: {item.help}")
-                )
-                made.params.append(collected(f"{item.flag}-rm", "", f"remove: {item.help}"))
-        made.params += [
-            collected(item.flag, item.short, item.help) for item in service_flags.APPENDED
-        ]
-        made.params += [
-            click.Option(
-                ["--with-registry-auth"],
-                is_flag=True,
-                help="send your credentials for the image's registry to the nodes that run it",
-            ),
-            click.Option(
-                ["--no-resolve-image"],
-                is_flag=True,
-                help="do not ask the registry for the image's digest and platforms",
-            ),
-            *(not_yet(f"--{flag}{end}", what) for flag, what in _NOT_YET.items() for end in ("",)),
-        ]
-        made.params.sort(
-            key=lambda param: param.opts[-1] if isinstance(param, click.Option) else ""
-        )
-        return made
-
-    return add
+@command(FILTER, FORMAT, QUIET)
+def ls(filters: tuple[str, ...], format_: str | None, *, quiet: bool) -> None:
+    """List services."""
+    services = current_client().get("/services", status="true", **query(filters))
+    services.sort(key=lambda item: formatting.natural(str(item["Spec"].get("Name", ""))))
+    rows = [service_row(item) for item in services]
+    if format_ in (None, "table") and not quiet:
+        for row, service in zip(rows, services, strict=True):
+            row["_Replicas"] += _update_note(service)
+    show_list(rows, SERVICE_COLUMNS, format_=format_, quiet=quiet)
 
 
-def _spec(make: Callable[[], Spec]) -> Spec:
-    try:
-        return make()
-    except ValueError as error:
-        raise click.UsageError(str(error)) from None
+_HALFWAY = {
+    "updating": "updating",
+    "paused": "update paused",
+    "rollback_started": "rolling back",
+    "rollback_paused": "rollback paused",
+}
+"""States of an update in which tasks of both specifications run, and their names in lists."""
 
 
-def _with_ids(spec: Spec) -> Spec:
-    def look_up(nouns: str, names: Sequence[str]) -> list[dict[str, Any]]:
-        found: list[dict[str, Any]] = current_client().get(f"/{nouns}", **query((), names=names))
-        return found
-
-    try:
-        return with_ids(spec, look_up)
-    except ValueError as error:
-        raise click.ClickException(str(error)) from None
-
-
-def _with_network_ids(given: dict[str, Any]) -> dict[str, Any]:
-    def id_of(name: str) -> str:
-        return str(current_client().get(f"/networks/{name}", scope="swarm")["Id"])
-
-    try:
-        return with_network_ids(given, id_of)
-    except ValueError as error:
-        raise click.UsageError(str(error)) from None
+def _update_note(service: dict[str, Any]) -> str:
+    """How many tasks run as specified, where an update is halfway."""
+    state = _HALFWAY.get((service.get("UpdateStatus") or {}).get("State", ""))
+    if state is None or job_kind(service):
+        return ""
+    if state == "updating" and (service.get("SwarmdRollout") or {}).get("CanariesReady"):
+        state = "awaiting promotion"
+    asked = {"service": [service["ID"]], "_up-to-date": ["true"], "desired-state": ["running"]}
+    tasks = current_client().get("/tasks", **query((), **asked))
+    running = sum(task["Status"]["State"] == "running" for task in tasks)
+    return f" ({state}: {running} new)"
 
 
-class _RegistryFlags(NamedTuple):
-    """The flags ``--with-registry-auth`` and ``--no-resolve-image``."""
+def service_row(service: dict[str, Any]) -> dict[str, str]:
+    """What lists of services show of one."""
+    spec, status = service["Spec"], service.get("ServiceStatus") or {}
+    mode = next(iter(spec["Mode"]))
+    most = spec["TaskTemplate"].get("Placement", {}).get("MaxReplicas", 0)
+    replicas = f"{status.get('RunningTasks', 0)}/{status.get('DesiredTasks', 0)}"
+    replicas = f"{replicas} (max {most} per node)" if most else replicas
+    if mode in ("ReplicatedJob", "GlobalJob"):
+        replicas += " ({}/{} completed)".format(*completions(service))
+    return {
+        "ID": formatting.short(service["ID"]),
+        "Name": spec.get("Name", ""),
+        "Mode": {"ReplicatedJob": "replicated job", "GlobalJob": "global job"}.get(
+            mode, mode.lower()
+        ),
+        "Replicas": replicas,
+        "_Replicas": replicas + list_note(service, now()),
+        "Image": formatting.image(spec["TaskTemplate"].get("ContainerSpec", {}).get("Image", "")),
+        "Ports": formatting.ports(service.get("Endpoint", {}).get("Ports") or []),
+    }
 
-    authorized: bool
-    pinned: bool
 
-
-def _registry_flags(options: dict[str, Any]) -> _RegistryFlags:
-    """Removes them from the options: the others describe the spec."""
-    return _RegistryFlags(options.pop("with_registry_auth"), not options.pop("no_resolve_image"))
-
-
-def _with_registry(spec: Spec, asked: _RegistryFlags) -> tuple[Client, RegistryError | None]:
-    """Pins the image of a spec; returns a client with the requested credentials, and the lookup's error."""
-    client = current_client()
-    if asked.authorized:
-        from cli.swarmctl.credentials.store import authorized  # noqa: PLC0415 - rarely needed
-
-        image = parse_reference(spec["TaskTemplate"]["ContainerSpec"]["Image"])
-        client = authorized(client, image.domain)
-    return client, pin(client, spec) if asked.pinned else None
-
-
-@_with_flags(creating=True)
-@command.command(context_settings={"allow_interspersed_args": False})
-@click.argument("image")
-@click.argument("args", nargs=-1, metavar="[COMMAND] [ARG...]", type=click.UNPROCESSED)
-@click.option("--name", help="the service's name")
-@click.option("--mode", type=choice("replicated", "global", "replicated-job", "global-job"))
-@click.option(
-    "--replicas", type=Number(0), help="number of tasks; of a job, how many must complete (1)"
-)
-@click.option(
-    "--max-concurrent", type=Number(0), help="how many tasks of a job run at a time (--replicas)"
-)
-@click.option("--env-file", multiple=True, help="a file of NAME=value lines")
-@wait_options
-def create(
-    image: str,
-    args: tuple[str, ...],
-    *,
-    name: str | None,
-    detach: bool,
-    quiet: bool,
-    wait_seconds: float,
-    **options: Any,  # noqa: ANN401 - click passes the flags of the tables by name
+@command(argument("services", "[SERVICE...]"), *TASKS)
+def ps(
+    services: tuple[str, ...],
+    filters: tuple[str, ...],
+    format_: str | None,
+    **more: Any,  # noqa: ANN401 - the other options of lists of tasks
 ) -> None:
-    """Create a new service."""
-    asked = _registry_flags(options)
-    variables = read_env_files(options.pop("env_file"), os.environ)
-    given = given_flags(options)
-    given["env"] = (*variables, *given.get("env", ()))
-    tagged = with_tag(image)
-    spec = _with_ids(_spec(lambda: service_flags.created(name or "", tagged, args, given)))
-    client, unpinned = _with_registry(spec, asked)
-    written = create_service(client, spec)
-    warn_if_unpinned(unpinned, spec, written.revision)
-    click.echo(written.service_id)
-    replicas = given.get("replicas") if "Replicated" in spec["Mode"] else None
-    shown = name if name and written.run is not None else written.service_id
-    Waiting(detach, quiet, wait_seconds).wait(written, shown, replicas=replicas)
+    """List the tasks of one or more services (default: all)."""
+    found, failed = each(services, lambda name: current_client().get(f"/services/{name}")["ID"])
+    if found or not services:
+        show_tasks(query(filters, service=found), format_=format_, **more)
+    exit_on_failure(failed)
 
 
-@_with_flags(creating=False)
-@command.command()
-@click.argument("service")
-@click.option("--image", help="the image of its tasks")
-@click.option("--args", help="the arguments of its command")
-@click.option(
-    "--replicas", type=Number(0), help="number of tasks; of a job, how many must complete"
+@command(
+    argument("name", "SERVICE|TASK"),
+    *LOGS,
+    switch("--raw", "Do not neatly format logs"),
+    switch("--no-task-ids", "Do not include task IDs in output"),
+    switch("--no-resolve", "Do not map IDs to Names in output"),
+    switch("--details", "Show extra details provided to logs", overridden_by="raw"),
+    option("--run N|last", 'Show only this run of a job or a migration; see "service runs"'),
+    NO_TRUNC,
 )
-@click.option("--max-concurrent", type=Number(0), help="how many tasks of a job run at a time")
-@click.option(
-    "--force", is_flag=True, default=None, help="force update even if no changes require it"
-)
-@click.option("--rollback", is_flag=True, help="roll back to the last good revision")
-@wait_options
-def update(
-    service: str,
-    *,
-    rollback: bool,
-    detach: bool,
-    quiet: bool,
-    wait_seconds: float,
-    **options: Any,  # noqa: ANN401 - click passes the flags of the tables by name
-) -> None:
-    """Update a service."""
-    asked = _registry_flags(options)
-    given = given_flags(options)
-    waiting = Waiting(detach, quiet, wait_seconds)
-    if rollback:
-        if given:
-            raise click.UsageError("other flags may not be combined with --rollback")
-        service_rollouts.roll_back(service, waiting)
-        return
-    if "image" in given:
-        given["image"] = with_tag(given["image"])
-    given = _with_network_ids(given)
-    action = _action_label(given)
-    keeps_tasks = bool(given) and given.keys() <= service_flags.SERVICE_ONLY and not action
-    written = _update(service, given, asked, skips_unchanged=keeps_tasks and not asked.authorized)
-    click.echo(service)
-    waiting.wait(
-        written,
-        service,
-        replicas=given.get("replicas"),
-        any_revision=(keeps_tasks and not written.starts_rollout) or action == "pause",
-        ends_at_canaries=CANARY.flag in given,
+def logs(name: str, **given: Any) -> None:  # noqa: ANN401 - the options above
+    """Fetch the logs of a service, a slot or a task.
+
+    The logs of a slot, such as web.1, include those of its earlier tasks.
+    """
+    from cli.swarmctl.output.log_output import NamedLines, NameStyle, write_log  # noqa: PLC0415 - slow to load
+
+    kind, found = _log_source(name)
+    reference = name if "." in name else found["ID"]
+    spec = found["Spec"]["TaskTemplate"] if kind == "services" else found["Spec"]
+    tty = bool(spec.get("ContainerSpec", {}).get("TTY"))
+    is_plain = given["raw"] or tty
+    asked = log_query(
+        {key: given[key] for key in ("tail", "since", "until", "follow", "timestamps")}
+        | {"details": not is_plain}
     )
+    if given["run"] is not None:
+        asked["run"] = _run_number(given["run"], name, found)
+    replicas = found["Spec"].get("Mode", {}).get("Replicated", {}).get("Replicas", 1)
+    flags = ("timestamps", "details", "no_resolve", "no_task_ids", "no_trunc")
+    style = NameStyle(**{key: given[key] for key in flags}, slot_width=len(str(replicas)))
+    line = None if is_plain else NamedLines(current_client(), style).line
+    write_log(current_client().stream(f"/{kind}/{reference}/logs", **asked), tty=tty, line=line)
 
 
-def _action_label(given: dict[str, Any]) -> str:
-    """The action that ``--label-add swarmd.update.action=…`` requests."""
-    labels = dict(text.partition("=")[::2] for text in given.get("label-add", ()))
-    return str(labels.get(UPDATE_ACTION.name, ""))
+def _run_number(text: str, name: str, service: dict[str, Any]) -> str:
+    """The value of ``--run``. It is checked here, because a manager without jobs would ignore it."""
+    if text != "last" and not (text.isascii() and text.isdecimal()):
+        raise wrong_usage(f"invalid run {text!r}: use a number or 'last'", "--run")
+    if not job_kind(service):
+        raise failure(f"--run can only be used with a job or a migration, and {name} is neither")
+    if not last_run(service):
+        raise failure(f"{name} has not run yet")
+    return str(last_run(service)["Run"]) if text == "last" else text
 
 
-def _update(
-    service: str, given: dict[str, Any], asked: _RegistryFlags, *, skips_unchanged: bool
-) -> Written:
-    spec: Spec = {}
-    unpinned: RegistryError | None = None
-
-    def prepare(present: Spec) -> tuple[Client, Spec]:
-        nonlocal spec, unpinned
-        spec = _with_ids(_spec(lambda: service_flags.updated(present, given)))
-        registry = asked if "image" in given else asked._replace(pinned=False)
-        client, unpinned = _with_registry(spec, registry)
-        return client, spec
-
-    parameters = {} if asked.authorized else {"registryAuthFrom": "spec"}
-    if "image" in given or not given:
-        parameters["redeploy"] = "1"
-    written = update_service(service, prepare, parameters, skips_unchanged=skips_unchanged)
-    warn_if_unpinned(unpinned, spec, written.revision)
-    return written
-
-
-@command.command()
-@click.argument("targets", nargs=-1, required=True, metavar="SERVICE=REPLICAS...")
-@wait_options
-def scale(targets: tuple[str, ...], *, detach: bool, quiet: bool, wait_seconds: float) -> None:
-    """Scale one or multiple replicated services."""
-    wanted = dict(map(_scaling, targets))
-    scaled, failed = each(wanted, lambda name: (name, _scale(name, wanted[name])))
-    failures = 0
-    waiting = Waiting(detach, quiet, wait_seconds)
-    for name, written in scaled:
+def _log_source(name: str) -> tuple[str, dict[str, Any]]:
+    """The service of this name, or else the task of this id."""
+    for kind in ("services", "tasks"):
         try:
-            waiting.wait(written, name, replicas=wanted[name], any_revision=True)
-        except click.ClickException as error:
-            click.echo(f"{name}: {error.message}", err=True)
-            failures += 1
-    exit_on_failure(failed, named=True)
-    if failures:
-        raise click.exceptions.Exit(1)
+            return kind, current_client().get(f"/{kind}/{name}")
+        except ApiError as error:
+            if error.status != _NOT_FOUND:
+                raise
+    raise failure(f"no such task or service: {name}")
 
 
-def _scale(name: str, replicas: int) -> Written:
-    def prepare(present: Spec) -> tuple[Client, Spec]:
-        try:
-            mode = service_flags.with_replicas(present, replicas)
-        except ValueError:
-            raise click.ClickException(
-                f"{name}: scale can only be used with replicated or replicated-job mode"
-            ) from None
-        return current_client(), {**present, "Mode": mode}
-
-    written = update_service(name, prepare, {}, skips_unchanged=True)
-    click.echo(f"{name} scaled to {replicas}")
-    return written
-
-
-def _scaling(text: str) -> tuple[str, int]:
-    name, _, number = text.rpartition("=")
-    replicas = digits(number)
-    if not name or replicas is None:
-        raise click.UsageError(f"invalid scale specifier {text!r}: use service=replicas")
-    return name, replicas
-
-
-# ------------------------------------------------------------------------------------------- list
-
-
-for found in (service_lists.ls, service_lists.ps, service_lists.logs):
-    command.add_command(as_click(found))
-for other in (*service_rollouts.COMMANDS, *service_jobs.COMMANDS, service_rebalance.rebalance):
-    command.add_command(other)
-command.add_command(service_run.run)
-
-
-@command.command()
-@click.argument("services", nargs=-1, required=True, metavar="SERVICE...")
-@click.option("-f", "--format", "format_", metavar="FORMAT", help="json or a Go template")
-@click.option("--pretty", is_flag=True, help="readable text")
+@command(argument("services", "SERVICE..."), INSPECT_FORMAT, PRETTY)
 def inspect(services: tuple[str, ...], format_: str | None, *, pretty: bool) -> None:
     """Display detailed information on one or more services."""
     inspect_each(
@@ -323,31 +173,31 @@ def inspect(services: tuple[str, ...], format_: str | None, *, pretty: bool) -> 
 
 
 def _pretty(service: dict[str, Any]) -> str:
+    from cli.swarmctl.output.service_text import pretty_service  # noqa: PLC0415 - slow to load
+
     is_joined = bool(service["Spec"]["TaskTemplate"].get("Networks"))
     networks = current_client().get("/networks") if is_joined else []
     return pretty_service(service, now(), {one["Id"]: one["Name"] for one in networks})
 
 
-@command.command()
-@click.argument("service")
+@command(argument("service"))
 def diff(service: str) -> None:
-    """Show what the last change of a service's specification was, and when."""
+    """Show the last change to a service's specification, and its time."""
     from cli.swarmctl.service_diff import diff_text  # noqa: PLC0415 - rarely needed
 
     found = current_client().get(f"/services/{service}")
     if not found.get("PreviousSpec"):
-        raise click.ClickException(f"service {service} does not have a previous spec")
+        raise failure(f"service {service} does not have a previous spec")
     networks = {one["Id"]: one["Name"] for one in current_client().get("/networks")}
-    click.echo(diff_text(found, networks, now()))
+    echo(diff_text(found, networks, now()))
 
 
-@command.command("rm")
-@click.argument("services", nargs=-1, required=True, metavar="SERVICE...")
-def remove(services: tuple[str, ...]) -> None:
+@command(argument("services", "SERVICE..."))
+def rm(services: tuple[str, ...]) -> None:
     """Remove one or more services."""
     exit_on_failure(each(services, _remove)[1])
 
 
 def _remove(name: str) -> None:
     current_client().delete(f"/services/{name}")
-    click.echo(name)
+    echo(name)

@@ -2,14 +2,13 @@
 
 from typing import Any, Final
 
-import click
-
 from cli.swarmctl.client import ApiError, current_client
 from cli.swarmctl.failover import FAILOVER_SECONDS, Failover
-from cli.swarmctl.flags.command_line import Command
-from cli.swarmctl.flags.filters import format_option, quiet_option
-from cli.swarmctl.flags.flag_options import wait_options
+from cli.swarmctl.flags.declaration import argument, command
+from cli.swarmctl.flags.list_flags import FORMAT, NO_TRUNC, QUIET
+from cli.swarmctl.flags.shared_flags import WAITING
 from cli.swarmctl.output import formatting
+from cli.swarmctl.output.display import echo
 from cli.swarmctl.output.job_text import Json, duration, job_kind, last_run, next_run
 from cli.swarmctl.output.table import show_list
 from cli.swarmctl.service_writes import Waiting, Written, require_route
@@ -28,11 +27,9 @@ RUN_COLUMNS: Final = {
 _REASON_LENGTH_MAX: Final = 60
 
 
-@click.command(cls=Command)
-@click.argument("service")
-@wait_options
+@command(argument("service"), *WAITING)
 def trigger(service: str, *, detach: bool, quiet: bool, wait_seconds: float) -> None:
-    """Run a job now, also if its schedule is suspended."""
+    """Run a job now, even if its schedule is suspended."""
     client = current_client().with_timeout(FAILOVER_SECONDS)
     found = client.get(f"/services/{service}")
     path, after = f"/swarmd/services/{found['ID']}/trigger", last_run(found).get("Run", -1)
@@ -44,18 +41,17 @@ def trigger(service: str, *, detach: bool, quiet: bool, wait_seconds: float) -> 
     except ApiError as error:
         require_route(error, "trigger")
         raise
-    click.echo(service)
+    echo(service)
     written = Written(found["ID"], answer.get("SwarmdRevision", 0), run=answer["SwarmdRun"])
     Waiting(detach, quiet, wait_seconds).wait(written, service)
 
 
-@click.command(cls=Command)
-@click.argument("service")
-@format_option()
-@quiet_option("only display run numbers")
-@click.option("--no-trunc", is_flag=True, help="do not truncate output")
+@command(argument("service"), FORMAT, NO_TRUNC, QUIET._replace(help="Only display run numbers"))
 def runs(service: str, format_: str | None, *, quiet: bool, no_trunc: bool) -> None:
-    """Show the last runs of a job or a migration, oldest first, and the next run of a schedule."""
+    """List the recent runs of a job or a migration.
+
+    The oldest run is first. For a scheduled job, the next run is also shown.
+    """
     found = current_client().get(f"/services/{service}")
     try:
         listed = current_client().get(f"/swarmd/services/{found['ID']}/runs")
@@ -65,9 +61,9 @@ def runs(service: str, format_: str | None, *, quiet: bool, no_trunc: bool) -> N
     rows = [_run_row(run, whole=no_trunc) for run in listed]
     show_list(rows, RUN_COLUMNS, format_=format_, quiet=quiet, key="Run", whole=no_trunc)
     if job_kind(found) == "scheduled" and format_ in (None, "table") and not quiet:
-        click.echo(f"\nNext run: {next_run(found, now())}")
+        echo(f"\nNext run: {next_run(found, now())}")
         if skipped := found["SwarmdJob"].get("SkippedRuns"):
-            click.echo(f"Skipped while the last run was in progress: {skipped}")
+            echo(f"Skipped while the last run was in progress: {skipped}")
 
 
 def _run_row(run: Json, *, whole: bool) -> dict[str, Any]:
@@ -87,6 +83,3 @@ def _run_row(run: Json, *, whole: bool) -> dict[str, Any]:
         "Reason": formatting.cut(run.get("Reason", ""), _REASON_LENGTH_MAX, whole=whole),
         "TaskID": formatting.short(run.get("TaskID", ""), whole=whole),
     }
-
-
-COMMANDS: Final = (trigger, runs)

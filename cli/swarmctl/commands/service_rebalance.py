@@ -6,9 +6,11 @@ from typing import Any, NamedTuple
 import click
 
 from cli.swarmctl.client import ApiError, current_client
-from cli.swarmctl.flags.command_line import Command
-from cli.swarmctl.flags.flag_options import wait_options
+from cli.swarmctl.errors import CommandError, wrong_usage
+from cli.swarmctl.flags.declaration import argument, command, switch
 from cli.swarmctl.flags.list_flags import query
+from cli.swarmctl.flags.shared_flags import WAITING
+from cli.swarmctl.output.display import echo
 from cli.swarmctl.output.table import each, exit_on_failure
 from cli.swarmctl.service_writes import require_route
 
@@ -21,11 +23,12 @@ class Plan(NamedTuple):
     moves: Sequence[Mapping[str, Any]]
 
 
-@click.command(cls=Command)
-@click.argument("services", nargs=-1, metavar="[SERVICE...]")
-@click.option("--all", "every", is_flag=True, help="rebalance all replicated services")
-@click.option("--dry-run", is_flag=True, help="only show what would move")
-@wait_options
+@command(
+    argument("services", "[SERVICE...]"),
+    switch("--all", "Rebalance all replicated services", to="every"),
+    switch("--dry-run", "Show the moves without making them"),
+    *WAITING,
+)
 def rebalance(
     services: tuple[str, ...],
     *,
@@ -35,9 +38,12 @@ def rebalance(
     quiet: bool,
     wait_seconds: float,
 ) -> None:
-    """Move tasks to nodes that have fewer of them, such as a node that has joined or come back."""
+    """Spread the tasks of services evenly across nodes.
+
+    Tasks move to nodes that have fewer of them, such as a node that has joined or recovered.
+    """
     if every == bool(services):
-        raise click.UsageError("name one or more services, or use --all")
+        raise wrong_usage("specify either one or more services, or --all")
     if every:
         found = current_client().get("/services", **query((), mode=["replicated"]))
         services = tuple(sorted(service["Spec"]["Name"] for service in found))
@@ -49,11 +55,11 @@ def rebalance(
         try:
             MoveWait(*plan, quiet=quiet, timeout_seconds=wait_seconds).run()
         except (click.ClickException, ApiError) as error:
-            click.echo(f"{plan.name}: {error}", err=True)
+            echo(f"{plan.name}: {error}", err=True)
             is_unfinished = True
     exit_on_failure(failed, named=True)
     if is_unfinished:
-        raise click.exceptions.Exit(1)
+        raise CommandError(exit_code=1)
 
 
 def _start(reference: str, *, dry_run: bool) -> Plan:
@@ -67,6 +73,6 @@ def _start(reference: str, *, dry_run: bool) -> Plan:
     moves = answer["Moves"]
     for move in moves:
         verb = "would move" if dry_run else "moving"
-        click.echo(f"{name}.{move['Slot']}: {verb} from {move['From']} to {move['To']}")
-    click.echo(f"{name}: nothing {'else ' if moves else ''}to move: {answer['Reason']}")
+        echo(f"{name}.{move['Slot']}: {verb} from {move['From']} to {move['To']}")
+    echo(f"{name}: nothing {'else ' if moves else ''}to move: {answer['Reason']}")
     return Plan(service["ID"], name, moves)

@@ -3,13 +3,12 @@
 from collections.abc import Callable, Mapping
 from typing import Any, Final
 
-import click
-
 from cli.swarmctl.client import ApiError, current_client
-from cli.swarmctl.flags.command_line import Command
-from cli.swarmctl.flags.filters import format_option, quiet_option
-from cli.swarmctl.flags.flag_options import Number, wait_options
+from cli.swarmctl.flags.declaration import argument, command, integer, option
+from cli.swarmctl.flags.list_flags import FORMAT, NO_TRUNC, QUIET
+from cli.swarmctl.flags.shared_flags import WAITING
 from cli.swarmctl.output import formatting
+from cli.swarmctl.output.display import echo
 from cli.swarmctl.output.table import show_list
 from cli.swarmctl.service_writes import (
     Waiting,
@@ -35,13 +34,14 @@ _TEXT_LENGTH_MAX: Final = 50
 Json = Mapping[str, Any]
 
 
-@click.command(cls=Command)
-@click.argument("service")
-@format_option()
-@quiet_option("only display revision numbers")
-@click.option("--no-trunc", is_flag=True, help="do not truncate output")
+@command(
+    argument("service"), FORMAT, NO_TRUNC, QUIET._replace(help="Only display revision numbers")
+)
 def history(service: str, format_: str | None, *, quiet: bool, no_trunc: bool) -> None:
-    """Show the revisions of a service, oldest first; * marks the current one."""
+    """List the revisions of a service.
+
+    The oldest revision is first; * marks the current one.
+    """
     try:
         revisions = current_client().get(f"/swarmd/services/{service}/revisions")
     except ApiError as error:
@@ -68,14 +68,15 @@ def _history_row(revision: Json, *, whole: bool) -> dict[str, str | bool]:
     }
 
 
-@click.command(cls=Command)
-@click.argument("service")
-@click.option("--to", type=Number(1), metavar="REVISION", help='a revision of "service history"')
-@wait_options
+@command(
+    argument("service"),
+    option("--to REVISION", 'Revision to restore; see "service history"', read=integer(1)),
+    *WAITING,
+)
 def rollback(
     service: str, to: int | None, *, detach: bool, quiet: bool, wait_seconds: float
 ) -> None:
-    """Return a service to its last good revision, or to an earlier one."""
+    """Roll a service back to its last good revision, or an earlier one."""
     roll_back(service, Waiting(detach, quiet, wait_seconds), to)
 
 
@@ -91,43 +92,35 @@ def roll_back(service: str, waiting: Waiting, to: int | None = None) -> None:
         return restored_revision(after) > 0 and to in (None, restored_revision(after))
 
     written = write(service, send, is_committed, repeats_on_change=False)
-    click.echo(service)
+    echo(service)
     waiting.wait(written, service, is_rollback=True)
 
 
-@click.command(cls=Command)
-@click.argument("service")
-@wait_options
+@command(argument("service"), *WAITING)
 def pause(service: str, *, detach: bool, quiet: bool, wait_seconds: float) -> None:
     """Pause a service's update or rollback.
 
-    It waits until the replicas that were being replaced run again.
+    Waits until the replicas that were being replaced are running again.
     """
     written = _act(service, "pause")
     Waiting(detach, quiet, wait_seconds).wait(written, service, any_revision=True)
 
 
-@click.command(cls=Command)
-@click.argument("service")
-@wait_options
+@command(argument("service"), *WAITING)
 def resume(service: str, *, detach: bool, quiet: bool, wait_seconds: float) -> None:
     """Resume a service's paused update or rollback."""
     Waiting(detach, quiet, wait_seconds).wait(_act(service, "resume"), service)
 
 
-@click.command(cls=Command)
-@click.argument("service")
-@wait_options
+@command(argument("service"), *WAITING)
 def promote(service: str, *, detach: bool, quiet: bool, wait_seconds: float) -> None:
-    """Update all replicas to the revision that a service's canaries run."""
+    """Update all replicas to the revision of the service's canaries."""
     Waiting(detach, quiet, wait_seconds).wait(_act(service, "promote"), service)
 
 
-@click.command(cls=Command)
-@click.argument("service")
-@wait_options
+@command(argument("service"), *WAITING)
 def restart(service: str, *, detach: bool, quiet: bool, wait_seconds: float) -> None:
-    """Replace all tasks of a service by a rolling update, with the same image."""
+    """Replace all tasks of a service in a rolling update, keeping the image."""
 
     def is_committed(before: Json, after: Json) -> bool:
         old, new = (one["Spec"]["TaskTemplate"] for one in (before, after))
@@ -141,7 +134,7 @@ def _act(
 ) -> Written:
     """Pause, resume and promote change no spec, so an interrupted request is simply sent again."""
     written = write(service, lambda found: _post_action(found, action), is_committed)
-    click.echo(service)
+    echo(service)
     return written
 
 
@@ -153,6 +146,3 @@ def _post_action(service: Json, action: str, **parameters: str) -> Json:
         require_route(error, " --".join([action, *parameters]))
         raise
     return answer
-
-
-COMMANDS: Final = (history, rollback, pause, resume, promote, restart)

@@ -1,39 +1,17 @@
 """swarmctl service run, and the command line that it shares with compose run."""
 
 import shlex
-from collections.abc import Callable, Mapping, Sequence
-from typing import Any, Final, TypeVar
-
-import click
+from collections.abc import Mapping, Sequence
+from typing import Any, Final
 
 from cli.swarmctl.client import current_client
-from cli.swarmctl.errors import CommandError
+from cli.swarmctl.errors import CommandError, wrong_usage
 from cli.swarmctl.flags import arguments
-from cli.swarmctl.flags.command_line import Command
+from cli.swarmctl.flags.declaration import argument, command, integer, option, switch
+from cli.swarmctl.flags.shared_flags import PROCESS
 from common.system.stopwatch import Stopwatch
 
-STOPS_AT_ARGUMENT: Final = {"allow_interspersed_args": False}
-_Function = TypeVar("_Function", bound=Callable[..., Any])
-
-
-class RunCommand(Command):
-    """Wrong usage exits with 125, as with ``docker run``."""
-
-    usage_exit_code = 125
-
-
-def process_options(function: _Function) -> _Function:
-    """The flags that set the environment, the user and the working directory of a command."""
-    for option in (
-        click.option("-w", "--workdir", default="", help="working directory inside the container"),
-        click.option("-u", "--user", default="", help="username or UID (<name|uid>[:<group|gid>])"),
-        click.option("-e", "--env", multiple=True, help="set environment variables"),
-    ):
-        function = option(function)
-    return function
-
-
-entrypoint_option = click.option("--entrypoint", help="replace the service's entrypoint")
+ENTRYPOINT: Final = option("--entrypoint COMMAND", "Override the entrypoint of the service")
 
 
 def command_words(words: Sequence[str]) -> tuple[str, ...]:
@@ -60,19 +38,24 @@ def request_body(words: Sequence[str], given: Mapping[str, Any]) -> dict[str, An
             "Slot": given.get("slot"),
         }
     except ValueError as error:
-        raise click.UsageError(str(error)) from None
+        raise wrong_usage(str(error)) from None
 
 
-@click.command(cls=RunCommand, context_settings=STOPS_AT_ARGUMENT)
-@click.argument("service")
-@click.argument("words", nargs=-1, metavar="[--] [COMMAND] [ARG...]")
-@click.option("-i", "--interactive", is_flag=True, help="attach STDIN")
-@click.option("-t", "--tty", is_flag=True, help="allocate a pseudo-TTY")
-@process_options
-@entrypoint_option
-@click.option("--slot", type=int, help="use the volumes of this replica (the first)")
+@command(
+    argument("service"),
+    argument("words", "[--] [COMMAND] [ARG...]"),
+    switch("-i --interactive", "Attach STDIN"),
+    switch("-t --tty", "Allocate a pseudo-TTY"),
+    option("--slot N", "Use the volumes of this replica (default: the first)", read=integer()),
+    ENTRYPOINT,
+    *PROCESS,
+    stops_at_argument=True,
+    usage_exit_code=125,
+)
 def run(service: str, words: tuple[str, ...], **given: Any) -> None:  # noqa: ANN401 - the options above
-    """Run a one-off command with the image, environment, secrets, networks and volumes of a service.
+    """Run a one-off command with the configuration of a service.
+
+    The command gets the service's image, environment, secrets, networks and volumes.
 
     The exit code is that of the command; 125 if it did not run or its result is unknown, 126 if it cannot be
     executed, 127 if it is not found.

@@ -3,23 +3,21 @@
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
-import click
-
 from cli.swarmctl.client import ApiError, current_client, is_unknown_route
-from cli.swarmctl.flags.command_line import Command
-from cli.swarmctl.flags.filters import format_option, query
+from cli.swarmctl.errors import CommandError, failure
+from cli.swarmctl.flags.declaration import argument, command
+from cli.swarmctl.flags.list_flags import FORMAT, query
+from cli.swarmctl.output.display import echo
 from cli.swarmctl.output.table import show_list
 
 _COLUMNS = {"Type": "TYPE", "Name": "NAME", "State": "STATE", "Reason": "REASON"}
 
 
-@click.command(cls=Command)
-@click.argument("services", nargs=-1, metavar="[SERVICE...]")
-@format_option()
-def command(services: tuple[str, ...], format_: str | None) -> None:
-    """Show the problems of nodes, services and volumes, with their reasons.
+@command(argument("services", "[SERVICE...]"), FORMAT)
+def status(services: tuple[str, ...], format_: str | None) -> None:
+    """Show problems with nodes, services and volumes.
 
-    Exits with 1 if there are any.
+    Prints the reason for each problem, and exits with 1 if there are any.
     """
     answer = _problems(services)
     problems, summary = answer["Problems"], answer["Summary"]
@@ -28,13 +26,13 @@ def command(services: tuple[str, ...], format_: str | None) -> None:
         show_list(rows, _COLUMNS, format_=format_, key="Name")
     else:
         nodes = f"nodes: {summary['Nodes']}, " if summary["Nodes"] else ""
-        click.echo(
+        echo(
             f"No problems: {nodes}services: {summary['Services']}, running tasks: {summary['RunningTasks']}"
         )
     if summary["Problems"] > len(problems):
-        click.echo(f"{summary['Problems'] - len(problems)} more problems are not shown", err=True)
+        echo(f"{summary['Problems'] - len(problems)} more problems are not shown", err=True)
     if problems:
-        raise click.exceptions.Exit(1)
+        raise CommandError(exit_code=1)
 
 
 def _problems(services: Sequence[str]) -> dict[str, Any]:
@@ -44,7 +42,7 @@ def _problems(services: Sequence[str]) -> dict[str, Any]:
         )
     except ApiError as error:
         if is_unknown_route(error):
-            raise click.ClickException(
+            raise failure(
                 "this node runs a release that cannot report problems: upgrade it to swarmd 0.2.0 or later, "
                 "or use an upgraded manager (-H)"
             ) from None

@@ -2,10 +2,7 @@
 
 from typing import Any
 
-import click
-
 from cli.swarmctl.client import current_client
-from cli.swarmctl.commands.swarm_ca import command as ca
 from cli.swarmctl.commands.swarm_keys import (
     ROLES,
     is_locking,
@@ -13,14 +10,20 @@ from cli.swarmctl.commands.swarm_keys import (
     join_token,
     print_new_swarm,
     print_unlock_key,
-    unlock,
-    unlock_key,
 )
-from cli.swarmctl.commands.swarm_snapshot import command as snapshot
 from cli.swarmctl.flags import arguments
-from cli.swarmctl.flags.command_line import Group, not_yet
-from cli.swarmctl.flags.filters import format_option
-from cli.swarmctl.flags.flag_options import Number, choice
+from cli.swarmctl.flags.declaration import (
+    argument,
+    boolean,
+    command,
+    integer,
+    option,
+    repeatable,
+    switch,
+)
+from cli.swarmctl.flags.list_flags import FORMAT
+from cli.swarmctl.flags.swarm_flags import ADDRESS_FLAGS, CERT_EXPIRY, EXTERNAL_CA, LISTEN_ADDR
+from cli.swarmctl.output.display import echo
 from cli.swarmctl.output.table import show_objects
 
 _SPEC_FIELDS = {
@@ -31,8 +34,7 @@ _SPEC_FIELDS = {
     "snapshot_interval": ("Raft", "SnapshotInterval"),
     "task_history_limit": ("Orchestration", "TaskHistoryRetentionLimit"),
 }
-"""The field of the spec that each flag of ``swarm update`` sets."""
-_DURATIONS = frozenset({"cert_expiry", "dispatcher_heartbeat"})
+"""The field of the spec that each flag sets."""
 _NOT_CONFIGURABLE = ("max_snapshots", "snapshot_interval")
 _OF_A_NEW_SWARM = (
     "autolock",
@@ -43,72 +45,57 @@ _OF_A_NEW_SWARM = (
     "dispatcher_heartbeat",
     "task_history_limit",
 )
+_INIT_DEFAULTS: dict[str, Any] = {
+    "data_path_port": 0,
+    "default_addr_pool_mask_length": 24,
+    "dispatcher_heartbeat": 5 * arguments.NANO,
+    "task_history_limit": 5,
+}
+"""Applied by ``init`` and not declared, so that it can tell which flags were given."""
+_SPEC_FLAGS = (
+    option(
+        "--dispatcher-heartbeat DURATION",
+        "Dispatcher heartbeat period (initially 5s)",
+        read=arguments.duration,
+    ),
+    option("--task-history-limit N", "Task history retention limit (initially 5)", read=integer()),
+    option("--max-snapshots N", "Accepted for compatibility; has no effect", read=integer(0)),
+    option("--snapshot-interval N", "Accepted for compatibility; has no effect", read=integer(0)),
+    CERT_EXPIRY,
+    EXTERNAL_CA,
+)
 
 
-@click.group(cls=Group)
-def command() -> None:
-    """Manage Swarm."""
+def _yes_or_no(text: str) -> bool:
+    word = text.strip().lower()
+    return word in ("yes", "y", "on") or (word not in ("no", "n", "off", "") and boolean(word))
 
 
-@command.command()
-@click.option(
-    "--advertise-addr",
-    metavar="ADDRESS",
-    default="",
-    help="advertised address (format: ADDRESS[:PORT])",
+@command(
+    *ADDRESS_FLAGS,
+    LISTEN_ADDR,
+    *_SPEC_FLAGS,
+    option(
+        "--data-path-port PORT",
+        "Port number to use for data path traffic (default 4789)",
+        read=integer(),
+    ),
+    repeatable("--default-addr-pool CIDR", "Default address pool in CIDR format"),
+    option(
+        "--default-addr-pool-mask-length N",
+        "Default address pool subnet mask length (default 24)",
+        read=integer(),
+    ),
+    switch(
+        "--autolock",
+        "Enable manager autolocking (requiring an unlock key to start a stopped manager)",
+        default=None,
+    ),
+    switch("--force-new-cluster", "Force create a new cluster from current state"),
 )
-@click.option(
-    "--listen-addr",
-    metavar="ADDRESS",
-    default="0.0.0.0:2377",
-    help="listen address (0.0.0.0:2377)",
-)
-@click.option("--availability", type=choice("active", "pause", "drain"), default="active")
-@click.option(
-    "--data-path-port",
-    type=Number(),
-    default=0,
-    help="port number to use for data path traffic (4789)",
-)
-@click.option(
-    "--default-addr-pool", multiple=True, metavar="CIDR", help="default address pool in CIDR format"
-)
-@click.option(
-    "--default-addr-pool-mask-length",
-    type=Number(),
-    default=24,
-    help="default address pool subnet mask length (24)",
-)
-@click.option(
-    "--task-history-limit", type=Number(), default=5, help="task history retention limit (5)"
-)
-@click.option(
-    "--dispatcher-heartbeat",
-    default="5s",
-    metavar="DURATION",
-    help="dispatcher heartbeat period (5s)",
-)
-@click.option("--cert-expiry", metavar="DURATION", help="validity period for node certificates")
-@click.option(
-    "--data-path-addr",
-    default="",
-    metavar="ADDRESS",
-    help="address or interface to use for data path traffic",
-)
-@click.option(
-    "--snapshot-interval", type=Number(0), help="accepted for compatibility; has no effect"
-)
-@click.option("--max-snapshots", type=Number(0), help="accepted for compatibility; has no effect")
-@click.option(
-    "--autolock",
-    is_flag=True,
-    help="enable manager autolocking (requiring an unlock key to start a stopped manager)",
-)
-@click.option(
-    "--force-new-cluster", is_flag=True, help="force create a new cluster from current state"
-)
-def init(**given: Any) -> None:  # noqa: ANN401 - click passes the options by name
+def init(**flags: Any) -> None:  # noqa: ANN401 - the options
     """Initialize a swarm."""
+    given = flags | {name: value for name, value in _INIT_DEFAULTS.items() if flags[name] is None}
     pools = [pool for text in given["default_addr_pool"] for pool in text.split(",")]
     body = {
         "ListenAddr": given["listen_addr"],
@@ -119,73 +106,40 @@ def init(**given: Any) -> None:  # noqa: ANN401 - click passes the options by na
         "DefaultAddrPool": pools,
         "SubnetSize": given["default_addr_pool_mask_length"],
         "ForceNewCluster": given["force_new_cluster"],
-        "Spec": _spec(given),
+        "Spec": _with_flags({"Raft": {}}, given | {"autolock": given["autolock"] or None}),
     }
     client = current_client()
     node_id = client.post("/swarm/init", body)
-    _warn_about_flags(_NOT_CONFIGURABLE, "swarmd's Raft snapshots are not configurable")
+    _warn_about_flags(flags, _NOT_CONFIGURABLE, "swarmd's Raft snapshots are not configurable")
     if given["force_new_cluster"]:
-        _warn_about_flags(_OF_A_NEW_SWARM, "--force-new-cluster keeps the swarm's settings")
+        _warn_about_flags(flags, _OF_A_NEW_SWARM, "--force-new-cluster keeps the swarm's settings")
     print_new_swarm(client, "initialized", node_id)
     if given["autolock"] and not given["force_new_cluster"]:
         print_unlock_key(client)
 
 
-command.commands["init"].params.append(not_yet("--external-ca", "external certificate authorities"))
-
-
-def _warn_about_flags(names: tuple[str, ...], reason: str) -> None:
+def _warn_about_flags(given: dict[str, Any], names: tuple[str, ...], reason: str) -> None:
     """Warns about those of these flags that are on the command line."""
-    context = click.get_current_context()
     for name in names:
-        if context.get_parameter_source(name) is click.core.ParameterSource.COMMANDLINE:
-            click.echo(f"WARNING: --{name.replace('_', '-')} has no effect: {reason}", err=True)
+        if given[name] not in (None, ()):
+            echo(f"WARNING: --{name.replace('_', '-')} has no effect: {reason}", err=True)
 
 
-def _spec(given: dict[str, Any]) -> dict[str, Any]:
-    raft = {"SnapshotInterval": "snapshot_interval", "KeepOldSnapshots": "max_snapshots"}
-    spec: dict[str, Any] = {
-        "Orchestration": {"TaskHistoryRetentionLimit": given["task_history_limit"]},
-        "Dispatcher": {"HeartbeatPeriod": _duration(given, "dispatcher_heartbeat")},
-        "Raft": {key: given[name] for key, name in raft.items() if given[name] is not None},
-    }
-    if given["cert_expiry"]:
-        spec["CAConfig"] = {"NodeCertExpiry": _duration(given, "cert_expiry")}
-    if given["autolock"]:
-        spec["EncryptionConfig"] = {"AutoLockManagers": True}
+def _with_flags(spec: dict[str, Any], given: dict[str, Any]) -> dict[str, Any]:
+    """A copy of the swarm's spec with the fields of the given flags."""
+    spec = dict(spec)
+    for name, (part, key) in _SPEC_FIELDS.items():
+        if given[name] is not None:
+            spec[part] = {**spec.get(part, {}), key: given[name]}
     return spec
 
 
-def _duration(given: dict[str, Any], name: str) -> int:
-    try:
-        return arguments.duration(given[name])
-    except ValueError as error:
-        flag = f"--{name.replace('_', '-')}"
-        raise click.BadParameter(str(error), param_hint=flag) from None
-
-
-@command.command()
-@click.argument("remote", metavar="HOST:PORT")
-@click.option("--token", default="", help="token for entry into the swarm")
-@click.option(
-    "--advertise-addr",
-    metavar="ADDRESS",
-    default="",
-    help="advertised address (format: ADDRESS[:PORT])",
+@command(
+    argument("remote", "HOST:PORT"),
+    option("--token TOKEN", "Token for entry into the swarm", default=""),
+    LISTEN_ADDR,
+    *ADDRESS_FLAGS,
 )
-@click.option(
-    "--listen-addr",
-    metavar="ADDRESS",
-    default="0.0.0.0:2377",
-    help="listen address (0.0.0.0:2377)",
-)
-@click.option(
-    "--data-path-addr",
-    default="",
-    metavar="ADDRESS",
-    help="address or interface to use for data path traffic",
-)
-@click.option("--availability", type=choice("active", "pause", "drain"), default="active")
 def join(remote: str, token: str, **given: str) -> None:
     """Join a swarm as a node and/or manager."""
     client = current_client()
@@ -201,14 +155,15 @@ def join(remote: str, token: str, **given: str) -> None:
         },
     )
     is_manager = (client.get("/info").get("Swarm") or {}).get("ControlAvailable")
-    click.echo(f"This node joined a swarm as a {'manager' if is_manager else 'worker'}.")
+    echo(f"This node joined a swarm as a {'manager' if is_manager else 'worker'}.")
 
 
-@command.command("join-token")
-@click.argument("role", type=choice(*ROLES))
-@click.option("-q", "--quiet", is_flag=True, help="only display token")
-@click.option("--rotate", is_flag=True, help="rotate join token")
-def show_join_token(role: str, *, quiet: bool, rotate: bool) -> None:
+@command(
+    argument("role", "worker|manager", choices=tuple(ROLES)),
+    switch("-q --quiet", "Only display token"),
+    switch("--rotate", "Rotate join token"),
+)
+def join_token_(role: str, *, quiet: bool, rotate: bool) -> None:
     """Manage join tokens."""
     client = current_client()
     if rotate:
@@ -217,65 +172,39 @@ def show_join_token(role: str, *, quiet: bool, rotate: bool) -> None:
         version = str(swarm["Version"]["Index"])
         client.post("/swarm/update", swarm["Spec"], version=version, **flag)
         if not quiet:
-            click.echo(f"Successfully rotated {role} join token.\n")
-    click.echo(join_token(client, role) if quiet else join_command(client, role))
+            echo(f"Successfully rotated {role} join token.\n")
+    echo(join_token(client, role) if quiet else join_command(client, role))
 
 
-@command.command()
-@click.option(
-    "-f", "--force", is_flag=True, help="force this node to leave the swarm, ignoring warnings"
-)
+@command(switch("-f --force", "Force this node to leave the swarm, ignoring warnings"))
 def leave(*, force: bool) -> None:
     """Leave the swarm."""
     current_client().post("/swarm/leave", **({"force": "1"} if force else {}))
-    click.echo("Node left the swarm.")
+    echo("Node left the swarm.")
 
 
-@command.command()
-@format_option()
+@command(FORMAT)
 def inspect(format_: str | None) -> None:
     """Display detailed information on the swarm."""
     show_objects([current_client().get("/swarm")], format_=format_)
 
 
-command.add_command(ca)
-command.add_command(snapshot)
-command.add_command(unlock)
-command.add_command(unlock_key)
-
-
-@command.command()
-@click.option(
-    "--autolock",
-    type=bool,
-    is_flag=False,
-    flag_value="true",
-    help="change manager autolocking setting (true|false)",
+@command(
+    option(
+        "--autolock [true|false]",
+        "Change manager autolocking setting",
+        read=_yes_or_no,
+        implied="true",
+    ),
+    *_SPEC_FLAGS,
 )
-@click.option("--cert-expiry", metavar="DURATION", help="validity period for node certificates")
-@click.option("--dispatcher-heartbeat", metavar="DURATION", help="dispatcher heartbeat period")
-@click.option("--max-snapshots", type=Number(0), help="accepted for compatibility; has no effect")
-@click.option(
-    "--snapshot-interval", type=Number(0), help="accepted for compatibility; has no effect"
-)
-@click.option("--task-history-limit", type=Number(), help="task history retention limit")
-def update(**given: Any) -> None:  # noqa: ANN401 - click passes the options by name
+def update(**given: Any) -> None:  # noqa: ANN401 - the options
     """Update the swarm."""
     client = current_client()
     before = client.get("/swarm")
-    spec = {
-        key: dict(value) if isinstance(value, dict) else value
-        for key, value in before["Spec"].items()
-    }
-    for name, (part, key) in _SPEC_FIELDS.items():
-        if given[name] is not None:
-            value = _duration(given, name) if name in _DURATIONS else given[name]
-            spec.setdefault(part, {})[key] = value
+    spec = _with_flags(before["Spec"], given)
     client.post("/swarm/update", spec, version=str(before["Version"]["Index"]))
-    _warn_about_flags(_NOT_CONFIGURABLE, "swarmd's Raft snapshots are not configurable")
-    click.echo("Swarm updated.")
+    _warn_about_flags(given, _NOT_CONFIGURABLE, "swarmd's Raft snapshots are not configurable")
+    echo("Swarm updated.")
     if given["autolock"] and not is_locking(before):
         print_unlock_key(client)
-
-
-update.params.append(not_yet("--external-ca", "external certificate authorities"))

@@ -7,11 +7,12 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-import click
-
 from cli.swarmctl.client import CannotConnectError, Client, current_client
-from cli.swarmctl.flags import arguments
-from cli.swarmctl.flags.command_line import not_yet
+from cli.swarmctl.errors import failure, wrong_usage
+from cli.swarmctl.flags.declaration import command, option, switch
+from cli.swarmctl.flags.shared_flags import NO_PROGRESS
+from cli.swarmctl.flags.swarm_flags import CERT_EXPIRY, EXTERNAL_CA
+from cli.swarmctl.output.display import echo
 from cli.swarmctl.output.live import LiveLines
 from common.system.stopwatch import Stopwatch
 
@@ -24,42 +25,28 @@ RECONNECT_SECONDS = 15.0
 BAR_WIDTH = 40
 
 
-@click.command("ca")
-@click.option(
-    "--rotate",
-    is_flag=True,
-    help="rotate the swarm CA - if no certificate or key are provided, new ones will be generated",
+@command(
+    switch(
+        "--rotate",
+        "Rotate the swarm CA; if no certificate or key is provided, new ones are generated",
+    ),
+    option(
+        "--ca-cert FILE", "Path to the PEM-formatted root CA certificate to use for the new cluster"
+    ),
+    option("--ca-key FILE", "Path to the PEM-formatted root CA key to use for the new cluster"),
+    switch("-d --detach", "Exit immediately instead of waiting for the root rotation to converge"),
+    NO_PROGRESS,
+    CERT_EXPIRY,
+    EXTERNAL_CA,
 )
-@click.option(
-    "--ca-cert",
-    metavar="FILE",
-    type=click.Path(),
-    help="path to the PEM-formatted root CA certificate to use for the new cluster",
-)
-@click.option(
-    "--ca-key",
-    metavar="FILE",
-    type=click.Path(),
-    help="path to the PEM-formatted root CA key to use for the new cluster",
-)
-@click.option("--cert-expiry", metavar="DURATION", help="validity period for node certificates")
-@click.option(
-    "-d",
-    "--detach",
-    is_flag=True,
-    help="exit immediately instead of waiting for the root rotation to converge",
-)
-@click.option("-q", "--quiet", is_flag=True, help="suppress progress output")
-def command(*, rotate: bool, detach: bool, quiet: bool, **given: str | None) -> None:
+def ca(*, rotate: bool, detach: bool, quiet: bool, **given: Any) -> None:  # noqa: ANN401
     """Display and rotate the root CA."""
     client = current_client()
     swarm = client.get("/swarm")
     if not rotate:
         for name, flag in _OF_ROTATION.items():
             if given[name] is not None:
-                raise click.UsageError(
-                    f"`{flag}` flag requires the `--rotate` flag to update the CA"
-                )
+                raise wrong_usage(f"`{flag}` flag requires the `--rotate` flag to update the CA")
         _show_root(swarm)
         return
     spec = _changed(swarm["Spec"], given)
@@ -68,28 +55,16 @@ def command(*, rotate: bool, detach: bool, quiet: bool, **given: str | None) -> 
         _wait(client, quiet=quiet)
 
 
-command.params.append(not_yet("--external-ca", "external certificate authorities"))
-
-
-def _changed(spec: dict[str, Any], given: dict[str, str | None]) -> dict[str, Any]:
+def _changed(spec: dict[str, Any], given: dict[str, Any]) -> dict[str, Any]:
     certificate, key = _read(given["ca_cert"]), _read(given["ca_key"])
     if certificate and not key:
-        raise click.UsageError(
-            "the --ca-cert flag requires that a --ca-key flag be provided as well"
-        )
+        raise wrong_usage("the --ca-cert flag requires that a --ca-key flag be provided as well")
     config = {**spec.get("CAConfig", {}), "SigningCACert": certificate, "SigningCAKey": key}
     if not certificate and not key:
         config["ForceRotate"] = config.get("ForceRotate", 0) + 1
     if given["cert_expiry"] is not None:
-        config["NodeCertExpiry"] = _duration(given["cert_expiry"])
+        config["NodeCertExpiry"] = given["cert_expiry"]
     return {**spec, "CAConfig": config}
-
-
-def _duration(text: str) -> int:
-    try:
-        return arguments.duration(text)
-    except ValueError as error:
-        raise click.BadParameter(str(error), param_hint="--cert-expiry") from None
 
 
 def _read(path: str | None) -> str:
@@ -100,13 +75,13 @@ def _read(path: str | None) -> str:
             data = file.read(PEM_BYTES_MAX + 1)
         text = data.decode("ascii")
     except OSError as error:
-        raise click.ClickException(f"cannot read {path}: {error.strerror}") from error
+        raise failure(f"cannot read {path}: {error.strerror}") from error
     except UnicodeDecodeError:
-        raise click.ClickException(f"{path} is not in PEM") from None
+        raise failure(f"{path} is not in PEM format") from None
     if len(data) > PEM_BYTES_MAX:
-        raise click.ClickException(f"{path} has more than {PEM_BYTES_MAX} bytes")
+        raise failure(f"{path} is larger than {PEM_BYTES_MAX} bytes")
     if not text.strip():
-        raise click.ClickException(f"{path} is empty")
+        raise failure(f"{path} is empty")
     return text
 
 
@@ -119,8 +94,8 @@ def _wait(client: Client, *, quiet: bool) -> None:
 def _show_root(swarm: dict[str, Any]) -> None:
     root = (swarm.get("TLSInfo") or {}).get("TrustRoot", "").strip()
     if not root:
-        raise click.ClickException("no CA information available")
-    click.echo(root)
+        raise failure("no CA information available")
+    echo(root)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -185,7 +160,7 @@ def wait_for_rotation(client: Client, *, quiet: bool, stopwatch: Stopwatch | Non
             if progress.is_over:
                 return
     except KeyboardInterrupt:
-        click.echo(
+        echo(
             "Operation continuing in background.\nUse `swarmctl swarm inspect` to check progress.",
             err=True,
         )
@@ -222,7 +197,7 @@ class _Screen:
         if self._live is None:
             for line in lines:
                 if line not in self._last:
-                    click.echo(line)
+                    echo(line)
         else:
             self._live.draw(lines)
         self._last = lines

@@ -6,6 +6,9 @@ from typing import Any
 import click
 
 from cli.swarmctl.client import Client, current_client
+from cli.swarmctl.errors import failure
+from cli.swarmctl.flags.declaration import command, switch
+from cli.swarmctl.output.display import echo
 
 ROLES = {"worker": "Worker", "manager": "Manager"}
 KEY_CHARACTERS_MAX = 1024
@@ -42,34 +45,37 @@ def _own_address(client: Client) -> str:
 
 def print_new_swarm(client: Client, how: str, node_id: str) -> None:
     """Prints that a swarm was created, and how to add nodes."""
-    click.echo(f"Swarm {how}: current node ({node_id}) is now a manager.\n")
-    click.echo(join_command(client, "worker"))
-    click.echo(
+    echo(f"Swarm {how}: current node ({node_id}) is now a manager.\n")
+    echo(join_command(client, "worker"))
+    echo(
         "To add a manager to this swarm, run 'swarmctl swarm join-token manager' and follow the instructions.\n"
     )
 
 
 def print_unlock_key(client: Client) -> None:
     """Prints the unlock key with docker's instructions."""
-    click.echo(_HOW.format(_unlock_key(client)))
+    echo(_HOW.format(_unlock_key(client)))
 
 
 def _unlock_key(client: Client) -> str:
     key: str = client.get("/swarm/unlockkey")["UnlockKey"]
     if not key:
-        raise click.ClickException("no unlock key is set")
+        raise failure("no unlock key is set")
     return key
 
 
-@click.command("unlock")
+@command()
 def unlock() -> None:
-    """Unlock swarm. Prompts for the key, or reads it from stdin if that is not a terminal."""
+    """Unlock swarm.
+
+    Prompts for the key, or reads it from STDIN if that is not a terminal.
+    """
     client = current_client()
     state = (client.get("/info").get("Swarm") or {}).get("LocalNodeState")
     if state == "inactive":
-        raise click.ClickException("this node is not part of a swarm")
+        raise failure("this node is not part of a swarm")
     if state != "locked":
-        raise click.ClickException("swarm is not locked")
+        raise failure("swarm is not locked")
     client.post("/swarm/unlock", {"UnlockKey": _read_key()})
 
 
@@ -80,12 +86,11 @@ def _read_key() -> str:
     return sys.stdin.readline(KEY_CHARACTERS_MAX).strip()
 
 
-@click.command("unlock-key")
-@click.option("-q", "--quiet", is_flag=True, help="only display token")
-@click.option(
-    "--rotate",
-    is_flag=True,
-    help="rotate unlock key; managers that are down need the old one once more",
+@command(
+    switch("-q --quiet", "Only display token"),
+    switch(
+        "--rotate", "Rotate unlock key; a manager that is down needs the old key for its next start"
+    ),
 )
 def unlock_key(*, quiet: bool, rotate: bool) -> None:
     """Manage the unlock key."""
@@ -93,9 +98,9 @@ def unlock_key(*, quiet: bool, rotate: bool) -> None:
     if rotate:
         _rotate(client)
         if not quiet:
-            click.echo("Successfully rotated manager unlock key.\n")
+            echo("Successfully rotated manager unlock key.\n")
     if quiet:
-        click.echo(_unlock_key(client))
+        echo(_unlock_key(client))
     else:
         print_unlock_key(client)
 
@@ -103,7 +108,7 @@ def unlock_key(*, quiet: bool, rotate: bool) -> None:
 def _rotate(client: Client) -> None:
     swarm = client.get("/swarm")
     if not is_locking(swarm):
-        raise click.ClickException("cannot rotate because autolock is not turned on")
+        raise failure("cannot rotate because autolock is not turned on")
     version = str(swarm["Version"]["Index"])
     client.post("/swarm/update", swarm["Spec"], version=version, rotateManagerUnlockKey="true")
 

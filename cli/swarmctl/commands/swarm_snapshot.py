@@ -4,59 +4,56 @@ import json
 from pathlib import Path
 from typing import Any
 
-import click
-
 from cli.swarmctl.client import current_client
 from cli.swarmctl.commands.swarm_keys import print_new_swarm
-from cli.swarmctl.flags.command_line import Group
-from cli.swarmctl.flags.filters import format_option
-from cli.swarmctl.flags.flag_options import choice
+from cli.swarmctl.flags.arguments import existing_file, file_path
+from cli.swarmctl.flags.declaration import argument, command
+from cli.swarmctl.flags.list_flags import FORMAT
+from cli.swarmctl.flags.swarm_flags import ADDRESS_FLAGS, LISTEN_ADDR
 from cli.swarmctl.output import formatting
+from cli.swarmctl.output.display import echo
 from cli.swarmctl.output.table import show_objects
 
 _BINARY = "application/octet-stream"
 
 
-@click.group("snapshot", cls=Group)
-def command() -> None:
-    """Back up the swarm's state to a file, and restore it.
+@command()
+def setup() -> None:
+    """Back up and restore the swarm's state.
 
-    The file contains every secret of the swarm and the key of its certificate authority.
+    A snapshot file contains all secrets of the swarm and the key of its certificate authority.
     """
 
 
-@command.command()
-@click.argument("file", type=click.Path(dir_okay=False, path_type=Path))
+@command(argument("file", read=file_path))
 def save(file: Path) -> None:
-    """Save the swarm's state to FILE, which only you can read. Needs a manager."""
+    """Save the swarm's state to a file.
+
+    Requires a manager. The file is readable only by you.
+    """
     from cli.swarmctl import snapshot_file  # noqa: PLC0415 - slow to load
 
     head, size = snapshot_file.save(file, current_client().stream("/swarm/snapshot"))
-    click.echo(f"Saved the cluster up to index {head.index}: {formatting.size(size)} in {file}")
+    echo(f"Saved the cluster up to index {head.index}: {formatting.size(size)} in {file}")
 
 
-@command.command()
-@click.argument("file", type=click.Path(exists=True, dir_okay=False, path_type=Path))
-@click.option(
-    "--advertise-addr",
-    metavar="ADDRESS",
-    default="",
-    help="advertised address (format: ADDRESS[:PORT])",
+@command(
+    argument("file", read=existing_file),
+    LISTEN_ADDR._replace(default="", help="Listen address (default 0.0.0.0:2377)"),
+    *ADDRESS_FLAGS,
 )
-@click.option("--listen-addr", metavar="ADDRESS", default="", help="listen address (0.0.0.0:2377)")
-@click.option(
-    "--data-path-addr",
-    default="",
-    metavar="ADDRESS",
-    help="address or interface to use for data path traffic",
-)
-@click.option("--availability", type=choice("active", "pause", "drain"), default="active")
 def restore(file: Path, **given: str) -> None:
     """Create a new swarm from a snapshot, with this node as its only manager."""
     from cli.swarmctl import snapshot_file  # noqa: PLC0415 - slow to load
 
     client = current_client()
-    query = {_camel(name): value for name, value in given.items() if value}
+    wanted = {
+        "advertiseAddr": given["advertise_addr"],
+        "listenAddr": given["listen_addr"],
+        "dataPathAddr": given["data_path_addr"],
+        "availability": given["availability"],
+    }
+    query = {name: value for name, value in wanted.items() if value}
     with file.open("rb") as opened:
         snapshot_file.check(opened)
         opened.seek(0)
@@ -65,11 +62,9 @@ def restore(file: Path, **given: str) -> None:
     print_new_swarm(client, "restored", node_id)
 
 
-@command.command()
-@click.argument("file", type=click.Path(exists=True, dir_okay=False, path_type=Path))
-@format_option()
+@command(argument("file", read=existing_file), FORMAT)
 def inspect(file: Path, format_: str | None) -> None:
-    """Display information about a snapshot file; needs no swarmd."""
+    """Display information about a snapshot file; works without swarmd."""
     from cli.swarmctl import snapshot_file  # noqa: PLC0415 - slow to load
 
     with file.open("rb") as opened:
@@ -97,8 +92,3 @@ def _pretty(found: dict[str, Any]) -> str:
         "Objects:",
     ]
     return "\n".join(lines + [f" {table}:\t{count}" for table, count in found["Objects"].items()])
-
-
-def _camel(name: str) -> str:
-    first, *rest = name.split("_")
-    return first + "".join(word.title() for word in rest)

@@ -3,17 +3,16 @@
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any
 
-import click
-
 from cli.swarmctl.all_nodes import NODE_COLUMN, ask_nodes
 from cli.swarmctl.client import ApiError, current_client
-from cli.swarmctl.command_table import Lazy
-from cli.swarmctl.commands.volume_lists import row as volume_row
-from cli.swarmctl.flags.command_line import LazyGroup, NodeCommand
-from cli.swarmctl.flags.filters import all_nodes_option, format_option
+from cli.swarmctl.commands.volume import row as volume_row
+from cli.swarmctl.errors import wrong_usage
+from cli.swarmctl.flags.declaration import NODE, command, switch
+from cli.swarmctl.flags.list_flags import ALL_NODES, FORMAT
 from cli.swarmctl.output import formatting
+from cli.swarmctl.output.display import echo
 from cli.swarmctl.output.table import exit_on_failure, show_list, show_table
-from cli.swarmctl.prune import KINDS, ask, force_option, prune, prune_filter_option
+from cli.swarmctl.prune import KINDS, PRUNE_FLAGS, ask, prune
 from common.system.stopwatch import now
 
 _COLUMNS = {
@@ -27,18 +26,20 @@ _NOT_BUILT = (404, 405, 501)
 """Status codes of a swarmd that cannot prune this type."""
 
 
-@click.command("df", cls=NodeCommand)
-@click.option("-v", "--verbose", is_flag=True, help="show detailed information on space usage")
-@all_nodes_option()
-@format_option()
-def usage(format_: str | None, *, verbose: bool, all_nodes: bool) -> None:
-    """Show disk usage of a node."""
+@command(
+    switch("-v --verbose", "Show detailed information on space usage", overridden_by="all_nodes"),
+    ALL_NODES,
+    FORMAT,
+    NODE,
+)
+def df(format_: str | None, *, verbose: bool, all_nodes: bool) -> None:
+    """Show the disk usage of a node."""
     if all_nodes:
         _show_all_nodes(format_)
         return
     answer = current_client().get("/system/df")
     if verbose and format_:
-        raise click.UsageError("--verbose and --format exclude each other")
+        raise wrong_usage("conflicting options: cannot specify both --verbose and --format")
     if verbose:
         _show_verbose(answer)
         return
@@ -121,21 +122,21 @@ def _links(volume: Mapping[str, Any]) -> int:
 
 def _show_verbose(answer: Mapping[str, Any]) -> None:
     moment = now()
-    click.echo("Images space usage:\n")
+    echo("Images space usage:\n")
     show_table(
         [
             ["REPOSITORY", "TAG", "IMAGE ID", "CREATED", "SIZE", "SHARED SIZE", "UNIQUE SIZE", "CONTAINERS"],
             *(line for image in answer.get("Images") or [] for line in _image_lines(image, moment)),
         ]
     )  # fmt: skip
-    click.echo("\nContainers space usage:\n")
+    echo("\nContainers space usage:\n")
     show_table(
         [
             ["CONTAINER ID", "IMAGE", "COMMAND", "LOCAL VOLUMES", "SIZE", "CREATED", "STATUS", "NAMES"],
             *(_container_line(item, moment) for item in answer.get("Containers") or []),
         ]
     )  # fmt: skip
-    click.echo("\nLocal Volumes space usage:\n")
+    echo("\nLocal Volumes space usage:\n")
     rows = [volume_row(item) for item in answer.get("Volumes") or []]
     show_table(
         [
@@ -144,12 +145,10 @@ def _show_verbose(answer: Mapping[str, Any]) -> None:
         ]
     )
     caches = answer.get("BuildCache") or []
-    click.echo(
-        f"\nBuild cache usage: {formatting.size(sum(int(c.get('Size') or 0) for c in caches))}"
-    )
+    echo(f"\nBuild cache usage: {formatting.size(sum(int(c.get('Size') or 0) for c in caches))}")
     if caches:
         heads = ["CACHE ID", "CACHE TYPE", "SIZE", "CREATED", "LAST USED", "USAGE", "SHARED"]
-        click.echo()
+        echo()
         show_table([heads, *(_cache_line(item, moment) for item in caches)])
 
 
@@ -194,15 +193,17 @@ def _cache_line(item: Mapping[str, Any], moment: float) -> list[str]:
     ]
 
 
-@click.command("prune", cls=NodeCommand)
-@click.option(
-    "-a", "--all", "all_", is_flag=True, help="remove all unused images not just dangling ones"
+@command(
+    switch("-a --all", "Remove all unused images, not just dangling ones", to="all_"),
+    switch("--volumes", "Prune anonymous volumes"),
+    *PRUNE_FLAGS,
+    NODE,
 )
-@click.option("--volumes", is_flag=True, help="prune anonymous volumes")
-@force_option
-@prune_filter_option
-def remove(filters: tuple[str, ...], *, all_: bool, volumes: bool, force: bool) -> None:
-    """Remove unused data: stopped containers, unused networks, dangling images and build cache."""
+def prune_(filters: tuple[str, ...], *, all_: bool, volumes: bool, force: bool) -> None:
+    """Remove unused data.
+
+    Removes stopped containers, unused networks, dangling images and build cache.
+    """
     kinds = ["containers", "networks", *(["volumes"] if volumes else []), "images"]
     if not any(text.startswith("label") for text in filters):  # the cache has no labels
         kinds.append("build")
@@ -222,19 +223,5 @@ def remove(filters: tuple[str, ...], *, all_: bool, volumes: bool, force: bool) 
         except ApiError as error:
             if error.status not in _NOT_BUILT or kind not in ("networks", "images", "build"):
                 raise
-            click.echo(f"WARNING: {kind} are not pruned: {error}", err=True)
-    click.echo(f"Total reclaimed space: {formatting.size(freed)}")
-
-
-_HERE = "cli.swarmctl.commands"
-command = LazyGroup(
-    name="system",
-    help="Manage swarmd.",
-    lazy={
-        "df": Lazy("Show disk usage", f"{_HERE}.system", "usage"),
-        "dial-stdio": Lazy("", f"{_HERE}.dial_stdio", section=""),
-        "events": Lazy("Get real time events from the server", f"{_HERE}.events"),
-        "info": Lazy("Display system-wide information", f"{_HERE}.info"),
-        "prune": Lazy("Remove unused data", f"{_HERE}.system", "remove"),
-    },
-)
+            echo(f"WARNING: failed to prune {kind}: {error}", err=True)
+    echo(f"Total reclaimed space: {formatting.size(freed)}")

@@ -3,17 +3,15 @@
 from collections.abc import Mapping
 from typing import Any
 
-import click
-
 from cli.swarmctl.client import CannotConnectError, current_client
-from cli.swarmctl.flags.command_line import Command
-from cli.swarmctl.flags.filters import format_option
+from cli.swarmctl.flags.declaration import command
+from cli.swarmctl.flags.list_flags import FORMAT
+from cli.swarmctl.output.display import echo
 from common.version import VERSION
 
 
-@click.command(cls=Command)
-@format_option()
-def command(format_: str | None) -> None:
+@command(FORMAT)
+def version(format_: str | None) -> None:
     """Show the swarmctl and swarmd version information."""
     failure: CannotConnectError | None = None
     server = None
@@ -26,11 +24,11 @@ def command(format_: str | None) -> None:
 
         show_objects([{"Client": {"Version": VERSION}, "Server": server}], format_=format_)
     else:
-        click.echo(
+        echo(
             f"Client: swarmctl\n Version:           {VERSION}\n Host:              {current_client().host}"
         )
         if server:
-            click.echo(
+            echo(
                 f"\nServer: swarmd\n Version:           {server['Version']}\n"
                 f" Docker release:    {server['EngineVersion']}\n"
                 f" API version:       {server['ApiVersion']} (minimum version {server['MinAPIVersion']})\n"

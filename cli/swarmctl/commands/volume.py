@@ -1,83 +1,209 @@
 """swarmctl volume: volumes of this node or another."""
 
-import click
+from collections.abc import Callable, Mapping
+from typing import Any
 
-from cli.swarmctl.client import current_client
-from cli.swarmctl.commands import volume_archives, volume_lists, volume_moves
+from cli.swarmctl.all_nodes import NODE_COLUMN, ask_every_node
+from cli.swarmctl.client import ApiError, Client, current_client
 from cli.swarmctl.flags import arguments
-from cli.swarmctl.flags.command_line import NodeGroup, as_click, not_yet
-from cli.swarmctl.output.table import each, exit_on_failure, inspect_each
-from cli.swarmctl.prune import force_option, prune_filter_option, prune_one
+from cli.swarmctl.flags.declaration import (
+    NODE,
+    argument,
+    command,
+    option,
+    repeatable,
+    switch,
+    unsupported,
+)
+from cli.swarmctl.flags.list_flags import ALL_NODES, FILTER, FORMAT, INSPECT_FORMAT, QUIET, query
+from cli.swarmctl.output import formatting
+from cli.swarmctl.output.display import echo
+from cli.swarmctl.output.table import each, exit_on_failure, inspect_each, show_list, show_warnings
+from cli.swarmctl.prune import PRUNE_FLAGS, prune_one
+from cli.swarmctl.volume_copies import volume_copies
 
+_Pairs = tuple[tuple[str, str], ...]
 _CLUSTER = (
     "availability", "group", "limit-bytes", "required-bytes", "scope", "secret", "sharing", "topology-preferred",
     "topology-required", "type",
 )  # fmt: skip
 
 
-@click.group(cls=NodeGroup)
-def command() -> None:
-    """Manage volumes of this node, or with --node of another."""
+_COLUMNS = {"Driver": "DRIVER", "Name": "VOLUME NAME"}
+_SWARM_COLUMNS = {
+    **NODE_COLUMN,
+    **_COLUMNS,
+    "Size": "SIZE",
+    "Services": "SERVICES",
+    "_State": "STATE",
+}
+_NEEDS_USAGE = ("Size", "Links", "json")
+"""Words of a format that may show disk usage, for which each node reads all its volumes."""
 
 
-@command.command()
-@click.argument("name", required=False, default="", metavar="[VOLUME]")
-@click.option("-d", "--driver", default="local", help="its driver (local)")
-@click.option("--label", "labels", multiple=True, help="a label, key=value")
-@click.option("-o", "--opt", "options", multiple=True, help="of the driver: type=…, o=…, device=…")
-def create(name: str, driver: str, labels: tuple[str, ...], options: tuple[str, ...]) -> None:
+@command(
+    ALL_NODES,
+    FILTER,
+    FORMAT,
+    QUIET._replace(help="Only display volume names"),
+    unsupported("--cluster", "cluster volumes"),
+    NODE,
+)
+def ls(filters: tuple[str, ...], format_: str | None, *, quiet: bool, all_nodes: bool) -> None:
+    """List volumes."""
+    failed: list[tuple[str, ApiError]] = []
+    if all_nodes:
+        rows, failed = _of_all_nodes(query(filters), with_usage=_shows_usage(format_, quiet=quiet))
+    else:
+        found = _volumes(current_client(), query(filters), with_usage=False)
+        rows = [{"Node": "", **row(item)} for item in found]
+    rows.sort(key=lambda item: formatting.natural(item["Name"]))
+    columns = _SWARM_COLUMNS if all_nodes else _COLUMNS
+    show_list(rows, columns, format_=format_, quiet=quiet, key="Name")
+    exit_on_failure(failed, named=True)
+
+
+def _shows_usage(format_: str | None, *, quiet: bool) -> bool:
+    if not format_:
+        return not quiet
+    return format_ == "table" or any(word in format_ for word in _NEEDS_USAGE)
+
+
+def _volumes(
+    client: Client, wanted: Mapping[str, str], *, with_usage: bool
+) -> list[dict[str, Any]]:
+    answer = client.get("/volumes", **wanted)
+    show_warnings(answer)
+    volumes: list[dict[str, Any]] = answer.get("Volumes") or []
+    if not (with_usage and volumes):
+        return volumes
+    measured = client.get("/system/df", type="volume").get("Volumes") or []
+    usage = {item["Name"]: item.get("UsageData") for item in measured}
+    return [{**item, "UsageData": usage.get(item["Name"])} for item in volumes]
+
+
+def _of_all_nodes(
+    wanted: Mapping[str, str], *, with_usage: bool
+) -> tuple[list[dict[str, str]], list[tuple[str, ApiError]]]:
+    """The volumes that nodes list, and those that only the managers know of; and the nodes that did not answer."""
+    answers = ask_every_node(lambda client: _volumes(client, wanted, with_usage=with_usage))
+    copies = {(copy["NodeID"], copy["Name"]): copy for copy in volume_copies(current_client())}
+    rows, failed, answered = [], [], set()
+    for name, node_id, answer in answers:
+        if isinstance(answer, ApiError):
+            failed.append((name, answer))
+            continue
+        answered.add(node_id)
+        rows += [
+            {"Node": name, **row(item), **_placement(copies.pop((node_id, item["Name"]), {}))}
+            for item in answer
+        ]
+    unlisted = [
+        copy
+        for copy in copies.values()
+        if copy["NodeID"] not in answered or copy["State"] == "missing"
+    ]
+    rows += [
+        {"Node": copy["Node"], **row({"Name": copy["Name"], "Driver": "local"}), **_placement(copy)}
+        for copy in (filter(_copy_filter(wanted), unlisted) if unlisted else ())
+    ]
+    return rows, failed
+
+
+def _placement(copy: Mapping[str, Any]) -> dict[str, str]:
+    """The fields that come from the managers; empty for a volume that they do not track."""
+    state, node_state = copy.get("State", ""), copy.get("NodeState", "")
+    return {
+        "Services": ",".join(copy.get("Services") or ()),
+        "State": state,
+        "_State": f"{state} (node {node_state})" if node_state in ("down", "removed") else state,
+        "Note": copy.get("Note", ""),
+    }
+
+
+def _copy_filter(wanted: Mapping[str, str]) -> Callable[[Mapping[str, Any]], bool]:
+    """Applies the filters to copies that no node has listed. Their labels are unknown, so no label matches."""
+    from common.engine_api.filters import name_filter, parse_filters  # noqa: PLC0415 - slow to load
+
+    given = parse_filters(wanted.get("filters"), frozenset({"dangling", "driver", "label", "name"}))
+    is_named = name_filter(given)
+
+    def accepts(copy: Mapping[str, Any]) -> bool:
+        is_dangling = not copy["Services"] and copy["State"] != "stale"
+        return (
+            is_named(copy["Name"])
+            and given.accepts("dangling", lambda value: (value in ("1", "true")) == is_dangling)
+            and given.accepts("driver", lambda driver: driver == "local")
+            and given.accepts_labels({})
+        )
+
+    return accepts
+
+
+def row(item: dict[str, Any]) -> dict[str, str]:
+    """A volume's row of the list."""
+    usage = item.get("UsageData") or {}
+    size = usage.get("Size", -1)
+    links = usage.get("RefCount", -1)
+    return {
+        "Name": item["Name"],
+        "Driver": item["Driver"],
+        "Scope": item.get("Scope", ""),
+        "Mountpoint": item.get("Mountpoint", ""),
+        **formatting.labels(item.get("Labels")),
+        "Size": "N/A" if size < 0 else formatting.size(size, digits=3),
+        "Links": "N/A" if links < 0 else str(links),
+        **dict.fromkeys(("Availability", "Group", "Status"), "N/A"),  # of the cluster's volumes
+    }
+
+
+@command(
+    argument("name", "[VOLUME]", default="", completes=""),
+    option("-d --driver DRIVER", "Volume driver name", default="local"),
+    repeatable("--label KEY=VALUE", "Set metadata for a volume", to="labels", read=arguments.label),
+    repeatable(
+        "-o --opt KEY=VALUE",
+        "Set driver specific options: type, o, device",
+        to="options",
+        read=arguments.key_value,
+    ),
+    *(unsupported(f"--{flag}", "cluster volumes") for flag in _CLUSTER),
+    NODE,
+)
+def create(name: str, driver: str, labels: _Pairs, options: _Pairs) -> None:
     """Create a volume."""
-    try:
-        body = {
-            "Name": name,
-            "Driver": driver,
-            "Labels": dict(map(arguments.label, labels)),
-            "DriverOpts": dict(map(arguments.key_value, options)),
-        }
-    except ValueError as error:
-        raise click.UsageError(str(error)) from None
-    click.echo(current_client().post("/volumes/create", body)["Name"])
+    body = {"Name": name, "Driver": driver, "Labels": dict(labels), "DriverOpts": dict(options)}
+    echo(current_client().post("/volumes/create", body)["Name"])
 
 
-create.params += [not_yet(f"--{flag}", "volumes of the cluster") for flag in _CLUSTER]
-
-
-command.add_command(volume_archives.export)
-command.add_command(volume_archives.import_)
-command.add_command(as_click(volume_lists.ls))
-command.add_command(volume_moves.move)
-command.add_command(volume_moves.use)
-
-
-@command.command()
-@click.argument("names", nargs=-1, required=True, metavar="VOLUME...")
-@click.option("-f", "--format", "format_", metavar="FORMAT", help="json or a Go template")
+@command(argument("names", "VOLUME..."), INSPECT_FORMAT, NODE)
 def inspect(names: tuple[str, ...], format_: str | None) -> None:
     """Display detailed information on one or more volumes."""
     inspect_each(names, lambda name: current_client().get(f"/volumes/{name}"), format_=format_)
 
 
-@command.command("rm")
-@click.argument("names", nargs=-1, required=True, metavar="VOLUME...")
-@click.option("-f", "--force", is_flag=True, help="force the removal of one or more volumes")
-def remove(names: tuple[str, ...], *, force: bool) -> None:
+@command(
+    argument("names", "VOLUME..."),
+    switch("-f --force", "Force the removal of one or more volumes"),
+    NODE,
+)
+def rm(names: tuple[str, ...], *, force: bool) -> None:
     """Remove one or more volumes."""
 
     def one(name: str) -> None:
         current_client().delete(f"/volumes/{name}", **({"force": "1"} if force else {}))
-        click.echo(name)
+        echo(name)
 
     exit_on_failure(each(names, one)[1])
 
 
-@command.command()
-@click.option(
-    "-a", "--all", "all_", is_flag=True, help="remove all unused volumes, not just anonymous ones"
+@command(
+    switch("-a --all", "Remove all unused volumes, not just anonymous ones", to="all_"),
+    *PRUNE_FLAGS,
+    NODE,
 )
-@force_option
-@prune_filter_option
 def prune(filters: tuple[str, ...], *, all_: bool, force: bool) -> None:
-    """Remove one or more volumes."""
+    """Remove unused local volumes."""
     prune_one(
         "volumes",
         filters,

@@ -7,45 +7,43 @@ from pathlib import Path
 from typing import Any
 from urllib.parse import quote
 
-import click
-
 from cli.swarmctl.client import ApiError, Client, LostConnectionError, current_client
-from cli.swarmctl.flags.command_line import NodeCommand
-from cli.swarmctl.images.archives import check_output, open_archive, write_archive
+from cli.swarmctl.errors import failure
+from cli.swarmctl.flags.declaration import NODE, argument, command
+from cli.swarmctl.images.archives import OUTPUT, check_output, open_archive, write_archive
+from cli.swarmctl.output.display import echo
 from common.text.plain_text import plain
 
 _WARNINGS_HEADER = "X-Swarmd-Warnings"
 
 
-@click.command(cls=NodeCommand)
-@click.argument("name", metavar="VOLUME")
-@click.option(
-    "-o", "--output", type=click.Path(path_type=Path), help="write to a file, instead of STDOUT"
-)
+@command(argument("name", "VOLUME", completes="swarm-volume"), OUTPUT, NODE)
 def export(name: str, output: Path | None) -> None:
-    """Export the content of a volume as a tar archive."""
+    """Export the contents of a volume as a tar archive."""
     check_output(output)
     with _client_for(name).download(f"/volumes/{quote(name, safe='')}/export") as (headers, chunks):
         for warning in json.loads(headers.get(_WARNINGS_HEADER, "[]")):
-            click.echo(f"WARNING: {plain(warning)}", err=True)
+            echo(f"WARNING: {plain(warning)}", err=True)
         write_archive(_complete(chunks), output)
 
 
-@click.command("import", cls=NodeCommand)
-@click.argument("name", metavar="VOLUME")
-@click.argument("source", required=False, default="-", metavar="[FILE|-]")
+@command(
+    argument("name", "VOLUME", completes="swarm-volume"),
+    argument("source", "[FILE|-]", default="-"),
+    NODE,
+)
 def import_(name: str, source: str) -> None:
     """Create a volume, or fill an empty one, from a tar archive."""
     with open_archive(None if source == "-" else Path(source)) as file:
         b"".join(_client_for(name).upload(f"/volumes/{quote(name, safe='')}/import", file))
-    click.echo(name)
+    echo(name)
 
 
 def _complete(chunks: Iterator[bytes]) -> Iterator[bytes]:
     try:
         yield from chunks
     except LostConnectionError:
-        raise click.ClickException(
+        raise failure(
             "the export is incomplete: the connection was lost, or a file could not be read"
             " (see the log of the volume's node)"
         ) from None
@@ -82,4 +80,4 @@ def choose_node(name: str, copies: list[dict[str, Any]]) -> str:
         return str(chosen[0]["NodeID"])
     nodes = ", ".join(sorted(plain(copy["Node"]) for copy in chosen or copies))
     problem = "is on several nodes" if chosen else "has only stale copies"
-    raise click.ClickException(f"volume {name} {problem} ({nodes}): choose one with --node")
+    raise failure(f"volume {name} {problem} ({nodes}): choose one with --node")

@@ -12,9 +12,11 @@ from cli.swarmctl.client import (
     current_client,
     is_unknown_route,
 )
-from cli.swarmctl.commands.node_lists import node_id
+from cli.swarmctl.commands.node import node_id
+from cli.swarmctl.errors import failure
 from cli.swarmctl.failover import Failover
-from cli.swarmctl.flags.command_line import Command
+from cli.swarmctl.flags.declaration import argument, command, option, switch
+from cli.swarmctl.flags.shared_flags import NO_PROGRESS
 from cli.swarmctl.output.display import echo
 from cli.swarmctl.output.progress import wait_for_convergence
 from cli.swarmctl.output.table import show_warnings
@@ -30,31 +32,31 @@ RESTART_SECONDS: Final = 300.0
 _WHERE: Final = "`swarmctl volume ls --all-nodes` shows which node has the volume."
 
 
-@click.command(cls=Command)
-@click.argument("volume")
-@click.argument("node")
-@click.option(
-    "--from", "source", metavar="NODE", help="the source node, if several have a current copy"
+@command(
+    argument("volume", completes="swarm-volume"),
+    argument("node"),
+    option("--from NODE", "Source node, if several nodes have a current copy", to="source"),
+    switch("-d --detach", "Exit immediately instead of waiting for the move to finish"),
+    NO_PROGRESS,
 )
-@click.option("-d", "--detach", is_flag=True, help="exit immediately instead of waiting")
-@click.option("-q", "--quiet", is_flag=True, help="suppress progress output")
 def move(volume: str, node: str, source: str | None, *, detach: bool, quiet: bool) -> None:
     """Move a volume, and the tasks that use it, to another node.
 
-    Services keep running during the copy and stop only for the last changes. Ctrl-C cancels the move.
+    Services keep running during the copy, and stop only for the final sync. Ctrl-C cancels the move.
     """
     body = {"Node": node_id(node), **({"From": node_id(source)} if source else {})}
     _MoveCommand(current_client(), volume, quiet=quiet).run(body, detach=detach)
 
 
-@click.command(cls=Command)
-@click.argument("volume")
-@click.argument("node")
-@click.option("--empty", is_flag=True, help="start with an empty volume if the node has no copy")
+@command(
+    argument("volume", completes="swarm-volume"),
+    argument("node"),
+    switch("--empty", "Start with an empty volume if the node has no copy"),
+)
 def use(volume: str, node: str, *, empty: bool) -> None:
-    """Make services use the copy of a volume on this node; no data is copied.
+    """Make services use the copy of a volume on the given node.
 
-    The copies on other nodes become stale.
+    No data is copied. The copies on other nodes become stale.
     """
     body = {"Node": node_id(node), "Empty": empty}
     show_warnings(_post(current_client(), f"/swarmd/volumes/{quote(volume, safe='')}/use", body))
@@ -66,7 +68,7 @@ def _post(client: Client, path: str, body: object) -> dict[str, Any]:
         answer: dict[str, Any] = client.post(path, body)
     except ApiError as error:
         if is_unknown_route(error):
-            raise click.ClickException(
+            raise failure(
                 "this manager does not track volumes: upgrade it to swarmd 0.2.0 or later"
             ) from None
         raise
@@ -97,7 +99,7 @@ class _MoveCommand:
         finally:
             self._screen.close()
         if found["Phase"] == "failed":
-            raise click.ClickException(f"the move failed: {found['Error']}; {location(found)}")
+            raise failure(f"the move failed: {found['Error']}; {location(found)}")
         if found["ID"]:
             self._screen.say(f"Moved {volumes_of(found)} to node {found['To']}")
         for service in found["Services"]:
@@ -122,7 +124,7 @@ class _MoveCommand:
             try:
                 found = self._move = self._failover.call(lambda: self._client.get(path))
             except (ApiError, CannotConnectError) as error:
-                raise click.ClickException(
+                raise failure(
                     f"cannot follow the move, which may still complete: {error}\n{_WHERE}"
                 ) from None
         return found
@@ -170,10 +172,10 @@ class _MoveCommand:
         except (ApiError, CannotConnectError) as error:
             is_removed = isinstance(error, ApiError) and error.status == NOT_FOUND
             if not is_removed:
-                raise click.ClickException(
+                raise failure(
                     f"{location(found)}, but the state of service {service} is unknown: {error}"
                 ) from None
         except click.ClickException as error:
-            raise click.ClickException(
+            raise failure(
                 f"{location(found)}, but service {service} is not running: {error.message}"
             ) from None

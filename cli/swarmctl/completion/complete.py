@@ -1,15 +1,18 @@
-"""Answers the shell's question what a word may be. Silent when swarmd does not answer."""
+"""Completes the word under the cursor, from the command declarations. Prints no names if swarmd is unreachable."""
 
-import os
+import re
 from collections.abc import Iterable, Sequence
 from typing import Any, Final
 
-from cli.swarmctl.client import ApiError, CannotConnectError, Client, chosen_host
-from cli.swarmctl.command_table import COMMANDS
-from cli.swarmctl.completion.arguments import SUBCOMMANDS, kinds
+from cli.swarmctl.client import ApiError, CannotConnectError, Client, current_client
+from cli.swarmctl.command_table import ALIASES, OVERVIEW
+from cli.swarmctl.flags.declaration import NODE, Parameter
+from cli.swarmctl.parser import Level, bind, flags_of, split
 
 ANSWER_SECONDS: Final = 1.0
-"""How long swarmd may take: the shell waits meanwhile."""
+"""The timeout of a request: the shell waits meanwhile."""
+_KIND: Final = re.compile(r"\b(CONFIG|CONTAINER|IMAGE|NETWORK|NODE|SECRET|SERVICE|STACK|VOLUME)\b")
+"""Placeholders that stand for a name. ``completes`` also takes ``swarm-image`` and ``swarm-volume`` (of all nodes)."""
 _PATHS: Final = {
     "container": "/containers/json",
     "image": "/images/json",
@@ -22,51 +25,58 @@ _PATHS: Final = {
 _INSIDE: Final = {"swarm-image": "Images", "swarm-volume": "Volumes", "volume": "Volumes"}
 """Where the list is a field of the answer."""
 _STACK: Final = "com.docker.stack.namespace"
-_GLOBAL_FLAGS: Final = ("-H", "--host", "--stale", "-h", "--help")
 
 
 def candidates(words: Sequence[str]) -> list[str]:
-    """What the last of these words, which follow ``swarmctl``, may be completed to."""
+    """The completions of the last of these words, which follow ``swarmctl``."""
     *typed, current = words or [""]
-    host, rest = _host(typed)
-    command, before = _command(rest)
-    is_group = not command or " ".join(command) in SUBCOMMANDS
+    levels = split(typed)
+    last = levels[-1]
+    if last.error or (last.command.subcommands and last.arguments):
+        return []
     if current[:1] == "-":
-        found: Iterable[str] = _flags(command) if command else _GLOBAL_FLAGS
-    elif not command:
-        found = [name for name, lazy in COMMANDS.items() if lazy.section]
-    elif is_group:
-        found = SUBCOMMANDS[" ".join(command)]
+        found = [flag for flag, one in flags_of(last.command).items() if not one.hidden]
+    elif (wanted := _next_parameter(last)) is None:
+        found = _subcommands(last)
     else:
-        client = Client(host, timeout_seconds=ANSWER_SECONDS)
-        if "--node" in before[:-1]:
-            client = client.on_node(before[before.index("--node") + 1])
-        found = [name for kind in kinds(command, before) for name in _names(client, kind)]
+        found = [*wanted.choices]
+        for kind in _kinds(wanted):
+            found += _names(_client(levels), kind)
     return sorted({name for name in found if name.startswith(current)})
 
 
-def _host(words: Sequence[str]) -> tuple[str, Sequence[str]]:
-    """The address that the global flags name, and the words after them."""
-    rest, flag = list(words), None
-    while rest and rest[0][:1] == "-":
-        word = rest.pop(0)
-        if word in ("-H", "--host") and rest:
-            flag = rest.pop(0)
-        elif word.startswith("--host="):
-            flag = word.partition("=")[2]
-    return chosen_host(flag, os.environ), rest
+def _next_parameter(level: Level) -> Parameter | None:
+    """The flag that waits for its value, or else the next argument."""
+    if level.flags and level.flags[-1][1] is None:
+        return level.flags[-1][0]
+    declared = [one for one in level.command.parameters if not one.flags]
+    count = len(level.arguments)
+    return next((one for at, one in enumerate(declared) if at == count or one.multiple), None)
 
 
-def _command(words: Sequence[str]) -> tuple[Sequence[str], Sequence[str]]:
-    """The words of the command, and those after it."""
-    count = 1
-    while " ".join(words[:count]) in SUBCOMMANDS and len(words) > count:
-        count += 1
-    return words[:count], words[count:]
+def _subcommands(level: Level) -> list[str]:
+    if not level.path:
+        return [name for section in OVERVIEW.values() for name in section]
+    names = level.command.subcommands
+    return [name for name in names if " ".join([*level.path, name]) not in ALIASES]
+
+
+def _kinds(wanted: Parameter) -> list[str]:
+    if wanted.completes is not None:
+        return wanted.completes.split()
+    return [word.lower() for word in _KIND.findall(wanted.metavar)]
+
+
+def _client(levels: Sequence[Level]) -> Client:
+    """The client that the command would use."""
+    bind(levels[0])()
+    client = current_client().with_timeout(ANSWER_SECONDS)
+    nodes = [text for flag, text in levels[-1].flags if flag is NODE and text]
+    return client.on_node(nodes[-1]) if nodes else client
 
 
 def _names(client: Client, kind: str) -> list[str]:
-    noun = kind.rstrip(":=*")
+    noun = kind.rstrip(":=")
     here = _names(client, "image") if noun == "swarm-image" else []
     try:
         found = client.get(
@@ -76,7 +86,7 @@ def _names(client: Client, kind: str) -> list[str]:
         return here
     items = (found.get(_INSIDE[noun]) or []) if noun in _INSIDE else found
     names = [name for item in items for name in _names_of(noun, item)]
-    mark = kind.rstrip("*").removeprefix(noun)
+    mark = kind.removeprefix(noun)
     return [*here, *(f"{name}{mark}" for name in names)]
 
 
@@ -95,18 +105,3 @@ def _names_of(noun: str, item: dict[str, Any]) -> Iterable[str]:
             return [item["Name"]]
         case _:
             return [item["Spec"]["Name"]]
-
-
-def _flags(command: Sequence[str]) -> Iterable[str]:
-    """The flags of a command; click knows them."""
-    import click  # noqa: PLC0415 - slow to load
-
-    from cli.swarmctl.root import root  # noqa: PLC0415 - slow to load
-
-    found: click.Command | None = root
-    for name in command:
-        if not isinstance(found, click.Group):
-            return []
-        found = found.get_command(click.Context(found), name)
-    options = [item for item in (found.params if found else ()) if isinstance(item, click.Option)]
-    return ["--help", *(name for item in options if not item.hidden for name in item.opts)]

@@ -21,7 +21,7 @@ from cli.swarmctl.compose.local_tags import image_id
 from cli.swarmctl.compose.project import Project, build_contexts
 from cli.swarmctl.compose.service_spec import ulimit
 from cli.swarmctl.compose.shared_volumes import constraints
-from cli.swarmctl.flags.filters import query
+from cli.swarmctl.flags.list_flags import query
 from common.images.reference import parse_reference
 from common.services.file_targets import SECRETS_DIRECTORY
 

@@ -15,7 +15,7 @@ from cli.swarmctl.compose.plan import Action, Present, Step, id_of, network_name
 from cli.swarmctl.compose.shared_volumes import constraints
 from cli.swarmctl.compose.stack import IMAGE_LABEL, NAMESPACE_LABEL, Json, Payload, Stack
 from cli.swarmctl.failover import UNAVAILABLE
-from cli.swarmctl.flags.filters import query
+from cli.swarmctl.flags.list_flags import query
 from cli.swarmctl.flags.service_files import with_ids
 from cli.swarmctl.output.job_text import last_run
 from cli.swarmctl.service_images import RegistryError, RegistryFacts, registry_facts

@@ -2,9 +2,9 @@
 
 import os
 import sys
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from pathlib import Path
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import click
 
@@ -15,20 +15,6 @@ from common.errors import NotFoundError
 
 FILES: Final = ("compose.yaml", "compose.yml", "docker-compose.yaml", "docker-compose.yml")
 _OVERRIDES: Final = tuple(name.replace(".y", ".override.y") for name in FILES)
-_Function = TypeVar("_Function", bound=Callable[..., Any])
-
-
-def project_options(function: _Function) -> _Function:
-    """The flags that say how files are read, beside those that name them."""
-    for option in (
-        click.option("--profile", "profiles", multiple=True, help="services of this profile, too"),
-        click.option("--env-file", "env_files", multiple=True, help="variables, in place of .env"),
-        click.option(
-            "--project-directory", help="where relative paths start (the first file's folder)"
-        ),
-    ):
-        function = option(function)
-    return function
 
 
 def named_files(given: Sequence[str]) -> list[str]:

@@ -10,7 +10,7 @@ from cli.swarmctl.all_nodes import at_once
 from cli.swarmctl.client import ApiError, CannotConnectError, Client
 from cli.swarmctl.compose.cluster import in_stack
 from cli.swarmctl.compose.stack import Json
-from cli.swarmctl.flags.filters import query
+from cli.swarmctl.flags.list_flags import query
 from cli.swarmctl.output.progress import POLL_SECONDS
 from cli.swarmctl.volume_copies import volume_copies
 from common.system.stopwatch import Stopwatch

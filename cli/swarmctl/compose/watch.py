@@ -12,7 +12,7 @@ from cli.swarmctl.compose.release import Release
 from cli.swarmctl.compose.screen import Screen
 from cli.swarmctl.compose.stack import Json
 from cli.swarmctl.failover import Failover
-from cli.swarmctl.flags.filters import query
+from cli.swarmctl.flags.list_flags import query
 from cli.swarmctl.output.convergence import (
     Look,
     Task,

@@ -3,8 +3,6 @@
 from collections.abc import Mapping
 from typing import Any
 
-import click
-
 from cli.swarmctl.client import Client, current_client
 from cli.swarmctl.container_lookup import on_container
 from cli.swarmctl.containers.foreground import (
@@ -14,22 +12,20 @@ from cli.swarmctl.containers.foreground import (
     attach_query,
     console_size,
 )
-from cli.swarmctl.flags.command_line import NodeCommand, not_yet
+from cli.swarmctl.errors import CommandError, failure
+from cli.swarmctl.flags.declaration import NODE, argument, command, switch, unsupported
+from cli.swarmctl.flags.shared_flags import DETACH_KEYS, SIG_PROXY
+from cli.swarmctl.output.display import echo
 from cli.swarmctl.output.table import each
 from cli.swarmctl.terminal.attach_loop import RemoteProcess
 
-_KEYS = "override the key sequence for detaching a container (ctrl-p,ctrl-q)"
 
-
-@click.command(cls=NodeCommand)
-@click.argument("name", metavar="CONTAINER|TASK")
-@click.option("--detach-keys", metavar="KEYS", help=_KEYS)
-@click.option("--no-stdin", is_flag=True, help="do not attach STDIN")
-@click.option(
-    "--sig-proxy",
-    is_flag=True,
-    default=True,
-    help="proxy all received signals to the process (true); not with a terminal",
+@command(
+    argument("name", "CONTAINER|TASK"),
+    switch("--no-stdin", "Do not attach STDIN"),
+    DETACH_KEYS,
+    SIG_PROXY,
+    NODE,
 )
 def attach(name: str, *, detach_keys: str | None, no_stdin: bool, sig_proxy: bool) -> None:
     """Attach local standard input, output, and error streams to a running container."""
@@ -47,7 +43,7 @@ def attach(name: str, *, detach_keys: str | None, no_stdin: bool, sig_proxy: boo
             RemoteProcess(client, f"/containers/{found['Id']}").resize(size[0] + 1, size[1] + 1)
 
     query = attach_query(stdin=stdin, stdout=True, stderr=True, keys=detach_keys)
-    raise click.exceptions.Exit(attach_and_wait(client, found["Id"], how, query, begin=redraw))
+    raise CommandError(exit_code=attach_and_wait(client, found["Id"], how, query, begin=redraw))
 
 
 def _looked_up(client: Client, name: str) -> tuple[Client, dict[str, Any]]:
@@ -56,22 +52,22 @@ def _looked_up(client: Client, name: str) -> tuple[Client, dict[str, Any]]:
 
 def _must_run(state: Mapping[str, Any]) -> None:
     if not state.get("Running"):
-        raise click.ClickException("You cannot attach to a stopped container, start it first")
+        raise failure("You cannot attach to a stopped container, start it first")
     if state.get("Paused"):
-        raise click.ClickException("You cannot attach to a paused container, unpause it first")
+        raise failure("You cannot attach to a paused container, unpause it first")
     if state.get("Restarting"):
-        raise click.ClickException(
-            "You cannot attach to a restarting container, wait until it is running"
-        )
+        raise failure("You cannot attach to a restarting container, wait until it is running")
 
 
-@click.command(cls=NodeCommand)
-@click.argument("names", nargs=-1, required=True, metavar="CONTAINER...")
-@click.option(
-    "-a", "--attach", "attached", is_flag=True, help="attach STDOUT/STDERR and forward signals"
+@command(
+    argument("names", "CONTAINER..."),
+    switch("-a --attach", "Attach STDOUT/STDERR and forward signals", to="attached"),
+    switch("-i --interactive", "Attach container's STDIN"),
+    unsupported("--checkpoint", "checkpoints"),
+    unsupported("--checkpoint-dir", "checkpoints"),
+    DETACH_KEYS,
+    NODE,
 )
-@click.option("-i", "--interactive", is_flag=True, help="attach container's STDIN")
-@click.option("--detach-keys", metavar="KEYS", help=_KEYS)
 def start(
     names: tuple[str, ...], *, attached: bool, interactive: bool, detach_keys: str | None
 ) -> None:
@@ -79,13 +75,13 @@ def start(
     if not attached and not interactive:
         failed = each(names, _start)[1]
         for _, error in failed:
-            click.echo(f"Error response from daemon: {error}", err=True)
+            echo(f"Error response from daemon: {error}", err=True)
         if failed:
             missed = ", ".join(name for name, _ in failed)
-            raise click.ClickException(f"failed to start containers: {missed}")
+            raise failure(f"failed to start containers: {missed}")
         return
     if len(names) > 1:
-        raise click.ClickException("you cannot start and attach multiple containers at once")
+        raise failure("you cannot start and attach multiple containers at once")
     client = current_client()
     found = client.get(f"/containers/{names[0]}/json")
     config, path = found["Config"], f"/containers/{found['Id']}/start"
@@ -102,12 +98,9 @@ def start(
         )
     except DetachedError:
         return
-    raise click.exceptions.Exit(code)
-
-
-start.params += [not_yet(f"--{flag}", "checkpoints") for flag in ("checkpoint", "checkpoint-dir")]
+    raise CommandError(exit_code=code)
 
 
 def _start(name: str) -> None:
     current_client().post(f"/containers/{name}/start")
-    click.echo(name)
+    echo(name)

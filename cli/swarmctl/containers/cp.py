@@ -11,7 +11,6 @@ from http import HTTPStatus
 from pathlib import Path
 from typing import IO, Any, NamedTuple
 
-import click
 from typing_extensions import override
 
 from cli.swarmctl.client import ApiError, Client
@@ -27,35 +26,42 @@ from cli.swarmctl.containers.cp_archive import (
     split_argument,
     unpack,
 )
-from cli.swarmctl.flags.command_line import NodeCommand
+from cli.swarmctl.errors import failure, wrong_usage
+from cli.swarmctl.flags.declaration import NODE, argument, command, switch
 from cli.swarmctl.output import formatting
+from cli.swarmctl.output.display import echo
 
 _STAT_HEADER = "X-Docker-Container-Path-Stat"
 _GO_DIRECTORY, _GO_LINK = 1 << 31, 1 << 27
 _STREAM = "-"
 
 
-@click.command(cls=NodeCommand)
-@click.argument("source", metavar="[CONTAINER:]PATH|-")
-@click.argument("target", metavar="[CONTAINER:]PATH|-")
-@click.option("-a", "--archive", is_flag=True, help="archive mode (copy all uid/gid information)")
-@click.option("-L", "--follow-link", is_flag=True, help="always follow symbol link in SRC_PATH")
-@click.option("-q", "--quiet", is_flag=True, help="suppress progress output during copy")
+@command(
+    argument("source", "[CONTAINER:]PATH|-", completes="container:"),
+    argument("target", "[CONTAINER:]PATH|-", completes="container:"),
+    switch("-a --archive", "Archive mode (copy all uid/gid information)"),
+    switch("-L --follow-link", "Always follow a symbolic link in the source path"),
+    switch("-q --quiet", "Suppress progress output during copy"),
+    NODE,
+)
 def cp(source: str, target: str, *, archive: bool, follow_link: bool, quiet: bool) -> None:
-    """Copy files/folders between a container and the local filesystem. "-" is a tar archive on STDIN or STDOUT."""
+    """Copy files/folders between a container and the local filesystem.
+
+    Use "-" to read a tar archive from STDIN, or to write one to STDOUT.
+    """
     from_container, from_path = split_argument(source)
     to_container, to_path = split_argument(target)
     if from_container and to_container:
-        raise click.UsageError("copying between containers is not supported")
+        raise wrong_usage("copying between containers is not supported")
     if not from_container and not to_container:
-        raise click.UsageError("must specify at least one container source")
+        raise wrong_usage("must specify at least one container source")
     if not (from_path and to_path):
-        raise click.UsageError("neither path may be empty")
+        raise wrong_usage("source and destination must not be empty")
     options = _CopyOptions(archive=archive, follow=follow_link)
     act = (_from_container if from_container else _to_container)(from_path, to_path, options)
     count = on_container(from_container or to_container, act)
     if not quiet and sys.stderr.isatty():
-        click.echo(f"Successfully copied {formatting.size(count, digits=3)} to {target}", err=True)
+        echo(f"Successfully copied {formatting.size(count, digits=3)} to {target}", err=True)
 
 
 class _CopyOptions(NamedTuple):
@@ -71,7 +77,7 @@ def _docker_errors() -> Iterator[None]:
     try:
         yield
     except ValueError as error:
-        raise click.ClickException(str(error)) from None
+        raise failure(str(error)) from None
 
 
 # --------------------------------------------------------------------------------- from a container
@@ -111,7 +117,7 @@ def _source_place(client: Client, container: str, path: str, *, follow: bool) ->
 
 def _to_stdout(client: Client, container: str, path: str) -> int:
     if sys.stdout.isatty():
-        raise click.ClickException("refusing to write an archive to a terminal")
+        raise failure("refusing to write an archive to a terminal")
     count = 0
     with client.download(f"/containers/{container}/archive", path=path) as (_, chunks):
         for chunk in chunks:
@@ -126,9 +132,7 @@ def _local_target(text: str) -> Place:
     if place.exists():
         return Place(path=path, exists=True, is_directory=place.is_dir())
     if not Path(split(path)[0]).is_dir():
-        raise click.ClickException(
-            f'invalid output path: directory "{split(path)[0]}" does not exist'
-        )
+        raise failure(f'invalid output path: directory "{split(path)[0]}" does not exist')
     if place.is_symlink():  # a dangling link: its target is created
         return Place(path=str(place.resolve()), exists=False)
     return Place(path=path, exists=False)
@@ -163,9 +167,7 @@ def _to_container(path: str, target: str, options: _CopyOptions) -> _Act:
         counted = _Counted()
         if path == _STREAM:
             if not place.is_directory:
-                raise click.ClickException(
-                    f'destination "{container}:{target}" must be a directory'
-                )
+                raise failure(f'destination "{container}:{target}" must be a directory')
             content = counted.through(_read(sys.stdin.buffer))
             how = Plan(directory=place.path)
         else:
@@ -189,14 +191,14 @@ def _local_source(text: str, *, follow: bool) -> Place:
     path = absolute(os.getcwd(), text)  # noqa: PTH109 - a text
     place = Path(path)
     if not place.is_symlink() and not place.exists():
-        raise click.ClickException(f"lstat {path}: no such file or directory")
+        raise failure(f"lstat {path}: no such file or directory")
     called = ""
     if place.is_symlink() and (follow or path.endswith("/")):
         called = split(path)[1]
         path = str(place.resolve(strict=True))
     is_directory = Path(path).is_dir() and not Path(path).is_symlink()
     if text.endswith(("/", "/.")) and not is_directory:
-        raise click.ClickException("not a directory")
+        raise failure("not a directory")
     return Place(path=path, exists=True, is_directory=is_directory, called=called)
 
 
@@ -243,5 +245,5 @@ def _stat(headers: Any) -> dict[str, Any]:  # noqa: ANN401 - the headers of an a
     try:
         found: dict[str, Any] = json.loads(base64.b64decode(headers[_STAT_HEADER]))
     except (KeyError, ValueError):
-        raise click.ClickException("unexpected response from swarmd: no file information") from None
+        raise failure("unexpected response from swarmd: no file information") from None
     return found

@@ -17,8 +17,9 @@ from cli.swarmctl.containers.foreground import (
 )
 from cli.swarmctl.errors import CommandError, wrong_usage
 from cli.swarmctl.flags import arguments
-from cli.swarmctl.flags.declared_command import argument, command, option
+from cli.swarmctl.flags.declaration import NODE, argument, command, repeatable, switch
 from cli.swarmctl.flags.flag_tables import read
+from cli.swarmctl.flags.shared_flags import DETACH_KEYS, PROCESS
 from cli.swarmctl.output.display import echo
 from cli.swarmctl.terminal.attach_loop import (
     AttachOptions,
@@ -29,24 +30,24 @@ from cli.swarmctl.terminal.attach_loop import (
 )
 
 
-@command("exec", has_node=True, stops_at_argument=True)
-@argument("name", metavar="CONTAINER|TASK")
-@argument("command", nargs=-1, required=True, metavar="COMMAND [ARG...]")
-@option("-d", "--detach", is_flag=True, help="detached mode: run command in the background")
-@option(
-    "--detach-keys",
-    metavar="KEYS",
-    help="override the key sequence for detaching a container (ctrl-p,ctrl-q)",
+@command(
+    argument("name", "CONTAINER|TASK"),
+    argument("command", "COMMAND [ARG...]"),
+    switch("-d --detach", "Detached mode: run command in the background"),
+    repeatable("--env-file FILE", "Read in a file of environment variables"),
+    switch("-i --interactive", "Keep STDIN open even if not attached"),
+    switch("--privileged", "Give extended privileges to the command"),
+    switch("-t --tty", "Allocate a pseudo-TTY"),
+    DETACH_KEYS,
+    *PROCESS,
+    NODE,
+    stops_at_argument=True,
 )
-@option("-e", "--env", multiple=True, help="set environment variables")
-@option("--env-file", multiple=True, help="read in a file of environment variables")
-@option("-i", "--interactive", is_flag=True, help="keep STDIN open even if not attached")
-@option("--privileged", is_flag=True, help="give extended privileges to the command")
-@option("-t", "--tty", is_flag=True, help="allocate a pseudo-TTY")
-@option("-u", "--user", default="", help="username or UID (format: <name|uid>[:<group|gid>])")
-@option("-w", "--workdir", default="", help="working directory inside the container")
 def exec_(name: str, command: tuple[str, ...], **given: Any) -> None:  # noqa: ANN401 - the options above
-    """Execute a command in a running container of this node, or of a task on any node."""
+    """Execute a command in a running container.
+
+    The container may be on this node, or belong to a task on any node.
+    """
     execute(name, command, given)
 
 

@@ -3,36 +3,33 @@
 import sys
 from pathlib import Path
 
-import click
-
 from cli.swarmctl.client import Client, current_client
 from cli.swarmctl.container_lookup import on_container
-from cli.swarmctl.flags.command_line import NodeCommand
-from cli.swarmctl.flags.filters import change_option
+from cli.swarmctl.errors import failure
+from cli.swarmctl.flags.declaration import NODE, argument, command, option, switch
+from cli.swarmctl.flags.shared_flags import CHANGE
+from cli.swarmctl.images.archives import OUTPUT
+from cli.swarmctl.output.display import echo
 
 _KINDS = {0: "C", 1: "A", 2: "D"}
 
 
-@click.command(cls=NodeCommand)
-@click.argument("name", metavar="CONTAINER|TASK")
+@command(argument("name", "CONTAINER|TASK"), NODE)
 def diff(name: str) -> None:
-    """Inspect changes to files or directories on a container's filesystem: added (A), changed (C), deleted (D)."""
+    """Inspect changes to files or directories on a container's filesystem.
+
+    Each path is marked as added (A), changed (C) or deleted (D).
+    """
     found = on_container(name, lambda client, at: client.get(f"/containers/{at}/changes"))
     for change in found or []:
-        click.echo(f"{_KINDS.get(change['Kind'], '?')} {change['Path']}")
+        echo(f"{_KINDS.get(change['Kind'], '?')} {change['Path']}")
 
 
-@click.command(cls=NodeCommand)
-@click.argument("name", metavar="CONTAINER|TASK")
-@click.option(
-    "-o", "--output", type=click.Path(path_type=Path), help="write to a file, instead of STDOUT"
-)
+@command(argument("name", "CONTAINER|TASK"), OUTPUT, NODE)
 def export(name: str, output: Path | None) -> None:
     """Export a container's filesystem as a tar archive."""
     if output is None and sys.stdout.isatty():
-        raise click.ClickException(
-            "cowardly refusing to save to a terminal. Use the -o flag or redirect"
-        )
+        raise failure("cowardly refusing to save to a terminal. Use the -o flag or redirect")
 
     def write(client: Client, at: str) -> None:
         with client.download(f"/containers/{at}/export") as (_, chunks):
@@ -46,14 +43,14 @@ def export(name: str, output: Path | None) -> None:
     on_container(name, write)
 
 
-@click.command(cls=NodeCommand)
-@click.argument("name", metavar="CONTAINER")
-@click.argument("reference", required=False, default="", metavar="[REPOSITORY[:TAG]]")
-@click.option("-a", "--author", default="", help="author")
-@change_option()
-@click.option("-m", "--message", default="", help="commit message")
-@click.option(
-    "-p", "--pause", is_flag=True, default=True, help="pause container during commit (true)"
+@command(
+    argument("name", "CONTAINER"),
+    argument("reference", "[REPOSITORY[:TAG]]", default="", completes="image"),
+    option("-a --author NAME", "Author of the image", default=""),
+    option("-m --message TEXT", "Commit message", default=""),
+    switch("-p --pause", "Pause container during commit", default=True),
+    CHANGE,
+    NODE,
 )
 def commit(
     name: str, reference: str, *, author: str, changes: tuple[str, ...], message: str, pause: bool
@@ -72,4 +69,4 @@ def commit(
         "pause": "" if pause else "0",
     }
     asked = {key: value for key, value in query.items() if value}
-    click.echo(current_client().post("/commit", {}, **asked)["Id"])
+    echo(current_client().post("/commit", {}, **asked)["Id"])

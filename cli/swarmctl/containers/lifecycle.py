@@ -5,18 +5,16 @@ from typing import Any
 from cli.swarmctl.client import ApiError, current_client
 from cli.swarmctl.container_lookup import on_container
 from cli.swarmctl.errors import failure
-from cli.swarmctl.flags.declared_command import argument, command, option
+from cli.swarmctl.flags.declaration import NODE, argument, command, integer, option, switch
 from cli.swarmctl.output.display import echo
 from cli.swarmctl.output.table import each, exit_on_failure
 
-_names = argument("names", nargs=-1, required=True, metavar="CONTAINER|TASK...")
-_signal = option("-s", "--signal", help="signal to send to the container")
-_timeout = option(
-    "-t",
-    "--timeout",
-    "--time",
-    type=int,
-    help="seconds to wait before killing the container; -1 is no timeout",
+_NAMES = argument("names", "CONTAINER|TASK...")
+_SIGNAL = option("-s --signal SIGNAL", "Signal to send to the container")
+_TIMEOUT = option(
+    "-t --timeout --time SECONDS",
+    "Seconds to wait before killing the container; -1 waits indefinitely",
+    read=integer(),
 )
 
 
@@ -35,49 +33,37 @@ def _stopping(signal: str | None, timeout: int | None) -> dict[str, str]:
     return {key: value for key, value in given.items() if value}
 
 
-@command("stop", has_node=True)
-@_names
-@_signal
-@_timeout
+@command(_NAMES, _SIGNAL, _TIMEOUT, NODE)
 def stop(names: tuple[str, ...], signal: str | None, timeout: int | None) -> None:
     """Stop one or more running containers."""
     _act(names, "stop", **_stopping(signal, timeout))
 
 
-@command("restart", has_node=True)
-@_names
-@_signal
-@_timeout
+@command(_NAMES, _SIGNAL, _TIMEOUT, NODE)
 def restart(names: tuple[str, ...], signal: str | None, timeout: int | None) -> None:
     """Restart one or more containers."""
     _act(names, "restart", **_stopping(signal, timeout))
 
 
-@command("kill", has_node=True)
-@_names
-@option("-s", "--signal", default="KILL", help="signal to send to the container (KILL)")
+@command(_NAMES, _SIGNAL._replace(default="KILL"), NODE)
 def kill(names: tuple[str, ...], signal: str) -> None:
     """Kill one or more running containers."""
     _act(names, "kill", signal=signal)
 
 
-@command("pause", has_node=True)
-@_names
+@command(_NAMES, NODE)
 def pause(names: tuple[str, ...]) -> None:
     """Pause all processes within one or more containers."""
     _act(names, "pause")
 
 
-@command("unpause", has_node=True)
-@_names
+@command(_NAMES, NODE)
 def unpause(names: tuple[str, ...]) -> None:
     """Unpause all processes within one or more containers."""
     _act(names, "unpause")
 
 
-@command("rename", has_node=True)
-@argument("name", metavar="CONTAINER")
-@argument("new_name", metavar="NEW_NAME")
+@command(argument("name", "CONTAINER"), argument("new_name"), NODE)
 def rename(name: str, new_name: str) -> None:
     """Rename a container."""
     try:
@@ -87,16 +73,14 @@ def rename(name: str, new_name: str) -> None:
         raise failure(f"failed to rename container named {name}") from None
 
 
-@command("rm", has_node=True)
-@argument("names", nargs=-1, required=True, metavar="CONTAINER...")
-@option(
-    "-f", "--force", is_flag=True, help="force the removal of a running container (uses SIGKILL)"
+@command(
+    argument("names", "CONTAINER..."),
+    switch("-f --force", "Force the removal of a running container (uses SIGKILL)"),
+    switch("-l --link", "Remove the specified link"),
+    switch("-v --volumes", "Remove anonymous volumes associated with the container"),
+    NODE,
 )
-@option("-l", "--link", is_flag=True, help="remove the specified link")
-@option(
-    "-v", "--volumes", is_flag=True, help="remove anonymous volumes associated with the container"
-)
-def remove(names: tuple[str, ...], *, force: bool, link: bool, volumes: bool) -> None:
+def rm(names: tuple[str, ...], *, force: bool, link: bool, volumes: bool) -> None:
     """Remove one or more containers."""
     asked = {
         key: "1" for key, wanted in (("force", force), ("link", link), ("v", volumes)) if wanted
@@ -109,8 +93,7 @@ def remove(names: tuple[str, ...], *, force: bool, link: bool, volumes: bool) ->
     exit_on_failure(each(names, one)[1])
 
 
-@command("wait", has_node=True)
-@_names
+@command(_NAMES, NODE)
 def wait(names: tuple[str, ...]) -> None:
     """Block until one or more containers stop, then print their exit codes."""
 

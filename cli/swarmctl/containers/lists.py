@@ -5,7 +5,7 @@ from typing import Any
 from cli.swarmctl.all_nodes import NODE_COLUMN, ask_nodes
 from cli.swarmctl.container_lookup import on_container
 from cli.swarmctl.errors import failure
-from cli.swarmctl.flags.declared_command import argument, command, option, options
+from cli.swarmctl.flags.declaration import NODE, argument, command, integer, option, switch
 from cli.swarmctl.flags.list_flags import (
     ALL_NODES,
     FILTER,
@@ -34,23 +34,24 @@ _COLUMNS = {
 _COMMAND_WIDTH = 20
 
 
-@command("ls", has_node=True)
-@option(
-    "-a", "--all", "all_", is_flag=True, help="show all containers (default shows just running)"
+@command(
+    switch("-a --all", "Show all containers (default shows just running)", to="all_"),
+    option(
+        "-n --last N",
+        "Show n last created containers (includes all states)",
+        read=integer(),
+        default=-1,
+        overridden_by="latest",
+    ),
+    switch("-l --latest", "Show the latest created container (includes all states)"),
+    switch("-s --size", "Display total file sizes"),
+    NO_TRUNC,
+    ALL_NODES,
+    FILTER,
+    FORMAT,
+    QUIET,
+    NODE,
 )
-@option(
-    "-n",
-    "--last",
-    type=int,
-    default=-1,
-    metavar="N",
-    help="show n last created containers (includes all states)",
-)
-@option(
-    "-l", "--latest", is_flag=True, help="show the latest created container (includes all states)"
-)
-@option("-s", "--size", is_flag=True, help="display total file sizes")
-@options(NO_TRUNC, ALL_NODES, FILTER, FORMAT, QUIET)
 def ls(
     filters: tuple[str, ...], format_: str | None, *, last: int, quiet: bool, **more: bool
 ) -> None:
@@ -100,10 +101,12 @@ def _row(item: dict[str, Any], now: float, *, whole: bool) -> dict[str, str]:
     }
 
 
-@command("inspect", has_node=True)
-@argument("names", nargs=-1, required=True, metavar="CONTAINER|TASK...")
-@options(INSPECT_FORMAT)
-@option("-s", "--size", is_flag=True, help="display total file sizes")
+@command(
+    argument("names", "CONTAINER|TASK..."),
+    INSPECT_FORMAT,
+    switch("-s --size", "Display total file sizes"),
+    NODE,
+)
 def inspect(names: tuple[str, ...], format_: str | None, *, size: bool) -> None:
     """Display detailed information on one or more containers."""
     asked = {"size": "1"} if size else {}
@@ -114,10 +117,12 @@ def inspect(names: tuple[str, ...], format_: str | None, *, size: bool) -> None:
     inspect_each(names, look_up, format_=format_)
 
 
-@command("logs", has_node=True)
-@argument("name", metavar="CONTAINER|TASK")
-@options(*LOGS)
-@option("--details", is_flag=True, help="show extra details provided to logs")
+@command(
+    argument("name", "CONTAINER|TASK"),
+    *LOGS,
+    switch("--details", "Show extra details provided to logs"),
+    NODE,
+)
 def logs(name: str, **asked: str | bool | None) -> None:
     """Fetch the logs of a container."""
     client, path, found = on_container(
@@ -127,9 +132,7 @@ def logs(name: str, **asked: str | bool | None) -> None:
     write_log(chunks, tty=found["Config"].get("Tty", False))
 
 
-@command("port", has_node=True)
-@argument("name", metavar="CONTAINER|TASK")
-@argument("wanted", required=False, metavar="[PORT[/PROTOCOL]]")
+@command(argument("name", "CONTAINER|TASK"), argument("wanted", "[PORT[/PROTOCOL]]"), NODE)
 def port(name: str, wanted: str | None) -> None:
     """List port mappings or a specific mapping for the container."""
     found = on_container(name, lambda client, at: client.get(f"/containers/{at}/json"))
@@ -151,9 +154,12 @@ def _address(binding: dict[str, str]) -> str:
     return f"{f'[{address}]' if ':' in address else address}:{binding.get('HostPort', '')}"
 
 
-@command("top", has_node=True, stops_at_argument=True, settings={"ignore_unknown_options": True})
-@argument("name", metavar="CONTAINER|TASK")
-@argument("words", nargs=-1, metavar="[PS OPTIONS]")
+@command(
+    argument("name", "CONTAINER|TASK"),
+    argument("words", "[PS OPTIONS...]"),
+    NODE,
+    stops_at_argument=True,
+)
 def top(name: str, words: tuple[str, ...]) -> None:
     """Display the running processes of a container."""
     asked = {"ps_args": " ".join(words)} if words else {}

@@ -18,8 +18,17 @@ from cli.swarmctl.containers.foreground import (
 )
 from cli.swarmctl.errors import CommandError, failure, wrong_usage
 from cli.swarmctl.flags import container_flags
-from cli.swarmctl.flags.declared_command import Parameter, argument, command, options
-from cli.swarmctl.flags.flag_tables import Spec, given_flags, option_of, repeatable
+from cli.swarmctl.flags.declaration import (
+    NODE,
+    argument,
+    command,
+    option,
+    repeatable,
+    switch,
+    unsupported,
+)
+from cli.swarmctl.flags.flag_tables import Spec, given_flags, option_of
+from cli.swarmctl.flags.shared_flags import CONTENT_TRUST, DETACH_KEYS, PLATFORM, SIG_PROXY
 from cli.swarmctl.output.display import echo
 from common.errors import InvalidInputError
 
@@ -62,87 +71,31 @@ def _docker_exit_codes() -> Iterator[None]:
         raise _exit_with(str(error), NOT_RUN, "run") from None
 
 
-_OPTIONS = (
+_PARAMETERS = (
+    argument("image"),
+    argument("command", "[COMMAND] [ARG...]"),
     *map(option_of, container_flags.SETTINGS),
-    *(repeatable(item.flag, item.short, item.help) for item in container_flags.COLLECTIONS),
-    *(repeatable(name, short, text) for name, (short, text) in container_flags.SPECIAL.items()),
-    *(
-        Parameter((f"--{name}",), {"help": text})
-        for name, text in container_flags.SPECIAL_SETTINGS.items()
+    *map(option_of, container_flags.COLLECTIONS),
+    *container_flags.SPECIAL,
+    option("--name NAME", "Assign a name to the container"),
+    option(
+        "--pull",
+        "Pull image before creating",
+        choices=("missing", "never", "always"),
+        default="missing",
     ),
-    Parameter(("--name",), {"help": "assign a name to the container"}),
-    Parameter(
-        ("--platform",),
-        {
-            "envvar": "DOCKER_DEFAULT_PLATFORM",
-            "help": "set platform if server is multi-platform capable",
-        },
-    ),
-    Parameter(
-        ("--pull",),
-        {
-            "type": ("missing", "never", "always"),
-            "default": "missing",
-            "help": "pull image before creating (always, missing, never)",
-        },
-    ),
-    repeatable("env-file", "", "read in a file of environment variables"),
-    repeatable("label-file", "", "read in a line delimited file of labels"),
-    Parameter(
-        ("--disable-content-trust",),
-        {
-            "is_flag": True,
-            "expose_value": False,
-            "help": "accepted for compatibility; signatures are never verified",
-        },
-    ),
-    Parameter(("-q", "--quiet"), {"is_flag": True, "help": "suppress the pull output"}),
+    repeatable("--env-file FILE", "Read in a file of environment variables"),
+    repeatable("--label-file FILE", "Read in a line delimited file of labels"),
+    switch("-q --quiet", "Suppress the pull output"),
+    unsupported("--use-api-socket", "API sockets in containers"),
+    *(unsupported(f"--{flag}", "Windows containers") for flag in _WINDOWS),
+    PLATFORM,
+    CONTENT_TRUST,
+    NODE,
 )
-_RUN_OPTIONS = (
-    Parameter(
-        ("-d", "--detach"),
-        {
-            "is_flag": True,
-            "default": None,
-            "help": "run container in background and print container ID",
-        },
-    ),
-    Parameter(
-        ("--detach-keys",),
-        {
-            "metavar": "KEYS",
-            "help": "override the key sequence for detaching a container (ctrl-p,ctrl-q)",
-        },
-    ),
-    Parameter(
-        ("--sig-proxy",),
-        {
-            "is_flag": True,
-            "default": True,
-            "help": "proxy received signals to the process (true); not with a terminal",
-        },
-    ),
-)
-_FORM: dict[str, Any] = {
-    "has_node": True,
-    "stops_at_argument": True,
-    "settings": {"help_option_names": ["--help"]},  # -h is the host name
-    "refused": {
-        "use-api-socket": "sockets of swarmd in containers",
-        **dict.fromkeys(_WINDOWS, "containers of Windows"),
-    },
-    "usage_exit_code": NOT_RUN,
-}
 
 
-def _by_name(found: Sequence[Parameter]) -> list[Parameter]:
-    return sorted(found, key=lambda item: item.names[-1])
-
-
-@command("create", **_FORM)
-@argument("image")
-@argument("command", nargs=-1, metavar="[COMMAND] [ARG...]")
-@options(*_by_name(_OPTIONS))
+@command(*_PARAMETERS, stops_at_argument=True, usage_exit_code=NOT_RUN)
 def create(image: str, command: tuple[str, ...], **options: Any) -> None:  # noqa: ANN401 - flags of the tables
     """Create a new container."""
     given = _given(options)
@@ -152,10 +105,14 @@ def create(image: str, command: tuple[str, ...], **options: Any) -> None:  # noq
         raise _exit_with(str(error), 1, "create") from None
 
 
-@command("run", **_FORM)
-@argument("image")
-@argument("command", nargs=-1, metavar="[COMMAND] [ARG...]")
-@options(*_by_name((*_OPTIONS, *_RUN_OPTIONS)))
+@command(
+    *_PARAMETERS,
+    switch("-d --detach", "Run container in background and print container ID", default=None),
+    DETACH_KEYS._replace(overridden_by="detach"),
+    SIG_PROXY,
+    stops_at_argument=True,
+    usage_exit_code=NOT_RUN,
+)
 def run(image: str, command: tuple[str, ...], **options: Any) -> None:  # noqa: ANN401 - flags of the tables
     """Create and run a new container from an image.
 

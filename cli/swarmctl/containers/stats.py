@@ -4,14 +4,11 @@ import sys
 from collections.abc import Mapping, Sequence
 from typing import Any, NamedTuple
 
-import click
-
 from cli.swarmctl.all_nodes import NODE_COLUMN, ask_nodes, at_once
 from cli.swarmctl.client import ApiError, Client
 from cli.swarmctl.container_lookup import on_container
-from cli.swarmctl.flags.command_line import NodeCommand
-from cli.swarmctl.flags.filters import all_nodes_option, format_option
-from cli.swarmctl.flags.flag_options import choice
+from cli.swarmctl.flags.declaration import NODE, argument, command, option, switch
+from cli.swarmctl.flags.list_flags import ALL_NODES, FORMAT, NO_TRUNC
 from cli.swarmctl.output import formatting
 from cli.swarmctl.output.display import drawing
 from cli.swarmctl.output.table import exit_on_failure, show_list
@@ -40,18 +37,16 @@ class _Watched(NamedTuple):
     node: str = ""
 
 
-@click.command(cls=NodeCommand)
-@click.argument("names", nargs=-1, metavar="[CONTAINER|TASK...]")
-@click.option(
-    "-a", "--all", "all_", is_flag=True, help="show all containers (default shows just running)"
+@command(
+    argument("names", "[CONTAINER|TASK...]"),
+    switch("-a --all", "Show all containers (default shows just running)", to="all_"),
+    switch("--no-stream", "Disable streaming stats and only pull the first result"),
+    option("--sort", "Sort by usage, highest first", choices=("cpu", "memory")),
+    ALL_NODES._replace(overridden_by="names"),
+    FORMAT,
+    NO_TRUNC,
+    NODE,
 )
-@click.option(
-    "--no-stream", is_flag=True, help="disable streaming stats and only pull the first result"
-)
-@click.option("--no-trunc", is_flag=True, help="do not truncate output")
-@click.option("--sort", type=choice("cpu", "memory"), help="first what uses most: cpu or memory")
-@all_nodes_option()
-@format_option()
 def stats(names: tuple[str, ...], format_: str | None, sort: str | None, **more: bool) -> None:
     """Display a live stream of container(s) resource usage statistics."""
     stopwatch = Stopwatch()

@@ -6,10 +6,13 @@ digits of other scripts, which docker rejects: so each text is matched against a
 
 import os
 import re
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
 from common.text import numbers
 from common.text.numbers import digits
+
+if TYPE_CHECKING:
+    from pathlib import Path
 
 _DECIMAL: Final = r"[+-]?(\d+\.?\d*|\.\d+)(e[+-]?\d{1,2})?"
 _FRACTION: Final = r"\d{1,19}/0*[1-9]\d{0,18}"
@@ -67,22 +70,13 @@ def cpus(text: str) -> int:
     from fractions import Fraction  # noqa: PLC0415 - slow to load, rarely needed
 
     if not _match(_DECIMAL, text) and not _match(_FRACTION, text):
-        raise ValueError(f"invalid number of CPUs {text!r}: use a decimal number, as 0.5")
+        raise ValueError(f"invalid number of CPUs {text!r}: use a decimal number, such as 0.5")
     nano = Fraction(text) * NANO
     if nano < 0:
         raise ValueError(f"invalid number of CPUs {text!r}: cannot be negative")
     if nano.denominator != 1:
         raise ValueError(f"invalid number of CPUs {text!r}: value is too precise")
     return int(nano)
-
-
-def boolean(text: str) -> bool:
-    """True or false, as Go reads them."""
-    if text in ("1", "t", "T", "true", "TRUE", "True"):
-        return True
-    if text in ("0", "f", "F", "false", "FALSE", "False"):
-        return False
-    raise ValueError(f"invalid value {text!r}: use true or false")
 
 
 def key_value(text: str) -> tuple[str, str]:
@@ -114,13 +108,29 @@ def sendable(text: str) -> str:
     try:
         text.encode()
     except UnicodeEncodeError:
-        raise ValueError(f"{text!r} is not in UTF-8") from None
+        raise ValueError(f"{text!r} is not valid UTF-8") from None
     return text
 
 
 def local_path(text: str) -> str:
     """Makes a path that begins with a dot absolute: swarmd has another working directory."""
     return os.path.abspath(text) if text.startswith(".") else text  # noqa: PTH100 - a text, without links
+
+
+def file_path(text: str) -> "Path":
+    """A path that is not a directory."""
+    from pathlib import Path  # noqa: PLC0415 - slow to load, rarely needed
+
+    if Path(text).is_dir():
+        raise ValueError(f"{text!r} is a directory")
+    return Path(text)
+
+
+def existing_file(text: str) -> "Path":
+    """The path of a file that exists."""
+    if not (path := file_path(text)).exists():
+        raise ValueError(f"{text!r} does not exist")
+    return path
 
 
 def command(text: str) -> list[str]:

@@ -56,7 +56,7 @@ def gpus(text: str) -> dict[str, Any]:
         else:
             raise ValueError(f"invalid GPU request {text!r}: unknown field {key!r}")
     if "DeviceIDs" in request and request["Count"]:
-        raise ValueError(f"invalid GPU request {text!r}: count and device exclude each other")
+        raise ValueError(f"invalid GPU request {text!r}: cannot specify both count and device")
     if "DeviceIDs" not in request and not request["Count"]:
         request["Count"] = 1
     return {**request, "Capabilities": [capabilities]}
@@ -109,7 +109,9 @@ def restart_policy(text: str) -> dict[str, Any]:
             f"invalid restart policy {text!r}: use no, always, unless-stopped or on-failure[:times]"
         )
     if times and name != "on-failure":
-        raise ValueError("invalid restart policy: only on-failure has a maximum of retries")
+        raise ValueError(
+            "invalid restart policy: maximum retry count can only be used with 'on-failure'"
+        )
     retries = digits(times or "0")
     if retries is None:
         raise ValueError(f"invalid restart policy {text!r}: maximum retry count must be an integer")
@@ -120,7 +122,7 @@ def tmpfs(text: str) -> tuple[str, str]:
     """``path[:options]``."""
     path, _, options = text.partition(":")
     if not path.startswith("/"):
-        raise ValueError(f"invalid tmpfs {text!r}: the path begins with /")
+        raise ValueError(f"invalid tmpfs {text!r}: the path must be absolute")
     return path, options
 
 
@@ -142,7 +144,7 @@ def network(text: str) -> tuple[str, dict[str, Any]]:
         else:
             _endpoint_field(end, key, value, text)
     if not name:
-        raise ValueError(f"invalid network {text!r}: name is missing")
+        raise ValueError(f"invalid network {text!r}: name is required")
     return name, end
 
 

@@ -3,11 +3,12 @@
 A setting has one value; a collection is a flag that may be given several times.
 """
 
+import re
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any, NamedTuple
 
 from cli.swarmctl.flags import arguments
-from cli.swarmctl.flags.declared_command import Parameter
+from cli.swarmctl.flags.declaration import Parameter, option, repeatable, switch
 
 Spec = dict[str, Any]
 
@@ -60,19 +61,33 @@ METAVARS: dict[Callable[[str], Any], str] = {
 """What ``--help`` shows for a flag's value, by how it is read."""
 
 
-def option_of(setting: Setting) -> Parameter:
-    """The option of a setting."""
-    names = (*([f"-{setting.short}"] if setting.short else []), f"--{setting.flag}")
-    if setting.is_switch:
-        return Parameter(names, {"is_flag": True, "default": None, "help": setting.help})
-    settings = {"help": setting.help, "metavar": METAVARS.get(setting.read)}
-    return Parameter(names, settings | ({"type": setting.choices} if setting.choices else {}))
+_COMPLETIONS = {
+    "config": "config",
+    "network": "network",
+    "secret": "secret",
+    "volumes-from": "container",
+}
 
 
-def repeatable(name: str, short: str, text: str) -> Parameter:
-    """An option that may be given several times."""
-    return Parameter(
-        (*([f"-{short}"] if short else []), f"--{name}"), {"multiple": True, "help": text}
+def option_of(row: Setting | Collection) -> Parameter:
+    """The flag of a row. Its value stays a text, which ``apply_settings`` or ``add`` reads."""
+    flags = f"-{row.short} --{row.flag}" if row.short else f"--{row.flag}"
+    if isinstance(row, Collection):
+        return repeatable(f"{flags} LIST", row.help, completes=_COMPLETIONS.get(row.flag))
+    if row.is_switch:
+        return switch(flags, row.help, default=None)
+    if row.choices:
+        return option(flags, row.help, choices=row.choices)
+    return option(f"{flags} {METAVARS.get(row.read, 'STRING')}", row.help)
+
+
+def add_and_remove_options(row: Collection) -> tuple[Parameter, Parameter]:
+    """The flags ``--NAME-add`` and ``--NAME-rm`` of an update; the row's help is a noun phrase."""
+    text = row.help if row.help[1].isupper() else row.help[0].lower() + row.help[1:]
+    kind = _COMPLETIONS.get(row.flag)
+    return (
+        repeatable(f"--{row.flag}-add LIST", f"Add or update {text}", completes=kind),
+        repeatable(f"--{row.flag}-rm LIST", f"Remove {re.split('[:,] ', text)[0]}", completes=kind),
     )
 
 

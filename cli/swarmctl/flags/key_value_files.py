@@ -56,9 +56,9 @@ def _content(file: str) -> bytes:
     except OSError as error:
         raise ValueError(error.strerror) from None
     if len(content) > FILE_BYTES_MAX:
-        raise ValueError(f"it is larger than {FILE_BYTES_MAX} bytes")
+        raise ValueError(f"the file is larger than {FILE_BYTES_MAX} bytes")
     if content.startswith(_UTF_16):
-        raise ValueError("it is in UTF-16: save it as UTF-8")
+        raise ValueError("the file is UTF-16: save it as UTF-8")
     return content.removeprefix(_BYTE_ORDER_MARK)
 
 
@@ -69,9 +69,9 @@ def _lines(content: bytes) -> list[str]:
         try:
             text = line.removesuffix(b"\r").decode().lstrip()
         except UnicodeDecodeError:
-            raise ValueError(f"line {number} is not in UTF-8: save the file as UTF-8") from None
+            raise ValueError(f"line {number} is not valid UTF-8: save the file as UTF-8") from None
         if "\0" in text:
-            raise ValueError(f"line {number} holds a zero byte: save the file as UTF-8")
+            raise ValueError(f"line {number} contains a NUL byte: save the file as UTF-8")
         if text and not text.startswith("#"):
             found.append(text)
     return found

@@ -5,38 +5,34 @@ from collections.abc import Sequence
 from typing import Final
 
 from cli.swarmctl.errors import wrong_usage
-from cli.swarmctl.flags.declared_command import Parameter
+from cli.swarmctl.flags.declaration import option, repeatable, switch
 
-FILTER: Final = Parameter(
-    ("-f", "--filter", "filters"),
-    {
-        "multiple": True,
-        "metavar": "KEY=VALUE",
-        "help": "filter output based on conditions provided",
-    },
+FILTER: Final = repeatable(
+    "-f --filter KEY=VALUE", "Filter output based on conditions provided", to="filters"
 )
-FORMAT: Final = Parameter(
-    ("--format", "format_"),
-    {"metavar": "FORMAT", "help": "format output: table, json or a Go template"},
+FORMAT: Final = option(
+    "--format FORMAT", "Format output: table, json or a Go template", to="format_"
 )
-INSPECT_FORMAT: Final = Parameter(
-    ("-f", "--format", "format_"), {"metavar": "FORMAT", "help": "json or a Go template"}
+INSPECT_FORMAT: Final = option(
+    "-f --format FORMAT", "Format output: json or a Go template", to="format_"
 )
-QUIET: Final = Parameter(("-q", "--quiet"), {"is_flag": True, "help": "only display IDs"})
-NO_TRUNC: Final = Parameter(("--no-trunc",), {"is_flag": True, "help": "do not truncate output"})
-ALL_NODES: Final = Parameter(
-    ("--all-nodes",), {"is_flag": True, "help": "of all nodes of the swarm"}
+PRETTY: Final = switch(
+    "--pretty", "Print the information in a human friendly format", overridden_by="format_"
 )
+QUIET: Final = switch("-q --quiet", "Only display IDs", overridden_by="format_")
+NO_TRUNC: Final = switch("--no-trunc", "Do not truncate output")
+ALL_NODES: Final = switch("--all-nodes", "Include all nodes of the swarm")
 TASKS: Final = (
     FILTER,
     FORMAT,
-    QUIET,
-    Parameter(("--no-trunc",), {"is_flag": True, "help": "whole ids and errors"}),
-    Parameter(("--since",), {"help": "only tasks that changed since then: a time, or as 10m"}),
-    Parameter(
-        ("--failed",), {"is_flag": True, "help": "only tasks that failed, with whole errors"}
+    QUIET._replace(overridden_by=""),  # also prints full IDs in a format
+    NO_TRUNC,
+    option(
+        "--since TIME",
+        "Only show tasks that changed since a timestamp, or a relative time such as 10m",
     ),
-    Parameter(("--no-resolve",), {"is_flag": True, "help": "ids instead of names"}),
+    switch("--failed", "Only show failed tasks, with their full errors"),
+    switch("--no-resolve", "Do not map IDs to Names"),
 )
 """The flags of every list of tasks."""
 

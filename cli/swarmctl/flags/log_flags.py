@@ -3,21 +3,14 @@
 from collections.abc import Mapping
 from typing import Final
 
-from cli.swarmctl.flags.declared_command import Parameter
+from cli.swarmctl.flags.declaration import option, switch
 
 LOGS: Final = (
-    Parameter(("-f", "--follow"), {"is_flag": True, "help": "follow log output"}),
-    Parameter(
-        ("-n", "--tail"),
-        {
-            "default": "all",
-            "metavar": "N",
-            "help": "number of lines to show from the end of the logs (all)",
-        },
-    ),
-    Parameter(("--since",), {"help": "show logs since timestamp, or relative (e.g. 10m)"}),
-    Parameter(("--until",), {"help": "show logs before a timestamp, or relative"}),
-    Parameter(("-t", "--timestamps"), {"is_flag": True, "help": "show timestamps"}),
+    switch("-f --follow", "Follow log output"),
+    option("-n --tail N", "Number of lines to show from the end of the logs", default="all"),
+    option("--since TIME", "Show logs since a timestamp, or a relative time such as 10m"),
+    option("--until TIME", "Show logs before a timestamp, or a relative time such as 10m"),
+    switch("-t --timestamps", "Show timestamps"),
 )
 
 

@@ -35,6 +35,6 @@ def _of_date(text: str) -> str:
         whole = datetime.fromisoformat(f"{day}T{clock or '00'}{zone}")
     except ValueError:
         raise wrong_usage(
-            f"invalid time {text!r}: use a duration back (10m), a date, RFC 3339 or seconds since the epoch"
+            f"invalid time {text!r}: use a relative time (10m), a date, RFC 3339 or seconds since the epoch"
         ) from None
     return f"{round(whole.timestamp())}.{fraction:0<9}"

@@ -7,8 +7,9 @@ import re
 from collections.abc import Callable
 from typing import Any, Final
 
-from cli.swarmctl.flags.arguments import boolean, key_value, local_path, size
+from cli.swarmctl.flags.arguments import key_value, local_path, size
 from cli.swarmctl.flags.csv_fields import key_values, split_fields
+from cli.swarmctl.flags.declaration import boolean
 
 Json = dict[str, Any]
 
@@ -23,7 +24,7 @@ def mount(text: str) -> Json:
     for option in ("ReadOnlyNonRecursive", "ReadOnlyForceRecursive"):
         if result.get("BindOptions", {}).get(option) and not result.get("ReadOnly"):
             raise ValueError(
-                f"invalid mount {text!r}: this bind-recursive requires 'readonly', too"
+                f"invalid mount {text!r}: this value of bind-recursive requires 'readonly'"
             )
     for kind, section in _OPTIONS.items():
         if section in result and result["Type"] != kind:
@@ -35,7 +36,7 @@ def mount(text: str) -> Json:
 
 def _octal(text: str) -> int:
     if not re.fullmatch(r"[0-7]{1,5}", text):
-        raise ValueError(f"invalid mode {text!r}: use an octal number, as 1777")
+        raise ValueError(f"invalid mode {text!r}: use an octal number, such as 1777")
     return int(text, 8)
 
 
@@ -152,5 +153,7 @@ def _file_mode(text: str) -> int:
     """Octal, with its 0: docker reads ``440`` as a decimal number, which nobody means."""
     match = re.fullmatch(_MODE, text)
     if match is None:
-        raise ValueError(f"invalid mode {text!r}: use an octal number with a leading 0, as 0400")
+        raise ValueError(
+            f"invalid mode {text!r}: use an octal number with a leading 0, such as 0400"
+        )
     return int(match[1], 8)

@@ -5,8 +5,8 @@ Every function raises ``ValueError`` if the text is invalid.
 
 from typing import Any, Final
 
-from cli.swarmctl.flags.arguments import boolean
 from cli.swarmctl.flags.csv_fields import key_values
+from cli.swarmctl.flags.declaration import boolean
 from common.text.numbers import digits
 
 MAX_PORT: Final = 65535
@@ -91,7 +91,7 @@ def _parts(text: str) -> tuple[str, str, str, str]:
     if address.startswith("[") and address.endswith("]"):
         address = address[1:-1]
     elif ":" in address:
-        raise ValueError(f"invalid port {text!r}: an IPv6 address stands in brackets")
+        raise ValueError(f"invalid port {text!r}: an IPv6 address must be in brackets")
     return address, host, target, _protocol(protocol, text)
 
 
@@ -104,7 +104,7 @@ def _long_service(text: str) -> dict[str, Any]:
     given = _fields(text)
     mode = given.get("mode", "ingress").lower()
     if mode not in _MODES:
-        raise ValueError(f"invalid port {text!r}: the mode is {' or '.join(_MODES)}")
+        raise ValueError(f"invalid port {text!r}: mode must be {' or '.join(_MODES)}")
     port: dict[str, Any] = {
         "Protocol": _protocol(given.get("protocol"), text),
         "PublishMode": mode,
@@ -132,12 +132,12 @@ def _fields(text: str) -> dict[str, str]:
                 f"invalid port {text!r}: unknown field {key!r}; use {', '.join(_FIELDS)}"
             )
     if not given.get("target"):
-        raise ValueError(f"invalid port {text!r}: target is missing")
+        raise ValueError(f"invalid port {text!r}: target is required")
     return given
 
 
 def _protocol(name: str | None, text: str) -> str:
     protocol = (name or "tcp").lower()
     if protocol not in _PROTOCOLS:
-        raise ValueError(f"invalid port {text!r}: the protocol is tcp, udp or sctp")
+        raise ValueError(f"invalid port {text!r}: protocol must be tcp, udp or sctp")
     return protocol

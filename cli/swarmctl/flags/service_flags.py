@@ -39,7 +39,9 @@ def network(text: str) -> dict[str, Any]:
     """
     name, end = container_arguments.network(text)
     if not end.keys() <= _FIELDS:
-        raise ValueError(f"invalid network {text!r}: a service's has name, alias and driver-opt")
+        raise ValueError(
+            f"invalid network {text!r}: a service supports only the fields name, alias and driver-opt"
+        )
     return {"Target": name, **end}
 
 
@@ -61,7 +63,7 @@ def _with_id(text: str, id_of: IdOf) -> str:
     return join_fields([f"name={found}", *others])
 
 
-def _rollout(prefix: str, section: str, noun: str) -> tuple[Setting, ...]:
+def _rollout(prefix: str, section: str) -> tuple[Setting, ...]:
     def setting(
         name: str, key: str, read: Callable[[str], Any], text: str, *choices: str
     ) -> Setting:
@@ -69,29 +71,37 @@ def _rollout(prefix: str, section: str, noun: str) -> tuple[Setting, ...]:
             flag=f"{prefix}-{name}",
             path=(section, key),
             read=read,
-            help=f"{noun}: {text}",
+            help=text.format(prefix),
             choices=choices,
         )
 
     actions = ("pause", "continue", "rollback") if prefix == "update" else ("pause", "continue")
     return (
-        setting("parallelism", "Parallelism", arguments.count, "tasks at a time; 0 is all at once"),
-        setting("delay", "Delay", arguments.duration, "pause between tasks"),
+        setting(
+            "parallelism",
+            "Parallelism",
+            arguments.count,
+            "Tasks to replace at a time in each {}; 0 for all",
+        ),
+        setting("delay", "Delay", arguments.duration, "Delay between tasks in each {}"),
         setting(
             "monitor",
             "Monitor",
             arguments.duration,
-            "how long a task that ends counts as a failure",
+            "Time to monitor each task for failure after its {}",
         ),
-        setting("failure-action", "FailureAction", str, "what to do when it fails", *actions),
+        setting("failure-action", "FailureAction", str, "Action on {} failure", *actions),
         setting(
-            "max-failure-ratio", "MaxFailureRatio", arguments.ratio, "failed part that is tolerated"
+            "max-failure-ratio",
+            "MaxFailureRatio",
+            arguments.ratio,
+            "Failure rate to tolerate in each {}",
         ),
         setting(
             "order",
             "Order",
             str,
-            "which of the two copies comes first",
+            "Whether the {} starts the new task or stops the old one first",
             "start-first",
             "stop-first",
         ),
@@ -100,6 +110,7 @@ def _rollout(prefix: str, section: str, noun: str) -> tuple[Setting, ...]:
 
 def _label_setting(label: Label) -> Setting:
     """The flag that sets a service label. The manager validates the value; its syntax is also checked here."""
+    text = label.description[0].upper() + label.description[1:]
     read: Callable[[str], str] = str
     if label.type.name.startswith("duration"):
         read = arguments.duration_as_written
@@ -111,180 +122,194 @@ def _label_setting(label: Label) -> Setting:
         read=read,
         is_switch=label is SCHEDULE_SUSPEND,
         choices=label.type.choices,
-        help=f"{label.description} ({label.default})" if label.default else label.description,
+        help=f"{text} (default: {label.default})" if label.default else text,
     )
 
 
 SETTINGS: tuple[Setting, ...] = (
-    Setting(flag="user", short="u", path=(*_CONTAINER, "User"), help="user or uid, with :group"),
+    Setting(
+        flag="user",
+        short="u",
+        path=(*_CONTAINER, "User"),
+        help="Username or UID (format: <name|uid>[:<group|gid>])",
+    ),
     Setting(
         flag="workdir",
         short="w",
         path=(*_CONTAINER, "Dir"),
-        help="working directory in the container",
+        help="Working directory inside the container",
     ),
-    Setting(flag="hostname", path=(*_CONTAINER, "Hostname"), help="the container's host name"),
+    Setting(flag="hostname", path=(*_CONTAINER, "Hostname"), help="Container host name"),
     Setting(
         flag="entrypoint",
         path=(*_CONTAINER, "Command"),
         read=arguments.command,
-        help="replaces the image's entrypoint",
+        help="Overwrite the default ENTRYPOINT of the image",
     ),
     Setting(
         flag="stop-signal",
         path=(*_CONTAINER, "StopSignal"),
-        help="signal that asks the container to stop",
+        help="Signal to stop the container",
     ),
     Setting(
         flag="stop-grace-period",
         path=(*_CONTAINER, "StopGracePeriod"),
         read=arguments.duration,
-        help="how long it may take to stop before it is killed (10s)",
+        help="Time to wait before force killing a container (default 10s)",
     ),
     *(_label_setting(row) for row in LABELS if row.flag and "service create" in row.commands),
     Setting(
         flag="read-only",
         path=(*_CONTAINER, "ReadOnly"),
         is_switch=True,
-        help="read-only root file system",
+        help="Mount the container's root filesystem as read only",
     ),
     Setting(
-        flag="tty", short="t", path=(*_CONTAINER, "TTY"), is_switch=True, help="give it a terminal"
+        flag="tty",
+        short="t",
+        path=(*_CONTAINER, "TTY"),
+        is_switch=True,
+        help="Allocate a pseudo-TTY",
     ),
     Setting(
         flag="init",
         path=(*_CONTAINER, "Init"),
         is_switch=True,
-        help="run an init that reaps processes",
+        help="Run an init inside the container that forwards signals and reaps processes",
     ),
-    Setting(flag="isolation", path=(*_CONTAINER, "Isolation"), help="isolation technology"),
+    Setting(
+        flag="isolation", path=(*_CONTAINER, "Isolation"), help="Container isolation technology"
+    ),
     Setting(
         flag="oom-score-adj",
         path=(*_CONTAINER, "OomScoreAdj"),
         read=arguments.whole,
-        help="preference of the OOM killer",
+        help="Tune the host's OOM preferences (-1000 to 1000)",
     ),
     Setting(
-        flag="limit-cpu", path=(*_LIMITS, "NanoCPUs"), read=arguments.cpus, help="most CPUs, as 0.5"
+        flag="limit-cpu",
+        path=(*_LIMITS, "NanoCPUs"),
+        read=arguments.cpus,
+        help="Limit CPUs, such as 0.5",
     ),
     Setting(
         flag="limit-memory",
         path=(*_LIMITS, "MemoryBytes"),
         read=arguments.size,
-        help="most memory, as 64m",
+        help="Limit memory, such as 64m",
     ),
     Setting(
         flag="limit-pids",
         path=(*_LIMITS, "Pids"),
         read=arguments.count,
-        help="most processes; 0 is unlimited",
+        help="Limit the number of processes; 0 for unlimited",
     ),
     Setting(
         flag="reserve-cpu",
         path=(*_RESERVATIONS, "NanoCPUs"),
         read=arguments.cpus,
-        help="CPUs to reserve",
+        help="Reserve CPUs",
     ),
     Setting(
         flag="reserve-memory",
         path=(*_RESERVATIONS, "MemoryBytes"),
         read=arguments.size,
-        help="memory to reserve",
+        help="Reserve memory",
     ),
     Setting(
         flag="memory-swap",
         path=(*_TASK, "Resources", "SwapBytes"),
         read=arguments.size,
-        help="swap, as 64m",
+        help="Limit swap, such as 64m",
     ),
     Setting(
         flag="memory-swappiness",
         path=(*_TASK, "Resources", "MemorySwappiness"),
         read=arguments.count,
-        help="0 to 100",
+        help="Tune container memory swappiness (0 to 100)",
     ),
     Setting(
         flag="restart-condition",
         path=(*_RESTART, "Condition"),
         choices=("none", "on-failure", "any"),
-        help="after which ends to start again (any)",
+        help="Restart when this condition is met (default any)",
     ),
     Setting(
         flag="restart-delay",
         path=(*_RESTART, "Delay"),
         read=arguments.duration,
-        help="pause before (5s)",
+        help="Delay between restart attempts (default 5s)",
     ),
     Setting(
         flag="restart-max-attempts",
         path=(*_RESTART, "MaxAttempts"),
         read=arguments.count,
-        help="how often before giving up",
+        help="Maximum number of restarts before giving up",
     ),
     Setting(
         flag="restart-window",
         path=(*_RESTART, "Window"),
         read=arguments.duration,
-        help="time in which attempts count",
+        help="Window used to evaluate the restart policy",
     ),
     Setting(
         flag="replicas-max-per-node",
         path=(*_PLACEMENT, "MaxReplicas"),
         read=arguments.count,
-        help="0 is unlimited",
+        help="Maximum number of tasks per node; 0 for unlimited",
     ),
     Setting(
         flag="endpoint-mode",
         path=("EndpointSpec", "Mode"),
         choices=("vip", "dnsrr"),
-        help="how its name resolves",
+        help="Endpoint mode: a virtual IP, or DNS round robin",
     ),
-    Setting(flag="log-driver", path=(*_TASK, "LogDriver", "Name"), help="where its output goes"),
+    Setting(flag="log-driver", path=(*_TASK, "LogDriver", "Name"), help="Logging driver"),
     Setting(
         flag="health-cmd",
         path=(*_HEALTH, "Test"),
         read=lambda text: ["CMD-SHELL", text],
-        help="shell line that tells whether it is healthy",
+        help="Shell command to run to check health",
     ),
     Setting(
         flag="health-interval",
         path=(*_HEALTH, "Interval"),
         read=arguments.duration,
-        help="between checks (30s)",
+        help="Time between running the check (default 30s)",
     ),
     Setting(
         flag="health-timeout",
         path=(*_HEALTH, "Timeout"),
         read=arguments.duration,
-        help="of one check (30s)",
+        help="Maximum time to allow one check to run (default 30s)",
     ),
     Setting(
         flag="health-retries",
         path=(*_HEALTH, "Retries"),
         read=arguments.count,
-        help="failures until unhealthy (3)",
+        help="Consecutive failures needed to report unhealthy (default 3)",
     ),
     Setting(
         flag="health-start-period",
         path=(*_HEALTH, "StartPeriod"),
         read=arguments.duration,
-        help="time at the start in which failures do not count",
+        help="Start period, during which failed checks do not count",
     ),
     Setting(
         flag="health-start-interval",
         path=(*_HEALTH, "StartInterval"),
         read=arguments.duration,
-        help="between checks during the start period (5s)",
+        help="Time between checks during the start period (default 5s)",
     ),
     Setting(
         flag="no-healthcheck",
         path=(*_HEALTH, "Test"),
         read=lambda _text: ["NONE"],
         is_switch=True,
-        help="switch off the image's healthcheck",
+        help="Disable the image's HEALTHCHECK",
     ),
-    *_rollout("update", "UpdateConfig", "updates"),
-    *_rollout("rollback", "RollbackConfig", "rollbacks"),
+    *_rollout("update", "UpdateConfig"),
+    *_rollout("rollback", "RollbackConfig"),
 )
 
 
@@ -312,7 +337,7 @@ def _files(noun: str, section: str, read: Callable[[str], Any]) -> Collection:
         read=read,
         key=lambda item: (item[name], item["File"]["Name"]),
         removed_by=lambda item: item[name],
-        help=f"a {noun}: NAME, or source=NAME[,target=…,uid=…,gid=…,mode=0400]",
+        help=f"{section} to expose: NAME, or source=NAME[,target=...,uid=...,gid=...,mode=0400]",
     )
 
 
@@ -324,28 +349,28 @@ COLLECTIONS: tuple[Collection, ...] = (
         read=arguments.environment,
         last_counts=True,
         key=lambda item: item.partition("=")[0],
-        help="an environment variable, NAME=value; NAME alone takes yours",
+        help="Environment variables: NAME=value, or NAME to use your own value",
     ),
-    _map("label", ("Labels",), "a label of the service", arguments.label, short="l"),
-    _map("container-label", (*_CONTAINER, "Labels"), "a label of its containers", arguments.label),
+    _map("label", ("Labels",), "Service labels", arguments.label, short="l"),
+    _map("container-label", (*_CONTAINER, "Labels"), "Container labels", arguments.label),
     Collection(
         flag="constraint",
         path=(*_PLACEMENT, "Constraints"),
-        help="where it may run, as node.role==worker",
+        help="Placement constraints, such as node.role==worker",
     ),
     Collection(
         flag="placement-pref",
         path=(*_PLACEMENT, "Preferences"),
         read=arguments.preference,
         remove_key=arguments.preference,
-        help="where it should run, as spread=node.labels.rack",
+        help="Placement preferences, such as spread=node.labels.rack",
     ),
     Collection(
         flag="mount",
         path=(*_CONTAINER, "Mounts"),
         read=mounts.mount,
         key=lambda item: item["Target"],
-        help="type=bind|volume|tmpfs,source=…,target=…[,readonly]",
+        help="Filesystem mounts: type=bind|volume|tmpfs,source=...,target=...[,readonly]",
     ),
     _files("secret", "Secrets", mounts.secret),
     _files("config", "Configs", mounts.config),
@@ -357,53 +382,54 @@ COLLECTIONS: tuple[Collection, ...] = (
         many=True,
         key=lambda item: item["TargetPort"],
         remove_key=_port_target,
-        help="a port on every node: published:target[/protocol], or published=…,target=…,preserve-source-ip",
+        help="Ports to publish on every node: published:target[/protocol], or "
+        "published=...,target=...,preserve-source-ip",
     ),
     Collection(
         flag="network",
         path=(*_TASK, "Networks"),
         read=network,
         key=lambda item: item["Target"],
-        help="a network of the cluster: NAME, or name=NAME,alias=…",
+        help="Swarm network attachments: NAME, or name=NAME,alias=...",
     ),
     Collection(
         flag="host",
         path=(*_CONTAINER, "Hosts"),
         read=arguments.host_line,
         remove_key=arguments.host_line,
-        help="a line of /etc/hosts, name:address",
+        help="Custom host-to-IP mappings (host:ip)",
     ),
     Collection(
         flag="dns",
         path=(*_CONTAINER, "DNSConfig", "Nameservers"),
         read=str.strip,
-        help="a name server",
+        help="Custom DNS servers",
     ),
     Collection(
-        flag="dns-search", path=(*_CONTAINER, "DNSConfig", "Search"), help="a search domain"
+        flag="dns-search",
+        path=(*_CONTAINER, "DNSConfig", "Search"),
+        help="Custom DNS search domains",
     ),
     Collection(
         flag="dns-option",
         path=(*_CONTAINER, "DNSConfig", "Options"),
-        help="an option of resolv.conf",
+        help="DNS options",
     ),
-    Collection(
-        flag="group", path=(*_CONTAINER, "Groups"), help="a further group of the container's user"
-    ),
-    _map("sysctl", (*_CONTAINER, "Sysctls"), "a kernel setting of the container"),
+    Collection(flag="group", path=(*_CONTAINER, "Groups"), help="Supplementary user groups"),
+    _map("sysctl", (*_CONTAINER, "Sysctls"), "Sysctl options"),
     Collection(
         flag="ulimit",
         path=(*_CONTAINER, "Ulimits"),
         read=arguments.ulimit,
         key=lambda item: item["Name"],
-        help="name=soft[:hard]",
+        help="Ulimit options: name=soft[:hard]",
     ),
     Collection(
         flag="generic-resource",
         path=(*_RESERVATIONS, "GenericResources"),
         read=arguments.generic_resource,
         key=lambda item: next(iter(item.values()))["Kind"],
-        help="a resource of your own, kind=value",
+        help="User-defined resources: kind=value",
     ),
 )
 
@@ -413,16 +439,16 @@ APPENDED: tuple[Collection, ...] = (
         path=(*_CONTAINER, "CapabilityAdd"),
         read=arguments.capability,
         key=arguments.capability,
-        help="a Linux capability to add",
+        help="Add Linux capabilities",
     ),
     Collection(
         flag="cap-drop",
         path=(*_CONTAINER, "CapabilityDrop"),
         read=arguments.capability,
         key=arguments.capability,
-        help="a Linux capability to drop",
+        help="Drop Linux capabilities",
     ),
-    _map("log-opt", (*_TASK, "LogDriver", "Options"), "an option of the log driver"),
+    _map("log-opt", (*_TASK, "LogDriver", "Options"), "Logging driver options"),
 )
 """Named the same at creation and in updates."""
 

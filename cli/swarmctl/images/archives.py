@@ -5,27 +5,25 @@ from collections.abc import Iterable
 from pathlib import Path
 from typing import IO
 
-import click
-
 from cli.swarmctl.client import current_client
-from cli.swarmctl.flags.command_line import NodeCommand
-from cli.swarmctl.flags.filters import change_option
+from cli.swarmctl.errors import failure, wrong_usage
+from cli.swarmctl.flags.declaration import NODE, argument, command, option, switch
+from cli.swarmctl.flags.shared_flags import CHANGE
 from cli.swarmctl.images.progress import WatchedFile, checked
 from cli.swarmctl.images.transfer import platform_json
+from cli.swarmctl.output.display import echo
 from common.engine_client.client import messages
 from common.system.files import replacing
 from common.text.plain_text import plain
 
+OUTPUT = option("-o --output FILE", "Write to a file, instead of STDOUT", read=Path)
 
-@click.command(cls=NodeCommand)
-@click.option(
-    "-i",
-    "--input",
-    "path",
-    type=click.Path(path_type=Path),
-    help="read from tar archive file, instead of STDIN",
+
+@command(
+    option("-i --input FILE", "Read from tar archive file, instead of STDIN", to="path", read=Path),
+    switch("-q --quiet", "Suppress the load output"),
+    NODE,
 )
-@click.option("-q", "--quiet", is_flag=True, help="suppress the load output")
 def load(path: Path | None, *, quiet: bool) -> None:
     """Load an image from a tar archive (docker save or OCI layout) or STDIN."""
     with open_archive(path) as file:
@@ -33,32 +31,32 @@ def load(path: Path | None, *, quiet: bool) -> None:
         sent = WatchedFile(file, sys.stdout) if is_shown else file
         for text in _texts(current_client().upload("/images/load", sent, quiet="1")):
             if not quiet:
-                click.echo(text)
+                echo(text)
 
 
-@click.command("import", cls=NodeCommand)
-@click.argument("source", metavar="FILE|-")
-@click.argument("reference", required=False, metavar="[REPOSITORY[:TAG]]")
-@change_option()
-@click.option("-m", "--message", default="", help="set commit message for imported image")
-def import_image(
-    source: str, reference: str | None, changes: tuple[str, ...], message: str
-) -> None:
+@command(
+    argument("source", "FILE|-"),
+    argument("reference", "[REPOSITORY[:TAG]]"),
+    option("-m --message TEXT", "Set commit message for imported image", default=""),
+    CHANGE,
+    NODE,
+)
+def import_(source: str, reference: str | None, changes: tuple[str, ...], message: str) -> None:
     """Import the contents from a tarball to create a filesystem image."""
     given = {"fromSrc": "-", "repo": reference or ""} | ({"message": message} if message else {})
     if changes:
         given["changes"] = "\n".join(changes)
     with open_archive(None if source == "-" else Path(source)) as file:
         for text in _texts(current_client().upload("/images/create", file, **given)):
-            click.echo(text)
+            echo(text)
 
 
-@click.command(cls=NodeCommand)
-@click.argument("names", nargs=-1, required=True, metavar="IMAGE...")
-@click.option(
-    "-o", "--output", type=click.Path(path_type=Path), help="write to a file, instead of STDOUT"
+@command(
+    argument("names", "IMAGE..."),
+    option("--platform PLATFORM", "Save only the given platform, such as linux/arm64"),
+    OUTPUT,
+    NODE,
 )
-@click.option("--platform", help="save only the given platform (e.g. linux/arm64)")
 def save(names: tuple[str, ...], output: Path | None, platform: str | None) -> None:
     """Save one or more images to a tar archive."""
     check_output(output)
@@ -70,11 +68,9 @@ def save(names: tuple[str, ...], output: Path | None, platform: str | None) -> N
 def check_output(output: Path | None) -> None:
     """Refuses a terminal, and a file in a directory that does not exist."""
     if output is None and sys.stdout.isatty():
-        raise click.ClickException(
-            "cowardly refusing to save to a terminal. Use the -o flag or redirect"
-        )
+        raise failure("cowardly refusing to save to a terminal. Use the -o flag or redirect")
     if output is not None and not output.parent.is_dir():
-        raise click.ClickException(f"invalid output path: there is no directory {output.parent}")
+        raise failure(f"invalid output path: directory {output.parent} does not exist")
 
 
 def write_archive(chunks: Iterable[bytes], output: Path | None) -> None:
@@ -94,12 +90,12 @@ def open_archive(path: Path | None) -> IO[bytes]:
     """Opens a file, or standard input unless it is a terminal."""
     if path is None:
         if sys.stdin.isatty():
-            raise click.UsageError("no archive: name a file or pipe one in")
+            raise wrong_usage("no archive given: specify a file, or pipe one to STDIN")
         return sys.stdin.buffer
     try:
         return path.open("rb")
     except OSError as error:
-        raise click.ClickException(f"cannot read {path}: {error.strerror}") from None
+        raise failure(f"cannot read {path}: {error.strerror}") from None
 
 
 def _texts(chunks: Iterable[bytes]) -> Iterable[str]:

@@ -7,11 +7,14 @@ from typing import Any, Final
 from cli.swarmctl.all_nodes import NODE_COLUMN, ask_nodes
 from cli.swarmctl.client import current_client
 from cli.swarmctl.errors import wrong_usage
-from cli.swarmctl.flags.declared_command import (
+from cli.swarmctl.flags.declaration import (
+    NODE,
     argument,
     command,
+    integer,
     option,
-    options,
+    switch,
+    unsupported,
 )
 from cli.swarmctl.flags.list_flags import (
     ALL_NODES,
@@ -39,14 +42,24 @@ _COLUMNS: Final = {
 _NONE: Final = "<none>"
 
 
-@command("ls", has_node=True, refused={"tree": "trees of the platforms of images"})
-@argument("reference", required=False, metavar="[REPOSITORY[:TAG]]")
-@option(
-    "-a", "--all", "all_", is_flag=True, help="show all images (default hides intermediate images)"
+@command(
+    argument("reference", "[REPOSITORY[:TAG]]", completes="image"),
+    switch(
+        "-a --all",
+        "Show all images (default hides intermediate images)",
+        to="all_",
+        overridden_by="swarm",
+    ),
+    switch("--digests", "Show digests"),
+    switch("--swarm", "List each image in the swarm once, with the nodes that have it"),
+    unsupported("--tree", "trees of multi-platform images"),
+    NO_TRUNC,
+    ALL_NODES,
+    FILTER,
+    FORMAT,
+    QUIET,
+    NODE,
 )
-@option("--digests", is_flag=True, help="show digests")
-@option("--swarm", is_flag=True, help="each image of the swarm once, with the nodes that have it")
-@options(NO_TRUNC, ALL_NODES, FILTER, FORMAT, QUIET)
 def ls(reference: str | None, filters: tuple[str, ...], format_: str | None, **more: bool) -> None:
     """List images."""
     wanted = query(filters, reference=[reference] if reference else [])
@@ -71,7 +84,9 @@ def ls(reference: str | None, filters: tuple[str, ...], format_: str | None, **m
 def _show_swarm(wanted: Mapping[str, str], format_: str | None, **more: bool) -> None:
     client = current_client()
     if client.is_on_node or more["all_nodes"]:
-        raise wrong_usage("--swarm, --node and --all-nodes exclude each other")
+        raise wrong_usage(
+            "conflicting options: --swarm cannot be combined with --node or --all-nodes"
+        )
     is_whole = more["no_trunc"] or format_ not in (None, "", "table")
     found = client.get("/swarmd/images", **wanted, **({"verbose": "1"} if is_whole else {}))
     rows = [
@@ -87,7 +102,7 @@ def _show_swarm(wanted: Mapping[str, str], format_: str | None, **more: bool) ->
     show_list(rows, columns, format_=format_, quiet=more["quiet"], whole=more["no_trunc"])
     if found["UnheardCount"]:
         names = _names_and_more(found["Unheard"], found["UnheardCount"])
-        echo(f"The images of these nodes are not known (yet): {names}", err=True)
+        echo(f"The images of these nodes have not been reported yet: {names}", err=True)
 
 
 def _names_and_more(names: Sequence[str], count: int) -> str:
@@ -139,9 +154,7 @@ def _names(image: Mapping[str, Any], *, with_digests: bool) -> Iterator[tuple[st
         yield _NONE, _NONE, _NONE
 
 
-@command("inspect", has_node=True)
-@argument("names", nargs=-1, required=True, metavar="IMAGE...")
-@options(INSPECT_FORMAT)
+@command(argument("names", "IMAGE..."), INSPECT_FORMAT, NODE)
 def inspect(names: tuple[str, ...], format_: str | None) -> None:
     """Display detailed information on one or more images."""
     inspect_each(names, lambda name: current_client().get(f"/images/{name}/json"), format_=format_)
@@ -159,16 +172,14 @@ _STEPS: Final = {
 _STEP_WIDTH: Final = 45
 
 
-@command("history", has_node=True)
-@argument("image")
-@option(
-    "-H",
-    "--human",
-    is_flag=True,
-    default=True,
-    help="print sizes and dates in human readable format (true)",
+@command(
+    argument("image"),
+    switch("-H --human", "Print sizes and dates in human readable format", default=True),
+    NO_TRUNC,
+    FORMAT,
+    QUIET,
+    NODE,
 )
-@options(NO_TRUNC, FORMAT, QUIET)
 def history(image: str, *, format_: str | None, human: bool, no_trunc: bool, quiet: bool) -> None:
     """Show the history of an image."""
     steps = current_client().get(f"/images/{image}/history")
@@ -202,10 +213,14 @@ _FOUND: Final = {
 _DESCRIPTION_WIDTH: Final = 45
 
 
-@command("search", has_node=True)
-@argument("term")
-@option("--limit", type=int, least=0, default=0, metavar="N", help="max number of search results")
-@options(NO_TRUNC, FILTER, FORMAT)
+@command(
+    argument("term"),
+    option("--limit N", "Max number of search results", read=integer(0), default=0),
+    NO_TRUNC,
+    FILTER,
+    FORMAT,
+    NODE,
+)
 def search(
     term: str, filters: tuple[str, ...], format_: str | None, *, limit: int, no_trunc: bool
 ) -> None:

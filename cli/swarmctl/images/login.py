@@ -8,7 +8,9 @@ import click
 
 from cli.swarmctl.client import ApiError, Client, current_client
 from cli.swarmctl.credentials.store import CredentialStore, server_of
-from cli.swarmctl.flags.command_line import Command
+from cli.swarmctl.errors import failure
+from cli.swarmctl.flags.declaration import argument, command, option, switch
+from cli.swarmctl.output.display import echo
 from common.images.reference import DEFAULT_DOMAIN
 from common.images.registry_auth import Credentials
 from common.text.plain_text import one_line, plain
@@ -23,24 +25,28 @@ https://docs.docker.com/go/credential-store/
 """
 
 
-@click.command(cls=Command)
-@click.argument("server", required=False, default=DEFAULT_DOMAIN, metavar="[SERVER]")
-@click.option("-u", "--username", help="username")
-@click.option("-p", "--password", help="password or PAT; prefer --password-stdin")
-@click.option("--password-stdin", is_flag=True, help="take the password or PAT from stdin")
+@command(
+    argument("server", "[SERVER]", default=DEFAULT_DOMAIN),
+    option("-u --username NAME", "Username"),
+    option(
+        "-p --password PASSWORD", "Password or Personal Access Token (PAT); prefer --password-stdin"
+    ),
+    switch("--password-stdin", "Take the password or PAT from STDIN"),
+)
 def login(server: str, *, username: str | None, password: str | None, password_stdin: bool) -> None:
-    """Authenticate to a registry. Defaults to Docker Hub if no server is specified."""
+    """Authenticate to a registry.
+
+    Defaults to Docker Hub if no server is specified.
+    """
     if password is not None:
-        click.echo(
-            "WARNING! Using --password via the CLI is insecure. Use --password-stdin.", err=True
-        )
+        echo("WARNING! Using --password via the CLI is insecure. Use --password-stdin.", err=True)
         if password_stdin:
-            raise click.ClickException(
+            raise failure(
                 "conflicting options: cannot specify both --password and --password-stdin"
             )
     if password_stdin:
         if not username:
-            raise click.ClickException("the --password-stdin option requires --username to be set")
+            raise failure("the --password-stdin option requires --username to be set")
         password = _password_from_stdin()
     address, store, client = server_of(server), CredentialStore.of_user(), current_client()
     former = store.get(address) if username is None and password is None else None
@@ -53,16 +59,14 @@ def login(server: str, *, username: str | None, password: str | None, password_s
 def _renew(client: Client, store: CredentialStore, former: Credentials) -> bool:
     """Logs in with the stored credentials; returns whether they were accepted."""
     shown = f" [Username: {former.username}]" if former.username else ""
-    click.echo(f"Authenticating with existing credentials...{shown}")
-    click.echo(
-        "To login with a different account, run 'swarmctl logout' followed by 'swarmctl login'"
-    )
+    echo(f"Authenticating with existing credentials...{shown}")
+    echo("To login with a different account, run 'swarmctl logout' followed by 'swarmctl login'")
     try:
         _log_in(client, store, former)
     except ApiError as error:
         if error.status not in (HTTPStatus.UNAUTHORIZED, HTTPStatus.FORBIDDEN):
             raise
-        click.echo("Stored credentials invalid or expired", err=True)
+        echo("Stored credentials invalid or expired", err=True)
         return False
     return True
 
@@ -70,7 +74,7 @@ def _renew(client: Client, store: CredentialStore, former: Credentials) -> bool:
 def _ask(address: str, username: str, password: str, former: str) -> Credentials:
     """Prompts for what was not given."""
     if not (username and password) and not sys.stdin.isatty():
-        raise click.ClickException(_NO_TERMINAL)
+        raise failure(_NO_TERMINAL)
     if not username:
         username = _asked_name(former)
     if not password:
@@ -78,7 +82,7 @@ def _ask(address: str, username: str, password: str, former: str) -> Credentials
             "Password", hide_input=True, default="", show_default=False, err=True
         )
     if not password:
-        raise click.ClickException("Password Required")
+        raise failure("Password Required")
     return Credentials(username=username, password=password, server_address=address)
 
 
@@ -104,24 +108,26 @@ def _log_in(client: Client, store: CredentialStore, given: Credentials) -> None:
             username=given.username, identity_token=token, server_address=given.server_address
         )
     if store.put(kept):
-        click.echo(_UNENCRYPTED.format(store.file.path), err=True)
-    click.echo(plain(answer.get("Status") or "Login Succeeded"))
+        echo(_UNENCRYPTED.format(store.file.path), err=True)
+    echo(plain(answer.get("Status") or "Login Succeeded"))
 
 
 def _password_from_stdin() -> str:
     data = sys.stdin.buffer.read(PASSWORD_BYTES_MAX + 1)
     if len(data) > PASSWORD_BYTES_MAX:
-        raise click.ClickException(f"the password is longer than {PASSWORD_BYTES_MAX} bytes")
+        raise failure(f"the password is longer than {PASSWORD_BYTES_MAX} bytes")
     try:
         return data.decode().removesuffix("\n").removesuffix("\r")
     except UnicodeDecodeError:
-        raise click.ClickException("the password is not UTF-8") from None
+        raise failure("the password is not valid UTF-8") from None
 
 
-@click.command(cls=Command)
-@click.argument("server", required=False, default=DEFAULT_DOMAIN, metavar="[SERVER]")
+@command(argument("server", "[SERVER]", default=DEFAULT_DOMAIN))
 def logout(server: str) -> None:
-    """Log out from a registry. Defaults to Docker Hub if no server is specified."""
+    """Log out from a registry.
+
+    Defaults to Docker Hub if no server is specified.
+    """
     address = server_of(server)
-    click.echo(f"Removing login credentials for {address}")
+    echo(f"Removing login credentials for {address}")
     CredentialStore.of_user().erase(address)

@@ -5,18 +5,18 @@ import sys
 from collections.abc import Iterable, Mapping
 from typing import Any, Final, TextIO
 
-import click
-
 from cli.swarmctl.client import Client, current_client
 from cli.swarmctl.credentials.store import authorized_if_possible
-from cli.swarmctl.flags.command_line import NodeCommand, without_effect
+from cli.swarmctl.errors import failure, wrong_usage
+from cli.swarmctl.flags.declaration import NODE, argument, command, option, switch
+from cli.swarmctl.flags.shared_flags import CONTENT_TRUST, PLATFORM
 from cli.swarmctl.images.progress import checked, show_progress
+from cli.swarmctl.output.display import echo
 from common.images.reference import DEFAULT_TAG, Reference, parse_reference
 
-_UNSIGNED: Final = "accepted for compatibility; signatures are never verified"
 _ONE_PLATFORM: Final = (
-    "Using --platform pushes only the manifest of that platform. What else the image's index names, "
-    "attestations too, is not pushed."
+    "Using --platform pushes only the manifest of that platform. The other manifests in the image's index, "
+    "including attestations, are not pushed."
 )
 _PARTS: Final = ("os", "architecture", "variant")
 
@@ -59,56 +59,54 @@ def _follow(messages: Iterable[Mapping[str, Any]], out: TextIO | None) -> None:
         pass
 
 
-@click.command(cls=NodeCommand)
-@click.argument("name", metavar="NAME[:TAG|@DIGEST]")
-@click.option("-a", "--all-tags", is_flag=True, help="download all tagged images in the repository")
-@click.option(
-    "--platform",
-    envvar="DOCKER_DEFAULT_PLATFORM",
-    help="set platform if server is multi-platform capable",
+@command(
+    argument("name", "NAME[:TAG|@DIGEST]", completes="image"),
+    switch("-a --all-tags", "Download all tagged images in the repository"),
+    switch("-q --quiet", "Suppress verbose output"),
+    PLATFORM,
+    CONTENT_TRUST,
+    NODE,
 )
-@click.option("-q", "--quiet", is_flag=True, help="suppress verbose output")
 def pull(name: str, *, all_tags: bool, platform: str | None, quiet: bool) -> None:
     """Download an image from a registry."""
     image = _named(name, all_tags=all_tags, quiet=quiet)
     out = None if quiet else sys.stdout
     pull_image(current_client(), image, platform=platform, all_tags=all_tags, out=out)
-    click.echo(image)
+    echo(str(image))
 
 
-@click.command(cls=NodeCommand)
-@click.argument("name", metavar="NAME[:TAG]")
-@click.option("-a", "--all-tags", is_flag=True, help="push all tags of an image to the repository")
-@click.option("--platform", help="push a platform-specific manifest as a single-platform image")
-@click.option("-q", "--quiet", is_flag=True, help="suppress verbose output")
+@command(
+    argument("name", "NAME[:TAG]", completes="image"),
+    switch("-a --all-tags", "Push all tags of an image to the repository"),
+    option("--platform PLATFORM", "Push a platform-specific manifest as a single-platform image"),
+    switch("-q --quiet", "Suppress verbose output"),
+    CONTENT_TRUST,
+    NODE,
+)
 def push(name: str, *, all_tags: bool, platform: str | None, quiet: bool) -> None:
     """Upload an image to a registry."""
     image = _named(name, all_tags=all_tags, quiet=quiet)
     if image.digest:
-        raise click.ClickException("cannot push a digest reference")
+        raise failure("cannot push a digest reference")
     asked = {} if all_tags else {"tag": image.tag}
     if platform:
         asked["platform"] = platform_json(platform)
-        click.echo(_ONE_PLATFORM, err=True)
+        echo(_ONE_PLATFORM, err=True)
     sending = authorized_if_possible(current_client(), image.domain)
     path = f"/images/{image.familiar_name}/push"
     _follow(sending.progress(path, **asked), None if quiet else sys.stdout)
     if quiet:
-        click.echo(image)
-
-
-for _command in (pull, push):
-    _command.params.append(without_effect("--disable-content-trust", _UNSIGNED))
+        echo(str(image))
 
 
 def _named(name: str, *, all_tags: bool, quiet: bool) -> Reference:
     image = parse_reference(name)
     if all_tags:
         if image.tag or image.digest:
-            raise click.ClickException("tag can't be used with --all-tags/-a")
+            raise failure("tag can't be used with --all-tags/-a")
         return image
     if not (image.tag or image.digest or quiet):
-        click.echo(f"Using default tag: {DEFAULT_TAG}")
+        echo(f"Using default tag: {DEFAULT_TAG}")
     return image.tagged()
 
 
@@ -120,8 +118,8 @@ def platform_json(text: str) -> str:
     """
     parts = text.lower().split("/")
     if not 1 < len(parts) <= len(_PARTS) or not all(parts):
-        raise click.BadParameter(
-            f"invalid platform {text!r}: use os/architecture, as linux/arm64",
-            param_hint="--platform",
+        raise wrong_usage(
+            f"invalid platform {text!r}: use os/architecture, such as linux/arm64",
+            "--platform",
         )
     return json.dumps(dict(zip(_PARTS, parts, strict=False)), separators=(",", ":"))

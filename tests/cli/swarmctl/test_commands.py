@@ -214,7 +214,7 @@ WRONG = {
     "a secret's field": (["service", "create", "--secret", "source=s,x=1", "x"], "unknown field 'x'"),
     "a secret's mode in decimal": (["service", "create", "--secret", "source=s,mode=440", "x"], "as 0400"),
     "a config of nothing": (["service", "create", "--config", "target=/x", "x"], "source is required"),
-    "a secret from no file": (["secret", "create", "s"], "the secret's data comes from one file"),
+    "a secret from no file": (["secret", "create", "s"], "the secret's data is missing"),
     "a config's label": (["config", "create", "-l", "=", "c", "-"], "use key=value"),
     "a network's field": (["service", "create", "--network", "name=n,x=1", "x"], "unknown field 'x'"),
     "a gateway of no subnet": (["network", "create", "--gateway", "10.0.0.1", "n"], "no matching subnet"),

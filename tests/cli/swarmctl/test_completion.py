@@ -5,14 +5,10 @@ import subprocess
 import sys
 from pathlib import Path
 
-import click
 import pytest
 
-from cli.swarmctl.command_table import COMMANDS
-from cli.swarmctl.completion.arguments import SUBCOMMANDS, kinds
 from cli.swarmctl.completion.complete import candidates
 from cli.swarmctl.completion.scripts import SCRIPTS
-from cli.swarmctl.root import root
 from tests.cli.swarmctl.conftest import Run
 from tests.support.unix_api import Answer, UnixApi
 
@@ -60,6 +56,9 @@ WORDS = {
     "stacks": (["stack", "ps", ""], ["shop"]),
     "anything": (["inspect", "s"], ["shop_db", "shop_web", "site"]),
     "flags": (["service", "ps", "--no"], ["--no-resolve", "--no-trunc"]),
+    "the choices of a flag": (["node", "update", "--role", ""], ["manager", "worker"]),
+    "nothing for the value of another flag": (["run", "--name", ""], []),
+    "an argument after a switch": (["exec", "-it", "web", ""], []),
     "global flags": (["--st"], ["--stale"]),
     "after global flags": (["--stale", "service", "ls", "--q"], ["--quiet"]),
     "files are the shell's": (["stack", "deploy", "-c", ""], []),
@@ -84,25 +83,6 @@ def test_asks_the_node_that_is_named(api: UnixApi) -> None:
 
 def test_is_silent_when_no_swarmd_answers(run: Run) -> None:
     assert run("__complete", "-H", "unix:///nowhere", "service", "ps", "") == (0, "", "")
-
-
-def test_every_command_says_what_its_arguments_name() -> None:
-    """A new command needs a word in ``completion/arguments.py``."""
-
-    def check(group: click.Group, path: list[str]) -> None:
-        context = click.Context(group)
-        names = set(group.list_commands(context))
-        if path:
-            hidden = {"container": {"ps"}, "image": {"list", "remove"}}.get(path[0], set())
-            assert names - hidden == SUBCOMMANDS[" ".join(path)].keys()
-        for name in names:
-            command = group.get_command(context, name)
-            if isinstance(command, click.Group):
-                check(command, [*path, name])
-
-    check(root, [])
-    assert COMMANDS.keys() >= {noun.partition(" ")[0] for noun in SUBCOMMANDS}
-    assert kinds(["rmi"], []) == ("image*",)
 
 
 ASKED = {

@@ -20,13 +20,14 @@ finally:
 """
 EVERY = {
     "cli", "cli.swarmctl", "cli.swarmctl.client", "cli.swarmctl.command_table", "cli.swarmctl.errors",
-    "cli.swarmctl.main",
+    "cli.swarmctl.flags", "cli.swarmctl.flags.declaration", "cli.swarmctl.parser", "cli.swarmctl.main",
+    "cli.swarmctl.root",
     "cli.swarmctl.output", "cli.swarmctl.output.display", "common", "common.engine_client",
     "common.engine_client.client", "common.engine_client.duplex", "common.engine_client.http1",
     "common.text", "common.text.plain_text",
 }  # fmt: skip
 LISTS = {
-    "cli.swarmctl.flags", "cli.swarmctl.flags.declared_command", "cli.swarmctl.flags.list_flags",
+    "cli.swarmctl.flags.list_flags",
     "cli.swarmctl.output.columns", "cli.swarmctl.output.formatting", "cli.swarmctl.output.table",
     "common.system",
 }  # fmt: skip
@@ -42,12 +43,12 @@ COMMANDS = {
         *LISTS, "cli.swarmctl.all_nodes", "cli.swarmctl.images", "cli.swarmctl.images.lists", "common.system.stopwatch",
     },
     "service ls": {
-        *LISTS, "cli.swarmctl.commands", "cli.swarmctl.commands.service_lists", "cli.swarmctl.flags.log_flags",
+        *LISTS, "cli.swarmctl.commands", "cli.swarmctl.commands.service", "cli.swarmctl.flags.log_flags",
         "cli.swarmctl.output.job_text", "cli.swarmctl.output.tasks", "common.system.stopwatch",
     },
     "node ls": {
-        *LISTS, "cli.swarmctl.commands", "cli.swarmctl.commands.node_lists", "cli.swarmctl.output.tasks",
-        "common.system.stopwatch",
+        *LISTS, "cli.swarmctl.commands", "cli.swarmctl.commands.node", "cli.swarmctl.flags.arguments",
+        "cli.swarmctl.output.tasks", "common.system.stopwatch", "common.text.numbers",
     },
 }  # fmt: skip
 """The modules of ours that each loads, beside ``EVERY``."""

@@ -111,7 +111,7 @@ REFUSED = {
     ("--ssh", "default"): "no ssh agent runs",
     ("--output", "type=oci"): "type must be one of",
     ("--push",): "the image has no name",
-    ("--build-context", "a=../nowhere"): "there is no directory ../nowhere",
+    ("--build-context", "a=../nowhere"): "no such directory: ../nowhere",
     ("--ulimit", "nofile"): "invalid ulimit",
 }
 

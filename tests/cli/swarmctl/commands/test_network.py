@@ -122,7 +122,7 @@ def test_networks_of_a_service_become_ids_in_updates() -> None:
         "Aliases": ["x"],
         "DriverOpts": {"a": "b"},
     }
-    with pytest.raises(ValueError, match="name is missing"):
+    with pytest.raises(ValueError, match="name is required"):
         network("alias=x")
 
 

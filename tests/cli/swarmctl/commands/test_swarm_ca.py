@@ -70,7 +70,7 @@ REFUSED = {
     "a life without --rotate": (["--cert-expiry", "1h"], "requires the `--rotate` flag"),
     "a certificate without a key": (["--rotate", "--ca-cert", "FILE"], "--ca-key flag be provided"),
     "a file that is not there": (["--rotate", "--ca-cert", "/nowhere"], "cannot read /nowhere"),
-    "a huge file": (["--rotate", "--ca-cert", "HUGE"], "has more than"),
+    "a huge file": (["--rotate", "--ca-cert", "HUGE"], "is larger than"),
     "a file that is no text": (["--rotate", "--ca-cert", "BINARY"], "is not in PEM"),
     "an empty file": (["--rotate", "--ca-cert", "EMPTY"], "is empty"),
     "a life that is none": (["--rotate", "--cert-expiry", "x"], "--cert-expiry"),

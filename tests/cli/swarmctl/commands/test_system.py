@@ -78,7 +78,7 @@ def test_what_swarmd_cannot_prune_is_told(api: UnixApi, run: Run, kind: str) -> 
         api.answer(f"POST /{other}/prune", {})
     api.answer(f"POST /{kind}/prune", Answer(status=501, body={"message": "not implemented"}))
     code, _, err = run("system", "prune", "-f")
-    assert (code, err) == (0, f"WARNING: {kind} are not pruned: not implemented\n")
+    assert (code, err) == (0, f"WARNING: failed to prune {kind}: not implemented\n")
 
 
 def test_volumes(api: UnixApi, run: Run) -> None:

@@ -6,6 +6,7 @@ from typing import Any
 import pytest
 
 from cli.swarmctl.flags import arguments
+from cli.swarmctl.flags.declaration import boolean
 
 CASES: dict[str, tuple[Callable[[str], Any], str, Any]] = {
     "seconds": (arguments.duration, "10s", 10 * 10**9),
@@ -54,7 +55,7 @@ def test_a_variable_by_its_name_has_our_value(monkeypatch: pytest.MonkeyPatch) -
 
 def test_a_variable_in_another_encoding_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("LATIN", os.fsdecode(b"\xe9"))
-    with pytest.raises(ValueError, match=r"'LATIN=.*' is not in UTF-8"):
+    with pytest.raises(ValueError, match=r"'LATIN=.*' is not valid UTF-8"):
         arguments.environment("LATIN")
 
 
@@ -90,7 +91,7 @@ REFUSED: dict[str, tuple[Callable[[str], Any], str]] = {
     "a ratio after a blank": (arguments.ratio, " 0.5"),
     "a ulimit in digits of another script": (arguments.ulimit, "nofile=\N{FULLWIDTH DIGIT TWO}"),
     "a ulimit without its second number": (arguments.ulimit, "nofile=1:"),
-    "a switch in letters of all kinds": (arguments.boolean, "tRUE"),
+    "a switch in letters of all kinds": (boolean, "tRUE"),
     "a label with a blank": (arguments.label, "a b=c"),
     "a variable without a name": (arguments.environment, "=1"),
     "an open quote": (arguments.command, "a 'b"),

@@ -45,9 +45,9 @@ REFUSED = {
     "a line for a shell": (b"A=1\nexport G=4\n", "variable 'export G' contains whitespaces"),
     "a blank after the name": (b"A =1\n", "variable 'A ' contains whitespaces"),
     "no name": (b"=1\n", "no variable name on line '=1'"),
-    "PowerShell's encoding": ("\ufeffA=1\n".encode("utf-16-le"), "in UTF-16: save it as UTF-8"),
-    "that without its mark": ("A=1\n".encode("utf-16-le"), "line 1 holds a zero byte"),
-    "Latin-1": (b"OK=1\nA=\xe9\n", "line 2 is not in UTF-8"),
+    "PowerShell's encoding": ("\ufeffA=1\n".encode("utf-16-le"), "is UTF-16: save it as UTF-8"),
+    "that without its mark": ("A=1\n".encode("utf-16-le"), "line 1 contains a NUL byte"),
+    "Latin-1": (b"OK=1\nA=\xe9\n", "line 2 is not valid UTF-8"),
     "too much": (b"#" * (FILE_BYTES_MAX + 1), "larger than"),
 }
 

@@ -81,7 +81,7 @@ WRONG: dict[str, tuple[tuple[Callable[[str], Any], ...], str, str]] = {
     "an endless range": (BOTH, "1-65535", "invalid port range"),
     "a protocol": (BOTH, "80/icmp", "tcp, udp or sctp"),
     "a protocol in full": (BOTH, "target=80,protocol=icmp", "tcp, udp or sctp"),
-    "no target": (BOTH, "published=80", "target is missing"),
+    "no target": (BOTH, "published=80", "target is required"),
     "an unknown field": (BOTH, "target=80,x=1", "unknown field 'x'"),
     "a field without a value": (BOTH, "target=80,mode", "'mode' must be a key=value pair"),
     "an IPv6 address without brackets": ((publish,), "::1:80:80", "in brackets"),

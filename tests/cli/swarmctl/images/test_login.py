@@ -102,7 +102,7 @@ WRONG = {
     "nobody to ask": (["login", "reg:5000"], b"", "Cannot perform an interactive login from a non TTY device"),
     "a password of nobody": (["login", "--password-stdin"], b"x", "requires --username to be set"),
     "two passwords": (["login", "-p", "x", "--password-stdin"], b"x", "cannot specify both"),
-    "a password of no text": (["login", "-u", "a", "--password-stdin"], b"\xff", "is not UTF-8"),
+    "a password of no text": (["login", "-u", "a", "--password-stdin"], b"\xff", "is not valid UTF-8"),
     "an endless password": (["login", "-u", "a", "--password-stdin"], b"x" * 70_000, "longer than"),
     "no registry": (["login", "-u", "a", "-p", "b", "https://"], b"", "invalid registry 'https://'"),
     "to leave no registry": (["logout", "a b"], b"", "invalid registry 'a b'"),

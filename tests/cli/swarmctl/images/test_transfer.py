@@ -129,7 +129,7 @@ def test_an_interrupt_ends_the_pull(api: UnixApi) -> None:
         assert process.stdout
         assert process.stdout.readline() == b"a1: Waiting\n"
         process.send_signal(signal.SIGINT)
-        assert process.communicate(timeout=20) == (b"", b"\n")
+        assert process.communicate(timeout=20) == (b"", b"")
         assert process.returncode == 130  # and its connection is closed, which ends the pull
 
 
@@ -139,7 +139,7 @@ WRONG = {
     "to push a digest": (["push", f"web@{DIGEST}"], 1, "cannot push a digest reference"),
     "to tag a digest": (["tag", "web", f"x@{DIGEST}"], 1, "refusing to create a tag with a digest"),
     "half a platform": (["push", "--platform", "linux/", "web"], 2, "invalid platform 'linux/'"),
-    "to save into nowhere": (["save", "-o", "/nowhere/x", "web"], 1, "there is no directory /nowhere"),
+    "to save into nowhere": (["save", "-o", "/nowhere/x", "web"], 1, "/nowhere does not exist"),
 }  # fmt: skip
 
 

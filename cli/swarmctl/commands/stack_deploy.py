@@ -1,0 +1,217 @@
+"""swarmctl stack deploy, plan, rollback, config, logs and rm."""
+
+from typing import Any
+
+import click
+
+from cli.swarmctl.client import current_client
+from cli.swarmctl.compose.cluster import in_stack
+from cli.swarmctl.compose.files import load_project, request_of, show_warnings
+from cli.swarmctl.compose.load import merged
+from cli.swarmctl.compose.logs import Asked, show_logs
+from cli.swarmctl.compose.remove import remove_stack
+from cli.swarmctl.compose.run import Options, Planner, Waiting, roll_back
+from cli.swarmctl.compose.run import deploy as deploy_plan
+from cli.swarmctl.compose.screen import Screen
+from cli.swarmctl.compose.text import model_text, plan_json, plan_text, project_text
+from cli.swarmctl.errors import CommandError, failure
+from cli.swarmctl.flags.declaration import argument, command, integer, option, repeatable, switch
+from cli.swarmctl.flags.log_flags import LOGS
+from cli.swarmctl.flags.moments import moment
+from cli.swarmctl.flags.shared_flags import WAITING
+from cli.swarmctl.output import formatting
+from cli.swarmctl.output.display import echo
+
+CHANGES = 2
+"""Exit code of ``stack plan --exit-code`` where something would change."""
+
+
+PROJECT_FLAGS = (
+    repeatable("--profile NAME", "Enable the services of this profile", to="profiles"),
+    repeatable("--env-file FILE", "Read variables from this file instead of .env", to="env_files"),
+    option(
+        "--project-directory PATH", "Base of relative paths (default: the first file's directory)"
+    ),
+)
+SERVICE_NAMES = argument("names", "[SERVICE...]", completes="")
+CONFIG_FORMAT = option(
+    "--format", "Output format", to="format_", choices=("yaml", "json"), default="yaml"
+)
+LOG_FLAGS = (
+    *(flag for flag in LOGS if flag.name != "until"),
+    switch("--no-log-prefix", "Do not prefix log lines with the service name"),
+)
+_FILES = repeatable(
+    "-c --compose-file FILE",
+    'Path to a Compose file, or "-" for STDIN (default compose.yaml)',
+    to="files",
+)
+_PLAN_FLAGS = (
+    _FILES,
+    *PROJECT_FLAGS,
+    switch("--prune", "Remove services and other objects that are no longer in the Compose file"),
+    option(
+        "--resolve-image",
+        "When to query the registry for image digests",
+        choices=("always", "changed", "never"),
+        default="always",
+    ),
+)
+
+
+@command(
+    argument("stack"),
+    *_PLAN_FLAGS,
+    switch("--with-registry-auth", "Send registry authentication details to Swarm agents"),
+    switch("--build", "Build the images of all services that have a build section"),
+    switch("--atomic", "If a service fails, roll all services back to the previous release"),
+    option("-m --message TEXT", "Describe the release in the stack's history", default=""),
+    *WAITING,
+)
+def deploy(  # noqa: PLR0913 - docker's flags
+    stack: str,
+    files: tuple[str, ...],
+    *,
+    prune: bool,
+    resolve_image: str,
+    with_registry_auth: bool,
+    detach: bool,
+    quiet: bool,
+    wait_seconds: float,
+    build: bool,
+    atomic: bool,
+    message: str,
+    **options: Any,  # noqa: ANN401 - how files are read
+) -> None:
+    """Deploy a new stack or update an existing stack."""
+    client, project = current_client(), load_project(files, stack, **options)
+    wanted = Options(
+        prunes=prune,
+        resolve=resolve_image,
+        sends_credentials=with_registry_auth,
+        builds="always" if build else "missing",
+        is_atomic=atomic,
+        message=message,
+    )
+    waiting = Waiting(waits=not detach, is_quiet=quiet, seconds=wait_seconds)
+    deploy_plan(client, Planner(client, project, wanted), waiting)
+
+
+@command(
+    argument("stack"),
+    option("--to RELEASE", "Release to restore (default: the previous good one)", read=integer(1)),
+    *WAITING,
+)
+def rollback(stack: str, *, to: int | None, detach: bool, quiet: bool, wait_seconds: float) -> None:
+    """Roll all services of a stack back to an earlier release."""
+    waiting = Waiting(waits=not detach, is_quiet=quiet, seconds=wait_seconds)
+    roll_back(current_client(), stack, to or 0, waiting)
+
+
+@command(
+    argument("stack"),
+    *_PLAN_FLAGS,
+    switch("--exit-code", "Exit with 2 if there are changes"),
+    option("--format", "Output format", to="format_", choices=("text", "json"), default="text"),
+)
+def plan(
+    stack: str,
+    files: tuple[str, ...],
+    *,
+    prune: bool,
+    resolve_image: str,
+    exit_code: bool,
+    format_: str,
+    **options: Any,  # noqa: ANN401 - how files are read
+) -> None:
+    """Show what a deploy would change, without changing anything."""
+    project = load_project(files, stack, **options)
+    wanted = Options(prunes=prune, resolve=resolve_image, builds="never")
+    planner = Planner(current_client(), project, wanted)
+    _stack, found = planner.checked_plan()
+    if not planner.is_validated:
+        show_warnings(
+            ["this manager is too old to validate a plan, so a deploy may still be refused"]
+        )
+    echo(plan_json(found) if format_ == "json" else plan_text(found))
+    if exit_code and found.steps:
+        raise CommandError(exit_code=CHANGES)
+
+
+@command(
+    _FILES,
+    *PROJECT_FLAGS,
+    CONFIG_FORMAT,
+    switch("--skip-interpolation", "Skip interpolation and output only merged config"),
+)
+def config(
+    files: tuple[str, ...],
+    *,
+    skip_interpolation: bool,
+    format_: str,
+    **options: Any,  # noqa: ANN401 - how files are read
+) -> None:
+    """Output the final Compose file, after merges and interpolation."""
+    if skip_interpolation:
+        echo(model_text(merged(request_of(files, **options)), as_json=format_ == "json"))
+        return
+    project = load_project(files, **options)
+    show_warnings(project.warnings)
+    echo(project_text(project, as_json=format_ == "json"))
+
+
+@command(
+    argument("stacks", "STACK..."),
+    switch("-d --detach", "Do not wait for the containers to be removed"),
+)
+def rm(stacks: tuple[str, ...], *, detach: bool) -> None:
+    """Remove one or more stacks."""
+    failed = []
+    for name in stacks:
+        try:
+            if not remove_stack(current_client(), name, Screen(), waits=not detach):
+                echo(f"Nothing found in stack: {name}", err=True)
+        except click.ClickException as error:
+            failed.append(error.message)
+    if failed:
+        raise failure("\n".join(failed))
+
+
+@command(argument("stack"), SERVICE_NAMES, *LOG_FLAGS)
+def logs(  # noqa: PLR0913 - docker's flags
+    stack: str,
+    names: tuple[str, ...],
+    *,
+    follow: bool,
+    tail: str,
+    since: str | None,
+    timestamps: bool,
+    no_log_prefix: bool,
+) -> None:
+    """Fetch the logs of a stack's services."""
+    asked = Asked(
+        follow=follow,
+        ends_at_exit=False,
+        tail=tail,
+        since=moment(since) if since else "",
+        timestamps=timestamps,
+        prefix=not no_log_prefix,
+    )
+    show_logs(current_client(), services_of(stack, names), asked)
+
+
+def services_of(stack: str, names: tuple[str, ...]) -> dict[str, str]:
+    """The ids of a stack's services, by the names that its files give them.
+
+    Raises:
+        click.ClickException: there is no such stack, or no such service in it.
+    """
+    found = {
+        service["Spec"]["Name"].removeprefix(f"{stack}_"): str(service["ID"])
+        for service in current_client().get("/services", **in_stack(stack))
+    }
+    if not found:
+        raise failure(f"nothing found in stack: {stack}")
+    if unknown := [name for name in names if name not in found]:
+        raise failure(f"no such service: {unknown[0]}")
+    return {name: found[name] for name in names or sorted(found, key=formatting.natural)}
