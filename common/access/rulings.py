@@ -38,7 +38,8 @@ Rulings = Mapping[tuple[str, str], Ruling]
 
 def caller_of(request: web.Request) -> Caller:
     """The client of a request. Where credentials are accepted, ``restricted`` lets no request in without one."""
-    return request.get(CALLER, ROOT)
+    caller: Caller = request.get(CALLER, ROOT)
+    return caller
 
 
 def restricted(routes: Iterable[web.RouteDef], rulings: Rulings) -> list[web.RouteDef]:
