@@ -16,24 +16,12 @@ import pytest
 
 from integration.conftest import lone_host
 from integration.support.build_contexts import random_context, seeds
+from integration.support.docker_clients import BUILDX, COMPOSE, DOCKER, install_plugins
 from integration.support.host import Host, wait_for
 from integration.support.links import inside, run
 from integration.support.registries import PORT, Registry, User, running
 
-PLACE = Path(sys.executable).parent.parent / "clients/bin"
-"""Where test.sh puts them."""
-DOCKER, BUILDX, COMPOSE = (
-    shutil.which(name, path=PLACE) for name in ("docker", "docker-buildx", "docker-compose")
-)
 DEBIAN = shutil.which("docker", path=os.defpath)
-PLUGIN = f"""#!/bin/sh
-# conda-forge's does not know its own version, and compose asks for it
-if [ "$1" = docker-cli-plugin-metadata ]; then
-    echo '{{"SchemaVersion": "0.1.0", "Vendor": "Docker Inc.", "Version": "v0.34.1"}}'
-else
-    exec {BUILDX} "$@"
-fi
-"""
 pytestmark = pytest.mark.skipif(
     not (DOCKER and BUILDX), reason="there is no buildx: see ./test.sh integration"
 )
@@ -49,13 +37,7 @@ def host() -> Iterator[Host]:
 
 @pytest.fixture(scope="module")
 def docker(host: Host) -> Client:
-    plugins = host.directory / ".docker" / "cli-plugins"
-    plugins.mkdir(parents=True)
-    plugin = plugins / "docker-buildx"
-    plugin.write_text(PLUGIN)
-    plugin.chmod(0o755)
-    if COMPOSE:
-        (plugins / "docker-compose").symlink_to(COMPOSE)
+    install_plugins(host.directory)
 
     def client(
         *arguments: str, program: str | None = DOCKER, buildkit: str = "", **more: object

@@ -1,0 +1,1 @@
+"""Credentials: pipelines, roles, revocation and the audit log."""
