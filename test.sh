@@ -32,7 +32,7 @@ die() { printf 'test.sh: %s\n' "$*" >&2; exit 1; }
 
 # shellcheck source=scripts/requirements.sh
 . "$here/scripts/requirements.sh"
-integration_needs="$requirements busybox crun curl iptables ps rsync runc skopeo ssh systemd-analyze wireguard-go"
+integration_needs="$requirements busybox crun curl iptables rsync runc skopeo ssh systemd-analyze wireguard-go"
 
 need_python() {
     stamp=$venv/.test
@@ -106,7 +106,7 @@ names_a_test() {
 }
 
 unit() {
-    need python3
+    need python3 ps
     need_python
     say "unit tests"
     if [ $# -gt 0 ]; then

@@ -3,7 +3,7 @@
 # Sourced by install.sh, quickstart.sh and test.sh, which define say and die.
 
 # shellcheck disable=SC2034 # for those who source this
-requirements="python3 ip nft libnftables.so.1 libseccomp.so.2"
+requirements="python3 ip nft ps libnftables.so.1 libseccomp.so.2"
 python_least=3.11
 kernel_least=5.16
 apt_tries=30
@@ -24,6 +24,7 @@ has() {
         python3) find_python >/dev/null ;;
         lib*) python=$(find_python) && "$python" -c 'import ctypes, sys; ctypes.CDLL(sys.argv[1])' "$1" 2>/dev/null ;;
         busybox) has_static_busybox ;;
+        ps) ps --version >/dev/null 2>&1 ;; # not that of busybox, which lacks the options for `docker top`
         *) command -v "$1" >/dev/null || [ -x "/usr/sbin/$1" ] || [ -x "/sbin/$1" ] ;;
     esac
 }

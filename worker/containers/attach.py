@@ -95,10 +95,7 @@ class Attacher:
             ConflictError: it does not run.
             InvalidInputError: the arguments are not understood.
         """
-        pids = await self.processes(live)
-        return await asyncio.to_thread(
-            read_process_table, pids, arguments, now=self._registry.clock.now()
-        )
+        return await read_process_table(await self.processes(live), arguments)
 
     async def usage(self, live: LiveContainer) -> Usage:
         """The container's resource usage."""

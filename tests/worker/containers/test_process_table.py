@@ -1,104 +1,109 @@
+"""``docker top`` with the host's ps, on processes that the tests start."""
+
+import os
 import re
+import subprocess
+from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
-from common.errors import InvalidInputError
-from worker.containers.process_table import (
-    Entry,
-    Machine,
-    columns_of,
-    parse_entry,
-    read_process_table,
-    table_of,
-)
+from common.errors import InvalidInputError, SystemFailureError
+from worker.containers.process_table import read_process_table
 
-NOW = 1_700_000_000.0
-STAT = (
-    "42 (a) b (c) R 1 42 42 34816 42 4194304 10 0 0 0 150 50 0 0 20 5 3 0 1000 8192000 100 "
-    "18446744073709551615 0 0 0 0 0 0 0 0 0 0 0 0 17 0 0 0 0 0 0"
-)
-STATUS = "Name:\tx\nUid:\t1000\t4242424\t1\t1\nGid:\t5\t6\t7\t8\nVmLck:\t 4 kB\nVmRSS:\t 400 kB\n"
+COMMAND = "a program with a rather long name, café 1000"
+NO_PROCESS = 2**22 + 1
 
 
-def entry() -> Entry:
-    return parse_entry(STAT, STATUS, b"sh\0-c\0sleep\n1\0", booted_at=NOW - 110)
+@pytest.fixture(scope="module")
+def pid() -> Iterator[int]:
+    with subprocess.Popen(COMMAND.rsplit(" ", 1), executable="sleep") as process:
+        yield process.pid
+        process.kill()
 
 
-def row(arguments: str) -> dict[str, str]:
-    table = table_of(columns_of(arguments), [entry()], Machine(now=NOW, memory_bytes=4096 * 1000))
-    return dict(zip(table.titles, table.processes[0], strict=True))
+async def row(pid: int, arguments: str) -> dict[str, str]:
+    table = await read_process_table([pid], arguments)
+    (cells,) = table.processes
+    return dict(zip(table.titles, cells, strict=True))
 
 
-def test_full_format() -> None:
-    found = row("-ef")
-    assert re.fullmatch(r"\d\d:\d\d", found.pop("STIME"))
-    assert found == {
-        "UID": "4242424",
-        "PID": "42",
-        "PPID": "1",
-        "C": "2",
-        "TTY": "pts/0",
-        "TIME": "00:00:02",
-        "CMD": "sh -c sleep?1",
-    }
+@pytest.mark.parametrize("arguments", ["", "-ef", "-e -f", "ef", "-A"])
+async def test_full_format(pid: int, arguments: str) -> None:
+    found = await row(pid, arguments)
+    assert " ".join(found) == "UID PID PPID C STIME TTY TIME CMD"
+    assert re.fullmatch(r"\d\d:\d\d", found["STIME"])
+    assert (found["PPID"], found["TIME"], found["CMD"]) == (str(os.getpid()), "00:00:00", COMMAND)
 
 
-def test_user_format() -> None:
-    found = row("aux")
-    del found["START"]
-    assert found == {
-        "USER": "4242424",
-        "PID": "42",
-        "%CPU": "2.0",
-        "%MEM": "10.0",
-        "VSZ": "8000",
-        "RSS": "400",
-        "TTY": "pts/0",
-        "STAT": "RNLsl+",
-        "TIME": "0:02",
-        "COMMAND": "sh -c sleep?1",
-    }
+@pytest.mark.parametrize("arguments", ["aux", "-aux", "a u x", "-u"])
+async def test_user_format(pid: int, arguments: str) -> None:
+    found = await row(pid, arguments)
+    assert " ".join(found) == "USER PID %CPU %MEM VSZ RSS TTY STAT START TIME COMMAND"
+    assert (found["PID"], found["TIME"], found["COMMAND"]) == (str(pid), "0:00", COMMAND)
 
 
-def test_chosen_columns_with_titles_of_ones_own() -> None:
-    assert row("-o pid,comm=NAME -o etime,gid") == {
-        "PID": "42",
-        "NAME": "a) b (c",
-        "ELAPSED": "01:40",
-        "GID": "6",
-    }
+async def test_any_chosen_column_may_contain_spaces(pid: int) -> None:
+    found = await row(pid, "-eo args,lstart,pid=ID -o comm=NAME,gid")
+    assert len(found.pop("STARTED").split()) == 5
+    assert found == {"COMMAND": COMMAND, "ID": str(pid), "NAME": "sleep", "GID": str(os.getegid())}
 
 
-SAME = {"": "-ef", "-e -f": "-ef", "ef": "-ef", "-aux": "aux", "a u x": "aux", "-eo pid": "-o pid"}
+@pytest.mark.parametrize("arguments", ["auxf", "-ef --forest", "aux --sort=-rss", "-H", "-eLf"])
+async def test_trees_sorting_and_threads(pid: int, arguments: str) -> None:
+    assert (await row(pid, arguments))["PID"] == str(pid)
 
 
-@pytest.mark.parametrize(("arguments", "like"), SAME.items())
-def test_ways_to_ask_for_the_same(arguments: str, like: str) -> None:
-    assert row(arguments) == row(like)
+@pytest.mark.parametrize("arguments", ["", "-o pid,args"])
+async def test_exited_processes_are_omitted(pid: int, arguments: str) -> None:
+    gone = list(range(NO_PROCESS, NO_PROCESS + 300))
+    assert len((await read_process_table([*gone, pid], arguments)).processes) == 1
+    assert (await read_process_table([], arguments)).processes == []
 
 
-WRONG = {
-    "-q 1": "not available",
+REJECTED = {
     "-o comm": "Couldn't find PID field",
-    "-o pid,secret": "'secret'",
-    "--forest": "not available",
-    "-o": "not available",
-    "; reboot": "not available",
+    "-o ,": "Couldn't find PID field",
+    "-ef h": "Couldn't find PID field",
+    "-o pid,secret": '"secret"',
+    "-o": "must follow -o",
+    "-w -o args,pid": "cannot parse",
+    "-q {other}": "only be used once",
+    "-p {other}": "other selection options",
+    "{other}": "other selection options",
+    "-N": "negation",
+    "-e --forest -o ppid=PID -o args": "forest",
+    "; true": "ps: ",
+    "a\0": "NUL",
+    "w" * 600: "too long",
 }
 
 
-@pytest.mark.parametrize(("arguments", "message"), WRONG.items())
-def test_other_arguments_are_refused(arguments: str, message: str) -> None:
+@pytest.mark.parametrize(("arguments", "message"), REJECTED.items(), ids=lambda text: text[:30])
+async def test_rejected_arguments(pid: int, arguments: str, message: str) -> None:
     with pytest.raises(InvalidInputError, match=message):
-        columns_of(arguments)
+        await read_process_table([pid], arguments.format(other=os.getpid()))
 
 
-def test_who_has_ended_meanwhile_is_left_out(tmp_path: Path) -> None:
-    (tmp_path / "stat").write_text("cpu 1 2\nbtime 1699999890\n")
-    (tmp_path / "meminfo").write_text("MemTotal:  4000 kB\n")
-    (tmp_path / "42").mkdir()
-    for name, text in (("stat", STAT), ("status", STATUS), ("cmdline", "")):
-        (tmp_path / "42" / name).write_text(text)
-    table = read_process_table([42, 43], "-o pid,args", now=NOW, proc=tmp_path)
-    assert table.processes == (("42", "[a) b (c]"),)
+async def test_a_renamed_column_does_not_reveal_other_processes(pid: int) -> None:
+    table = await read_process_table([os.getpid()], "-e -o ppid=PID -o pid=REAL")
+    assert str(pid) not in str(table.processes)
+
+
+BROKEN = {
+    "install procps": "",
+    "timed out": "#!/bin/sh\nexec /bin/sleep 60\n",
+    "larger than": "#!/bin/sh\nexec /bin/cat /dev/zero\n",
+}
+
+
+@pytest.mark.parametrize("message", BROKEN)
+async def test_a_missing_or_runaway_ps(
+    message: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    if BROKEN[message]:
+        (tmp_path / "ps").write_text(BROKEN[message])
+        (tmp_path / "ps").chmod(0o755)
+    monkeypatch.setenv("PATH", str(tmp_path))
+    with pytest.raises(SystemFailureError, match=message):
+        await read_process_table([1], "", seconds_max=0.05 if message == "timed out" else 30)
