@@ -10,7 +10,7 @@ from typing import IO
 import click
 
 from cli.swarmctl.output import formatting
-from cli.swarmctl.output.display import drawing
+from cli.swarmctl.output.live import LiveLines
 from common.encoding.saved_cluster import SavedCluster, SavedHead
 from common.errors import SwarmdError
 from common.system.files import sync_directory
@@ -60,20 +60,12 @@ def check(file: IO[bytes]) -> tuple[SavedHead, int]:
 
 def _shown(pieces: Iterable[bytes]) -> Iterator[bytes]:
     """Passes the pieces on; on a terminal it shows the bytes received so far."""
-    if not sys.stderr.isatty():
-        yield from pieces
-        return
+    live = LiveLines(sys.stderr)
     count = drawn = 0
     for piece in pieces:
         yield piece
         count += len(piece)
         if count - drawn >= REDRAW_BYTES:
             drawn = count
-            _draw(f"\r{formatting.size(count)}")
-    _draw("\r" + " " * 20 + "\r")
-
-
-def _draw(text: str) -> None:
-    terminal = drawing(sys.stderr)
-    terminal.write(text)
-    terminal.flush()
+            live.draw([formatting.size(count)])
+    live.draw(())

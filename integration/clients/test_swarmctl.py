@@ -104,7 +104,7 @@ def test_a_terminal_shows_a_bar_and_each_task(web: Host) -> None:
     assert "1/2: running" in screen
     assert "2 out of 2 tasks [====" in screen
     assert "verify: Service web converged" in screen
-    assert screen.rindex("\x1b[?25h") > screen.rindex("\x1b[?25l"), "the cursor stays hidden"
+    assert "\x1b[?25l" not in screen, "the cursor is hidden"
 
 
 def on_a_terminal(words: list[str]) -> tuple[str, int]:

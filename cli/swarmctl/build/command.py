@@ -20,6 +20,7 @@ from cli.swarmctl.flags import arguments
 from cli.swarmctl.flags.command_line import NodeCommand, not_yet, without_effect
 from cli.swarmctl.flags.container_arguments import extra_host
 from cli.swarmctl.images.progress import checked, show_progress
+from cli.swarmctl.output.live import can_redraw
 from common.images.reference import parse_reference
 
 T = TypeVar("T")
@@ -255,6 +256,6 @@ def _secrets(secrets: Sequence[str], agents: Sequence[str]) -> Any:  # noqa: ANN
 def _display(progress: str) -> Display:
     if progress == "quiet":
         return Quiet()
-    if progress == "plain" or (progress == "auto" and not sys.stderr.isatty()):
+    if progress == "plain" or (progress == "auto" and not can_redraw(sys.stderr)):
         return PlainLines(sys.stderr)
     return Screen(sys.stderr)

@@ -17,8 +17,8 @@ from dataclasses import dataclass, field
 from typing import Any, Final, Protocol, TextIO
 
 from cli.swarmctl.output import formatting
-from cli.swarmctl.output.display import drawing
-from cli.swarmctl.terminal import terminal
+from cli.swarmctl.output.display import cut, width
+from cli.swarmctl.output.live import LiveLines, room
 from common.system.stopwatch import Stopwatch
 from common.text.plain_text import one_line, plain
 
@@ -30,8 +30,6 @@ REDRAW_SECONDS: Final = 0.1
 TICK_SECONDS: Final = 0.5
 """Between two pictures while nothing happens but time."""
 PARTIAL_LINE_MAX: Final = 4096
-_ROWS, _COLUMNS = 24, 80
-_UP, _CLEAR_LINE, _CLEAR_BELOW = "\x1b[{}A", "\x1b[2K", "\x1b[J"
 
 
 @dataclass(slots=True)
@@ -125,21 +123,21 @@ class Steps:
         folded = f", {cached} cached" if cached else ""
         lines = [f"[+] Building {elapsed:.1f}s ({done}/{len(self.all)}{folded})"]
         shown = running[: max(1, rows - 1)]
-        room = min(LINES_SHOWN_MAX, (rows - 1) // len(shown) - 1) if shown else 0
+        each = min(LINES_SHOWN_MAX, (rows - 1) // len(shown) - 1) if shown else 0
         for step in shown:
             seconds = f"{at - step.began:.1f}s"
-            name = formatting.cut(f" => {step.name}", columns - len(seconds) - 1)
-            lines.append(f"{name:<{columns - len(seconds)}}{seconds}")
+            name = cut(one_line(f" => {step.name}"), columns - len(seconds) - 1)
+            lines.append(name + seconds.rjust(columns - width(name)))
             tail = (
-                [*step.lines, *([plain(step.partial)] if step.partial else [])][-room:]
-                if room > 0
+                [*step.lines, *([plain(step.partial)] if step.partial else [])][-each:]
+                if each > 0
                 else []
             )
             lines += [
                 f"    {line}"
-                for line in tail or ([step.transfer] if step.transfer and room > 0 else [])
+                for line in tail or ([step.transfer] if step.transfer and each > 0 else [])
             ]
-        return [formatting.cut(line, columns) for line in lines]
+        return lines
 
 
 class Display(Protocol):
@@ -217,9 +215,9 @@ class Screen:
     """Redraws a picture of the running steps in place, also while they are silent."""
 
     def __init__(self, out: TextIO, stopwatch: Stopwatch | None = None) -> None:
-        self.steps, self._out = Steps(), out
+        self.steps, self._out, self._live = Steps(), out, LiveLines(out, force=True)
         self._stopwatch = stopwatch or Stopwatch()
-        self._began, self._drawn, self._drawn_at = self._stopwatch.read(), 0, 0.0
+        self._began, self._drawn_at = self._stopwatch.read(), 0.0
         self._lock, self._is_over = threading.Lock(), threading.Event()
         self._ticking = threading.Thread(target=self._tick, name="build display", daemon=True)
         self._ticking.start()
@@ -242,28 +240,13 @@ class Screen:
         self._is_over.set()
         self._ticking.join()
         self._draw(self._stopwatch.read())
+        self._live.close()
         self._out.writelines(f"WARNING: {text}\n" for text in self.steps.warnings)
         self._out.flush()
 
     def _draw(self, at: float) -> None:
         self._drawn_at = at
-        rows, columns = _room(self._out)
-        lines = self.steps.picture(rows, columns, at - self._began, at)
-        up = _UP.format(self._drawn) if self._drawn else ""
-        text = "".join(f"{_CLEAR_LINE}{one_line(line)}\n" for line in lines)
-        out = drawing(self._out)
-        out.write(f"{up}\r{text}{_CLEAR_BELOW}")
-        out.flush()
-        self._drawn = len(lines)
-
-
-def _room(out: TextIO) -> tuple[int, int]:
-    """Rows and columns to draw in: one less than the terminal has, for the cursor and against wrapping."""
-    try:
-        rows, columns = terminal.size(out.fileno()) or (_ROWS, _COLUMNS)
-    except (OSError, ValueError):
-        rows, columns = _ROWS, _COLUMNS
-    return max(2, rows - 1), max(20, columns - 1)
+        self._live.draw(self.steps.picture(*room(self._out), at - self._began, at))
 
 
 def excerpt(dockerfile: str, name: str, first: int, last: int) -> Iterable[str]:

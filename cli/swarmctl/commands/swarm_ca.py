@@ -1,7 +1,6 @@
 """swarmctl swarm ca: displays the root CA certificate, or rotates it and shows the progress."""
 
 import hashlib
-import sys
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
@@ -177,11 +176,12 @@ def wait_for_rotation(client: Client, *, quiet: bool, stopwatch: Stopwatch | Non
         CannotConnectError: swarmd is unreachable for longer than a restart takes.
         KeyboardInterrupt: the user interrupts the wait; the rotation continues, and a message says so.
     """
-    screen = _Screen() if not quiet else None
+    screen = LiveLines() if not quiet else None
     try:
         for progress in _looks(client, stopwatch or Stopwatch()):
             if screen is not None:
-                screen.show(lines_of(progress))
+                lines = lines_of(progress)
+                screen.show(lines, {line.partition(":")[0]: line for line in lines})
             if progress.is_over:
                 return
     except KeyboardInterrupt:
@@ -206,29 +206,3 @@ def _looks(client: Client, stopwatch: Stopwatch) -> Iterator[RotationProgress]:
             if stopwatch.read() - answered > RECONNECT_SECONDS:
                 raise
         stopwatch.sleep(POLL_SECONDS)
-
-
-class _Screen:
-    """On a terminal the lines are redrawn; elsewhere each line that has changed is a new one."""
-
-    def __init__(self) -> None:
-        self._last: list[str] = []
-        self._live = LiveLines() if sys.stdout.isatty() else None
-
-    def show(self, lines: list[str]) -> None:
-        """Shows what has changed."""
-        if lines == self._last:
-            return
-        if self._live is None:
-            for line in lines:
-                if line not in self._last:
-                    click.echo(line)
-        else:
-            self._live.draw(lines)
-        self._last = lines
-
-    def close(self) -> None:
-        """Leaves the last picture standing."""
-        if self._live is not None:
-            self._live.close()
-            self._live = None

@@ -22,6 +22,7 @@ from cli.swarmctl.compose.project import Project, build_contexts
 from cli.swarmctl.compose.service_spec import ulimit
 from cli.swarmctl.compose.shared_volumes import constraints
 from cli.swarmctl.flags.filters import query
+from cli.swarmctl.output.live import can_redraw
 from common.images.reference import parse_reference
 from common.services.file_targets import SECRETS_DIRECTORY
 
@@ -140,7 +141,7 @@ def runs_elsewhere(client: Client, project: Project) -> bool:
 def _display(options: BuildOptions | None) -> Display:
     if options is not None and options.quiet:
         return Quiet()
-    return Screen(sys.stderr) if sys.stderr.isatty() else PlainLines(sys.stderr)
+    return Screen(sys.stderr) if can_redraw(sys.stderr) else PlainLines(sys.stderr)
 
 
 def build_of(project: Project, name: str, options: BuildOptions | None = None) -> Build:

@@ -1,6 +1,5 @@
 """How a stack gets there: a bar for each service on a terminal, a line for each change elsewhere."""
 
-import sys
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Final
 
@@ -11,8 +10,6 @@ from cli.swarmctl.output.convergence import Look
 from cli.swarmctl.output.live import LiveLines
 
 BAR_WIDTH: Final = 20
-TROUBLES_MAX: Final = 20
-"""Lines of errors shown; a task that fails again and again has as many."""
 
 
 class Screen:
@@ -20,30 +17,20 @@ class Screen:
 
     def __init__(self, *, is_quiet: bool = False) -> None:
         self._is_quiet = is_quiet
-        self._shown: dict[str, str] = {}
-        self._troubles: set[str] = set()
         self._warnings: set[str] = set()
-        self._live = LiveLines() if sys.stdout.isatty() and not is_quiet else None
+        self._live = LiveLines()
 
     def say(self, text: str) -> None:
         """One thing that is done."""
-        if self._is_quiet:
-            return
-        if self._live is not None:
+        if not self._is_quiet:
             self._live.say(text)
-        else:
-            click.echo(text)
 
     def warn(self, warnings: Iterable[str]) -> None:
         """Prints each warning once on stderr, also when quiet."""
         for warning in warnings:
-            if warning in self._warnings:
-                continue
-            self._warnings.add(warning)
-            if self._live is not None:  # or the next redraw would overwrite the warning
-                self._live.draw(())
-                self._shown = {}
-            click.echo(f"WARNING: {warning}", err=True)
+            if warning not in self._warnings:
+                self._warnings.add(warning)
+                click.echo(f"WARNING: {warning}", err=True)
 
     def show(
         self,
@@ -64,29 +51,16 @@ class Screen:
                 lines[name] = f"waits for {', '.join(waiting[name])}" if waiting[name] else "next"
             else:
                 lines[name] = _line(looks[name], ended.get(name, ""))
-        if self._is_quiet or lines == self._shown:
-            return
-        if self._live is not None:
-            self._live.draw(_picture(lines, looks))
-        else:
-            self._print(lines, looks)
-        self._shown = lines
-
-    def _print(self, lines: Mapping[str, str], looks: Mapping[str, Look]) -> None:
-        for name, line in lines.items():
-            if self._shown.get(name) != line:
-                click.echo(f"{name}: {line}")
-            for trouble in looks[name].troubles if name in looks else ():
-                text = f"{name}: {trouble}"
-                if text not in self._troubles and len(self._troubles) < TROUBLES_MAX:
-                    self._troubles.add(text)
-                    click.echo(text)
+        if not self._is_quiet:
+            self._live.show(
+                _picture(lines, looks),
+                {name: f"{name}: {line}" for name, line in lines.items()},
+                (f"{name}: {text}" for name in sorted(looks) for text in looks[name].troubles),
+            )
 
     def close(self) -> None:
         """Leaves the last picture standing."""
-        if self._live is not None:
-            self._live.close()
-            self._live = None
+        self._live.close()
 
 
 def _picture(lines: Mapping[str, str], looks: Mapping[str, Look]) -> list[str]:

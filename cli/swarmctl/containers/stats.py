@@ -1,7 +1,7 @@
 """swarmctl stats: resource usage of containers, computed from two samples of the API."""
 
-import sys
 from collections.abc import Mapping, Sequence
+from contextlib import closing
 from typing import Any, NamedTuple
 
 import click
@@ -13,8 +13,8 @@ from cli.swarmctl.flags.command_line import NodeCommand
 from cli.swarmctl.flags.filters import all_nodes_option, format_option
 from cli.swarmctl.flags.flag_options import choice
 from cli.swarmctl.output import formatting
-from cli.swarmctl.output.display import drawing
-from cli.swarmctl.output.table import exit_on_failure, show_list
+from cli.swarmctl.output.live import LiveLines
+from cli.swarmctl.output.table import exit_on_failure, list_lines, show_list
 from common.system.stopwatch import Stopwatch
 
 EVERY_SECONDS = 1.0
@@ -28,7 +28,6 @@ _COLUMNS = {
     "BlockIO": "BLOCK I/O",
     "PIDs": "PIDS",
 }
-_CLEARED = "\x1b[H\x1b[J"
 Sample = Mapping[str, Any]
 UNKNOWN = "--"
 
@@ -67,19 +66,27 @@ def stats(names: tuple[str, ...], format_: str | None, sort: str | None, **more:
         return dict(zip(watched, at_once(_sample, watched), strict=True))
 
     before = look()
-    while True:
-        stopwatch.sleep(EVERY_SECONDS)
-        samples = look()
-        if sys.stdout.isatty() and not more["no_stream"]:
-            drawing(sys.stdout).write(_CLEARED)
-        if sort:
-            samples = _sorted(samples, before, sort)
-        columns = {**(NODE_COLUMN if more["all_nodes"] else {}), **_COLUMNS}
-        _show(samples, before, columns, format_, whole=more["no_trunc"])
-        if more["no_stream"]:
-            exit_on_failure(failed, named=True)
-            return
-        before = samples
+    with closing(LiveLines()) as live:
+        while True:
+            stopwatch.sleep(EVERY_SECONDS)
+            samples = look()
+            if sort:
+                samples = _sorted(samples, before, sort)
+            columns = {**(NODE_COLUMN if more["all_nodes"] else {}), **_COLUMNS}
+            whole = more["no_trunc"]
+            rows = [
+                {"Node": item.node, **row(item.name, sample, before.get(item), whole=whole)}
+                for item, sample in samples.items()
+            ]
+            if live.is_live and not more["no_stream"]:
+                lines = list_lines(rows, columns, format_=format_, whole=whole)
+                live.draw("\n".join(lines).split("\n"), raw=True)
+            else:
+                show_list(rows, columns, format_=format_, whole=whole)
+            if more["no_stream"]:
+                exit_on_failure(failed, named=True)
+                return
+            before = samples
 
 
 def _found(name: str, client: Client, at: str) -> _Watched:
@@ -123,22 +130,6 @@ def _sample(watched: _Watched) -> Sample | None:
     except ApiError:
         return None  # the container is gone
     return sample
-
-
-def _show(
-    samples: Mapping[_Watched, Sample | None],
-    before: Mapping[_Watched, Sample | None],
-    columns: Mapping[str, str],
-    format_: str | None,
-    *,
-    whole: bool,
-) -> None:
-    rows = [
-        {"Node": item.node, **row(item.name, sample, before.get(item), whole=whole)}
-        for item, sample in samples.items()
-    ]
-    show_list(rows, columns, format_=format_, whole=whole)
-    sys.stdout.flush()
 
 
 def row(name: str, sample: Sample | None, before: Sample | None, *, whole: bool) -> dict[str, str]:

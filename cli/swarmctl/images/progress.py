@@ -10,8 +10,7 @@ from typing import IO, Any, Final, TextIO
 import click
 
 from cli.swarmctl.output import formatting
-from cli.swarmctl.output.display import drawing
-from cli.swarmctl.terminal import terminal
+from cli.swarmctl.output.live import LiveLines, can_redraw, room
 from common.system.stopwatch import Stopwatch
 from common.text.plain_text import one_line, plain
 
@@ -22,9 +21,6 @@ _DONE: Final = ("Pull complete", "Already exists", "Pushed", "Layer already exis
 _DIGITS: Final = 3
 REDRAW_SECONDS: Final = 0.1
 """Minimum interval between redraws, unless a status changes."""
-_ROWS, _COLUMNS = 24, 80
-"""Size of a terminal that does not report one."""
-_UP, _CLEAR_LINE, _CLEAR_BELOW = "\x1b[{}A", "\x1b[2K", "\x1b[J"
 
 
 class Layer:
@@ -98,14 +94,14 @@ class Layers:
             return [layer.line(columns, at) for layer in layers]
         busy = [layer for layer in layers if not layer.is_done]
         done = len(layers) - len(busy)
-        room = max(0, rows - bool(done))
-        if len(busy) > room:
-            room = max(0, room - 1)
-        first = sorted(busy, key=lambda layer: not layer.total)[:room]
+        spare = max(0, rows - bool(done))
+        if len(busy) > spare:
+            spare = max(0, spare - 1)
+        first = sorted(busy, key=lambda layer: not layer.total)[:spare]
         lines = [f"{done} of {len(layers)} layers complete"] if done else []
         lines += [layer.line(columns, at) for layer in busy if layer in first]
-        if len(busy) > room:
-            lines.append(f"{len(busy) - room} more waiting")
+        if len(busy) > spare:
+            lines.append(f"{len(busy) - spare} more waiting")
         return [formatting.cut(line, columns) for line in lines][:rows]
 
 
@@ -143,7 +139,7 @@ def show_progress(
         FailedError: one of them is an error.
     """
     out, stopwatch = out or sys.stdout, stopwatch or Stopwatch()
-    display = _Screen(out, stopwatch) if out.isatty() else _Lines(out)
+    display = _Screen(out, stopwatch) if can_redraw(out) else _Lines(out)
     try:
         for message in checked(messages):
             display.show(message)
@@ -217,11 +213,11 @@ class _Screen:
     """Output for terminals: one line per layer, redrawn in place, below the other messages."""
 
     def __init__(self, out: TextIO, stopwatch: Stopwatch) -> None:
-        self._out, self._terminal, self._stopwatch = out, drawing(out), stopwatch
+        self._out, self._live, self._stopwatch = out, LiveLines(out), stopwatch
         self._layers = Layers()
         self._statuses: dict[str, str] = {}
         """The status last drawn for each layer."""
-        self._drawn, self._drawn_at = 0, 0.0
+        self._drawn_at = 0.0
 
     def show(self, message: Mapping[str, Any]) -> None:
         now = self._stopwatch.read()
@@ -232,22 +228,15 @@ class _Screen:
         name, status = str(message["id"]), status_of(message)
         if self._statuses.get(name) != status or now - self._drawn_at >= REDRAW_SECONDS:
             self._statuses[name], self._drawn_at = status, now
-            rows, columns = _room(self._out)
-            self._draw(self._layers.lines(columns, now, rows))
+            rows, columns = room(self._out)
+            self._live.draw(self._layers.lines(columns, now, rows))
 
     def close(self) -> None:
         """Draws the final state; later output starts below it."""
-        _, columns = _room(self._out)
-        self._draw(self._layers.lines(columns, self._stopwatch.read()))
-        self._layers, self._drawn, self._statuses = Layers(), 0, {}
-
-    def _draw(self, lines: list[str]) -> None:
-        up = _UP.format(self._drawn) if self._drawn else ""
-        text = "".join(f"{_CLEAR_LINE}{line}\n" for line in lines)
-        if up or text:
-            self._terminal.write(f"{up}\r{text}{_CLEAR_BELOW}")
-            self._terminal.flush()
-        self._drawn = len(lines)
+        _, columns = room(self._out)
+        self._live.draw(self._layers.lines(columns, self._stopwatch.read()))
+        self._live.close()
+        self._layers, self._statuses = Layers(), {}
 
 
 def _say(message: Mapping[str, Any], out: TextIO) -> None:
@@ -258,12 +247,3 @@ def _say(message: Mapping[str, Any], out: TextIO) -> None:
     elif message.get("stream"):
         out.write(plain(str(message["stream"])))
     out.flush()
-
-
-def _room(out: TextIO) -> tuple[int, int]:
-    """Rows and columns to draw in: one less than the terminal has, for the cursor and against wrapping."""
-    try:
-        rows, columns = terminal.size(out.fileno()) or (_ROWS, _COLUMNS)
-    except (OSError, ValueError):
-        rows, columns = _ROWS, _COLUMNS
-    return max(1, rows - 1), max(1, columns - 1)

@@ -9,9 +9,13 @@ what containers write (``echo_bytes``), what ``--format`` gives (``echo_as_is``)
 import io
 import os
 import sys
+from collections.abc import Callable
 from typing import TextIO
 
 from common.text.plain_text import plain
+
+BEFORE_TEXT: list[Callable[[], None]] = []
+"""Erases the live display, whose next redraw would otherwise overwrite the text."""
 
 
 class _TerminalText(io.TextIOWrapper):
@@ -26,6 +30,8 @@ class _TerminalText(io.TextIOWrapper):
 
     def write(self, text: str, /) -> int:  # type: ignore[explicit-override]  # typing_extensions is slow to load
         """Writes the text without control characters."""
+        while text and BEFORE_TEXT:
+            BEFORE_TEXT.pop()()
         super().write(plain(text))
         return len(text)
 

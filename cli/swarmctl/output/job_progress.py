@@ -1,6 +1,5 @@
 """Waits until a run of a job or a migration has ended, and prints its progress and its failed tasks."""
 
-import shutil
 from collections.abc import Sequence
 from typing import Final, NamedTuple
 
@@ -12,7 +11,8 @@ from cli.swarmctl.output import formatting
 from cli.swarmctl.output.convergence import Task, has_failed
 from cli.swarmctl.output.failure_report import run_log_lines, with_log
 from cli.swarmctl.output.job_text import Json, completions, job_kind, last_run, run_failure
-from cli.swarmctl.output.progress import MAX_LINES, Screen, bar, poll_service
+from cli.swarmctl.output.live import LiveLines, with_bar
+from cli.swarmctl.output.progress import MAX_LINES, poll_service
 from cli.swarmctl.output.progress_deadline import ProgressDeadline
 from common.labels.table import JOB_TIMEOUT
 from common.system.stopwatch import Stopwatch
@@ -42,7 +42,7 @@ def wait_for_run(client: Client, goal: RunGoal, *, quiet: bool) -> None:
         CannotConnectError: swarmd is away for longer than a restart takes.
         KeyboardInterrupt: the user has stopped waiting; the run continues.
     """
-    screen, stopwatch = None if quiet else Screen(), Stopwatch()
+    screen, stopwatch = None if quiet else LiveLines(), Stopwatch()
     poll_service(_RunWait(client, goal, screen, stopwatch).step, goal.name, screen, stopwatch)
     if not quiet:
         click.echo("job complete")
@@ -52,7 +52,7 @@ class _RunWait:
     """Polls a job until the manager has stored the outcome of one run."""
 
     def __init__(
-        self, client: Client, goal: RunGoal, screen: Screen | None, stopwatch: Stopwatch
+        self, client: Client, goal: RunGoal, screen: LiveLines | None, stopwatch: Stopwatch
     ) -> None:
         self._client, self._goal, self._screen, self._stopwatch = client, goal, screen, stopwatch
         self._deadline = ProgressDeadline(client, stopwatch)
@@ -111,12 +111,11 @@ class _RunWait:
             return
         completed, total = completions(service)
         overall = f"job progress: {completed} out of {total} complete"
-        room = shutil.get_terminal_size().columns - len(overall)
-        picture = [overall + bar(completed, total, room)]
+        picture = [with_bar(overall, completed, total)]
         if run["Outcome"] == "pending":
             running = (service.get("ServiceStatus") or {}).get("RunningTasks", 0)
             picture.append(f"active tasks: {running}")
-        self._screen.show(picture, overall)
+        self._screen.show(picture, {"overall": overall})
 
     def _check_tasks(self, service: Json) -> None:
         """Reports the tasks that fail or cannot start, and applies the progress deadline."""

@@ -1,7 +1,5 @@
 """Waits until a service has converged, and prints the progress."""
 
-import shutil
-import sys
 from collections.abc import Callable, Sequence
 from typing import Any, NamedTuple, TypeVar
 
@@ -25,7 +23,7 @@ from cli.swarmctl.output.convergence import (
 )
 from cli.swarmctl.output.failure_report import failure_reason, last_log_lines, with_log
 from cli.swarmctl.output.job_text import job_kind, last_run, next_run, run_failure
-from cli.swarmctl.output.live import LiveLines
+from cli.swarmctl.output.live import LiveLines, with_bar
 from cli.swarmctl.output.progress_deadline import ProgressDeadline
 from cli.swarmctl.volume_copies import NOT_FOUND
 from common.labels.table import PROMOTE_AFTER
@@ -40,7 +38,6 @@ REFUSED_SECONDS = 12.0
 """The same while there are nodes that were not asked yet: managers ask another one every five seconds, or sooner."""
 RECONNECT_SECONDS = 15.0
 """How long swarmd may be away (a restart of it) while we wait."""
-BAR_WIDTH, BAR_WIDTH_MIN = 40, 8
 MAX_LINES = 20
 """Beyond so many tasks only the overall line and the errors are shown."""
 _Outcome = TypeVar("_Outcome")
@@ -83,7 +80,7 @@ def wait_for_convergence(  # noqa: PLR0913 - options with defaults
         CannotConnectError: swarmd is away for longer than a restart takes.
         KeyboardInterrupt: the user does not want to wait any longer, and has been told that the operation goes on.
     """
-    screen = None if quiet else Screen()
+    screen = None if quiet else LiveLines()
     goal = _Goal(
         service_id, name or service_id, submission, rollback_asked, is_changed, timeout_seconds
     )
@@ -98,7 +95,7 @@ def wait_for_convergence(  # noqa: PLR0913 - options with defaults
 
 
 def poll_service(
-    step: Callable[[], _Outcome | None], name: str, screen: "Screen | None", stopwatch: Stopwatch
+    step: Callable[[], _Outcome | None], name: str, screen: LiveLines | None, stopwatch: Stopwatch
 ) -> _Outcome:
     """Repeats ``step`` until it has a result, across leader elections and restarts of swarmd; closes the screen."""
     try:
@@ -216,7 +213,7 @@ class _Wait:
     """Looks again and again until there is a verdict."""
 
     def __init__(
-        self, client: Client, goal: _Goal, screen: "Screen | None", stopwatch: Stopwatch
+        self, client: Client, goal: _Goal, screen: LiveLines | None, stopwatch: Stopwatch
     ) -> None:
         self._client, self._id, self._screen = client, goal.service_id, screen
         self._stopwatch, self._goal, self._submission = stopwatch, goal, goal.submission
@@ -240,7 +237,7 @@ class _Wait:
         outcome = self._patience.outcome(look, verify_seconds)
         if self._screen is not None:
             picture = _picture(look, verify_seconds - self._patience.lasts)
-            self._screen.show(picture, _overall(look), look.troubles)
+            self._screen.show(picture, {"overall": _overall(look)}, look.troubles)
         is_replaced = look.replaced_by or look.rolling_back
         if self._submission.replicas not in (None, look.wanted) and not is_replaced:
             raise click.ClickException(
@@ -376,55 +373,9 @@ def _without_run(service: dict[str, Any], name: str) -> _Result:
     return _Result(warning, f"No new run of {name} was started.")
 
 
-class Screen:
-    """On a terminal the lines are redrawn (rich); elsewhere each change is a new line."""
-
-    def __init__(self) -> None:
-        self._shown: set[str] = set()
-        self._last = ""
-        self._drawn: list[str] = []
-        self._live = LiveLines() if sys.stdout.isatty() else None
-
-    @property
-    def is_live(self) -> bool:
-        """Whether it redraws a terminal."""
-        return self._live is not None
-
-    def close(self) -> None:
-        """Leaves the last picture standing."""
-        if self._live is not None:
-            self._live.close()
-            self._live = None
-
-    def say(self, text: str) -> None:
-        """Prints a line that stays."""
-        if self._live is None:
-            click.echo(text)
-        else:
-            self._live.say(text)
-
-    def show(self, picture: list[str], overall: str, troubles: Sequence[str] = ()) -> None:
-        """Draws the picture on a terminal; elsewhere prints the overall line and the troubles, if they are new."""
-        if self._live is None:
-            self._print(overall, troubles)
-        elif picture != self._drawn:
-            self._drawn = picture
-            self._live.draw(picture)
-
-    def _print(self, overall: str, troubles: Sequence[str]) -> None:
-        if overall != self._last:
-            self._last = overall
-            click.echo(overall)
-        for line in troubles:
-            if line not in self._shown and len(self._shown) < MAX_LINES:
-                self._shown.add(line)
-                click.echo(line)
-
-
 def _picture(look: Look, left: float) -> list[str]:
     lines = [f"rollback: {look.reason}"] if look.rolling_back and look.reason else []
-    room = shutil.get_terminal_size().columns - len(_overall(look))
-    lines.append(_overall(look) + bar(look.running, look.wanted, room))
+    lines.append(with_bar(_overall(look), look.running, look.wanted))
     lines += look.states if look.wanted <= MAX_LINES else look.troubles[:MAX_LINES]
     if look.verdict is Verdict.RUNNING:
         lines.append(
@@ -436,12 +387,3 @@ def _picture(look: Look, left: float) -> list[str]:
 def _overall(look: Look) -> str:
     doing = "rolling back update: " if look.rolling_back else ""
     return f"overall progress: {doing}{look.running} out of {look.wanted} tasks"
-
-
-def bar(done: int, total: int, columns: int) -> str:
-    """A progress bar after a space, in at most so many columns; "" if they are too few."""
-    width = min(BAR_WIDTH, columns - len(" []"))
-    if width < BAR_WIDTH_MIN or not total:
-        return ""
-    full = width * min(done, total) // total
-    return f" [{'=' * full}{' ' * (width - full)}]"

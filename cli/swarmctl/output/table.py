@@ -32,27 +32,35 @@ def show_list(
     if quiet and not format_:
         for row in rows:
             echo(str(row[key]))
-    elif format_ in (None, "", "table"):
-        lines = [list(columns.values()), *([str(row[name]) for name in columns] for row in rows)]
-        show_table(lines, whole=whole)
-    else:
-        from cli.swarmctl.output.list_format import as_json, as_table, as_text  # noqa: PLC0415 - slow to load
+    elif lines := list_lines(rows, columns, format_=format_, whole=whole):
+        is_table = (format_ or "table").partition(" ")[0] == "table"
+        (echo if is_table else echo_as_is)("\n".join(lines))
 
-        if str(format_).startswith("table "):
-            show_table(as_table(rows, columns, str(format_)), whole=whole)
-            return
-        for line in as_json(rows) if format_ == "json" else as_text(rows, str(format_)):
-            echo_as_is(line)
+
+def list_lines(
+    rows: Sequence[Row], columns: Mapping[str, str], *, format_: str | None, whole: bool
+) -> list[str]:
+    """The lines that ``show_list`` prints."""
+    if not format_ or format_ == "table":
+        lines = [list(columns.values()), *([str(row[name]) for name in columns] for row in rows)]
+        return _laid_out(lines, whole=whole)
+    from cli.swarmctl.output.list_format import as_json, as_table, as_text  # noqa: PLC0415 - slow to load
+
+    if format_.startswith("table "):
+        return _laid_out(as_table(rows, columns, format_), whole=whole)
+    return as_json(rows) if format_ == "json" else as_text(rows, format_)
 
 
 def show_table(lines: Sequence[Sequence[str]], *, whole: bool = False) -> None:
     """Prints lines in columns; on a terminal each fits into one line, unless it is to be ``whole``."""
-    if sys.stdout.isatty():
-        shown = list(for_terminal(lines, None if whole else terminal_columns()))
-    else:
-        shown = list(for_pipe(lines))
-    if shown:
+    if shown := _laid_out(lines, whole=whole):
         echo("\n".join(shown))
+
+
+def _laid_out(lines: Sequence[Sequence[str]], *, whole: bool) -> list[str]:
+    if sys.stdout.isatty():
+        return list(for_terminal(lines, None if whole else terminal_columns()))
+    return list(for_pipe(lines))
 
 
 def show_objects(

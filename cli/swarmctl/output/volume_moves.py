@@ -1,14 +1,11 @@
 """Shows the progress of volume moves: a bar on a terminal, plain lines elsewhere."""
 
-import shutil
-import sys
 from collections.abc import Mapping, Sequence
 from typing import Any, Final
 
 from cli.swarmctl.output.display import echo
 from cli.swarmctl.output.formatting import size
-from cli.swarmctl.output.live import LiveLines
-from cli.swarmctl.output.progress import bar
+from cli.swarmctl.output.live import LiveLines, with_bar
 
 STEPS: Final = 10
 """Without a terminal, a line is printed for each phase and each tenth of the data."""
@@ -39,23 +36,20 @@ class MoveScreen:
     def __init__(self, *, quiet: bool = False, err: bool = False) -> None:
         """``err`` prints plain lines to standard error."""
         self._quiet, self._err = quiet, err
-        self._live: LiveLines | None = None
+        self._live = LiveLines()
         self._printed: dict[str, tuple[str, int]] = {}
 
     def say(self, text: str) -> None:
         """Prints a line that stays."""
-        if self._live is not None:
-            self._live.say(text)
-        elif not self._quiet:
+        if not self._quiet:
             echo(text, err=self._err)
 
     def show(self, moves: Sequence[Move]) -> None:
         """Shows these active moves in place of the previous ones."""
-        if self._quiet or not (moves or self._live):
+        if self._quiet:
             return
-        if sys.stdout.isatty():
-            self._live = self._live or LiveLines()
-            self._live.draw(map(_line_with_bar, moves))
+        if self._live.is_live:
+            self._live.draw(with_bar(_line(m), m["BytesDone"], m["BytesTotal"]) for m in moves)
             return
         for move in moves:
             step = move["Phase"], STEPS * move["BytesDone"] // max(1, move["BytesTotal"])
@@ -65,10 +59,7 @@ class MoveScreen:
 
     def close(self) -> None:
         """Removes the bars."""
-        if self._live is not None:
-            self._live.draw(())
-            self._live.close()
-            self._live = None
+        self._live.draw(())
 
 
 def _line(move: Move) -> str:
@@ -78,9 +69,3 @@ def _line(move: Move) -> str:
         return line
     data = f"{size(move['BytesDone'], digits=3)}/{size(move['BytesTotal'], digits=3)}"
     return f"{line} {data}, {move['FilesDone']}/{move['FilesTotal']} files"
-
-
-def _line_with_bar(move: Move) -> str:
-    line = _line(move)
-    room = shutil.get_terminal_size().columns - len(line)
-    return line + bar(move["BytesDone"], move["BytesTotal"], room)

@@ -28,7 +28,7 @@ LOADED_ON_FIRST_USE = {
     "worker.volumes.moves.source", "worker.volumes.moves.target", "worker.volumes.transfer.session", "xxhash",
     "worker.containerfs.volume_export", "worker.containerfs.volume_import",
 }  # fmt: skip
-NEVER_LOADED = {"cli.lab", "cli.swarmctl", "click", "rich"}
+NEVER_LOADED = {"cli.lab", "cli.swarmctl", "click"}
 
 
 def test_an_idle_daemon_has_not_imported_unused_features(tmp_path):

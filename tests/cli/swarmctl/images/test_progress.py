@@ -30,6 +30,11 @@ PULL = [
 ]
 
 
+@pytest.fixture(autouse=True)
+def _capable_terminal(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("TERM", "xterm")
+
+
 class Time(Stopwatch):
     """A second passes with each look."""
 
