@@ -37,7 +37,7 @@ def ask_every_node(ask: Callable[[Client], Answer]) -> list[tuple[str, str, Answ
     """The name and id of each node of the swarm, with its response or error."""
     client = current_client()
     if client.is_on_node:
-        raise wrong_usage("--node and --all-nodes exclude each other")
+        raise wrong_usage("--node and --all-nodes are mutually exclusive")
     nodes = sorted(
         (
             (str(node["Description"].get("Hostname", "")), str(node["ID"]))

@@ -303,7 +303,7 @@ def test_up_of_a_service_rolls_out_a_rebuilt_tag_after_its_migration(
         (tmp_path / "Dockerfile").write_text(f"FROM hello:1\nENV BUILD={build}\n")
         manager.ctl("build", "-q", "-t", "wiki:latest", str(tmp_path))
         manager.ctl(*up, "api")
-    assert "Nothing changes" in manager.ctl(*up, "api").stdout
+    assert "No changes" in manager.ctl(*up, "api").stdout
     manager.ctl("stack", "rollback", "wiki")
     wait_for("the earlier build", lambda: log.read_text().count("api") == 3)
     assert log.read_text().splitlines() == ["migrate 1", "api 1", "migrate 2", "api 2", "api 1"]

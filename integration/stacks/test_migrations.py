@@ -191,7 +191,7 @@ def test_an_upgrade_does_not_run_a_completed_migration_again(
     host.wait_running("shop_web", least=2)
     deploy(host, first)
     assert (tmp_path / "runs").read_text() == "1\n"
-    assert "Nothing changes" in deploy(host, first).stdout
+    assert "No changes" in deploy(host, first).stdout
     assert [one["ID"] for one in host.running("shop_web")] == [task["ID"]]
 
     deploy(host, second)

@@ -184,7 +184,7 @@ def test_deployed_updated_broken_and_removed(
     assert "| broken" in said
     assert (load.requests > 100, load.failures) == (True, [])
     assert "version 2" in page(cluster)
-    assert "Nothing changes" in deploy(API="2", PAGE="two")
+    assert "No changes" in deploy(API="2", PAGE="two")
     manager.ctl("stack", "rm", "shop")
     assert all_gone(manager)
 

@@ -69,8 +69,8 @@ def test_a_stack_builds_images_that_have_no_name(host: Host, file: str, tmp_path
     (tmp_path / ".env").write_text("V=3\n")
     host.ctl(*deploy, "--build")
     assert "built-3" in host.page()
-    assert "Nothing changes" in host.ctl(*deploy).stdout
-    assert host.ctl("stack", "plan", "-c", file, "shop").stdout == "Nothing changes.\n"
+    assert "No changes" in host.ctl(*deploy).stdout
+    assert host.ctl("stack", "plan", "-c", file, "shop").stdout == "No changes.\n"
     template = host.engine.get("/services/shop_web")["Spec"]["TaskTemplate"]
     assert "shop-web:latest@sha256:" in template["ContainerSpec"]["Image"], (
         "it is the same on all nodes"

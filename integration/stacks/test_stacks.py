@@ -91,7 +91,7 @@ def started(host: Host, service: str) -> str:
 
 def test_services_start_after_those_that_they_depend_on(host: Host, shop: Path) -> None:
     said = stack(host, shop, "deploy")
-    assert "shop_web: waits for shop_db, shop_migrate" in said
+    assert "shop_web: waiting for shop_db, shop_migrate" in said
     assert started(host, "shop_db") < started(host, "shop_migrate") < started(host, "shop_web")
     assert "Hello from version 1" in host.page()
     assert "migrated" in host.ctl("stack", "logs", "shop", "migrate").stdout
@@ -109,8 +109,8 @@ def test_services_start_after_those_that_they_depend_on(host: Host, shop: Path) 
 def test_deploying_again_changes_nothing(host: Host, shop: Path) -> None:
     stack(host, shop, "deploy")
     before = host.engine.get("/services")
-    assert "Nothing changes" in stack(host, shop, "deploy")
-    assert stack(host, shop, "plan", "--exit-code") == "Nothing changes.\n"
+    assert "No changes" in stack(host, shop, "deploy")
+    assert stack(host, shop, "plan", "--exit-code") == "No changes.\n"
     assert host.engine.get("/services") == before
 
 
@@ -191,7 +191,7 @@ def test_dockers_stacks_are_taken_over_and_the_other_way_round(
     (shop / "compose.yaml").write_text(DOCKERS)
     with_docker = ("stack", "deploy", *NOT_ASKED, "-c", str(shop / "compose.yaml"), "shop")
     docker(*with_docker)
-    assert stack(host, shop, "plan", "--prune") == "Nothing changes.\n"
+    assert stack(host, shop, "plan", "--prune") == "No changes.\n"
     (shop / "compose.yaml").write_text(DOCKERS.replace('x: "y"', 'x: "z"'))
     (change,) = [
         line for line in stack(host, shop, "plan").splitlines() if "->" in line and "y" in line
@@ -362,9 +362,9 @@ def test_a_deploy_runs_jobs_but_not_scheduled_ones_and_a_rollback_runs_none(
     assert "shop_nightly: scheduled, next run at " in said
     assert "0/2 (2/2 completed)" in host.ctl("stack", "services", "shop").stdout
     assert stack(host, shop, "plan", "--exit-code", CODE="0").splitlines() == [
-        "Nothing changes.",
-        "Service shop_batch runs again.",
-        "Service shop_everywhere runs again.",
+        "No changes.",
+        "Service shop_batch will run again.",
+        "Service shop_everywhere will run again.",
     ]
     assert "Running service shop_batch again" in stack(host, shop, "deploy", CODE="0")
     assert (shop / "files/batch").read_text() == "x\n" * 4

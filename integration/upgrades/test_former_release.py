@@ -380,7 +380,7 @@ def test_a_stack_that_a_former_manager_does_not_understand_is_refused_with_the_r
     refused = mixed["m2"].ctl("-H", mixed["m1"].socket, *deploy, check=False)
     assert refused.returncode == 1
     assert "unknown label swarmd.depends-on" in refused.stderr
-    assert "This manager is of an earlier release of swarmd" in refused.stderr
+    assert "This manager runs an older release of swarmd" in refused.stderr
     mixed["m2"].ctl(*deploy)
     mixed["m2"].ctl("stack", "rm", "shop")
 

@@ -135,7 +135,9 @@ def _query(build: Build, sent: _Sent) -> dict[str, str | Sequence[str]]:
 
 def _sent(build: Build) -> _Sent:
     if build.directories and (build.context == STDIN or _ADDRESS.fullmatch(build.context)):
-        raise click.UsageError("--build-context: a directory goes along with another one only")
+        raise click.UsageError(
+            "--build-context: a local directory requires the main context to be a local directory too"
+        )
     is_inline = build.dockerfile_text is not None or build.dockerfile == STDIN
     if is_inline and _ADDRESS.fullmatch(build.context):
         raise click.UsageError("the Dockerfile of a remote context must be a file in that context")
@@ -200,7 +202,7 @@ def _with_registries(client: Client) -> Client:
     try:
         found = CredentialStore.of_user().all()
     except (SwarmdError, OSError) as error:
-        click.echo(f"WARNING: No credentials are sent: {error}", err=True)
+        click.echo(f"WARNING: Continuing without credentials: {error}", err=True)
         return client
     if not found:
         return client
@@ -235,7 +237,7 @@ def _followed(answers: Iterator[dict[str, Any]], display: Display) -> str:
         display.show(message)
         result |= message.get("aux") or {}
     if not result.get("ID") and not result.get("Exported"):
-        raise _FailedError("swarmd ended the build without an image", None)
+        raise _FailedError("the build finished without producing an image", None)
     return str(result.get("ID", ""))
 
 

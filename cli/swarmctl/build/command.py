@@ -52,8 +52,8 @@ _WITHOUT_EFFECT: Final = {
 _NOT_YET: Final = {
     "--annotation": "annotations",
     "--attest": "attestations",
-    "--cache-to": "caches in other places",
-    "--metadata-file": "files with a build's result; --iidfile has the image",
+    "--cache-to": "external caches",
+    "--metadata-file": "metadata files (use --iidfile for the image ID)",
     "--provenance": "attestations",
     "--sbom": "attestations",
     "--squash": "squashed images",
@@ -110,9 +110,9 @@ def command(
     tags = list(dict.fromkeys([*given["tag"], *(name for one in outputs for name in one.names)]))
     pushes = given["push"] or any(one.pushes for one in outputs)
     if pushes and not tags:
-        raise click.UsageError("--push: the image has no name; give one by --tag")
+        raise click.UsageError("--push: the image has no name; set one with --tag")
     if iidfile and not tags and outputs and all(one.destination for one in outputs):
-        raise click.UsageError("--iidfile: the outputs local and tar create no image")
+        raise click.UsageError("--iidfile: the local and tar outputs do not create an image")
     contexts = _read("--build-context", _named_context, given["build_context"])
     build = Build(
         context=context,
@@ -236,7 +236,7 @@ def _named_context(text: str) -> _Named:
     if image != value:
         return _Named(name, image, None)
     if not Path(value).is_dir():
-        raise ValueError(f"{text!r}: there is no directory {value}")
+        raise ValueError(f"{text!r}: directory {value} not found")
     return _Named(name, "", Path(value))
 
 

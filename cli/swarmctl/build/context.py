@@ -209,7 +209,7 @@ def _content(path: str, size: int) -> Iterator[bytes]:
             left -= len(piece)
             yield piece
     if left:
-        raise InvalidInputError(f"{path} became shorter while it was read")
+        raise InvalidInputError(f"{path} was truncated while being read")
     yield bytes(-size % _BLOCK)
 
 

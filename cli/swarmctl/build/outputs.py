@@ -116,7 +116,7 @@ def extract(archive: IO[bytes], root: Path) -> None:
                 elif entry.isreg():
                     files.add(entry.name)
     except tarfile.TarError as error:
-        raise InvalidInputError(f"invalid archive of the output: {error}") from error
+        raise InvalidInputError(f"invalid output archive: {error}") from error
     for entry in reversed(directories.values()):
         _set_attributes(root / entry.name, entry)
 

@@ -88,14 +88,14 @@ def build_secrets(
             texts[name] = environment[variable].encode("utf-8", "surrogateescape")
             continue
         if fields.get("env") or fields.get("type") == "env":
-            raise ValueError(f"secret {name}: there is no environment variable {variable}")
+            raise ValueError(f"secret {name}: environment variable {variable} is not set")
         files[name] = _secret_file(name, Path(source or name))
     return BuildSecrets(files=files, texts=texts, agents=dict(_agents(agents, environment)))
 
 
 def _secret_file(name: str, path: Path) -> Path:
     if not path.is_file():
-        raise ValueError(f"secret {name}: there is no file {path}")
+        raise ValueError(f"secret {name}: file {path} not found")
     if path.stat().st_size > SECRET_BYTES_MAX:
         raise ValueError(f"secret {name}: {path} is larger than {SECRET_BYTES_MAX} bytes")
     return path
@@ -107,9 +107,9 @@ def _agents(given: Iterable[str], environment: Mapping[str, str]) -> Iterable[tu
         path = Path(place or environment.get("SSH_AUTH_SOCK", ""))
         if not path.is_socket():
             raise ValueError(
-                f"--ssh {text}: {path} is no socket of an ssh agent"
+                f"--ssh {text}: {path} is not an SSH agent socket"
                 if place or "SSH_AUTH_SOCK" in environment
-                else "--ssh: no ssh agent runs (SSH_AUTH_SOCK is not set)"
+                else "--ssh: no SSH agent is running (SSH_AUTH_SOCK is not set)"
             )
         yield name or "default", path
 

@@ -204,8 +204,8 @@ def _contexts(project: Project, name: str, given: Mapping[str, Json]) -> Iterato
             yield key, value.removeprefix(_IMAGE)
         else:
             raise click.ClickException(
-                f"services.{name}.build.additional_contexts.{key}: {value} is no image; other contexts are not "
-                f"available yet: use {_IMAGE}NAME or {_SERVICE}NAME"
+                f"services.{name}.build.additional_contexts.{key}: {value} is not an image, and other contexts "
+                f"are not supported: use {_IMAGE}NAME or {_SERVICE}NAME"
             )
 
 
@@ -220,7 +220,7 @@ def _secrets(project: Project, given: Mapping[str, Json]) -> BuildSecrets:
             texts[name] = project.variables[secret["environment"]].encode()
         else:
             raise click.ClickException(
-                f"the secret {item['source']} of a build needs a file or a variable"
+                f"build secret {item['source']} must set file or environment, and the variable must be set"
             )
     agents = given.get("ssh", [])
     words = (

@@ -66,9 +66,7 @@ def _unknown_log_drivers(
         if name := step.spec.get("TaskTemplate", {}).get("LogDriver", {}).get("Name"):
             known = known or sorted({*client.get("/info")["Plugins"]["Log"], "journald"})
             if name not in known:
-                yield _fault(
-                    project, step, f"there is no log driver {name}", f"use {', '.join(known)}"
-                )
+                yield _fault(project, step, f"unknown log driver {name}", f"use {', '.join(known)}")
 
 
 def _in_deploy_order(project: Project, stack: Stack, plan: Plan) -> Iterator[Step]:

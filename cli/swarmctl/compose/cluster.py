@@ -164,7 +164,9 @@ class Cluster:
             elif name in known and (resolve != "never" or name in asked):
                 specs[name] = _as_before(spec, known[name])
                 if name in asked and "@" in _image_of(known[name]):
-                    self._warn_once(f"service {name} keeps its image {_image_of(known[name])}")
+                    self._warn_once(
+                        f"service {name} keeps its current image {_image_of(known[name])}"
+                    )
             else:
                 specs[name] = spec
         return specs

@@ -31,8 +31,8 @@ UNPLACED_SECONDS: Final = 60.0
 """How long a service may wait for a node that can take it, where the user sets no bound."""
 _OLDER_MANAGER: Final = "unknown label swarmd."
 _TALK_TO_ANOTHER: Final = """
-This manager is of an earlier release of swarmd, which does not know what the stack asks for.
-Talk to one that is upgraded (-H), or upgrade this one, and run the command again."""
+This manager runs an older release of swarmd, which does not support a feature that the stack uses.
+Connect to an upgraded manager (-H) or upgrade this one, then run the command again."""
 _CONVERGED, _CANARIES, _FAILED = "converged", "canaries ready", "failed"
 _VERBS: Final = {
     Action.CREATE: "Creating",
@@ -324,9 +324,9 @@ class Deployment:
     ) -> None:
         """Ends the waiting: what has not converged by now has failed."""
         for name in sorted(self.plan.specs.keys() - progress.ended.keys()):
-            why, log = "it has no task", []
+            why, log = "the service has no tasks", []
             if name in waiting:
-                why = f"waits for {', '.join(waiting[name])}"
+                why = f"waiting for {', '.join(waiting[name])}"
             elif name in seen:
                 why = seen[name].look.why_waiting()
                 revision = self.changed.get(name, 0)
@@ -403,7 +403,7 @@ class Deployment:
         lines = [line for failure in progress.failed.values() for line in failure]
         if not lines and self.release and self.release.state["Outcome"] in ("failed", "superseded"):
             return [f"{self.release.title} did not converge: {self.release.state['Reason']}"]
-        cause = "another service failed" if lines else "it waits for a promotion"
+        cause = "another service failed" if lines else "it is waiting for a promotion"
         return lines + [
             f"service {name}: not deployed, because {cause}"
             for name, step in sorted(progress.todo.items())

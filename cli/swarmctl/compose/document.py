@@ -27,7 +27,7 @@ _NO_CHARACTER: Final = re.compile("[\0\ud800-\udfff]")
 _MERGE_KEY: Final = "<<"
 _YAML_TAGS: Final = "tag:yaml.org,2002:"
 _TOO_MANY: Final = (
-    f"too many values: a file has at most {VALUES_MAX}, counting each use of an alias"
+    f"too many values: the limit per file is {VALUES_MAX}, counting each use of an alias"
 )
 _TOO_DEEP: Final = f"values are nested more than {DEPTH_MAX} deep, or an alias refers to itself"
 
@@ -92,7 +92,7 @@ def read_documents(content: bytes, file: str, budget: Budget) -> list[Document]:
         FaultyFileError: it is no YAML, or larger than its bounds.
     """
     if len(content) > DOCUMENT_BYTES_MAX:
-        raise _error(Place(file), f"it is larger than {DOCUMENT_BYTES_MAX} bytes")
+        raise _error(Place(file), f"file is larger than {DOCUMENT_BYTES_MAX} bytes")
     text = text_of(content, file)
     try:
         with within_budget(Place(file)):
@@ -136,9 +136,9 @@ def _hint(text: str, line: int) -> str:
     """What is probably wrong where the text is no YAML: what came along when it was copied."""
     near = text.split("\n")[max(0, line - 2) : line]
     if any("```" in one for one in near):
-        return "leave out the lines with ```"
+        return "remove the lines with ```"
     if any("\N{NO-BREAK SPACE}" in one for one in near):
-        return "there is a no-break space: type a plain one"
+        return "replace the non-breaking space with a regular space"
     return ""
 
 
@@ -155,7 +155,7 @@ class _Loader(yaml.SafeLoader):
         while self.peek() == "\t":
             if not self._line_has_words() and not self._is_rest_blank():
                 raise yaml.scanner.ScannerError(
-                    None, None, "indented with a tab: YAML wants spaces", self.get_mark()
+                    None, None, "indented with a tab: YAML requires spaces", self.get_mark()
                 )
             while self.peek() in "\t ":
                 self.forward()
@@ -211,13 +211,15 @@ class _Reader:
                 return self._table(node, way)
             case _:
                 pass
-        raise _error(self._place(node), "this is no value", way)
+        raise _error(self._place(node), "invalid value", way)
 
     def _scalar(self, node: yaml.ScalarNode) -> Value:
         if node.tag == _NULL_TAG:
             return None
         if _NO_CHARACTER.search(node.value):
-            raise _error(self._place(node), "an escape stands for NUL, or for no Unicode character")
+            raise _error(
+                self._place(node), "escape sequence is NUL or not a valid Unicode character"
+            )
         return Scalar.of(node.value, self._place(node), is_plain=not node.style)
 
     def _items(self, node: yaml.SequenceNode, way: Way) -> Items:
@@ -236,7 +238,7 @@ class _Reader:
         for key_node, value_node in node.value:
             place = self._place(key_node)
             if not isinstance(key_node, yaml.ScalarNode):
-                raise _error(place, "a key must be a text", way)
+                raise _error(place, "keys must be strings", way)
             key = str(key_node.value)
             self._budget.spend(characters=len(key))
             if key == _MERGE_KEY and not key_node.style:
@@ -244,9 +246,7 @@ class _Reader:
                 continue
             if key in table.places:
                 line = table.places[key].line
-                raise _error(
-                    place, f"{key} stands here for the second time", way, f"see line {line}"
-                )
+                raise _error(place, f"duplicate key {key}", way, f"see line {line}")
             table.places[key] = place
             value = self._value(value_node, (*way, key))
             if value is not None or value_node.tag != "!reset":
@@ -264,5 +264,5 @@ class _Reader:
             value = self._value(one, way)
             self._merges -= 1
             if not isinstance(value, Table):
-                raise _error(self._place(node), "<< wants a mapping, or a list of them", way)
+                raise _error(self._place(node), "<< requires a mapping or a list of mappings", way)
             yield value

@@ -25,5 +25,5 @@ def text_of(content: bytes, file: str) -> str:
 
 
 def _not_utf8(file: str, line: int) -> FaultyFileError:
-    fault = Fault(Place(file, line), "", "this is not UTF-8", "save the file as UTF-8")
+    fault = Fault(Place(file, line), "", "invalid UTF-8", "save the file as UTF-8")
     return FaultyFileError([fault])

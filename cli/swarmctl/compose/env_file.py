@@ -49,7 +49,7 @@ def read_env_file(
     except OSError as error:
         raise _fault(path, 0, f"cannot be read: {error.strerror}") from None
     if len(content) > FILE_BYTES_MAX:
-        raise _fault(path, 0, f"it is larger than {FILE_BYTES_MAX} bytes")
+        raise _fault(path, 0, f"file is larger than {FILE_BYTES_MAX} bytes")
     text = text_of(content, str(path))
     with within_budget(Place(str(path))):
         budget.spend(1 + text.count("\n"), len(text))
@@ -99,12 +99,12 @@ class _Parser:
         """Reads the one that begins here; tells where the next line begins."""
         match = _LINE.match(self._text, start)
         if match is None:
-            raise self._wrong(start, "this is no variable", "use NAME=value")
+            raise self._wrong(start, "invalid variable definition", "use NAME=value")
         name, sign = match[1], match[2]
         end = self._end_of_line(match.end())
         if sign is None:
             if _COMMENT.sub("", self._text[match.end() : end]).strip():
-                raise self._wrong(start, f"{name} has no = after its name", "use NAME=value")
+                raise self._wrong(start, f"missing = after {name}", "use NAME=value")
             self._found[name] = self._outer.get(name)
             return end + 1
         quote = self._text[match.end() : match.end() + 1]

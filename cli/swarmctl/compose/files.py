@@ -47,7 +47,10 @@ def named_files(given: Sequence[str]) -> list[str]:
             if (folder / name).is_file():
                 overrides = [folder / other for other in _OVERRIDES if (folder / other).is_file()]
                 return [str(folder / name), *map(str, overrides[:1])]
-    raise NotFoundError(f"no {FILES[0]} in this folder or one above it", hint="name one by -c FILE")
+    raise NotFoundError(
+        f"no {FILES[0]} found in this directory or any parent directory",
+        hint="specify one with -c FILE",
+    )
 
 
 def request_of(files: Sequence[str], name: str = "", **more: Any) -> Request:  # noqa: ANN401

@@ -117,7 +117,7 @@ def whole(text: str) -> int:
 class Text(Kind):
     """A text; numbers and booleans stay as they are written."""
 
-    what = "a text"
+    what = "a string"
 
     def __init__(self, *choices: str) -> None:
         self._choices = choices
@@ -134,7 +134,7 @@ class Text(Kind):
             return None
         if self._choices and found not in self._choices:
             at.fault(
-                f"{found!r} is none of {', '.join(self._choices)}", nearest(found, self._choices)
+                f"{found!r} is not one of {', '.join(self._choices)}", nearest(found, self._choices)
             )
         return found
 
@@ -151,7 +151,7 @@ class Text(Kind):
 class Integer(Text):
     """A whole number, with or without quotes."""
 
-    what = "a whole number"
+    what = "an integer"
 
     @override
     def convert(self, text: Scalar, at: Spot) -> Json:
@@ -187,7 +187,7 @@ class Boolean(Text):
 class Converted(Text):
     """A text that a function brings into its canonical form."""
 
-    def __init__(self, convert: Callable[[Scalar, Spot], Json], what: str = "a text") -> None:
+    def __init__(self, convert: Callable[[Scalar, Spot], Json], what: str = "a string") -> None:
         super().__init__()
         self._convert, self.what = convert, what
 
@@ -195,7 +195,7 @@ class Converted(Text):
     def convert(self, text: Scalar, at: Spot) -> Json:
         if len(text) > SHORT_FORM_CHARACTERS_MAX:
             raise ValueError(
-                f"must be {self.what}, of at most {SHORT_FORM_CHARACTERS_MAX} characters"
+                f"must be {self.what} of at most {SHORT_FORM_CHARACTERS_MAX} characters"
             )
         try:
             return self._convert(text, at)
@@ -374,11 +374,13 @@ class Pairs(Kind):
     def _pair(item: Value, at: Spot) -> tuple[str, str, str]:
         if isinstance(item, Table):
             key, value = next(iter(item.items()), ("KEY", "value"))
-            at.fault("must be a text KEY=value", f"write {key}={value}, or leave out the -")
+            at.fault(
+                "must be a string in the form KEY=value", f"write {key}={value}, or remove the -"
+            )
             return "", "", ""
         key, sign, text = loose_text(item, at).partition("=")
         if key != key.strip() or not key:
-            at.fault(f"invalid name {key!r}", "use KEY=value without blanks around the =")
+            at.fault(f"invalid name {key!r}", "use KEY=value without spaces around the =")
         return key, sign, text
 
     @override
@@ -389,7 +391,7 @@ class Pairs(Kind):
 def loose_text(value: Value, at: Spot) -> str:
     """A text where people write numbers and booleans: numbers as written, ``True`` as ``true``."""
     if not isinstance(value, Scalar):
-        at.fault("must be a text", "put the value in quotes")
+        at.fault("must be a string", "put the value in quotes")
         return ""
     is_boolean = value.is_plain and value in ("True", "TRUE", "False", "FALSE")
     return value.lower() if is_boolean else str(value)

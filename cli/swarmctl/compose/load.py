@@ -65,7 +65,7 @@ def load(request: Request) -> Project:
     )
     profiles = [*request.profiles, *variables.get("COMPOSE_PROFILES", "").split(",")]
     if not name:
-        hint = "name it by the key name, with letters, digits, - and _"
+        hint = "set the top-level name key, using letters, digits, - and _"
         loading.findings.fault(Fault(Place(), "", "project name must not be empty", hint))
     if len(name) > NAME_CHARACTERS_MAX:
         message = f"project name has more than {NAME_CHARACTERS_MAX} characters"
@@ -223,12 +223,12 @@ class _Loading:
         link = (source.document.place.file, name)
         if link in chain:
             circle = " -> ".join(service for _file, service in (*chain, link))
-            self._fault(way, f"services extend each other in a circle: {circle}")
+            self._fault(way, f"extends cycle detected: {circle}")
             return service, 0
         wanted, file = extends.get("service") or "", extends.get("file")
         other = self._base(source.directory / file, variables, bases) if file else source
         if wanted not in other.services:
-            self._fault(way, f"there is no service {wanted}", nearest(wanted, other.services))
+            self._fault(way, f"service {wanted} not found", nearest(wanted, other.services))
             return service, 0
         self._check_depth(way, len(chain))
         base, depth = self._extended(wanted, other, variables, bases, (*chain, link))
@@ -250,7 +250,7 @@ class _Loading:
         if path not in bases:
             documents = self.documents(path)
             if len(documents) != 1:
-                raise _fault(path, "must have one YAML document to be extended")
+                raise _fault(path, "an extended file must contain exactly one YAML document")
             known, self.places = self.places, {}
             services = self._read(documents[0], path.parent, variables).get("services", {})
             for way, place in self.places.items():
@@ -274,7 +274,7 @@ class _Loading:
         if not paths:
             return
         if circle := set(paths) & set(including):
-            raise _fault(circle.pop(), "files include each other in a circle")
+            raise _fault(circle.pop(), "include cycle detected")
         given = include.get("project_directory")
         inner = paths[0].parent if given is None else directory / given
         env_files = [directory / file for file in include.get("env_file", []) if file]
@@ -286,7 +286,7 @@ class _Loading:
             present = found.setdefault(section, {})
             for key, value in other.get(section, {}).items():
                 if key in present and present[key] != value:
-                    self._fault((section, key), "conflicts with what an included file has")
+                    self._fault((section, key), "conflicts with a definition in an included file")
                 present[key] = value
 
     def _fault(self, way: Way, message: str, hint: str = "") -> None:

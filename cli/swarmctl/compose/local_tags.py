@@ -22,7 +22,7 @@ NODE_IMAGES: Final = "swarmctl.image-ids"
 """The label of ``stack deploy``. ``BUILT_IMAGE`` would pin tasks to an id that other nodes may not have."""
 _TASK: Final = "com.docker.swarm.task.id"
 _UNKNOWN: Final = (
-    "cannot check whether {0} was built again, so it may not be rolled out: {1} "
+    "cannot check whether {0} was rebuilt, so it may not be rolled out: {1} "
     "(give each build its own tag)"
 )
 

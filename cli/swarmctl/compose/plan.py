@@ -118,8 +118,8 @@ def plan(stack: Stack, present: Present, has_content: HasContent, *, prunes: boo
         if name not in present.networks:
             steps.append(Step(action=Action.CREATE, noun="network", name=name, spec=request))
         elif changed := _network_differences(request, present.networks[name]):
-            message = f"the network {name} stays as it is: {', '.join(changed)} cannot change"
-            hint = "remove the stack first, or give the network another name"
+            message = f"network {name} is not updated: {', '.join(changed)} cannot be changed"
+            hint = "remove the stack first, or rename the network"
             warnings.append(Fault(Place(), "", message, hint))
     names: dict[tuple[str, str], str] = {}
     for noun, payloads in (("secret", stack.secrets), ("config", stack.configs)):

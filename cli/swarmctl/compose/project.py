@@ -181,7 +181,7 @@ class _Normalizing:
         if not service.get("networks") and "network_mode" not in service:
             service["networks"] = {DEFAULT: None}
         elif service.get("networks") and "network_mode" in service:
-            self._fault((*way, "network_mode"), "network_mode and networks exclude each other")
+            self._fault((*way, "network_mode"), "network_mode and networks are mutually exclusive")
         self._files(name, service)
         if "build" in service:
             service["build"] = self._build(service["build"])
@@ -194,7 +194,7 @@ class _Normalizing:
         if service.get("pull_policy") == "if_not_present":
             service["pull_policy"] = "missing"
         if not {"image", "build", "provider"} & service.keys():
-            self._fault(way, "has neither an image nor a build")
+            self._fault(way, "has neither an image nor a build section")
         self._check_doubles(way, service)
         with within_budget(_place(self._places, way), way):
             self._size.spend_on(service)
@@ -209,7 +209,7 @@ class _Normalizing:
             if old in service and value != {} and service[old] != value:
                 where = key_text(("deploy", *new))
                 self._fault(
-                    (*way, old), f"{old} and {where} say different things", f"leave out {old}"
+                    (*way, old), f"{old} and {where} have conflicting values", f"remove {old}"
                 )
 
     def _files(self, name: str, service: dict[str, Any]) -> None:
@@ -270,7 +270,7 @@ class _Normalizing:
                         if other in services
                         else nearest(other, services)
                     )
-                    self._fault(place, f"depends on the service {other}, which is not there", hint)
+                    self._fault(place, f"depends on undefined service {other}", hint)
         self._check_cycle(active, "depends_on", lambda service: service.get("depends_on", ()))
         self._check_cycle(active, "build", build_contexts)
         return dict(active)
@@ -296,8 +296,8 @@ class _Normalizing:
                     with within_budget(_place(self._places, way), way):
                         self._size.spend_on(found[section][name])
             else:
-                hint = nearest(name, given) or f"define it below the key {section}"
-                message = f"the service {service} uses {name}, which {section} does not define"
+                hint = nearest(name, given) or f"define it in the top-level {section} section"
+                message = f"service {service} refers to {name}, which is not defined in {section}"
                 self._fault(way, message, hint)
         return replace(
             project,

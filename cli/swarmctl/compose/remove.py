@@ -121,7 +121,7 @@ def _wait_for_tasks(
         if one["ServiceID"] not in others
     ]:
         if stopwatch.read() - begun > GONE_SECONDS_MAX:
-            raise click.ClickException(f"{len(left)} tasks of the stack {name} are still stopping")
+            raise click.ClickException(f"{len(left)} tasks of stack {name} are still stopping")
         stopwatch.sleep(POLL_SECONDS)
 
 

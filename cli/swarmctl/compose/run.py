@@ -36,10 +36,12 @@ LOCAL_HOSTS: Final = "unix://"
 """Only behind a socket of this machine has swarmd the files that are here."""
 _VOLUMES_FEATURE, _JOBS_FEATURE = "volumes", "jobs"
 """As in ``common.features``; that module is slow to load."""
-_ELSEWHERE: Final = "these folders must be on every node, for swarmd is on another machine: {}"
+_ELSEWHERE: Final = (
+    "swarmd runs on another machine, so these directories must exist on every node: {}"
+)
 _STILL_MIGRATION: Final = (
-    "stays a migration, although no service waits for it",
-    f"to confirm that, set {MIGRATION.name} to true in deploy.labels; for a server, set restart: always",
+    "remains a migration, although no service waits for it",
+    f"to confirm that, set {MIGRATION.name} to true in deploy.labels; for a long-running service, set restart: always",
 )
 
 _INTERRUPTED: Final = """
@@ -257,7 +259,7 @@ def deploy(client: Client, planner: Planner, waiting: Waiting) -> None:
     for name in run.canaries:
         click.echo(_PROMOTE.format(name, stack.name), err=waiting.is_quiet)
     if not run.plan.steps and not run.changed:
-        screen.say(f"Nothing changes in the stack {stack.name}.")
+        screen.say(f"No changes to stack {stack.name}.")
 
 
 def _start(client: Client, planner: Planner, name: str, screen: Screen) -> Release:

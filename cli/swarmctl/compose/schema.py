@@ -30,9 +30,9 @@ COMMAND_CHARACTERS_MAX: Final = 128 * 1024
 _CHARACTERS_PER_VALUE: Final = 4
 """Splitting a command into words is slow, so it counts as many values."""
 TEXT, INTEGER, NUMBER, BOOLEAN, ANYTHING = Text(), Integer(), Number(), Boolean(), Kind()
-SIZE = Converted(short_forms.size, "a size, as 64m")
-DURATION = Converted(short_forms.duration, "a duration, as 1m30s")
-MODE = Converted(short_forms.octal_mode, "a file mode, as 0440")
+SIZE = Converted(short_forms.size, "a size such as 64m")
+DURATION = Converted(short_forms.duration, "a duration such as 1m30s")
+MODE = Converted(short_forms.octal_mode, "a file mode such as 0440")
 PATH = Converted(short_forms.path, "a path")
 LABELS, ARGUMENTS, OPTIONS = Pairs(missing=""), Pairs(), MapOf(LooseText())
 TEXTS = ListOf(LooseText(), takes_one=True, identity=str)
@@ -215,7 +215,7 @@ VOLUME = Object(
         ),
         "volume": Object({"nocopy": BOOLEAN, "subpath": TEXT, "labels": LABELS}),
         "tmpfs": Object(
-            {"size": SIZE, "mode": Converted(short_forms.file_mode, "a mode, as 0755")}
+            {"size": SIZE, "mode": Converted(short_forms.file_mode, "a mode such as 0755")}
         ),
         "image": Object({"subpath": TEXT}),
     },
@@ -223,7 +223,7 @@ VOLUME = Object(
     required=("type", "target"),
     finish=short_forms.with_paths,
 )
-CONTEXT = Converted(short_forms.context, "a folder or an address")
+CONTEXT = Converted(short_forms.context, "a directory or a URL")
 
 
 def _contexts(value: Scalar | Items, at: Spot) -> Json:
@@ -260,7 +260,7 @@ BUILD = Object(
     },
     short=_under("context", CONTEXT),
 )
-COUNT = Converted(lambda text, _at: -1 if text == "all" else int(text), 'a whole number or "all"')
+COUNT = Converted(lambda text, _at: -1 if text == "all" else int(text), 'an integer or "all"')
 _DEVICES: Final = {
     "capabilities": TEXTS,
     "count": COUNT,

@@ -48,7 +48,7 @@ class Screen:
         lines = {}
         for name in sorted({*looks, *waiting}):
             if name in waiting:
-                lines[name] = f"waits for {', '.join(waiting[name])}" if waiting[name] else "next"
+                lines[name] = f"waiting for {', '.join(waiting[name])}" if waiting[name] else "next"
             else:
                 lines[name] = _line(looks[name], ended.get(name, ""))
         if not self._is_quiet:

@@ -158,7 +158,9 @@ def _restart_policy(project: Project, name: str, placed: Placed) -> Json:
                 {"MaxAttempts": int(attempts)} if attempts else {}
             )
         case _:
-            raise ValueError(f"restart: {word!r} is none of no, always, on-failure, unless-stopped")
+            raise ValueError(
+                f"restart: {word!r} is not one of no, always, on-failure, unless-stopped"
+            )
 
 
 # ---------------------------------------------------------------------------------------- resources
@@ -441,7 +443,7 @@ def _privileges(options: list[str], directory: Path) -> Json:
             case "label", "disable":
                 found["SELinuxContext"] = {"Disable": True}
             case _:
-                raise ValueError(f"security_opt: {option} is not available for services")
+                raise ValueError(f"security_opt: {option} is not supported for services")
     return found
 
 

@@ -125,7 +125,7 @@ def ports(text: str, at: Spot) -> list[Json]:
         return []
     protocol = protocol.lower() or "tcp"
     if protocol not in _PROTOCOLS:
-        at.fault(f"invalid port {text!r}: {protocol} is none of {', '.join(_PROTOCOLS)}")
+        at.fault(f"invalid port {text!r}: {protocol} is not one of {', '.join(_PROTOCOLS)}")
     host_ip = _address(address.strip("[]"), at)
     with within_budget(at.place, at.way):
         at.reading.findings.budget.spend(_VALUES_PER_PORT * len(targets))
@@ -173,14 +173,14 @@ def _range(text: str) -> range:
         raise ValueError("")
     first, last = int(match[1]), int(match[2] or match[1])
     if not 0 < first <= last <= PORTS_MAX:
-        raise ValueError(f": ports go from 1 to {PORTS_MAX}")
+        raise ValueError(f": ports must be between 1 and {PORTS_MAX}")
     return range(first, last + 1)
 
 
 def volume(text: Scalar | Items, at: Spot) -> Json:
     """``[source:]target[:options]``."""
     if not isinstance(text, Scalar):
-        at.fault("must be a text or a mapping")
+        at.fault("must be a string or a mapping")
         return {"type": "volume", "target": ""}
     parts = text.split(":")
     if not all(parts) or len(parts) > 3:  # noqa: PLR2004 - source, target, options
@@ -223,7 +223,7 @@ def _add_option(found: dict[str, Any], option: str, at: Spot) -> None:
             pass
         case _:
             known = ("ro", "rw", "nocopy", "z", *_PROPAGATIONS, *_CONSISTENCIES)
-            at.warn(f"unknown option {option!r} of a volume is ignored", nearest(option, known))
+            at.warn(f"ignoring unknown volume option {option!r}", nearest(option, known))
 
 
 def device(text: Scalar | Items, at: Spot) -> Json:

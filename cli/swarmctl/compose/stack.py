@@ -106,7 +106,7 @@ def stack_of(project: Project, placed: Placed) -> Stack:
         if leaves_out_nodes and mode_of(service).startswith("global"):
             for path in local_binds(project, service):
                 message = f"this global service runs only on this node, because it mounts {path}"
-                hint = "use a config, or an absolute path that every node has"
+                hint = "use a config, or an absolute path that exists on every node"
                 findings.warn(Fault(project.place(way), key_text(way), message, hint))
         spec["Labels"] |= {IMAGE_LABEL: service["image"]}
         if found := tuple(_dependencies(project, service)):
@@ -197,7 +197,7 @@ def _payloads(
             continue
         total += len(data)
         if total > PAYLOADS_BYTES_MAX:
-            message = f"together they have more than {PAYLOADS_BYTES_MAX} bytes"
+            message = f"total size exceeds {PAYLOADS_BYTES_MAX} bytes"
             raise FaultyFileError([Fault(project.place((section,)), section, message)])
         found[item["name"]] = Payload(
             name=item["name"],
@@ -217,6 +217,6 @@ def _content(project: Project, item: Mapping[str, Any]) -> bytes:
             raise ValueError(f"the variable {variable} is not set")
         return project.variables[variable].encode()
     if "driver" in item:
-        raise ValueError("secrets of drivers are not available: take a file or a variable")
+        raise ValueError("secret drivers are not supported: use file or environment")
     with Path(item["file"]).open("rb") as opened:
         return opened.read(PAYLOAD_BYTES_MAX)

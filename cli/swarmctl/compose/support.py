@@ -17,38 +17,40 @@ class Refusal(NamedTuple):
 
 
 REFUSED: Final[Mapping[str, Refusal]] = {
-    "credential_spec": Refusal("it is for Windows", "leave it out"),
+    "credential_spec": Refusal("only supported on Windows", "remove it"),
     "external_links": Refusal(
-        "services reach others by the network that both are on", "name that network as external"
+        "services communicate over shared networks", "declare the shared network as external"
     ),
-    "models": Refusal("there is no model runner", "run one as a service, and name its address"),
+    "models": Refusal(
+        "model runners are not supported", "run one as a service and configure its address"
+    ),
     "post_start": Refusal(
-        "services have no hooks",
-        "run the command in a service of its own with the same volumes, and depend on its end",
+        "lifecycle hooks are not supported",
+        "run the command in a separate service with the same volumes, and depend on its completion",
     ),
     "pre_stop": Refusal(
-        "services have no hooks",
-        "let the program do it at its stop signal, within stop_grace_period",
+        "lifecycle hooks are not supported",
+        "handle the stop signal in the program, within stop_grace_period",
     ),
-    "provider": Refusal("there are no providers", "run what it provides as a service"),
+    "provider": Refusal("providers are not supported", "run the dependency as a service"),
     "use_api_socket": Refusal(
-        "services get no credentials of yours", "mount the socket of swarmd as a volume"
+        "client credentials are not passed to services", "mount the swarmd socket as a volume"
     ),
 }
 """Without them a service would not be what its author wants."""
 
 WARNED: Final[Mapping[str, str]] = {
     "annotations": "only OCI runtimes read them",
-    "blkio_config": "services have no limits of block devices",
-    "cpu_count": "it is for Windows",
-    "cpu_percent": "it is for Windows",
-    "cpu_rt_period": "services have no real-time scheduling",
-    "cpu_rt_runtime": "services have no real-time scheduling",
-    "develop": "there is no compose watch",
-    "mac_address": "tasks get theirs from the network",
-    "oom_kill_disable": "it would stop the whole node when memory is short",
+    "blkio_config": "services do not support block I/O limits",
+    "cpu_count": "only supported on Windows",
+    "cpu_percent": "only supported on Windows",
+    "cpu_rt_period": "services do not support real-time scheduling",
+    "cpu_rt_runtime": "services do not support real-time scheduling",
+    "develop": "compose watch is not supported",
+    "mac_address": "MAC addresses are assigned automatically",
+    "oom_kill_disable": "it could hang the node when memory runs out",
     "pull_refresh_after": "use pull_policy: always",
-    "storage_opt": "the root file system of a service has no options",
+    "storage_opt": "services do not support storage options",
 }
 """Without them it works all the same."""
 
@@ -92,7 +94,7 @@ def unsupported(project: Project) -> Iterator[Finding]:
             yield found._replace(way=("networks", name, *found.way))
     for name, secret in project.secrets.items():
         if "driver_opts" in secret:
-            yield _no_effect(("secrets", name, "driver_opts"), "there are no secret drivers")
+            yield _no_effect(("secrets", name, "driver_opts"), "secret drivers are not supported")
 
 
 def build_warnings(project: Project, names: Iterable[str]) -> Iterator[Fault]:
@@ -119,7 +121,7 @@ def _of_keys(service: Json) -> Iterator[Finding]:
         if "replicas" in deploy or "scale" in service:
             yield _no_effect(("scale",) if "scale" in service else ("deploy", "replicas"), reason)
     if "restart" in service and "restart_policy" in deploy:
-        yield _no_effect(("restart",), "deploy.restart_policy replaces it")
+        yield _no_effect(("restart",), "overridden by deploy.restart_policy")
 
 
 def _of_sharing(project: Project, service: Json) -> Iterator[Finding]:
@@ -127,12 +129,10 @@ def _of_sharing(project: Project, service: Json) -> Iterator[Finding]:
         yield Finding(("network_mode",), *_SHARED_NETWORK, is_refused=True)
     for key in ("pid", "ipc", "uts"):
         if service.get(key, "").startswith(_SHARED):
-            yield Finding(
-                (key,), "tasks may run on different nodes", "leave it out", is_refused=True
-            )
+            yield Finding((key,), "tasks may run on different nodes", "remove it", is_refused=True)
     for position, text in enumerate(service.get("volumes_from", [])):
         if reason := _not_inherited(project, text):
-            instead = "name the volume in both services"
+            instead = "use a named volume in both services"
             yield Finding(("volumes_from", position), reason, instead, is_refused=True)
 
 
@@ -158,11 +158,15 @@ def _of_jobs(project: Project, name: str, service: Json) -> Iterator[Finding]:
 def _of_networks(service: Json) -> Iterator[Finding]:
     for network, end in (service.get("networks") or {}).items():
         for key in sorted(set(end or {}) - {"aliases", "driver_opts"}):
-            yield _no_effect(("networks", network, key), "tasks get their places from the network")
+            yield _no_effect(
+                ("networks", network, key), "task addresses are assigned automatically"
+            )
     if service.get("network_mode") == "host" and service.get("ports"):
-        yield _no_effect(("ports",), "the service listens on the host's own network")
+        yield _no_effect(("ports",), "the service uses the host network")
     if "network_mode" in service and "container_name" in service:
-        yield _no_effect(("container_name",), "it is a network alias, and network_mode has none")
+        yield _no_effect(
+            ("container_name",), "it sets a network alias, which network_mode does not support"
+        )
 
 
 def _of_mounts(project: Project, service: Json) -> Iterator[Finding]:
@@ -170,9 +174,9 @@ def _of_mounts(project: Project, service: Json) -> Iterator[Finding]:
         way: Way = ("volumes", position)
         for kind in ("bind", "volume", "tmpfs", "image"):
             if mount.get(kind) and kind != mount["type"]:
-                yield _no_effect((*way, kind), f"the type of this mount is {mount['type']}")
+                yield _no_effect((*way, kind), f"the mount type is {mount['type']}")
         if "selinux" in mount.get("bind", {}):
-            yield _no_effect((*way, "bind", "selinux"), "files get no SELinux labels")
+            yield _no_effect((*way, "bind", "selinux"), "SELinux relabeling is not supported")
         is_external = project.volumes.get(mount.get("source"), {}).get("external")
         if is_external and "labels" in mount.get("volume", {}):
             yield _no_effect((*way, "volume", "labels"), "the volume is external")
@@ -185,9 +189,9 @@ def _of_resources(service: Json) -> Iterator[Finding]:
         ("deploy", "resources", "reservations"),
     )
     if "cpu_quota" in service and ("cpus" in service or "cpus" in resources.get("limits", {})):
-        yield _no_effect(("cpu_quota",), "cpus replaces it")
+        yield _no_effect(("cpu_quota",), "overridden by cpus")
     if "cpu_period" in service and "cpu_quota" not in service:
-        yield _no_effect(("cpu_period",), "it needs cpu_quota")
+        yield _no_effect(("cpu_period",), "it requires cpu_quota")
     if "pids" in reservations:
         yield _no_effect((*reserved, "pids"), "processes cannot be reserved")
     requests: list[tuple[Way, Json]] = [
@@ -198,9 +202,9 @@ def _of_resources(service: Json) -> Iterator[Finding]:
         ),
     ]
     for way, _ in requests[:-1]:
-        yield _no_effect(way, "only the last request for GPUs counts")
+        yield _no_effect(way, "only the last GPU request is used")
     for way, request in requests[-1:]:
-        reason = "every request is for GPUs, as the node's CDI files describe them"
+        reason = "device requests always select GPUs from the node's CDI files"
         if request.get("driver", "nvidia") not in ("nvidia", "cdi"):
             yield _no_effect((*way, "driver"), reason)
         if set(request.get("capabilities", ())) - {"gpu"}:
@@ -211,7 +215,7 @@ def _of_resources(service: Json) -> Iterator[Finding]:
 
 def _of_image(service: Json) -> Iterator[Finding]:
     if service["command"] == [] and not service["entrypoint"]:
-        reason = "as with docker compose, an empty command means that of the image"
+        reason = "as with docker compose, an empty command selects the image's command"
         yield _no_effect(("command",), reason, "to run the entrypoint alone, set entrypoint")
     policy, build = service.get("pull_policy", "missing"), service.get("build", {})
     if policy not in _PULL_POLICIES or (policy == "build" and not build):
@@ -228,17 +232,17 @@ def _of_build(build: Json) -> Iterator[Finding]:
     for position, secret in enumerate(build.get("secrets", [])):
         for key in sorted(secret.keys() & {"uid", "gid", "mode"}):
             way = ("build", "secrets", position, key)
-            yield _no_effect(way, "the Dockerfile's RUN --mount sets it")
+            yield _no_effect(way, "set it with RUN --mount in the Dockerfile")
 
 
 def _of_network(network: Json) -> Iterator[Finding]:
     if network.get("enable_ipv4") is False:
-        yield _no_effect(("enable_ipv4",), "networks of a swarm always have IPv4")
+        yield _no_effect(("enable_ipv4",), "swarm networks always have IPv4")
     ipam = network.get("ipam", {})
     if ipam.get("options"):
         yield _no_effect(("ipam", "options"), "the default IPAM driver has no options")
     if ipam.get("driver", "default") != "default" and not ipam.get("config"):
-        yield _no_effect(("ipam", "driver"), "there is only the default IPAM driver")
+        yield _no_effect(("ipam", "driver"), "only the default IPAM driver is supported")
     for option in network.get("driver_opts", {}):
         if option.startswith(BRIDGE_OPTIONS):
             yield _no_effect(("driver_opts", option), "the network is an overlay, not a bridge")
@@ -252,4 +256,4 @@ def _not_inherited(project: Project, text: str) -> str:
     nameless = [one["target"] for one in other.get("volumes", []) if not one.get("source")]
     if not nameless:
         return ""
-    return f"a volume without a name belongs to one task alone: {', '.join(nameless)}"
+    return f"anonymous volumes cannot be shared between tasks: {', '.join(nameless)}"

@@ -45,9 +45,9 @@ def _escaped(value: Any) -> Any:  # noqa: ANN401 - JSON
 def plan_text(plan: Plan) -> str:
     """A line for each step, with one for each field that changes; then how many there are."""
     lines = [line for step in plan.steps for line in _step_lines(step)]
-    reruns = [f"Service {name} runs again." for name in plan.reruns()]
+    reruns = [f"Service {name} will run again." for name in plan.reruns()]
     if not lines:
-        return "\n".join(["Nothing changes.", *reruns])
+        return "\n".join(["No changes.", *reruns])
     counts = {action: len(plan.of(action)) for action in Action}
     changed = counts[Action.UPDATE] + counts[Action.REPLACE]
     total = (

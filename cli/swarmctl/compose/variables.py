@@ -35,7 +35,7 @@ def interpolate(
         TemplateError: the text is malformed, or a variable is missing that it requires.
     """
     if len(text) > TEXT_CHARACTERS_MAX:
-        raise TemplateError(f"it has more than {TEXT_CHARACTERS_MAX} characters")
+        raise TemplateError(f"value is longer than {TEXT_CHARACTERS_MAX} characters")
     return _Template(text, variables, unset).fill()
 
 
@@ -84,7 +84,7 @@ class _Template:
             length += len(part)
             if length > TEXT_CHARACTERS_MAX:
                 raise TemplateError(
-                    f"it has more than {TEXT_CHARACTERS_MAX} characters once filled in"
+                    f"value is longer than {TEXT_CHARACTERS_MAX} characters after interpolation"
                 )
         return "".join(parts)
 

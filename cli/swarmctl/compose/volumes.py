@@ -100,7 +100,7 @@ def remove_volumes(
         elif node_id == own_id:
             failures.append(f"failed to list volumes: {answer}")
         else:
-            click.echo(f"WARNING: volumes may be left{place}: {answer}", err=True)
+            click.echo(f"WARNING: volumes may remain{place}: {answer}", err=True)
     if failures:
         raise click.ClickException("\n".join(failures))
 

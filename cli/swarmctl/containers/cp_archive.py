@@ -130,7 +130,7 @@ def _content(path: Path, size: int) -> Iterator[bytes]:
             left -= len(chunk)
             yield chunk
     if left:
-        raise click.ClickException(f"{path} became shorter while it was read")
+        raise click.ClickException(f"{path} was truncated while being read")
     yield bytes(-size % _BLOCK_BYTES)
 
 
@@ -172,7 +172,7 @@ def _safe(member: tarfile.TarInfo, root: Path, plan: Plan, *, with_owners: bool)
     name = plan.renamed(member.name)
     _must_be_inside(root, name, member.name)
     if member.isdev():
-        raise click.ClickException(f"{member.name} is a device or a pipe: it is not copied")
+        raise click.ClickException(f"{member.name} is a device or a pipe, and was skipped")
     linked = member.linkname
     if member.islnk():
         linked = plan.renamed(linked)

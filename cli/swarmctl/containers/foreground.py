@@ -144,5 +144,5 @@ def exit_code(ended: Callable[[], Any]) -> int:
     if failure:
         raise WaitError(str(failure))
     if "StatusCode" not in answer:
-        raise WaitError("error waiting for container: swarmd went away")
+        raise WaitError("error waiting for container: lost the connection to swarmd")
     return int(answer["StatusCode"])

@@ -58,7 +58,7 @@ def exit_codes_of_run() -> Iterator[None]:
     except (CannotConnectError, SwarmdError, click.ClickException) as error:
         raise _error(str(error)) from None
     except DetachedError:
-        raise _error("detached from the command, which is stopped") from None
+        raise _error("detached from the command, which stops it") from None
     except CommandError as error:
         if error.exit_code == 1:
             error.exit_code = NOT_RUN
@@ -233,6 +233,6 @@ def _has_exited(status: Json) -> bool:
 
 
 def _failure(goal: str, status: Json) -> CommandError:
-    reason = status.get("Err") or "its task was stopped, as by a drain of its node"
+    reason = status.get("Err") or "its task was stopped, for example by a node drain"
     code = exit_code_of_error(reason) if reason.startswith(_NOT_STARTED) else NOT_RUN
     return _error(f"the command did not {goal}: {reason}", code)

@@ -128,8 +128,8 @@ _FORM: dict[str, Any] = {
     "stops_at_argument": True,
     "settings": {"help_option_names": ["--help"]},  # -h is the host name
     "refused": {
-        "use-api-socket": "sockets of swarmd in containers",
-        **dict.fromkeys(_WINDOWS, "containers of Windows"),
+        "use-api-socket": "API sockets in containers",
+        **dict.fromkeys(_WINDOWS, "Windows containers"),
     },
     "usage_exit_code": NOT_RUN,
 }

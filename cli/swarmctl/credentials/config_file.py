@@ -82,7 +82,7 @@ class ConfigFile:
             found = json.loads(text)
         except json.JSONDecodeError as error:  # its text would repeat nothing of the file
             raise self._damaged(
-                f"{error.msg} in line {error.lineno}, column {error.colno}"
+                f"{error.msg} at line {error.lineno}, column {error.colno}"
             ) from None
         except RecursionError:
             raise self._damaged("its objects are nested too deeply") from None

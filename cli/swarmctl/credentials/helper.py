@@ -21,7 +21,7 @@ class CredentialHelper:
 
     def __init__(self, name: str, *, seconds_max: float = HELPER_SECONDS_MAX) -> None:
         if not name or "/" in name:
-            raise InvalidInputError(f"invalid name of a credential helper: {name!r}")
+            raise InvalidInputError(f"invalid credential helper name: {name!r}")
         self.program = f"docker-credential-{name}"
         self._seconds_max = seconds_max
 
@@ -73,7 +73,7 @@ class CredentialHelper:
         if program is None:
             raise SystemFailureError(
                 f"the credential helper {self.program} is not installed",
-                hint="install it, or take it out of Docker's config.json",
+                hint="install it, or remove it from Docker's config.json",
             )
         try:
             done = subprocess.run(

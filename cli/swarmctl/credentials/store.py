@@ -38,7 +38,9 @@ def server_of(address: str) -> str:
     host = _host(address)
     if not host or "@" in host or any(character.isspace() for character in host):
         shown = address.rpartition("@")[2]
-        raise InvalidInputError(f"invalid registry {shown!r}: use a host, as registry.example:5000")
+        raise InvalidInputError(
+            f"invalid registry {shown!r}: use a host such as registry.example:5000"
+        )
     return HUB_SERVER if host in _HUB_HOSTS else host
 
 
@@ -74,7 +76,7 @@ class CredentialStore:
             except (InvalidInputError, TypeError):
                 raise InvalidInputError(
                     f"cannot use the configuration file {self.file.path}: "
-                    f"the credentials of {key} are damaged",
+                    f"the credentials for {key} are invalid",
                     hint="log in again",
                 ) from None
             if found:
@@ -183,7 +185,7 @@ def authorized_if_possible(client: Client, domain: str) -> Client:
     try:
         return authorized(client, domain)
     except (SwarmdError, OSError) as error:
-        click.echo(f"WARNING: No credentials are sent to {domain}: {error}", err=True)
+        click.echo(f"WARNING: Continuing without credentials for {domain}: {error}", err=True)
         return _with_credentials(client, ANONYMOUS)
 
 

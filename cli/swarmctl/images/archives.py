@@ -74,7 +74,7 @@ def check_output(output: Path | None) -> None:
             "cowardly refusing to save to a terminal. Use the -o flag or redirect"
         )
     if output is not None and not output.parent.is_dir():
-        raise click.ClickException(f"invalid output path: there is no directory {output.parent}")
+        raise click.ClickException(f"invalid output path: directory {output.parent} does not exist")
 
 
 def write_archive(chunks: Iterable[bytes], output: Path | None) -> None:
@@ -94,7 +94,7 @@ def open_archive(path: Path | None) -> IO[bytes]:
     """Opens a file, or standard input unless it is a terminal."""
     if path is None:
         if sys.stdin.isatty():
-            raise click.UsageError("no archive: name a file or pipe one in")
+            raise click.UsageError("no archive given: specify a file or pipe one to standard input")
         return sys.stdin.buffer
     try:
         return path.open("rb")

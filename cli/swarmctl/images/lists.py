@@ -71,7 +71,7 @@ def ls(reference: str | None, filters: tuple[str, ...], format_: str | None, **m
 def _show_swarm(wanted: Mapping[str, str], format_: str | None, **more: bool) -> None:
     client = current_client()
     if client.is_on_node or more["all_nodes"]:
-        raise wrong_usage("--swarm, --node and --all-nodes exclude each other")
+        raise wrong_usage("--swarm, --node and --all-nodes are mutually exclusive")
     is_whole = more["no_trunc"] or format_ not in (None, "", "table")
     found = client.get("/swarmd/images", **wanted, **({"verbose": "1"} if is_whole else {}))
     rows = [
@@ -87,7 +87,7 @@ def _show_swarm(wanted: Mapping[str, str], format_: str | None, **more: bool) ->
     show_list(rows, columns, format_=format_, quiet=more["quiet"], whole=more["no_trunc"])
     if found["UnheardCount"]:
         names = _names_and_more(found["Unheard"], found["UnheardCount"])
-        echo(f"The images of these nodes are not known (yet): {names}", err=True)
+        echo(f"These nodes have not reported their images yet: {names}", err=True)
 
 
 def _names_and_more(names: Sequence[str], count: int) -> str:

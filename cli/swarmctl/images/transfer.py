@@ -15,8 +15,8 @@ from common.images.reference import DEFAULT_TAG, Reference, parse_reference
 
 _UNSIGNED: Final = "accepted for compatibility; signatures are never verified"
 _ONE_PLATFORM: Final = (
-    "Using --platform pushes only the manifest of that platform. What else the image's index names, "
-    "attestations too, is not pushed."
+    "Using --platform pushes only the manifest of that platform. Other manifests in the image index, "
+    "including attestations, are not pushed."
 )
 _PARTS: Final = ("os", "architecture", "variant")
 
@@ -121,7 +121,7 @@ def platform_json(text: str) -> str:
     parts = text.lower().split("/")
     if not 1 < len(parts) <= len(_PARTS) or not all(parts):
         raise click.BadParameter(
-            f"invalid platform {text!r}: use os/architecture, as linux/arm64",
+            f"invalid platform {text!r}: use os/architecture, such as linux/arm64",
             param_hint="--platform",
         )
     return json.dumps(dict(zip(_PARTS, parts, strict=False)), separators=(",", ":"))

@@ -70,7 +70,7 @@ class Look:
         """What keeps the service from converging."""
         if self.are_canaries_ready and not self.troubles:
             return "its canaries await promotion"
-        return ", ".join((self.troubles or self.states)[:_STATES_MAX]) or "it has no task"
+        return ", ".join((self.troubles or self.states)[:_STATES_MAX]) or "the service has no tasks"
 
 
 def judge(  # noqa: PLR0913 - options with defaults

@@ -38,7 +38,7 @@ def quoted(value: object) -> str:
     if isinstance(value, (list, tuple)):
         return "[" + " ".join(map(quoted, value)) + "]"
     if not isinstance(value, str):
-        raise TypeError(f"%q is for text, not for {_plain(value)}")
+        raise TypeError(f"%q requires a string, not {_plain(value)}")
     return '"' + "".join(map(_escaped, value)) + '"'
 
 

@@ -190,7 +190,7 @@ class _AttachLoop:
         try:
             data = self._duplex.receive()
         except OSError as error:
-            raise LostConnectionError(f"the connection to swarmd broke: {error}") from error
+            raise LostConnectionError(f"lost the connection to swarmd: {error}") from error
         if data is None or self._end is not None:
             return
         if data:

@@ -106,12 +106,12 @@ def test_flags_become_parameters(
 
 
 REFUSED = {
-    ("--secret", "id=a,src=/nowhere"): "there is no file /nowhere",
-    ("--secret", "id=a,env=NOT_THERE"): "there is no environment variable NOT_THERE",
+    ("--secret", "id=a,src=/nowhere"): "file /nowhere not found",
+    ("--secret", "id=a,env=NOT_THERE"): "environment variable NOT_THERE is not set",
     ("--ssh", "default"): "no ssh agent runs",
     ("--output", "type=oci"): "type must be one of",
     ("--push",): "the image has no name",
-    ("--build-context", "a=../nowhere"): "there is no directory ../nowhere",
+    ("--build-context", "a=../nowhere"): "directory ../nowhere not found",
     ("--ulimit", "nofile"): "invalid ulimit",
 }
 

@@ -128,7 +128,7 @@ def test_scripts_get_all_nodes_of_an_image(api: UnixApi, run: Run, flags: list[s
 def test_nodes_whose_images_are_unknown_are_told(api: UnixApi, run: Run) -> None:
     api.answer("GET /swarmd/images", {"Images": [], "UnheardCount": 9, "Unheard": ["w1", "w2"]})
     code, _, err = run("images", "--swarm")
-    assert (code, err) == (0, "The images of these nodes are not known (yet): w1, w2 and 7 more\n")
+    assert (code, err) == (0, "These nodes have not reported their images yet: w1, w2 and 7 more\n")
 
 
 @pytest.mark.parametrize("flags", [["--all-nodes"], ["--node", "w2"]])

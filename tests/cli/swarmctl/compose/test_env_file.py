@@ -18,8 +18,8 @@ READ = {
     "\ufeffA=1\n": {"A": "1"},
 }
 REFUSED = {
-    "A=1\n=2\n": ".env:2: this is no variable (use NAME=value)",
-    "A b\n": ".env:1: A has no = after its name (use NAME=value)",
+    "A=1\n=2\n": ".env:2: invalid variable definition (use NAME=value)",
+    "A b\n": ".env:1: missing = after A (use NAME=value)",
     "\nA='1\n": ".env:2: unterminated quoted value: ' is missing",
     "A=${B\n": ".env:1: invalid interpolation format: '${B' (write the value in single quotes)",
 }
@@ -49,7 +49,7 @@ def test_files_of_other_editors_mean_the_same(tmp_path: Path, content: bytes) ->
 
 def test_another_encoding_is_told(tmp_path: Path) -> None:
     (tmp_path / ".env").write_bytes("A=1\nB=é\n".encode("latin-1"))
-    with pytest.raises(FaultyFileError, match=r"env:2: this is not UTF-8 \(save the file as UTF-8"):
+    with pytest.raises(FaultyFileError, match=r"env:2: invalid UTF-8 \(save the file as UTF-8"):
         read_env_file(tmp_path / ".env", OUTER, Budget())
 
 

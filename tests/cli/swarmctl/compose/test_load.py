@@ -52,27 +52,27 @@ FAULTS = {
     ),
     "ports: 80:80": "services.web.ports: must be a list (each item begins with - )",
     "ports: ['80:70000']": (
-        "services.web.ports[0]: invalid port '80:70000': ports go from 1 to 65535 "
+        "services.web.ports[0]: invalid port '80:70000': ports must be between 1 and 65535 "
         "(use target, published:target or address:published:target)"
     ),
     "environment: [A: b]": (
-        "services.web.environment[0]: must be a text KEY=value (write A=b, or leave out the -)"
+        "services.web.environment[0]: must be a string in the form KEY=value (write A=b, or remove the -)"
     ),
     "cpus: 0,5": "services.web.cpus: must be a number, not '0,5'",
     "deploy: {mode: globl}": (
-        "services.web.deploy.mode: 'globl' is none of replicated, global, replicated-job, global-job "
+        "services.web.deploy.mode: 'globl' is not one of replicated, global, replicated-job, global-job "
         "(did you mean global?)"
     ),
-    "image: b": "services.web: image stands here for the second time (see line 3)",
+    "image: b": "services.web: duplicate key image (see line 3)",
     "scale: 2\ndeploy: {replicas: 3}": (
-        "services.web.scale: scale and deploy.replicas say different things (leave out scale)"
+        "services.web.scale: scale and deploy.replicas have conflicting values (remove scale)"
     ),
     "depends_on: [wbe]": (
-        "services.web.depends_on.wbe: depends on the service wbe, which is not there (did you mean web?)"
+        "services.web.depends_on.wbe: depends on undefined service wbe (did you mean web?)"
     ),
     "volumes: ['data:/data']": (
-        "services.web.volumes[0]: the service web uses data, which volumes does not define "
-        "(define it below the key volumes)"
+        "services.web.volumes[0]: service web refers to data, which is not defined in volumes "
+        "(define it in the top-level volumes section)"
     ),
     "env_file: gone.env": "services.web.env_file[0]: env file gone.env not found",
     "environment: {A: '${B:?set it}'}": (
@@ -104,13 +104,13 @@ def test_services_that_need_each_other_are_refused(folder: Folder) -> None:
 
 
 NO_YAML = {
-    "services:\n\tweb:\n": "1.yaml:2: indented with a tab: YAML wants spaces",
+    "services:\n\tweb:\n": "1.yaml:2: indented with a tab: YAML requires spaces",
     "a: [b\n": "1.yaml:2: expected ',' or ']', but got '<stream end>'",
     "- a\n": "1.yaml:1: must be a mapping",
     "a: &a [*a]\n": "an alias refers to itself",
     "a: !env X\n": "1.yaml:1: a: unknown tag !env (use !reset or !override)",
-    "```yaml\na: b\n```\n": "1.yaml:1: found character '`' that cannot start any token (leave out the lines with ```)",
-    "a:\n  b:\N{NO-BREAK SPACE}c\n  d: e\n": "(there is a no-break space: type a plain one)",
+    "```yaml\na: b\n```\n": "1.yaml:1: found character '`' that cannot start any token (remove the lines with ```)",
+    "a:\n  b:\N{NO-BREAK SPACE}c\n  d: e\n": "(replace the non-breaking space with a regular space)",
     "# nothing\n": "1.yaml: empty compose file",
     "name: Пего\n": "project name must not be empty",
 }
@@ -236,9 +236,7 @@ def test_services_of_a_profile_are_there_when_it_is_asked_for(folder: Folder) ->
     ]
     needs = SERVICE + "    depends_on: [debug]\n  debug: {image: d, profiles: [debug]}\n"
     (fault,) = folder.faults(needs)
-    assert fault.endswith(
-        "depends on the service debug, which is not there (its profile is not active)"
-    )
+    assert fault.endswith("depends on undefined service debug (its profile is not active)")
 
 
 def test_what_lacks_in_a_profile_that_is_not_active_is_no_fault(folder: Folder) -> None:

@@ -127,7 +127,7 @@ def test_a_network_cannot_change(folder: Folder) -> None:
     )
     found = plan(after, deployed(plan(before, Present(), same_data), before), same_data)
     assert found.steps == ()
-    assert "the network shop_default stays as it is: the subnet cannot change" in str(
+    assert "network shop_default is not updated: the subnet cannot be changed" in str(
         found.warnings[0]
     )
 

@@ -67,7 +67,7 @@ def shop(api, run, tmp_path):
 def test_an_unchanged_service_is_sent_again_in_the_release(api, shop):
     code, out, _ = shop.deploy()
     sent = api.sent(UPDATE)
-    assert (code, out.splitlines()[-1]) == (0, "Nothing changes in the stack shop.")
+    assert (code, out.splitlines()[-1]) == (0, "No changes to stack shop.")
     assert (sent.json["TaskTemplate"]["ContainerSpec"]["Image"]) == "registry.test/web:1"
     assert (sent.headers["X-Swarmd-Release"], sent.query["redeploy"]) == ("r1", "1")
 
@@ -75,7 +75,7 @@ def test_an_unchanged_service_is_sent_again_in_the_release(api, shop):
 def test_a_rebuilt_tag_is_reported_as_an_update(api, shop):
     api.answer(UPDATE, {"SwarmdRevision": 2})
     _, out, _ = shop.deploy()
-    assert ("Updating service shop_web" in out, "Nothing changes" in out) == (True, False)
+    assert ("Updating service shop_web" in out, "No changes" in out) == (True, False)
 
 
 def test_credentials_are_renewed_although_the_file_is_unchanged(api, shop, docker_config):
@@ -98,8 +98,8 @@ def test_a_build_is_deployed_although_the_registry_has_its_tag(api, shop, monkey
     shop.has(built)
     api.answer("GET /distribution/registry.test/web:1/json", error(503, "timeout"))
     _, out, err = shop.deploy("--detach", resolve="always")
-    assert "Nothing changes" in out
-    assert f"service shop_web keeps its image registry.test/web:1@{DIGEST}" in err
+    assert "No changes" in out
+    assert f"service shop_web keeps its current image registry.test/web:1@{DIGEST}" in err
 
 
 def test_a_warning_about_the_origin_of_an_image_is_printed_once(api, shop):
@@ -181,7 +181,7 @@ def test_without_releases_a_deploy_works_and_atomic_is_refused(api, shop, run, a
     api.answer("GET /swarmd/stacks/shop", answer)
     for code, _, err in (shop.deploy("--atomic"), run("stack", "rollback", "shop")):
         assert (code, "upgrade swarmd on all managers" in err) == (1, True)
-    assert shop.deploy("--detach")[:2] == (0, "Nothing changes in the stack shop.\n")
+    assert shop.deploy("--detach")[:2] == (0, "No changes to stack shop.\n")
     assert [one.path for one in api.requests if one.method == "POST"][1:] == ["/services/create"]
 
 

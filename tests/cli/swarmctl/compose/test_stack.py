@@ -297,9 +297,9 @@ REFUSED_LINES = {
     "ports: ['localhost:80:80']": "invalid IP address 'localhost' (write 127.0.0.1)",
     "network_mode: 'service:db'": "cannot share a network namespace, even on one host",
     "volumes_from: ['container:other']": "tasks may run on different nodes than that container",
-    "post_start: [{command: a}]": "services have no hooks",
-    "restart: sometimes": "'sometimes' is none of no, always, on-failure, unless-stopped",
-    "security_opt: ['label:user:x']": "label:user:x is not available for services",
+    "post_start: [{command: a}]": "lifecycle hooks are not supported",
+    "restart: sometimes": "'sometimes' is not one of no, always, on-failure, unless-stopped",
+    "security_opt: ['label:user:x']": "label:user:x is not supported for services",
 }
 
 
@@ -324,8 +324,8 @@ def test_what_has_no_effect_is_warned_of(folder: Folder) -> None:
         str(fault).partition(": ")[2] for fault in stack_of(folder.load(text), Placed()).warnings
     ]
     assert warnings == [
-        "services.web.mac_address: has no effect: tasks get theirs from the network",
-        "services.web.networks.default.ipv4_address: has no effect: tasks get their places from the network",
+        "services.web.mac_address: has no effect: MAC addresses are assigned automatically",
+        "services.web.networks.default.ipv4_address: has no effect: task addresses are assigned automatically",
     ]
 
 

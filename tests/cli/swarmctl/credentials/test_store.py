@@ -108,7 +108,7 @@ def test_without_a_file_there_are_none(store: CredentialStore) -> None:
 
 
 DAMAGED = {
-    "no JSON": (b'{"auths": {"x": secret', "Expecting value in line 1"),
+    "no JSON": (b'{"auths": {"x": secret', "Expecting value at line 1"),
     "no object": (b"[1]", "it is not a JSON object"),
     "no text": (b"\xff\xfe{\x00}\x00", "it is not UTF-8"),
     "nested for ever": (b'{"a":' * 100_000, "nested too deeply"),

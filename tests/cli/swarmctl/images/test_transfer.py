@@ -139,7 +139,7 @@ WRONG = {
     "to push a digest": (["push", f"web@{DIGEST}"], 1, "cannot push a digest reference"),
     "to tag a digest": (["tag", "web", f"x@{DIGEST}"], 1, "refusing to create a tag with a digest"),
     "half a platform": (["push", "--platform", "linux/", "web"], 2, "invalid platform 'linux/'"),
-    "to save into nowhere": (["save", "-o", "/nowhere/x", "web"], 1, "there is no directory /nowhere"),
+    "to save into nowhere": (["save", "-o", "/nowhere/x", "web"], 1, "directory /nowhere does not exist"),
 }  # fmt: skip
 
 
@@ -156,7 +156,7 @@ def test_broken_credentials_are_told_and_do_without(
     code, _, err = run("pull", "-q", "web")
     assert code == 0
     assert err.startswith(
-        "WARNING: No credentials are sent to docker.io: "
+        "WARNING: Continuing without credentials for docker.io: "
         "the credential helper docker-credential-nowhere is not installed"
     )
     assert not decode_credentials(api.sent("POST /images/create").headers["X-Registry-Auth"])
