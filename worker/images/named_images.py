@@ -37,7 +37,7 @@ SECOND_TRY_SECONDS_MAX: Final = 2.0
 """For a registry that the leader has waited for already: this node may reach it nevertheless."""
 PLATFORM_SECONDS_MAX: Final = 1.5
 """For the config of an image that no node has yet; without it a revision records no platform."""
-_FOR_SERVICES: Final = "a service gets it from other nodes, if they have it"
+_FOR_SERVICES: Final = "services can still pull it from other nodes that have it"
 """The hint where a registry is away, which alone can say who may pull its image by name."""
 _log = logging.getLogger("swarmd.images")
 
@@ -107,7 +107,7 @@ class NamedImages:
         unknown = ImageFound(request_id="")
         found = _trusted(name, await self._ask_managers(name, credentials) or unknown)
         if self._supply.was_named_here(name):
-            own = self._store.inspect(str(name)).stored.manifest
+            own = self._store.catalog.inspect(str(name)).stored.manifest
             if not own or found.digest in ("", own):
                 return unknown
         return ImageFound(request_id="", hint=_FOR_SERVICES) if found.is_cached else found
@@ -154,10 +154,10 @@ class NamedImages:
         found = await self._ask_managers(name, credentials)
         if found is None:
             raise UnavailableError(
-                f"the leader cannot be asked for image {image}", hint="try again"
+                f"cannot reach the leader to look up image {image}", hint="try again"
             )
         if not found.digest:
-            reason = found.error or found.warning or "the managers cannot look it up"
+            reason = found.error or found.warning or "the managers cannot look up the image"
             return ImageLookup(
                 warning=unresolved_warning(image, reason),
                 is_missing=found.is_missing and id_prefix(image) is None,
@@ -183,7 +183,7 @@ class NamedImages:
                 [platform_of(await within(config, name, PLATFORM_SECONDS_MAX))]
             )
         except SwarmdError as error:
-            _log.info("the platform of an image is not known: %s", error)
+            _log.info("cannot determine the platform of an image: %s", error)
             return ()
 
     async def _ask_managers(self, name: Reference, credentials: Credentials) -> ImageFound | None:
@@ -201,7 +201,7 @@ class NamedImages:
 
     def _as_here(self, name: Reference) -> Reference:
         """The name with the digest of the image that got it here, while no manager has stored that tag."""
-        pending = self._store.pending_tags.get(name.key)
+        pending = self._store.tagger.pending_tags.get(name.key)
         if pending is None or not pending.digest or not self._supply.is_only_here(name):
             return name
         return name.with_digest(pending.digest)
@@ -228,7 +228,7 @@ class NamedImages:
             name, body = name.with_digest(found.digest), found.body
         elif not name.digest:
             if self._supply.is_only_here(name):
-                raise NotFoundError(f"{name.familiar} is an image of this node, and of no registry")
+                raise NotFoundError(f"{name.familiar} exists only on this node, not in a registry")
             seconds = SECOND_TRY_SECONDS_MAX if found.warning else REGISTRY_SECONDS_MAX
             resolving = self._registries.resolve(name, credentials)
             name = name.with_digest((await within(resolving, name, seconds, found.warning)).digest)
@@ -243,8 +243,8 @@ class NamedImages:
             media_type=parsed.media_type, digest=found.digest, size=len(found.body)
         )
         platforms = [Platform(os=one.os, architecture=one.architecture) for one in found.platforms]
-        if isinstance(parsed, ImageManifest) and self._store.has(parsed.config.digest):
-            platforms = [platform_of(self._store.inspect(parsed.config.digest).config)]
+        if isinstance(parsed, ImageManifest) and self._store.catalog.has(parsed.config.digest):
+            platforms = [platform_of(self._store.catalog.inspect(parsed.config.digest).config)]
         return Distribution(
             descriptor=descriptor, platforms=tuple(platforms), warning=found.warning
         )
