@@ -183,6 +183,13 @@ def test_what_containers_use(shared_host: Host, sleeper: str) -> None:
     assert "/bin/busybox sleep 1000" in shared_host.ctl("top", sleeper).stdout
 
 
+def test_stats_streams_to_a_terminal_until_interrupted(shared_host: Host, sleeper: str) -> None:
+    with at_terminal(shared_host, "stats", "--format", "table {{.Name}}", sleeper) as stats:
+        stats.sees(b"sleeper")
+        stats.type(b"\x03")
+        assert stats.ended() == 130
+
+
 def test_exec_finds_tasks_by_their_name(shared_host: Host) -> None:
     shared_host.ctl("service", "create", "--detach", "--name", "web", "hello:1")
     shared_host.wait_running("web")

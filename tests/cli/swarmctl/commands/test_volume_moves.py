@@ -79,7 +79,7 @@ def test_a_terminal_gets_a_bar(
     screen = MoveScreen()
     screen.show([move("copying", 1000)])
     screen.close()
-    assert f"1kB/2kB, 1/2 files [{'=' * 18}{' ' * 18}]" in capsys.readouterr().out
+    assert f"1kB/2kB, 1/2 files [{'=' * 20}{' ' * 20}]" in capsys.readouterr().out
 
 
 def test_detach_and_quiet(api: UnixApi, run: Run) -> None:

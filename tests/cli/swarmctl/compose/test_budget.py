@@ -47,7 +47,7 @@ EXPLOSIVE = {
     "extends of earlier services": (services(2000, "extends: {previous}"), "chain of extends"),
     "extends of later services": (services(2000, "extends: {next}"), "chain of extends"),
     "extends of a long text": (services(100, "extends: s0", f"user: {LONG}"), CHARACTERS),
-    "a variable in one text": (f"x-a: {'$LONG' * 5000}", "characters once filled in"),
+    "a variable in one text": (f"x-a: {'$LONG' * 5000}", "characters after interpolation"),
     "a variable in many texts": (f"x-a: {items(5000, '$LONG')}", CHARACTERS),
     "very many variables": (f"x-a: {'$a' * 400_000}", VALUES),
     "a variable without a value": (services(100, "environment: [LONG]"), CHARACTERS),
@@ -63,7 +63,7 @@ EXPLOSIVE = {
         services(100, "configs: [c{n}]")
         + "configs:\n"
         + "".join(f"  c{n}: {{file: long}}\n" for n in range(100)),
-        "together they have more than",
+        "total size exceeds",
     ),
     "many unknown keys": (services(2000, "imagee{n}: a"), f"and {FINDINGS_MAX - 50} more"),
     "builds that need each other": (

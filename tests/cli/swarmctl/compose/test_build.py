@@ -81,7 +81,7 @@ build:
 def test_a_folder_as_a_further_context_is_refused(folder: Folder) -> None:
     text = "services: {web: {build: {context: ., additional_contexts: {a: ./a}}}}\n"
     with pytest.raises(
-        click.ClickException, match=r"web.build.additional_contexts.a: .* is no image"
+        click.ClickException, match=r"web.build.additional_contexts.a: .* is not an image"
     ):
         build_of(folder.load(text), "web")
 

@@ -194,7 +194,7 @@ def test_a_deployed_migration_stays_one_unless_the_file_says_otherwise(api, clie
     condition = spec["TaskTemplate"].get("RestartPolicy", {}).get("Condition")
     label = spec["Labels"].get("swarmd.migration")
     assert (condition, label) == NO_LONGER_AWAITED[keys]
-    assert any("stays a migration" in str(one) for one in stack.warnings) == (label == "true")
+    assert any("remains a migration" in str(one) for one in stack.warnings) == (label == "true")
 
 
 def test_a_service_of_an_inactive_profile_makes_a_migration_too(folder):

@@ -78,7 +78,7 @@ def test_a_node_that_does_not_answer_is_a_warning(api, swarm, capsys):
     swarm.deploy("sha256:1")
     api.answer("GET /containers/json", error(503, "not connected"))
     assert swarm.changed() == []
-    assert "cannot check whether app:1 was built again" in capsys.readouterr().err
+    assert "cannot check whether app:1 was rebuilt" in capsys.readouterr().err
 
 
 def test_compose_up_pulls_first_with_the_policy_always(api, folder):

@@ -272,7 +272,7 @@ def test_a_helper_that_is_not_there_is_named(store, write) -> None:
     with pytest.raises(SystemFailureError, match="docker-credential-nowhere is not installed"):
         store.get(HOST)
     write({"credsStore": "../x"})
-    with pytest.raises(InvalidInputError, match="invalid name"):
+    with pytest.raises(InvalidInputError, match="invalid credential helper name"):
         store.get(HOST)
 
 

@@ -146,7 +146,7 @@ def test_a_connection_that_breaks_is_no_end() -> None:
     remote.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, linger)
     remote.close()  # a reset
     duplex = Duplex(ours)
-    with pytest.raises(LostConnectionError, match="broke"):
+    with pytest.raises(LostConnectionError, match="lost the connection"):
         run_attach(duplex, AttachOptions(tty=True), FakeFar())
     duplex.close()
 
