@@ -224,7 +224,7 @@ def test_a_terminal_that_is_none_is_refused(
 
 
 ENDS: dict[str, tuple[Answer, str]] = {
-    "of a daemon that goes away": (Answer(chunks=[]), "error waiting for container: swarmd went"),
+    "of a daemon that goes away": (Answer(chunks=[]), "waiting for container: lost the connection"),
     "cut off": (Answer(chunks=[b'{"Sta'], cut=True), "error waiting for container: "),
     "that failed": (Answer(body={"StatusCode": 0, "Error": {"Message": "lost"}}), "Error: lost"),
 }
