@@ -11,6 +11,7 @@ from common.model.meta import Stored
 from common.model.placement import Platform
 from common.model.policies import UpdateConfig
 from common.model.task import NetworkAttachmentConfig, TaskSpec
+from common.model.volume import VolumeGuard
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -123,6 +124,9 @@ class Revision:
     """Why it failed."""
     restores: int = 0
     """For a rollback, the number of the revision that it returns to."""
+    author: str = ""
+    """The credential that deployed it, or "local"; "" if the swarm created it by itself."""
+    commit: str = ""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -229,3 +233,5 @@ class Service(Stored):
     rollout: Rollout = field(default_factory=Rollout, metadata=NOT_IN_JSON)
     undo_spec: ServiceSpec | None = field(default=None, metadata=NOT_IN_JSON)
     """The spec before the last change, if that created no revision."""
+    volume_guard: VolumeGuard | None = field(default=None, metadata=NOT_IN_JSON)
+    """Set once a ``deploy`` credential has written a spec with named volumes."""

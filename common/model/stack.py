@@ -8,6 +8,7 @@ from common.errors import InvalidInputError
 from common.model.fields import Timestamp
 from common.model.meta import Stored
 from common.model.service import Outcome, PinnedImage, ServiceSpec
+from common.model.volume import VolumeGuard
 
 STACK_LABEL: Final = "com.docker.stack.namespace"
 """On a service, network, secret or config: the name of its stack."""
@@ -39,6 +40,7 @@ class Member:
     spec: ServiceSpec | None = None
     """Saved in a good release, which may outlive the revision and the service; None if it is too large."""
     image: PinnedImage = field(default_factory=PinnedImage)
+    volume_guard: VolumeGuard | None = None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -67,3 +69,6 @@ class Release(Stored):
     """The name of the member that made it fail."""
     is_unchanged: bool = False
     """It is good, and has the same services as the good release directly before it."""
+    author: str = ""
+    """As ``Revision.author``."""
+    commit: str = ""

@@ -12,6 +12,7 @@ from common.model.meta import Stored
 from common.model.placement import Placement
 from common.model.policies import RestartPolicy, UpdateOrder
 from common.model.resources import GenericResource, ResourceRequirements
+from common.model.volume import VolumeGuard
 
 
 class TaskState(IntEnum):
@@ -208,6 +209,8 @@ class Task(Stored):
     """The node that a rebalance has chosen for its successor. The orchestrator clears it if the move fails."""
     run: int = field(default=0, metadata=NOT_IN_JSON)
     """``Run.number``, for a task of a job or a migration."""
+    volume_guard: VolumeGuard | None = field(default=None, metadata=NOT_IN_JSON)
+    """Copied from the service when the task is created."""
 
     @property
     def places(self) -> tuple[NetworkAttachment, ...]:

@@ -82,6 +82,18 @@ class VolumeCopy(Stored):
     """Why it cannot move although a drain or a constraint requires it."""
 
 
+@dataclass(frozen=True, slots=True, kw_only=True)
+class VolumeGuard:
+    """Which existing volumes the tasks of a ``deploy`` credential may mount. Only their node knows them for sure."""
+
+    stacks: tuple[str, ...] = ()
+    """A volume with the label of another stack is refused."""
+    granted: tuple[str, ...] = ()
+    """Names and patterns of volumes that are never refused."""
+    allows_options: bool = False
+    """Otherwise a volume with driver options is refused, unless the mount has the same ones."""
+
+
 def copy_id(name: str, node_id: str) -> str:
     """The id of a volume's copy on a node."""
     return f"{name}@{node_id}"

@@ -21,6 +21,7 @@ from common.model.node import Reachability, node_name
 from common.system.clock import Clock
 from manager.access import credentials
 from manager.access.settings import checked_settings, client_addresses
+from manager.api.client_store import ClientStore
 from manager.api.interfaces import RunningManager, SwarmNode
 from manager.api.manager_access import manager_of
 from manager.api.parse.raw import body_object
@@ -64,7 +65,7 @@ class Access:
     async def update_port(self, request: web.Request) -> web.Response:
         """``POST /swarmd/access/port``. It fails if a reachable manager cannot listen; the settings stay."""
         manager = manager_of(self._node)
-        store = manager.store
+        store = ClientStore(self._node, request)
         require_feature(store.state, "the API port", ACCESS)
         wanted = parse(_PortRequest, body_object(await read_json(request)), "API")
 
@@ -130,7 +131,7 @@ class Access:
     async def create(self, request: web.Request) -> web.Response:
         """``POST /swarmd/access/credentials``."""
         manager = manager_of(self._node)
-        store = manager.store
+        store = ClientStore(self._node, request)
         require_feature(store.state, "a credential", ACCESS)
         wanted = parse(_CredentialRequest, body_object(await read_json(request)), "Credential")
         credentials.check_name(wanted.name)
@@ -157,7 +158,7 @@ class Access:
     async def renew(self, request: web.Request) -> web.Response:
         """``POST /swarmd/access/credentials/{id}/renew``: the previous certificate stops working."""
         manager, now = manager_of(self._node), self._clock.now()
-        store = manager.store
+        store = ClientStore(self._node, request)
         wanted = parse(_CredentialRequest, body_object(await read_json(request)), "Credential")
         before = credentials.find_credential(store.state, request.match_info["id"])
         if before.revoked_at or before.trust_rule_id:
@@ -171,7 +172,7 @@ class Access:
 
     async def revoke(self, request: web.Request) -> web.Response:
         """``DELETE /swarmd/access/credentials/{id}``; it can be repeated."""
-        store = manager_of(self._node).store
+        store = ClientStore(self._node, request)
 
         def decide() -> list[Change]:
             credential = credentials.find_credential(store.state, request.match_info["id"])

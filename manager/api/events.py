@@ -10,6 +10,8 @@ from typing import Any, Never
 
 from aiohttp import web
 
+from common.access.caller import Caller
+from common.access.rulings import caller_of
 from common.engine_api.filters import Filters
 from common.engine_api.http import filters, moment_ns
 from common.engine_api.streaming import while_connected
@@ -23,6 +25,7 @@ from common.model.secret import Secret
 from common.model.service import Replicated, Service
 from common.services.revisions import current_revision
 from common.system.clock import Clock
+from manager.api.interfaces import SwarmNode
 from manager.api.service_uses import is_image
 from manager.store.changes import StoredObject
 from manager.store.store import Store
@@ -66,12 +69,12 @@ Told = tuple[str, str, str, dict[str, str]]
 class Events:
     """The handler of ``/events``."""
 
-    def __init__(self, events: EventLog, clock: Clock) -> None:
-        self._events, self._clock = events, clock
+    def __init__(self, node: SwarmNode, events: EventLog, clock: Clock) -> None:
+        self._node, self._events, self._clock = node, events, clock
 
     async def stream(self, request: web.Request) -> web.StreamResponse:
         """Streams one JSON object per line, until ``until`` or until the client leaves or lags too far behind."""
-        wanted = filters(request, *EVENT_FILTERS)
+        wanted, caller = filters(request, *EVENT_FILTERS), caller_of(request)
         since_ns, until_ns = moment_ns(request, "since"), moment_ns(request, "until")
         if since_ns and until_ns and until_ns < since_ns:
             since_text, until_text = request.query["since"], request.query["until"]
@@ -87,7 +90,7 @@ class Events:
         await response.prepare(request)
 
         async def tell(event: Event) -> None:
-            if in_nanoseconds(event.at) >= (since_ns or 0):
+            if in_nanoseconds(event.at) >= (since_ns or 0) and self._is_visible(caller, event):
                 await _write(response, wanted, event)
 
         async def write() -> None:
@@ -106,6 +109,14 @@ class Events:
             await while_connected(request, write())
         await response.write_eof()
         return response
+
+    def _is_visible(self, caller: Caller, event: Event) -> bool:
+        if not caller.is_confined:
+            return True
+        from manager.policy.events import is_visible  # noqa: PLC0415 - only with credentials
+
+        manager = self._node.manager
+        return is_visible(manager.store.state if manager else None, caller, event)
 
 
 async def _write(response: web.StreamResponse, wanted: Filters, event: Event) -> None:

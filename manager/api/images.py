@@ -1,11 +1,13 @@
 """``GET /swarmd/images``: which node has which image, as the leader knows it."""
 
 import asyncio
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import Any, Final
 
 from aiohttp import web
 
+from common.access.caller import Caller
+from common.access.rulings import caller_of
 from common.engine_api.http import filters, flag, json_response
 from common.engine_api.image_patterns import name_selector
 from common.errors import InvalidInputError, NoLeaderError
@@ -21,6 +23,7 @@ from manager.images.listing import (
     nodes_of,
     unheard,
 )
+from manager.store.state import State
 
 NODES_SHOWN: Final = 4
 """Nodes that are named with each image, unless all are wanted."""
@@ -57,12 +60,15 @@ async def _listed(request: web.Request, manager: RunningManager, known: SwarmIma
     patterns = filters(request, "reference").get("reference")
     select = name_selector(patterns)
     names_max = None if flag(request, "verbose") else NODES_SHOWN
-    nodes = manager.store.state.nodes
+    nodes, caller = manager.store.state.nodes, caller_of(request)
+    may_use = _image_filter(manager.store.state, caller)
     shown: list[Json] = []
     named = 0
     for place, image in enumerate(await images_of(known.catalog), 1):
         names = select(image.names) if patterns else image.names
-        if names or not patterns:
+        if may_use is not None:
+            names = [*filter(may_use, names)]
+        if names or not (patterns or may_use):
             count, holders = nodes_of(image, known.catalog, nodes, names_max)
             shown.append(_item(image, names) | {"NodeCount": count, "Nodes": holders})
             named += len(holders)
@@ -76,6 +82,15 @@ async def _listed(request: web.Request, manager: RunningManager, known: SwarmIma
     shown.sort(key=lambda item: (not item["RepoTags"], item["RepoTags"], item["Id"]))
     silent = unheard(known, nodes)
     return {"Images": shown, "UnheardCount": len(silent), "Unheard": silent[:NODES_SHOWN]}
+
+
+def _image_filter(state: State, caller: Caller) -> Callable[[Reference], bool] | None:
+    """Which names the caller may see; None: all images, also those without a name."""
+    if not caller.is_confined:
+        return None
+    from manager.policy.ownership import Ownership  # noqa: PLC0415 - only with credentials
+
+    return Ownership(state, caller).may_use_image
 
 
 def _item(image: Listed, names: Sequence[Reference]) -> Json:

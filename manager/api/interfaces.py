@@ -10,13 +10,16 @@ from common.engine_api.filters import Filters
 from common.engine_api.network_report import NetworkReport
 from common.engine_api.network_request import WireNetwork
 from common.images.lookup import ImageLookup
+from common.images.reference import Reference
 from common.model.cluster import ClusterSpec, RootCa
 from common.model.network import Network
 from common.model.node import Availability, ManagerStatus
 from common.protocol.byte_stream import ByteStream
 from common.protocol.messages import LogLine
 from manager.images.listing import SwarmImages
-from manager.store.store import Store
+from manager.store.changes import StoredObject
+from manager.store.state import State
+from manager.store.watch import Watch
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -121,11 +124,36 @@ class ExpectedRecords(Protocol):
         ...
 
 
+class ReadOnlyStore(Protocol):
+    """``manager.store.store.Store`` without ``propose``: handlers write through ``client_store.ClientStore``."""
+
+    @property
+    def state(self) -> State:
+        """The present state."""
+        ...
+
+    def watch(self, *kinds: type[StoredObject]) -> Watch:
+        """Watches commits."""
+        ...
+
+    async def up_to_date(self) -> None:
+        """Returns once ``state`` holds everything that was committed before."""
+        ...
+
+
+class SnapshotStore(ReadOnlyStore, Protocol):
+    """A store that can be saved as a whole."""
+
+    def snapshot(self) -> Iterator[bytes]:
+        """The whole state in parts; iterate in a thread."""
+        ...
+
+
 class RunningManager(Protocol):
     """The manager on this node (``manager.node.Manager``)."""
 
     @property
-    def store(self) -> Store:
+    def store(self) -> SnapshotStore:
         """The replicated state of the swarm."""
         ...
 
@@ -257,6 +285,14 @@ class LocalEngine(Protocol):
 
         Raises:
             UnavailableError: the leader does not answer.
+        """
+        ...
+
+    async def image_manifest(self, name: Reference, registry_auth: str) -> tuple[str, bytes]:
+        """Asks the registry itself for a manifest; returns its digest and its bytes.
+
+        Raises:
+            SwarmdError: the registry has none, refuses, or cannot be reached.
         """
         ...
 

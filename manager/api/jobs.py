@@ -11,8 +11,8 @@ from common.model.service import ServiceSpec
 from common.services import depends_on
 from common.services.jobs import JOB_LABELS, is_job_mode, last_run
 from common.system.clock import Clock
+from manager.api.client_store import ClientStore, state_of
 from manager.api.interfaces import SwarmNode
-from manager.api.manager_access import manager_of, state_of
 from manager.api.render.jobs import render_run
 from manager.api.rollouts import require_feature
 from manager.api.version_check import update_in_sequence
@@ -33,14 +33,14 @@ class Jobs:
 
     async def runs(self, request: web.Request) -> web.Response:
         """``GET /swarmd/services/{id}/runs``."""
-        service = state_of(self._node).find_service(request.match_info["id"])
+        service = state_of(self._node, request).find_service(request.match_info["id"])
         if service.job_status is None:
             raise InvalidInputError(f"service {service.spec.name} is not a job")
         return json_response([render_run(run) for run in service.job_status.runs])
 
     async def trigger(self, request: web.Request) -> web.Response:
         """``POST /swarmd/services/{id}/trigger``."""
-        store = manager_of(self._node).store
+        store = ClientStore(self._node, request)
         given = request.query.get("after")
         after_run = None if given is None else -1 if given == "-1" else integer(request, "after")
         answer: dict[str, Any] = {}
@@ -57,7 +57,7 @@ class Jobs:
 
     async def dependencies(self, request: web.Request) -> web.Response:
         """``POST /swarmd/dependencies``: what services with these labels would wait for."""
-        store, body = manager_of(self._node).store, await read_json(request)
+        store, body = ClientStore(self._node, request), await read_json(request)
         body = {} if body is None else body
         is_valid = isinstance(body, dict) and all(isinstance(one, str) for one in body.values())
         if not is_valid or len(body) > QUERIES_MAX:

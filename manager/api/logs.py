@@ -19,8 +19,10 @@ from common.model.task import Task, TaskSpec
 from common.protocol.messages import LogLine
 from common.services.jobs import is_of_run
 from common.system.clock import Clock
+from manager.api.client_store import state_of
 from manager.api.interfaces import LogReader, LogSelection, RunningManager, SwarmNode
 from manager.api.manager_access import has_leader, manager_of
+from manager.api.render.redaction import hides_values
 from manager.logbroker.broker import INCOMPLETE
 from manager.logbroker.follow import RETRY_SECONDS, TOLD_AFTER_ATTEMPTS
 from manager.logbroker.positions import Positions
@@ -37,7 +39,7 @@ class Logs:
     async def of_service(self, request: web.Request) -> web.StreamResponse:
         """``GET /services/{id}/logs``: all tasks; with ``follow`` also future ones."""
         options, manager = log_options(request), _with_leader(self._node)
-        service = manager.store.state.find_service(request.match_info["id"])
+        service = state_of(self._node, request).find_service(request.match_info["id"])
         wanted = _Wanted(service_id=service.id, run=_run_of(request, service, manager.store.state))
         output = await _Output.begin(request, options, manager, service.spec.task_template)
         return await self._answer(request, manager, output, wanted)
@@ -45,7 +47,7 @@ class Logs:
     async def of_task(self, request: web.Request) -> web.StreamResponse:
         """``GET /tasks/{id}/logs``: of a task, or of all tasks of a slot (``web.1``)."""
         options, manager = log_options(request), _with_leader(self._node)
-        reference, state = request.match_info["id"], manager.store.state
+        reference, state = request.match_info["id"], state_of(self._node, request)
         task = state.find_task(reference)
         output = await _Output.begin(request, options, manager, task.spec)
         is_slot = task in state.tasks_of_slot(reference)
@@ -110,10 +112,18 @@ class _Output:
     """Writes log lines to the client, one at a time, at the speed at which the client reads."""
 
     def __init__(
-        self, response: LogResponse, options: LogOptions, reader: LogReader, state: State
+        self,
+        response: LogResponse,
+        options: LogOptions,
+        reader: LogReader,
+        state: State,
+        *,
+        shows_attributes: bool,
     ) -> None:
         self.options = options
         self._response, self._reader, self._state = response, reader, state
+        self._shows_attributes = shows_attributes
+        """The log option ``env`` puts environment values into them."""
         self._one_at_a_time = asyncio.Lock()
 
     @classmethod
@@ -122,7 +132,13 @@ class _Output:
     ) -> "_Output":
         has_tty = spec.container_spec is not None and spec.container_spec.tty
         response = await LogResponse.begin(request, options, tty=has_tty)
-        return cls(response, options, manager.logs, manager.store.state)
+        return cls(
+            response,
+            options,
+            manager.logs,
+            manager.store.state,
+            shows_attributes=not hides_values(request),
+        )
 
     async def copy(
         self,
@@ -170,7 +186,7 @@ class _Output:
     def _details(self, line: LogLine) -> dict[str, str]:
         task = self._state.tasks.get(line.task_id)
         return {
-            **line.attributes,
+            **(line.attributes if self._shows_attributes else {}),
             "com.docker.swarm.node.id": task.node_id if task is not None else "",
             "com.docker.swarm.service.id": task.service_id if task is not None else "",
             "com.docker.swarm.task.id": line.task_id,

@@ -9,7 +9,6 @@ from common.errors import InvalidInputError, NotInSwarmError, UnavailableError
 from common.model.node import ManagerStatus, Reachability
 from manager.api.interfaces import LocalState, RunningManager, SwarmNode
 from manager.raft.storage.key_file import LOCKED
-from manager.store.state import State
 
 STALE_PARAMETER = "stale"
 STALE_HEADER = "X-Swarmd-Stale"
@@ -39,15 +38,6 @@ def manager_of(node: SwarmNode) -> RunningManager:
     if state is LocalState.ERROR:
         raise NotInSwarmError(_NOT_A_MANAGER + node.local_error())
     raise NotInSwarmError(_NO_MANAGER[state])
-
-
-def state_of(node: SwarmNode) -> State:
-    """The state of the cluster on this node's manager.
-
-    Raises:
-        NotInSwarmError: it has none.
-    """
-    return manager_of(node).store.state
 
 
 def takes_stale(request: web.Request) -> bool:

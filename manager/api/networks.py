@@ -9,6 +9,8 @@ from typing import Any
 
 from aiohttp import web
 
+from common.access.caller import needs_admin
+from common.access.rulings import caller_of
 from common.engine_api.filters import Filters, name_filter
 from common.engine_api.http import (
     filters,
@@ -40,8 +42,8 @@ from common.model.task import SHORT_ID_LENGTH, Task
 from common.network.driver_options import BRIDGE_DRIVER, VNI_OPTION, ignored_options, requested_vnis
 from common.system.clock import Clock
 from manager.allocator.subnets import SubnetsError, check_ipam, subnet_conflict
+from manager.api.client_store import ClientStore
 from manager.api.interfaces import LocalEngine, SwarmNode
-from manager.api.manager_access import manager_of
 from manager.api.parse.network_spec import cluster_spec_of
 from manager.api.render.objects import render_network, render_services, services_on
 from manager.api.services import until
@@ -49,7 +51,6 @@ from manager.store.apply import holds_network
 from manager.store.changes import Create, Delete
 from manager.store.indexes import networks_of_task
 from manager.store.state import State
-from manager.store.store import Store
 
 FILTERS = ("dangling", "driver", "id", "label", "name", "scope", "type")
 LOCAL = "local"
@@ -74,9 +75,11 @@ class Networks:
         if not wanted.get("type") <= {"builtin", "custom"}:
             raise InvalidInputError("invalid filter 'type'", hint="use builtin or custom")
         is_named = name_filter(wanted)
+        store = await self._store(request)
         shown = [*self._engine.own_networks.all()]
-        store = await self._store()
-        shown += map(render_network, self._known(store))
+        if caller_of(request).is_confined:
+            shown = [{**one, "Containers": {}} for one in shown if one["Name"] in NODE_NETWORKS]
+        shown += map(render_network, self._known(request, store))
         found = [one for one in shown if is_named(one["Name"]) and _shows(wanted, one)]
         if dangling := _dangling(wanted):
             found = [
@@ -96,11 +99,13 @@ class Networks:
         own = self._engine.own_networks
         if scope not in ("", LOCAL, SWARM):
             raise NotFoundError(f"network {reference} not found")
+        if caller_of(request).is_confined:
+            return json_response(await self._inspect_confined(request, reference, scope))
         if scope != SWARM and (found := own.find(reference)) is not None:
             return json_response(found)
         if scope == LOCAL:
             raise NotFoundError(f"network {reference} not found")
-        store = await self._store()
+        store = await self._store(request)
         if store is not None and reference in NODE_NETWORKS:
             return json_response({**(own.find(reference) or {}), "Id": reference, "Scope": SWARM})
         network = self._find(store, reference)
@@ -109,9 +114,30 @@ class Networks:
             shown["Services"] = render_services(store.state, network)
         return json_response(shown)
 
+    async def _inspect_confined(self, request: web.Request, reference: str, scope: str) -> Json:
+        """Of the node's own networks only the predefined ones, and never containers or services of other stacks."""
+        if reference in NODE_NETWORKS:
+            found = {**(self._engine.own_networks.find(reference) or {}), "Containers": {}}
+            return {**found, "Id": reference, "Scope": SWARM} if scope == SWARM else found
+        store = await self._store(request)
+        if store is None or scope == LOCAL:
+            raise NotFoundError(f"network {reference} not found")
+        network = store.state.find_network(reference)
+        containers = {
+            key: one
+            for key, one in self._engine.own_networks.containers_on(network.id).items()
+            if one.get("Name", "").rpartition(".")[2] in store.caller.scope.tasks
+        }
+        shown = {**render_network(network), "Containers": containers}
+        if flag(request, "verbose"):
+            shown["Services"] = render_services(store.state, network)
+        return shown
+
     async def create(self, request: web.Request) -> web.Response:
         """``POST /networks/create``."""
         wire, warning = await parse_body(request, _request_and_warning)
+        if not wire.is_of_the_cluster and not (caller := caller_of(request)).is_admin:
+            raise needs_admin(caller, "a network of a single node")
         self._check_name(wire.name)
         if not wire.is_of_the_cluster:
             new_id = await self._engine.own_networks.create(wire)
@@ -121,12 +147,12 @@ class Networks:
                 "This node is not a swarm manager: only a manager can create networks of the swarm",
                 hint='"swarmctl swarm init" makes this node a manager',
             )
-        store = manager_of(self._node).store
+        store = ClientStore(self._node, request)
         await store.up_to_date()
         spec = cluster_spec_of(wire)
         if spec.ingress and store.state.ingress_network() is not None:
             raise ConflictError("ingress network is already present")
-        check_subnets(store.state, spec)
+        store.unfiltered(lambda state: check_subnets(state, spec), "the subnet or the VXLAN id")
         network = Network(id=self._new_id(), spec=spec)
         try:
             await store.propose([Create(object=network)])
@@ -143,12 +169,15 @@ class Networks:
         """``DELETE /networks/{id}``."""
         reference = request.match_info["id"]
         own = self._engine.own_networks.find(reference)
-        if own is not None:
+        if own is not None and caller_of(request).is_admin:
             await self._engine.own_networks.remove(own["Id"])
             return web.Response(status=204)
-        network = self._find(await self._store(), reference)
-        store = manager_of(self._node).store
-        _check_removable(store.state, network)
+        network = self._find(await self._store(request), reference)
+        store = ClientStore(self._node, request)
+        store.unfiltered(
+            lambda state: _check_removable(state, network),
+            f"the removal of network {network.spec.name}",
+        )
         await store.propose([Delete(table="network", id=network.id)])
         return web.Response(status=204)
 
@@ -157,7 +186,7 @@ class Networks:
         wanted = filters(request, "label", "label!", "until")
         limits = [moment_of(text, now=self._clock.now()) for text in wanted.get("until")]
         removed = await self._engine.own_networks.prune(wanted)
-        store = await self._store()
+        store = await self._store(request)
         for network in [*store.state.networks.values()] if store is not None else ():
             is_old = all(network.created_at < limit for limit in limits)
             if network.spec.ingress or not is_old or not wanted.accepts_labels(network.spec.labels):
@@ -173,7 +202,7 @@ class Networks:
 
     async def connect(self, request: web.Request) -> web.Response:
         """``POST /networks/{id}/connect``."""
-        network_id, name = await self._joined(request.match_info["id"])
+        network_id, name = await self._joined(request, request.match_info["id"])
         await self._engine.own_networks.connect(network_id, name, await read_json(request))
         return web.Response()
 
@@ -184,7 +213,7 @@ class Networks:
         """
         reference = request.match_info["id"]
         try:
-            network_id, name = await self._joined(reference)
+            network_id, name = await self._joined(request, reference)
         except NotFoundError:
             network_id = name = reference
         await self._engine.own_networks.disconnect(network_id, name, await read_json(request))
@@ -204,32 +233,32 @@ class Networks:
         if is_known or own.has_name(name):
             raise ConflictError(f"network with name {name} already exists")
 
-    async def _joined(self, reference: str) -> tuple[str, str]:
+    async def _joined(self, request: web.Request, reference: str) -> tuple[str, str]:
         """The id and name of a network to connect to; a worker does not know all of them."""
         own = self._engine.own_networks.find(reference)
         if own is not None:
             return own["Id"], own["Name"]
-        store = await self._store()
+        store = await self._store(request)
         if store is None and find_network(self._engine.cluster_networks(), reference) is None:
             return reference, reference
         network = self._find(store, reference)
         return network.id, network.spec.name
 
-    async def _store(self) -> Store | None:
+    async def _store(self, request: web.Request) -> ClientStore | None:
         """The up-to-date store; None on a worker."""
         manager = self._node.manager
         if manager is None:
             return None
         await manager.store.up_to_date()
-        return manager.store
+        return ClientStore(self._node, request)
 
-    def _known(self, store: Store | None) -> Collection[Network]:
+    def _known(self, request: web.Request, store: ClientStore | None) -> Collection[Network]:
         """The cluster's networks: all on a manager, on a worker those that it knows."""
         if store is None:
-            return self._engine.cluster_networks()
+            return () if caller_of(request).is_confined else self._engine.cluster_networks()
         return store.state.networks.values()
 
-    def _find(self, store: Store | None, reference: str) -> Network:
+    def _find(self, store: ClientStore | None, reference: str) -> Network:
         """Finds a cluster network.
 
         Raises:
@@ -243,7 +272,7 @@ class Networks:
             raise NotFoundError(f"network {reference} not found")
         return found
 
-    def _is_used(self, store: Store | None, shown: Json) -> bool:
+    def _is_used(self, store: ClientStore | None, shown: Json) -> bool:
         if shown["Scope"] == SWARM and store is not None:
             network = store.state.networks.get(shown["Id"])
             return network is not None and bool(_users(store.state, network))

@@ -27,6 +27,7 @@ from common.errors import ForbiddenError, TooManyRequestsError, UnavailableError
 from common.features import ACCESS, supports
 from common.model.node import Node, NodeState, node_name
 from common.protocol.byte_stream import ByteStream
+from manager.api.client_store import ClientStore
 from manager.api.interfaces import SwarmNode
 from manager.api.manager_access import manager_of
 from manager.api.volumes import forget_on_removed_node
@@ -64,7 +65,9 @@ def node_proxy(node: SwarmNode) -> Middleware:
         caller = caller_of(request)
         may_forget = request.method == "DELETE" and caller.is_admin
         volume = _VOLUME.fullmatch(request.path) if may_forget else None
-        if volume and await forget_on_removed_node(manager.store, volume["name"], wanted):
+        if volume and await forget_on_removed_node(
+            ClientStore(node, request), volume["name"], wanted
+        ):
             return web.Response(status=204)
         found = manager.store.state.find_node(wanted)
         if found.id == node.node_id:

@@ -22,9 +22,10 @@ from common.model.node import Availability, ManagerStatus, Node, NodeSpec, NodeS
 from common.model.task import Task, TaskState
 from common.services.disconnect import STOP_AFTER_LABEL, is_leased
 from common.system.clock import Clock
+from manager.api.client_store import ClientStore, state_of
 from manager.api.filters import NODE_FILTERS, check_node_filters, shows_node
 from manager.api.interfaces import SwarmNode
-from manager.api.manager_access import can_lose, manager_of, state_of
+from manager.api.manager_access import can_lose, manager_of
 from manager.api.parse.raw import body_object, member
 from manager.api.render.objects import render_node
 from manager.api.version_check import check_in_sequence, out_of_sequence, update_in_sequence
@@ -33,7 +34,7 @@ from manager.features import manager_refusal
 from manager.orchestrator.node_loss import orphaned
 from manager.store.changes import Change, Update
 from manager.store.state import State
-from manager.store.store import MAX_CHANGES_PER_ENTRY, Store
+from manager.store.store import MAX_CHANGES_PER_ENTRY
 from manager.volume_moves.drains import drain_warnings, with_spec
 from manager.volumes.warnings import abandonment_warnings
 
@@ -52,7 +53,7 @@ class Nodes:
 
     async def list(self, request: web.Request) -> web.StreamResponse:
         """``GET /nodes``."""
-        state, wanted = state_of(self._node), filters(request, *NODE_FILTERS)
+        state, wanted = state_of(self._node, request), filters(request, *NODE_FILTERS)
         check_node_filters(wanted)
         shown = [node for node in state.nodes.values() if shows_node(wanted, node)]
         managers = manager_of(self._node).managers()
@@ -69,7 +70,7 @@ class Nodes:
     async def update(self, request: web.Request) -> web.Response:
         """``POST /nodes/{id}/update``."""
         manager = manager_of(self._node)
-        store = manager.store
+        store = ClientStore(self._node, request)
         version = integer(request, "version")
         spec = await parse_body(request, parse_node_spec)
         abandons = flag(request, "abandon-volumes")
@@ -104,7 +105,7 @@ class Nodes:
 
         force = flag(request, "force")
         warnings = abandonment_warnings(manager.store.state, find(manager.store.state))
-        await remove_node(manager.store, find, self._clock.now(), force=force)
+        await remove_node(ClientStore(self._node, request), find, self._clock.now(), force=force)
         return _response(warnings)
 
 
@@ -143,7 +144,7 @@ def _check_role(
 
 
 async def remove_node(
-    store: Store, find: Callable[[State], Node], now: float, *, force: bool
+    store: ClientStore, find: Callable[[State], Node], now: float, *, force: bool
 ) -> None:
     """Removes the node that ``find`` returns, and orphans its tasks in the same entry: they are replaced at once.
 

@@ -2,7 +2,6 @@
 
 import random  # noqa: TID251 - only named as a type
 from dataclasses import replace
-from typing import Any
 
 from aiohttp import web
 
@@ -14,15 +13,15 @@ from common.ids import id_source
 from common.model.engine_json import parse
 from common.model.service import Service
 from common.system.clock import Clock
+from manager.api.client_store import ClientStore
 from manager.api.interfaces import LocalEngine, SwarmNode
 from manager.api.manager_access import manager_of
 from manager.api.parse.limits import check_lists
 from manager.api.parse.raw import body_object, member
-from manager.api.parse.references import with_network_ids
 from manager.api.parse.service_spec import SPEC_MAX_BYTES, parse_service_spec
 from manager.api.parse.task_template import check_task_template
 from manager.api.rollouts import require_feature
-from manager.api.service_checks import check_service
+from manager.api.service_checks import PORT_OR_DEPENDENCY, check_service
 from manager.api.service_images import ImagePinning, with_registry_facts
 from manager.api.version_check import update_in_sequence
 from manager.one_off.job import Command, one_off_job
@@ -42,7 +41,7 @@ class OneOffs:
 
     async def create(self, request: web.Request) -> web.Response:
         """``POST /swarmd/services/{id}/run``. A repeated request creates another job, which never starts by itself."""
-        store = manager_of(self._node).store
+        store = ClientStore(self._node, request, self._engine)
         require_feature(store.state, "a one-off command", JOBS)
         body = body_object(await read_json(request))
         command = parse(Command, body, "Command")
@@ -50,40 +49,46 @@ class OneOffs:
         if (raw_spec := member(body, "Spec")) is None:
             service = store.state.find_service(request.match_info["id"])
         else:
-            service, warnings = await self._from_spec(request, raw_spec)
-        job = one_off_job(store.state, service, command, self._new_id(), self._clock.now())
+            service, warnings = await self._from_spec(request, store, raw_spec)
+        job_id, now = self._new_id(), self._clock.now()
+        job = store.unfiltered(
+            lambda state: one_off_job(state, service, command, job_id, now),
+            "a volume of the service",
+        )
         check_lists(job.spec, service.spec)
         check_task_template(job.spec.task_template)
         if len(encode(job.spec)) > SPEC_MAX_BYTES:
             raise TooLargeError(f"command too large: its job has over {SPEC_MAX_BYTES} bytes")
-        check_service(store.state, job.spec)
+        store.unfiltered(lambda state: check_service(state, job.spec), PORT_OR_DEPENDENCY)
         await store.propose([Create(object=job)])
         answer = {"ID": job.id, "Name": job.spec.name, "Warnings": warnings}
         return json_response(answer, status=201)
 
-    async def _from_spec(self, request: web.Request, raw: Any) -> tuple[Service, list[str]]:  # noqa: ANN401 - JSON
+    async def _from_spec(
+        self, request: web.Request, store: ClientStore, raw: object
+    ) -> tuple[Service, list[str]]:
         """The service that a deploy of this spec would store, and the warnings about its image.
 
         It has the id, and so the slots, of the deployed service of that name, and keeps its registry credentials.
         """
-        manager, own = manager_of(self._node), self._engine.own_networks
-        deployed = manager.store.state.service_named(request.match_info["id"])
+        manager = manager_of(self._node)
+        deployed = store.state.service_named(request.match_info["id"])
         spec = parse_service_spec(raw, deployed.spec if deployed else None)
         if spec.name != request.match_info["id"]:
             raise InvalidInputError("the name in Spec must be the one in the path")
         spec, warnings = await with_registry_facts(spec, request, self._engine, deployed)
         if deployed is None:
-            image, about_image = await self._images.for_create(spec, manager)
+            image, about_image = await self._images.for_create(spec, manager, store.state)
         else:
-            image, about_image = await self._images.for_update(spec, manager.store.state, deployed)
-        spec = with_network_ids(manager.store.state, spec, lambda name: own.find(name) is not None)
+            image, about_image = await self._images.for_update(spec, store.state, deployed)
+        spec = store.with_network_ids(spec, self._engine)
         service_id = "" if deployed is None else deployed.id
         service = transitions.created(service_id, spec, self._clock.now(), image)
         return service, [*warnings, *about_image]
 
     async def act(self, request: web.Request) -> web.Response:
         """``POST /swarmd/services/{id}/run/{start,renew}``, with the id of the job. Both can be repeated."""
-        store = manager_of(self._node).store
+        store = ClientStore(self._node, request)
 
         def decide() -> list[Change]:
             job = store.state.find_service(request.match_info["id"])

@@ -8,6 +8,7 @@ from aiohttp import web
 from common.engine_api.http import filters, json_response
 from common.errors import NoLeaderError
 from common.system.clock import Clock
+from manager.api.client_store import state_of
 from manager.api.interfaces import RunningManager, SwarmNode
 from manager.api.manager_access import has_leader, manager_of, takes_stale
 from manager.health.problem import Problem
@@ -30,7 +31,7 @@ class Problems:
         has_quorum = (
             has_leader(manager.managers()) if takes_stale(request) else await _catch_up(manager)
         )
-        state = manager.store.state
+        state = state_of(self._node, request)
         only = {service.id: service for service in map(state.find_service, sorted(references))}
         survey = Survey(state, manager.managers(), self._clock.now(), has_quorum=has_quorum)
         for count, _ in enumerate(survey.steps([*only.values()] if only else None), 1):

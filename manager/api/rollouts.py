@@ -2,6 +2,7 @@
 
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
+from functools import partial
 from typing import Any
 
 from aiohttp import web
@@ -18,10 +19,11 @@ from common.services.jobs import Kind, kind_of, pending_run
 from common.services.revisions import current_revision, last_good_revision
 from common.services.rollout_labels import SERVICE_LABELS
 from common.system.clock import Clock
+from manager.api.client_store import ClientStore, state_of
 from manager.api.interfaces import SwarmNode
-from manager.api.manager_access import manager_of, state_of
+from manager.api.render.redaction import for_client
 from manager.api.render.revisions import render_revisions
-from manager.api.service_checks import check_service
+from manager.api.service_checks import PORT_OR_DEPENDENCY, check_service
 from manager.api.version_check import update_in_sequence
 from manager.orchestrator import transitions
 from manager.orchestrator.spec_changes import Difference, difference
@@ -38,14 +40,15 @@ class Rollouts:
 
     async def revisions(self, request: web.Request) -> web.Response:
         """``GET /swarmd/services/{id}/revisions``."""
-        state = state_of(self._node)
+        state = state_of(self._node, request)
         service = state.find_service(request.match_info["id"])
         tasks = state.tasks_of_service(service.id)
-        return json_response(render_revisions(service, tasks, with_specs=flag(request, "spec")))
+        shown = render_revisions(service, tasks, with_specs=flag(request, "spec"))
+        return json_response([*map(for_client(request, lambda one: one), shown)])
 
     async def act(self, request: web.Request) -> web.Response:
         """``POST /swarmd/services/{id}/{action}``."""
-        store = manager_of(self._node).store
+        store = ClientStore(self._node, request)
         name, target = request.match_info["action"], request.query.get("to")
         action = _action(name if target is None else f"{name}:{target}")
         require_feature(store.state, f"service {name}")
@@ -53,23 +56,27 @@ class Rollouts:
 
         def decide() -> list[Change]:
             before = store.state.find_service(request.match_info["id"])
+            return store.unfiltered(partial(changes_in, before), PORT_OR_DEPENDENCY)
+
+        def changes_in(before: Service, state: State) -> list[Change]:
             now = self._clock.now()
-            after, warnings = acted(store.state, before, action, now)
+            after, warnings = acted(state, before, action, now)
             answer.update(revision_field(store.state, after), Warnings=warnings)
-            return changes_of(store.state, before, after, now)
+            return changes_of(state, before, after, now)
 
         await update_in_sequence(store, decide)
         return json_response(answer)
 
     async def rebalance(self, request: web.Request) -> web.Response:
         """``POST /swarmd/services/{id}/rebalance``."""
-        store = manager_of(self._node).store
+        store = ClientStore(self._node, request)
         require_feature(store.state, "service rebalance")
         is_dry_run = flag(request, "dry-run")
         answer: dict[str, Any] = {}
 
         def decide() -> Sequence[Change]:
-            found = plan(store.state, store.state.find_service(request.match_info["id"]))
+            service = store.state.find_service(request.match_info["id"])
+            found = store.unfiltered(lambda state: plan(state, service), "the rebalance")
             moves = [_move(store.state, move) for move in found.moves]
             answer.update(Moves=moves, Reason=found.reason)
             return () if is_dry_run else found.changes

@@ -56,7 +56,7 @@ def routes(
         web.get("/_ping", system.ping),
         web.get("/version", system.version),
         web.get("/info", system.info),
-        web.get("/events", Events(events, clock).stream),
+        web.get("/events", Events(node, events, clock).stream),
         # this node's membership
         web.post("/swarm/init", swarm.init),
         web.post("/swarm/join", swarm.join),

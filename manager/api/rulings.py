@@ -1,6 +1,6 @@
 """Which role may call each route of this half of the API.
 
-A route that ``deploy`` may call reads through ``state_of`` and writes through ``store_of``, which confine it to its
+A route that ``deploy`` may call reads through ``state_of`` and writes through ``ClientStore``, which confine it to its
 stacks. One that ``view`` may call redacts its response (``render.redaction``).
 """
 

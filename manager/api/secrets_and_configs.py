@@ -20,8 +20,8 @@ from common.ids import id_source
 from common.model.config import Config, ConfigSpec
 from common.model.copy import changed
 from common.model.secret import Secret, SecretSpec
+from manager.api.client_store import ClientStore, state_of
 from manager.api.interfaces import SwarmNode
-from manager.api.manager_access import manager_of, state_of
 from manager.api.parse import no_effect
 from manager.api.parse.annotations import check_labels
 from manager.api.parse.secret_and_config_spec import (
@@ -31,12 +31,12 @@ from manager.api.parse.secret_and_config_spec import (
     parse_secret_spec,
 )
 from manager.api.render.objects import render_config, render_secret
+from manager.api.render.redaction import for_client
 from manager.api.stacks import release_id_of
 from manager.api.version_check import out_of_sequence, update_in_sequence
 from manager.stacks import releases
 from manager.store.changes import Change, Create, Delete, Update
 from manager.store.state import State
-from manager.store.store import Store
 
 PAYLOAD_FILTERS = ("id", "label", "name", "names")
 Item = TypeVar("Item", Secret, Config)
@@ -94,18 +94,18 @@ class SecretsAndConfigs(Generic[Item]):
 
     async def list(self, request: web.Request) -> web.StreamResponse:
         """``GET /secrets``, ``GET /configs``."""
-        state, wanted = state_of(self._node), filters(request, *PAYLOAD_FILTERS)
+        state, wanted = state_of(self._node, request), filters(request, *PAYLOAD_FILTERS)
         shown = [item for item in self._noun.all(state).values() if _shows(wanted, item)]
-        return await json_list_response(request, shown, self._noun.render)
+        return await json_list_response(request, shown, for_client(request, self._noun.render))
 
     async def inspect(self, request: web.Request) -> web.Response:
         """``GET /secrets/{id}``, ``GET /configs/{id}``."""
-        found = self._noun.find(state_of(self._node), request.match_info["id"])
-        return json_response(self._noun.render(found))
+        found = self._noun.find(state_of(self._node, request), request.match_info["id"])
+        return json_response(for_client(request, self._noun.render)(found))
 
     async def create(self, request: web.Request) -> web.Response:
         """``POST /secrets/create``, ``POST /configs/create``."""
-        store = manager_of(self._node).store
+        store = ClientStore(self._node, request)
         spec = await parse_body(request, self._new_spec)
         item = self._noun.make(self._new_id(), spec)
         try:
@@ -126,7 +126,7 @@ class SecretsAndConfigs(Generic[Item]):
 
     async def update(self, request: web.Request) -> web.Response:
         """``POST /secrets/{id}/update``, ``POST /configs/{id}/update``: only labels can be updated."""
-        store = manager_of(self._node).store
+        store = ClientStore(self._node, request)
         version = integer(request, "version")
         spec = await parse_body(request, self._noun.parse)
         found = self._noun.find(store.state, request.match_info["id"])
@@ -143,13 +143,13 @@ class SecretsAndConfigs(Generic[Item]):
 
     async def remove(self, request: web.Request) -> web.Response:
         """``DELETE /secrets/{id}``, ``DELETE /configs/{id}``."""
-        store = manager_of(self._node).store
+        store = ClientStore(self._node, request)
         found = self._noun.find(store.state, request.match_info["id"])
         await _propose(store, Delete(table=self._noun.word, id=found.id), release_id_of(request))
         return web.Response(status=204)
 
 
-async def _propose(store: Store, change: Change, release_id: str) -> None:
+async def _propose(store: ClientStore, change: Change, release_id: str) -> None:
     """Commits a change; one of a deploy only while that is the latest release of its stack."""
     if release_id:
         await update_in_sequence(store, lambda: [change, releases.fence(store.state, release_id)])

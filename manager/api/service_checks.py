@@ -10,6 +10,8 @@ from manager.api.parse.references import check_named_exist
 from manager.orchestrator.dependencies import circle
 from manager.store.state import State
 
+PORT_OR_DEPENDENCY = "a published port or a dependency of the service"
+"""What ``check_service`` can find in conflict with another stack."""
 LEASE_PERIODS_MIN = 3
 """The shortest lease in heartbeat periods, so that one late heartbeat does not end it."""
 

@@ -9,6 +9,7 @@ from typing import Final
 
 from aiohttp import web
 
+from common.access.rulings import caller_of
 from common.engine_api.application import requested_version
 from common.errors import ConflictError, InvalidInputError, UnavailableError
 from common.features import ROLLOUTS, is_enabled
@@ -58,7 +59,7 @@ async def with_registry_facts(
     """
     auth = _sent_auth(request.headers)
     if auth is None:
-        auth = "" if before is None else _kept_auth(request.query, before)
+        auth = "" if before is None else _kept_auth(request, before, spec)
     template = with_registry_auth(spec.task_template, auth)
     if template is not spec.task_template:
         spec = replace(spec, task_template=template)
@@ -84,9 +85,9 @@ class ImagePinning:
         self._unresolved: OrderedDict[tuple[str, str], tuple[float, str]] = OrderedDict()
         """By image and credentials: until when new services skip the lookup, and the warning."""
 
-    async def for_create(self, spec: ServiceSpec, manager: RunningManager) -> Pinned:
+    async def for_create(self, spec: ServiceSpec, manager: RunningManager, state: State) -> Pinned:
         """For a new service. It waits only briefly: without a digest, the first task pins the image."""
-        state, key = manager.store.state, (image_of(spec), auth_of(spec))
+        key = image_of(spec), auth_of(spec)
         name = _tag_to_pin(spec, state)
         if name is None:
             return PinnedImage(), []
@@ -211,13 +212,26 @@ def _sent_auth(headers: Mapping[str, str]) -> str | None:
     return header if decode_credentials(header) else ""
 
 
-def _kept_auth(query: Mapping[str, str], service: Service) -> str:
-    """The credentials that the service keeps."""
+def _kept_auth(request: web.Request, service: Service, spec: ServiceSpec) -> str:
+    """The credentials that the service keeps.
+
+    They may be an administrator's, so the role ``deploy`` can neither send them to another registry nor use them for
+    another repository.
+    """
+    source = _source_of_auth(request.query, service)
+    if caller_of(request).is_confined:
+        before, after = (parse_reference(image_of(one)).name for one in (source, spec))
+        if before != after:
+            return ""
+    return auth_of(source)
+
+
+def _source_of_auth(query: Mapping[str, str], service: Service) -> ServiceSpec:
     match query.get("registryAuthFrom", ""):
         case "" | "spec":
-            return auth_of(service.spec)
+            return service.spec
         case "previous-spec" if service.previous_spec is not None:
-            return auth_of(service.previous_spec)
+            return service.previous_spec
         case "previous-spec":
             raise InvalidInputError("service does not have a previous spec")
         case _:

@@ -45,15 +45,16 @@ from common.system.clock import Clock
 from common.text.random_names import unused_name
 from common.text.wording import and_more
 from manager.allocator.service_networks import lacks_virtual_ips
+from manager.api.client_store import ClientStore, state_of
 from manager.api.filters import SERVICE_FILTERS, check_service_filters, shows_service
-from manager.api.interfaces import LocalEngine, RunningManager, SwarmNode
+from manager.api.interfaces import LocalEngine, ReadOnlyStore, SwarmNode
 from manager.api.jobs import check_job_feature
-from manager.api.manager_access import manager_of, state_of
+from manager.api.manager_access import manager_of
 from manager.api.parse import no_effect
 from manager.api.parse.limits import values_of_update
-from manager.api.parse.references import with_network_ids
 from manager.api.parse.service_spec import parse_service_spec
 from manager.api.render.objects import ServiceStatus, render_service
+from manager.api.render.redaction import for_client
 from manager.api.rollouts import (
     acted,
     changes_of,
@@ -61,7 +62,7 @@ from manager.api.rollouts import (
     revision_field,
     split_action,
 )
-from manager.api.service_checks import check_service
+from manager.api.service_checks import PORT_OR_DEPENDENCY, check_service
 from manager.api.service_images import (
     ImagePinning,
     moved_tag_warnings,
@@ -77,7 +78,6 @@ from manager.orchestrator.tasks import is_allocated, satisfies_placement
 from manager.stacks import releases
 from manager.store.changes import Change, Create, Delete
 from manager.store.state import State
-from manager.store.store import Store
 from manager.store.watch import WatchLaggedError
 from manager.volumes.warnings import service_warnings
 
@@ -102,7 +102,7 @@ class Services:
 
     async def list(self, request: web.Request) -> web.StreamResponse:
         """``GET /services``."""
-        state = state_of(self._node)
+        state = state_of(self._node, request)
         wanted = resolved_uses(state, filters(request, *SERVICE_FILTERS, *USE_FILTERS))
         check_service_filters(wanted)
         shown = [
@@ -111,45 +111,44 @@ class Services:
             if shows_service(wanted, service) and uses(wanted, service)
         ]
         if not flag(request, "status"):
-            return await json_list_response(request, shown, render_service)
+            return await json_list_response(request, shown, for_client(request, render_service))
 
         def with_status(service: Service) -> dict[str, Any]:
             return render_service(service, service_status(state, service))
 
-        return await json_list_response(request, shown, with_status)
+        return await json_list_response(request, shown, for_client(request, with_status))
 
     async def inspect(self, request: web.Request) -> web.Response:
         """``GET /services/{id}``."""
-        service = state_of(self._node).find_service(request.match_info["id"])
+        service = state_of(self._node, request).find_service(request.match_info["id"])
         if flag(request, "insertDefaults"):
             service = replace(service, spec=with_defaults(service.spec))
-        return json_response(render_service(service))
+        return json_response(for_client(request, render_service)(service))
 
     async def create(self, request: web.Request) -> web.Response:
         """``POST /services/create``."""
-        manager = manager_of(self._node)
+        manager, store = manager_of(self._node), ClientStore(self._node, request, self._engine)
         spec, ignored = await parse_body(request, _spec_and_warnings)
         if UPDATE_ACTION.name in spec.labels:
             raise InvalidInputError(f"{UPDATE_ACTION.name} applies to an existing service")
         spec, warnings = await with_registry_facts(spec, request, self._engine)
-        image, about_image = await self._images.for_create(spec, manager)
-        service = await self._committed(manager, spec, image, release_id_of(request))
-        warnings = [*ignored, *warnings, *about_image, *await _warnings(manager.store, service.id)]
+        image, about_image = await self._images.for_create(spec, manager, store.state)
+        service = await self._committed(store, spec, image, release_id_of(request))
+        warnings = [*ignored, *warnings, *about_image, *await _warnings(store, service.id)]
         answer = {"ID": service.id, "Warnings": warnings}
-        return json_response(answer | revision_field(manager.store.state, service), status=201)
+        return json_response(answer | revision_field(store.state, service), status=201)
 
     async def _committed(
-        self, manager: RunningManager, spec: ServiceSpec, image: PinnedImage, release_id: str
+        self, store: ClientStore, spec: ServiceSpec, image: PinnedImage, release_id: str
     ) -> Service:
         """The new service once it is committed.
 
         The commit shows that this manager led all the while, so a leader asks the others beforehand only if it would
         refuse the service: its state may be outdated.
         """
-        store = manager.store
         if release_id:
             return await self._commit_in_release(store, spec, image, release_id)
-        if manager.leads:
+        if manager_of(self._node).leads:
             try:
                 return await self._commit(store, spec, image, only_this_epoch=True)
             except OutcomeUnknownError:
@@ -160,9 +159,14 @@ class Services:
         return await self._commit(store, spec, with_newest_tag(image, spec, store.state))
 
     async def _commit(
-        self, store: Store, spec: ServiceSpec, image: PinnedImage, *, only_this_epoch: bool = False
+        self,
+        store: ClientStore,
+        spec: ServiceSpec,
+        image: PinnedImage,
+        *,
+        only_this_epoch: bool = False,
     ) -> Service:
-        service = self._new_service(store.state, spec, image)
+        service = self._new_service(store, spec, image)
         try:
             await store.propose([Create(object=service)], only_this_epoch=only_this_epoch)
         except ConflictError:
@@ -170,32 +174,33 @@ class Services:
         return service
 
     async def _commit_in_release(
-        self, store: Store, spec: ServiceSpec, image: PinnedImage, release_id: str
+        self, store: ClientStore, spec: ServiceSpec, image: PinnedImage, release_id: str
     ) -> Service:
         await store.up_to_date()
         releases.open_release(store.state, release_id)
-        service = self._new_service(store.state, spec, image)
+        service = self._new_service(store, spec, image)
         changes = [Create(object=service)]
         await update_in_sequence(
             store, lambda: releases.recorded(store.state, release_id, changes, self._clock.now())
         )
         return service
 
-    def _new_service(self, state: State, spec: ServiceSpec, image: PinnedImage) -> Service:
+    def _new_service(self, store: ClientStore, spec: ServiceSpec, image: PinnedImage) -> Service:
+        state = store.state
         taken = state.service_holding_name
         if not spec.name:
             spec = replace(spec, name=unused_name(self._rng, lambda name: taken(name) is not None))
         elif taken(spec.name) is not None:
             raise _name_taken(spec.name)
-        spec = self._with_network_ids(state, spec)
+        spec = store.with_network_ids(spec, self._engine)
         check_rollout_labels(state, spec.labels)
         check_job_feature(state, spec)
-        check_service(state, spec)
+        store.unfiltered(lambda whole: check_service(whole, spec), PORT_OR_DEPENDENCY)
         return transitions.created(self._new_id(), spec, self._clock.now(), image)
 
     async def update(self, request: web.Request) -> web.Response:
         """``POST /services/{id}/update``."""
-        store = manager_of(self._node).store
+        store = ClientStore(self._node, request)
         version = integer(request, "version")
         is_rollback = _is_rollback(request.query)
         before = store.state.find_service(request.match_info["id"])
@@ -210,8 +215,8 @@ class Services:
         check_rollout_labels(store.state, spec.labels)
         check_job_feature(store.state, spec)
         spec, warnings = await with_registry_facts(spec, request, self._engine, before)
-        spec = self._with_network_ids(
-            store.state, replace(spec, name=spec.name or before.spec.name)
+        spec = store.with_network_ids(
+            replace(spec, name=spec.name or before.spec.name), self._engine
         )
         if (action := split_action(spec, before)) is not None:
             return await self._update(request, before, version, self._action(action))
@@ -236,34 +241,31 @@ class Services:
     async def _update(
         self, request: web.Request, before: Service, version: int, transition: _Transition
     ) -> web.Response:
-        store, release_id = manager_of(self._node).store, release_id_of(request)
+        store, release_id = ClientStore(self._node, request, self._engine), release_id_of(request)
         answer: dict[str, Any] = {}
 
         def decide() -> list[Change]:
             if release_id:
                 releases.open_release(store.state, release_id)
             service = store.state.find_service(before.id)
-            after, warnings = transition(store.state, service)
+            return store.unfiltered(partial(changes_in, service), PORT_OR_DEPENDENCY)
+
+        def changes_in(service: Service, state: State) -> list[Change]:
+            after, warnings = transition(state, service)
             # After this check, the credentials and the image were looked up for the present spec.
             check_in_sequence(service, version)
             answer.update(revision_field(store.state, after), Warnings=warnings)
             now = self._clock.now()
-            changes = changes_of(store.state, service, after, now)
-            return (
-                releases.recorded(store.state, release_id, changes, now) if release_id else changes
-            )
+            changes = changes_of(state, service, after, now)
+            return releases.recorded(state, release_id, changes, now) if release_id else changes
 
         await update_in_sequence(store, decide)
         answer["Warnings"] = [*answer["Warnings"], *await _warnings(store, before.id)]
         return json_response(answer)
 
-    def _with_network_ids(self, state: State, spec: ServiceSpec) -> ServiceSpec:
-        own = self._engine.own_networks
-        return with_network_ids(state, spec, lambda name: own.find(name) is not None)
-
     async def remove(self, request: web.Request) -> web.Response:
         """``DELETE /services/{id}``."""
-        store = manager_of(self._node).store
+        store = ClientStore(self._node, request)
         service = store.state.find_service(request.match_info["id"])
         changes = [Delete(table="service", id=service.id)]
         if release_id := release_id_of(request):
@@ -303,7 +305,7 @@ def _age(service: Service) -> tuple[float, str]:
 
 
 async def until(
-    store: Store,
+    store: ReadOnlyStore,
     is_settled: Callable[[State], bool],
     seconds_max: float | None = None,
 ) -> None:
@@ -317,7 +319,7 @@ async def until(
                 await watch.take()
 
 
-async def _warnings(store: Store, service_id: str) -> Sequence[str]:
+async def _warnings(store: ClientStore, service_id: str) -> Sequence[str]:
     """What the user should know about a service that was just created or updated."""
     service = store.state.services.get(service_id)
     if service is None:
@@ -337,7 +339,7 @@ def _without_nodes(state: State, service: Service) -> Sequence[str]:
     return (f"no node satisfies {constraints}: all tasks of service {service.spec.name} stop",)
 
 
-async def _until_allocated(store: Store, service_id: str) -> Sequence[str]:
+async def _until_allocated(store: ClientStore, service_id: str) -> Sequence[str]:
     """Waits briefly for ports and virtual IPs; returns a warning if some cannot be had now."""
 
     def is_settled(state: State) -> bool:

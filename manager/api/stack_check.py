@@ -5,31 +5,43 @@ It runs the checks of the routes that create and update objects, against the sta
 
 import asyncio
 from collections import ChainMap
-from collections.abc import AsyncIterator, Collection
+from collections.abc import AsyncIterator, Collection, Iterator
+from contextlib import contextmanager
+from dataclasses import replace
 from functools import cache, partial
 from typing import Any, Final
 
 from aiohttp import web
 from typing_extensions import override
 
+from common.access.caller import ROOT, Caller
+from common.access.rulings import caller_of
 from common.engine_api.http import MAX_JSON_BODY_BYTES, json_response, parse_json
 from common.engine_api.network_request import parse_network
-from common.errors import ConflictError, InvalidInputError, SwarmdError, TooLargeError
+from common.errors import (
+    ConflictError,
+    ForbiddenError,
+    InvalidInputError,
+    SwarmdError,
+    TooLargeError,
+)
 from common.labels.table import UPDATE_ACTION
 from common.model.cluster import Cluster
 from common.model.config import Config
 from common.model.endpoint import Protocol
 from common.model.network import Network
 from common.model.secret import Secret
-from common.model.service import Service
+from common.model.service import PinnedImage, Service, ServiceSpec
 from common.model.stack import STACK_LABEL, check_stack_name
-from common.model.task import Task
+from common.model.task import Task, with_registry_auth
 from common.network.driver_options import ignored_options
 from common.services.jobs import slot_count
+from common.services.revisions import current_revision
 from common.services.template import Facts, expand_spec
+from manager.api.client_store import hidden_conflict, visible_state
 from manager.api.interfaces import LocalEngine, SwarmNode
 from manager.api.jobs import check_job_feature
-from manager.api.manager_access import state_of
+from manager.api.manager_access import manager_of
 from manager.api.networks import check_subnets
 from manager.api.parse.limits import values_of_update
 from manager.api.parse.network_spec import cluster_spec_of
@@ -39,7 +51,8 @@ from manager.api.parse.service_spec import parse_service_spec
 from manager.api.rollouts import check_rollout_labels
 from manager.api.secrets_and_configs import CONFIGS, SECRETS
 from manager.api.service_checks import check_service
-from manager.orchestrator.transitions import check_same_kind
+from manager.orchestrator.spec_changes import auth_of, image_of
+from manager.orchestrator.transitions import check_same_kind, updated
 from manager.store.changes import StoredObject
 from manager.store.state import State
 from manager.store.watch import Changed
@@ -61,9 +74,20 @@ class _PlannedState(State):
         """The names of services."""
         self.secrets = ChainMap(self._secrets, actual.secrets)  # type: ignore[arg-type]  # only read
         self.configs = ChainMap(self._configs, actual.configs)  # type: ignore[arg-type]  # only read
+        self.networks = ChainMap(self._networks, actual.networks)  # type: ignore[arg-type]  # only read
+        self.stacks, self.credentials = actual.stacks, actual.credentials
+        self.volumes, self.image_tags = actual.volumes, actual.image_tags
 
     def add(self, item: StoredObject) -> None:
         self.put(0, [Changed(old=None, new=item)])
+
+    @override
+    def services_labelled(self, label: str) -> Collection[Service]:
+        return self.actual.services_labelled(label)
+
+    @override
+    def services_with_name_prefix(self, prefix: str) -> Iterator[Service]:
+        return self.actual.services_with_name_prefix(prefix)
 
     @override
     def cluster(self) -> Cluster | None:
@@ -93,16 +117,48 @@ class _PlannedState(State):
         return self.networks.get(reference) or self.actual.find_network(reference)
 
 
+class _RefusedError(SwarmdError):
+    """An error of the admission: unlike others, it names nothing of another stack."""
+
+
+@contextmanager
+def _as_refusal() -> Iterator[None]:
+    try:
+        yield
+    except ForbiddenError as error:
+        raise _RefusedError(error.message, hint=error.hint) from None
+
+
 class _DryRun:
     """Checks one write after another. An object that another deploy has just created is no error."""
 
-    def __init__(self, actual: State, engine: LocalEngine, stack: str) -> None:
+    def __init__(
+        self, actual: State, engine: LocalEngine, stack: str, caller: Caller = ROOT
+    ) -> None:
         self._state, self._actual = _PlannedState(actual), actual
-        self._engine, self._stack = engine, stack
+        self._engine, self._stack, self._caller = engine, stack, caller
+
+    def _admit(self, old: StoredObject | None, new: StoredObject | None) -> None:
+        """The admission of the write. Registries are not asked: this request has no credentials for them."""
+        if not self._caller.is_admin:
+            from manager.policy import admission, ownership  # noqa: PLC0415 - only with credentials
+
+            with _as_refusal():
+                admission.check_write(ownership.Ownership(self._state, self._caller), old, new)
+
+    def _with_network_ids(self, spec: ServiceSpec) -> ServiceSpec:
+        if not self._caller.is_admin:
+            from manager.policy import admission  # noqa: PLC0415 - only with credentials
+
+            with _as_refusal():
+                admission.check_network_references(self._actual, self._caller, spec)
+        return with_network_ids(self._state, spec, self._engine.own_networks.has_name)
 
     def check(self, kind: str, spec: Any) -> None:  # noqa: ANN401 - JSON
         match kind:
             case "removal":
+                if (service := self._actual.service_named(str(spec))) is not None:
+                    self._admit(service, None)
                 self._state.removed.add(str(spec))
             case "network":
                 self._network(spec)
@@ -121,6 +177,7 @@ class _DryRun:
         ignored_options(wire.driver, wire.options)
         spec, actual = cluster_spec_of(wire), self._actual.network_holding_name(wire.name)
         _check_name_is_free(wire.name, self._state.network_holding_name(wire.name), actual)
+        self._admit(actual, Network(id=spec.name, spec=spec))
         if actual is None:
             check_subnets(self._actual, spec)
             check_subnets(self._state, spec)
@@ -134,6 +191,7 @@ class _DryRun:
         _check_name_is_free(
             spec.name, holder(self._state, spec.name), holder(self._actual, spec.name)
         )
+        self._admit(holder(self._actual, spec.name), noun.make(spec.name, spec))
         self._state.add(noun.make(spec.name, spec))
 
     def _service(self, raw: Any) -> None:  # noqa: ANN401 - JSON
@@ -149,7 +207,9 @@ class _DryRun:
             check_same_kind(before.spec, spec)
         if UPDATE_ACTION.name in spec.labels:
             raise InvalidInputError(f"{UPDATE_ACTION.name} cannot be part of a stack")
-        spec = with_network_ids(state, spec, self._engine.own_networks.has_name)
+        spec = self._with_network_ids(spec)
+        if not self._caller.is_admin:
+            self._admit(before, _as_written(before, spec))
         check_rollout_labels(state, spec.labels)
         check_job_feature(state, spec)
         check_service(state, spec, own_id=before.id if before else "")
@@ -157,6 +217,34 @@ class _DryRun:
         if container is not None and slot_count(spec.mode) != 0:
             expand_spec(container, Facts(service_name=spec.name, service_labels=spec.labels))
         state.add(Service(id=spec.name, spec=spec))
+
+
+def _as_written(before: Service | None, spec: ServiceSpec) -> Service:
+    """The service after the write, if its tag keeps its meaning and it keeps its registry credentials."""
+    if before is None:
+        return Service(id=spec.name, spec=spec)
+    template = with_registry_auth(spec.task_template, auth_of(before.spec))
+    has_same_image = image_of(spec) == image_of(before.spec)
+    image = current_revision(before).image if has_same_image else PinnedImage()
+    return updated(before, replace(spec, task_template=template), (), 0.0, image=image)
+
+
+class _ConfinedDryRun:
+    """Checks against all stacks, but reports only what the caller's own explain, as ``ClientStore.unfiltered``."""
+
+    def __init__(self, actual: State, engine: LocalEngine, stack: str, caller: Caller) -> None:
+        self._whole = _DryRun(actual, engine, stack, caller)
+        self._visible = _DryRun(visible_state(actual, caller), engine, stack)
+
+    def check(self, kind: str, spec: Any) -> None:  # noqa: ANN401 - JSON
+        try:
+            self._whole.check(kind, spec)
+        except _RefusedError:
+            raise
+        except SwarmdError as error:
+            self._visible.check(kind, spec)
+            raise hidden_conflict(error, f"a name, port or subnet of the {kind}") from None
+        self._visible.check(kind, spec)
 
 
 def _check_name_is_free(
@@ -182,8 +270,10 @@ class StackCheck:
         stack = request.match_info["name"]
         errors: list[dict[str, object]] = []
         check_stack_name(stack)
-        state = state_of(self._node)
-        dry_run = _DryRun(state, self._engine, stack)
+        state, caller = manager_of(self._node).store.state, caller_of(request)
+        dry_run = (_DryRun if caller.is_admin else _ConfinedDryRun)(
+            state, self._engine, stack, caller
+        )
         stored = [one.spec for one in state.services_labelled(f"{STACK_LABEL}={stack}")]
         values_needed = cache(partial(values_of_update, stored))
         has_all_references, position = True, 0

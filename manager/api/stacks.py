@@ -8,6 +8,7 @@ from typing import Any, Final
 
 from aiohttp import web
 
+from common.access.rulings import caller_of
 from common.engine_api.http import flag, integer, json_response
 from common.errors import ConflictError, InvalidInputError, NotFoundError
 from common.ids import id_source
@@ -15,8 +16,8 @@ from common.model.engine_json import rfc3339
 from common.model.service import Outcome
 from common.model.stack import Release, check_stack_name
 from common.system.clock import Clock
+from manager.api.client_store import ClientStore, state_of
 from manager.api.interfaces import SwarmNode
-from manager.api.manager_access import manager_of, state_of
 from manager.api.rollouts import require_feature
 from manager.api.version_check import out_of_sequence
 from manager.stacks import history, releases
@@ -44,7 +45,7 @@ class Stacks:
 
     async def inspect(self, request: web.Request) -> web.Response:
         """``GET /swarmd/stacks/{name}``; a stack without a record has no releases."""
-        state, name = state_of(self._node), request.match_info["name"]
+        state, name = state_of(self._node, request), request.match_info["name"]
         require_feature(state, "the history of a stack")
         found = history.history_of(state, name)
         earlier = history.needed_ids(state, history.previous_good(found))
@@ -60,7 +61,9 @@ class Stacks:
 
     async def remove(self, request: web.Request) -> web.Response:
         """``DELETE /swarmd/stacks/{name}``: the record only."""
-        await self._write(lambda state: releases.removed(state, request.match_info["name"]))
+        await self._write(
+            request, lambda state: releases.removed(state, request.match_info["name"])
+        )
         return web.Response(status=204)
 
     async def deploy(self, request: web.Request) -> web.Response:
@@ -73,7 +76,7 @@ class Stacks:
 
     async def _start(self, request: web.Request, *, is_rollback: bool) -> web.Response:
         """With the parameter ``id`` the request can be repeated."""
-        require_feature(state_of(self._node), "a release of a stack")
+        require_feature(state_of(self._node, request), "a release of a stack")
         draft = Release(
             id=request.query.get("id") or self._new_id(),
             stack=request.match_info["name"],
@@ -95,16 +98,18 @@ class Stacks:
                 raise InvalidInputError(f"release {draft.id} belongs to stack {known.stack}")
             return []
 
-        await self._write(decide)
-        return self._release_response(draft.id, status=201)
+        await self._write(request, decide)
+        return self._release_response(request, draft.id, status=201)
 
     async def inspect_release(self, request: web.Request) -> web.Response:
         """``GET /swarmd/releases/{id}``."""
-        return self._release_response(request.match_info["id"])
+        return self._release_response(request, request.match_info["id"])
 
     async def act(self, request: web.Request) -> web.Response:
         """``POST /swarmd/releases/{id}/{renew,submit,fail}``. A release that has ended keeps its outcome."""
         release_id, query = request.match_info["id"], request.query
+        if caller_of(request).is_confined:
+            _find(state_of(self._node, request), release_id)
 
         def decide(state: State) -> Sequence[Change]:
             match request.match_info["action"]:
@@ -115,8 +120,8 @@ class Stacks:
                 case _:
                     return self._failed(state, _find(state, release_id), query.get("reason", ""))
 
-        await self._write(decide)
-        return self._release_response(release_id)
+        await self._write(request, decide)
+        return self._release_response(request, release_id)
 
     def _failed(self, state: State, release: Release, reason: str) -> list[Change]:
         if release.is_rollback:
@@ -126,18 +131,22 @@ class Stacks:
         finding = Finding(Outcome.FAILED, reason or "cancelled by the client")
         return releases.ended(state, release, finding, self._new_id)
 
-    async def _write(self, decide: Callable[[State], Sequence[Change]]) -> None:
-        store = manager_of(self._node).store
+    async def _write(
+        self, request: web.Request, decide: Callable[[State], Sequence[Change]]
+    ) -> None:
+        store = ClientStore(self._node, request)
         for _ in range(ATTEMPTS_MAX):
-            changes = decide(store.state)
+            changes = store.unfiltered(decide, "the release")
             # Not found, or a conflict: another request has removed or created the record meanwhile.
             with suppress(ConflictError, NotFoundError):
                 await store.propose(changes)
                 return
         raise out_of_sequence()
 
-    def _release_response(self, release_id: str, status: int = 200) -> web.Response:
-        state = state_of(self._node)
+    def _release_response(
+        self, request: web.Request, release_id: str, status: int = 200
+    ) -> web.Response:
+        state = state_of(self._node, request)
         release = _find(state, release_id)
         shown = _rendered(state, release)
         if shown["Current"] and not history.is_good(release):
@@ -163,6 +172,8 @@ def _rendered(state: State, release: Release) -> Json:
         "Current": release is others[-1],
         "CreatedAt": rfc3339(release.created_at),
         "Message": release.message,
+        "Author": release.author,
+        "Commit": release.commit,
         "Outcome": release.outcome.value,
         "Reason": release.reason,
         "FailedService": release.failed_service,

@@ -6,6 +6,7 @@ from dataclasses import replace
 
 from aiohttp import web
 
+from common.access.rulings import caller_of
 from common.engine_api.http import flag, integer, json_response, read_json
 from common.errors import (
     ConflictError,
@@ -21,8 +22,9 @@ from common.pki.lock import Lock
 from common.pki.tokens import new_token
 from common.system.clock import Clock
 from manager.access.credentials import rotation_warnings
+from manager.api.client_store import ClientStore, state_of
 from manager.api.interfaces import LocalState, SwarmNode
-from manager.api.manager_access import has_leader, manager_of, state_of, swarm_exists
+from manager.api.manager_access import has_leader, manager_of, swarm_exists
 from manager.api.parse import no_effect
 from manager.api.parse.cluster_spec import (
     parse_cluster_spec,
@@ -30,7 +32,7 @@ from manager.api.parse.cluster_spec import (
     parse_join_request,
 )
 from manager.api.parse.raw import body_object, member
-from manager.api.render.cluster import render_swarm
+from manager.api.render.cluster import render_cluster_info, render_swarm
 from manager.api.services import until
 from manager.api.version_check import out_of_sequence
 from manager.ca.removed_nodes import longest_life
@@ -66,9 +68,11 @@ class Swarm:
     def __init__(self, node: SwarmNode, clock: Clock) -> None:
         self._node, self._clock = node, clock
 
-    async def inspect(self, _request: web.Request) -> web.Response:
+    async def inspect(self, request: web.Request) -> web.Response:
         """``GET /swarm``."""
-        return json_response(render_swarm(_cluster(state_of(self._node))))
+        cluster = _cluster(state_of(self._node, request))
+        has_tokens = caller_of(request).is_admin
+        return json_response(render_swarm(cluster) if has_tokens else render_cluster_info(cluster))
 
     async def init(self, request: web.Request) -> web.Response:
         """``POST /swarm/init``."""
@@ -124,13 +128,13 @@ class Swarm:
         await self._node.unlock(parse(str, member(body, "UnlockKey") or "", "UnlockKey"))
         return web.Response()
 
-    async def unlock_key(self, _request: web.Request) -> web.Response:
+    async def unlock_key(self, request: web.Request) -> web.Response:
         """``GET /swarm/unlockkey``: "" without autolock."""
-        return json_response({"UnlockKey": _cluster(state_of(self._node)).unlock_key})
+        return json_response({"UnlockKey": _cluster(state_of(self._node, request)).unlock_key})
 
     async def update(self, request: web.Request) -> web.Response:
         """``POST /swarm/update``."""
-        store = manager_of(self._node).store
+        store = ClientStore(self._node, request)
         version = integer(request, "version")
         body = await read_json(request)
         cluster = _cluster(store.state)

@@ -8,10 +8,11 @@ from aiohttp import web
 from common.engine_api.filters import Filters
 from common.engine_api.http import filters, json_list_response, json_response
 from common.model.task import Task
+from manager.api.client_store import state_of
 from manager.api.filters import TASK_FILTERS, check_task_filters, shows_task
 from manager.api.interfaces import SwarmNode
-from manager.api.manager_access import state_of
 from manager.api.render.objects import TaskRenderer
+from manager.api.render.redaction import for_client
 from manager.orchestrator.dependencies import waits_for
 from manager.orchestrator.tasks import is_dirty
 from manager.store.state import State
@@ -25,7 +26,7 @@ class Tasks:
 
     async def list(self, request: web.Request) -> web.StreamResponse:
         """``GET /tasks``."""
-        state = state_of(self._node)
+        state = state_of(self._node, request)
         wanted = filters(request, *TASK_FILTERS)
         check_task_filters(wanted)
         wanted = self._resolved(state, wanted)
@@ -38,13 +39,15 @@ class Tasks:
         shown = [
             task for task in _candidates(state, wanted) if shows_task(wanted, task, is_up_to_date)
         ]
-        return await json_list_response(request, shown, _renderer(state).render)
+        return await json_list_response(
+            request, shown, for_client(request, _renderer(state).render)
+        )
 
     async def inspect(self, request: web.Request) -> web.Response:
         """``GET /tasks/{id}``."""
-        state = state_of(self._node)
+        state = state_of(self._node, request)
         task = state.find_task(request.match_info["id"])
-        return json_response(_renderer(state).render(task))
+        return json_response(for_client(request, _renderer(state).render)(task))
 
     def _resolved(self, state: State, wanted: Filters) -> Filters:
         """Resolves names of services and nodes to ids; ``self`` is this node.

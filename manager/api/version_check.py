@@ -12,14 +12,14 @@ from typing import Final
 from common.errors import StaleVersionError
 from common.model.node import Node
 from common.model.service import Service
+from manager.api.client_store import ClientStore
 from manager.store.changes import Change
-from manager.store.store import Store
 
 UPDATE_ATTEMPTS_MAX: Final = 4
 """Retries of an update after writes to other parts of the object."""
 
 
-async def update_in_sequence(store: Store, decide: Callable[[], Sequence[Change]]) -> None:
+async def update_in_sequence(store: ClientStore, decide: Callable[[], Sequence[Change]]) -> None:
     """Proposes the changes that ``decide`` computes from the present state; retries after conflicting writes.
 
     Args:

@@ -4,6 +4,7 @@ import asyncio
 import random  # noqa: TID251 - only named as a type
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
+from functools import partial
 from typing import Any, Final
 
 from aiohttp import web
@@ -16,13 +17,12 @@ from common.model.fields import called
 from common.model.node import node_name
 from common.model.volume import MovePhase, VolumeCopy, VolumeMove
 from common.system.clock import Clock
+from manager.api.client_store import ClientStore, state_of
 from manager.api.interfaces import SwarmNode
-from manager.api.manager_access import manager_of, state_of
 from manager.api.parse.raw import body_object
 from manager.api.version_check import update_in_sequence
 from manager.store.changes import Change, Delete
 from manager.store.state import State
-from manager.store.store import Store
 from manager.volume_moves import requests, transitions
 from manager.volumes.claims import active_move, host_of, live_users, name_of_node, tracks_volumes
 from manager.volumes.problems import copy_state, services_of
@@ -52,7 +52,7 @@ class Volumes:
 
     async def list(self, request: web.Request) -> web.Response:
         """``GET /swarmd/volumes``."""
-        state = state_of(self._node)
+        state = state_of(self._node, request)
         copies = _selected(state, request.query.get("name", ""), request.query.get("node", ""))
         if len(copies) > LISTED_MAX:
             raise InvalidInputError("there are too many volumes for one list", hint="name a node")
@@ -67,7 +67,7 @@ class Volumes:
 
     async def move(self, request: web.Request) -> web.Response:
         """``POST /swarmd/volumes/{name}/move``."""
-        store, name = manager_of(self._node).store, request.match_info["name"]
+        store, name = ClientStore(self._node, request), request.match_info["name"]
         body, move_id = await _body(request, store.state), self._new_id()
         existing: VolumeMove | None = None
 
@@ -78,7 +78,11 @@ class Volumes:
             source = state.find_node(body.source) if body.source else None
             copy = requests.source_of_move(state, name, source)
             existing = _same_move(state, copy, target.id)
-            return () if existing else requests.move(state, copy, target, move_id)
+            if existing:
+                return ()
+            return store.unfiltered(
+                lambda whole: requests.move(whole, copy, target, move_id), "the move"
+            )
 
         await update_in_sequence(store, decide)
         move = existing or _find_move(store.state, move_id)
@@ -86,14 +90,17 @@ class Volumes:
 
     async def use(self, request: web.Request) -> web.Response:
         """``POST /swarmd/volumes/{name}/use``."""
-        store, name = manager_of(self._node).store, request.match_info["name"]
+        store, name = ClientStore(self._node, request), request.match_info["name"]
         body = await _body(request, store.state)
         warnings: Sequence[str] = ()
 
         def decide() -> Sequence[Change]:
             nonlocal warnings
             node, now = store.state.find_node(body.node), self._clock.now()
-            changes, warnings = requests.use(store.state, name, node, now, may_be_empty=body.empty)
+            use = partial(requests.use, name=name, node=node, now=now, may_be_empty=body.empty)
+            changes, warnings = use(store.state)
+            if store.caller.is_confined:  # the warnings name only its own services
+                changes, _ = store.unfiltered(use, "the choice of the copy")
             return changes
 
         await update_in_sequence(store, decide)
@@ -101,12 +108,12 @@ class Volumes:
 
     async def inspect_move(self, request: web.Request) -> web.Response:
         """``GET /swarmd/volume-moves/{id}``."""
-        state = state_of(self._node)
+        state = state_of(self._node, request)
         return json_response(_render_move(state, _find_move(state, request.match_info["id"])))
 
     async def cancel_move(self, request: web.Request) -> web.Response:
         """``DELETE /swarmd/volume-moves/{id}``."""
-        store = manager_of(self._node).store
+        store = ClientStore(self._node, request)
 
         def decide() -> Sequence[Change]:
             move, now = _find_move(store.state, request.match_info["id"]), self._clock.now()
@@ -117,12 +124,12 @@ class Volumes:
 
     async def warnings(self, request: web.Request) -> web.Response:
         """``GET /swarmd/services/{id}/warnings``."""
-        state = state_of(self._node)
+        state = state_of(self._node, request)
         service = state.find_service(request.match_info["id"])
         return json_response({"Warnings": service_warnings(state, service)})
 
 
-async def forget_on_removed_node(store: Store, name: str, node: str) -> bool:
+async def forget_on_removed_node(store: ClientStore, name: str, node: str) -> bool:
     """``volume rm`` for a node that was removed, by its name or id: deletes the record. False if there is none."""
     state = store.state
     gone = [

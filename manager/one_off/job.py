@@ -104,7 +104,8 @@ def one_off_job(
     )
     job = transitions.created(job_id, spec, now, replace(revision.image, is_late=False))
     one_off = OneOff(service_id=service.id, stack=service.spec.labels.get(STACK_LABEL, ""))
-    return replace(job, job_status=replace(job.job_status or JobStatus(), one_off=one_off))
+    status = replace(job.job_status or JobStatus(), one_off=one_off)
+    return replace(job, job_status=status, volume_guard=service.volume_guard)
 
 
 def serving_revision(state: State, service: Service) -> Revision:

@@ -44,6 +44,7 @@ def new_task(
         desired_state=TaskState.RUNNING,
         status=TaskStatus(timestamp=now, state=TaskState.NEW, message="created"),
         update_order=update_order(service),
+        volume_guard=service.volume_guard,
     )
 
 

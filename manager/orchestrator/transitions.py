@@ -10,6 +10,7 @@ from typing import Final
 
 from common.errors import ConflictError, InvalidInputError, NotImplementedHereError
 from common.labels.table import UPDATE_MESSAGE
+from common.model.copy import changed
 from common.model.service import (
     Outcome,
     PinnedImage,
@@ -35,6 +36,7 @@ from common.services.revisions import (
     spec_of,
 )
 from common.services.rollout_labels import canary_count, promote_after_seconds
+from common.services.service_volumes import volumes_of_service
 from manager.orchestrator import runs
 from manager.orchestrator.history import amended, closed, trimmed
 from manager.orchestrator.slots import has_failed, is_wanted
@@ -51,6 +53,7 @@ from manager.orchestrator.tasks import has_image
 IN_PROGRESS: Final = "update in progress"
 MANUAL_ROLLBACK: Final = "manually requested rollback"
 MESSAGE_LENGTH_MAX: Final = 500
+GRANTED_VOLUMES_MAX: Final = 512
 _UNKNOWN: Final = PinnedImage()
 Tasks = Collection[Task]
 
@@ -265,6 +268,26 @@ def pinned(service: Service, number: int, image: PinnedImage) -> Service:
         for one in revisions_of(service)
     )
     return replace(service, revisions=revisions)
+
+
+def authored(before: Service | None, after: Service, author: str, commit: str) -> Service:
+    """Records who has deployed the current revision, if it is a new one."""
+    current = current_revision(after)
+    if not after.revisions or (before and current_revision(before).number == current.number):
+        return after
+    current = changed(current, author=author, commit=commit)
+    return changed(after, revisions=(*after.revisions[:-1], current))
+
+
+def with_added_volumes_granted(before: Service, after: Service) -> Service:
+    """After an administrator's update: the volume guard does not apply to the volumes that it adds."""
+    guard = after.volume_guard
+    if guard is None:
+        return after
+    known = {*guard.granted, *(volume.name for volume in volumes_of_service(before, 1))}
+    added = [one.name for one in volumes_of_service(after, 1) if one.name not in known]
+    granted = (*guard.granted, *added)[-GRANTED_VOLUMES_MAX:]
+    return replace(after, volume_guard=replace(guard, granted=granted))
 
 
 # -------------------------------------------------------------------------- decided by the rollout

@@ -6,10 +6,11 @@ from typing import Final
 
 from common.access.caller import Caller
 from common.access.grants import Grant, is_granted
-from common.images.reference import Reference
+from common.images.reference import Reference, parse_reference
 from common.model.access import Credential
 from common.model.cluster import Cluster
 from common.model.config import Config
+from common.model.image_tag import ImageTag
 from common.model.network import Network
 from common.model.node import Node
 from common.model.secret import Secret
@@ -66,18 +67,18 @@ class Ownership:
     def sees(self, item: StoredObject) -> bool:
         """Whether the caller may read an object, and refer to it."""
         match item:
-            case Cluster() | Node():
-                return True
             case Secret() | Config() | Network():
                 return self.owns(item) or self.has(GRANT_OF[type(item)], item.spec.name)
             case VolumeCopy():
                 return self.sees_volume(item.name)
             case VolumeMove():
                 return all(map(self.sees_volume, item.volumes))
+            case ImageTag():
+                return self.may_use_image(parse_reference(item.id))
             case Credential():
                 return item.id == self.caller.credential_id
             case _:
-                return self.owns(item)
+                return isinstance(item, Cluster | Node) or self.owns(item)
 
     def has(self, grant: Grant, value: str) -> bool:
         """Whether the caller has a grant."""

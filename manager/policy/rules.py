@@ -8,7 +8,7 @@ from typing_extensions import override
 
 from common.access.caller import needs_admin, needs_grant
 from common.access.grants import Grant, Privilege, is_bind_granted, is_port_granted
-from common.errors import InvalidInputError
+from common.errors import ForbiddenError, InvalidInputError
 from common.labels.table import RUN_PUBLISH
 from common.model.container_spec import (
     ConfigReference,
@@ -91,11 +91,11 @@ class Subject:
         if not self.ownership.has(grant, value):
             raise self.refusal(grant, value, what)
 
-    def refusal(self, grant: Grant, value: str, what: str) -> Exception:
+    def refusal(self, grant: Grant, value: str, what: str) -> ForbiddenError:
         """The error for ``what``, which needs the grant."""
         return needs_grant(self.ownership.caller, self._where(what), grant, _short(value))
 
-    def forbidden(self, what: str) -> Exception:
+    def forbidden(self, what: str) -> ForbiddenError:
         """The error for ``what``, which no grant allows."""
         return needs_admin(self.ownership.caller, self._where(what))
 

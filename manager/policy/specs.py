@@ -7,7 +7,7 @@ import re
 from collections.abc import Mapping
 from dataclasses import fields, is_dataclass
 from functools import cache
-from typing import Any, Final
+from typing import Any, Final, cast
 
 from common.access.grants import Privilege
 from common.errors import ForbiddenError, InvalidInputError
@@ -178,7 +178,7 @@ def check_spec(subject: Subject, spec: object) -> None:
     Raises:
         ForbiddenError: names the first field that is refused, and the grant that allows it.
     """
-    for name, shown, rule in _rows(type(spec)):
+    for name, shown, rule in _rows(cast("Any", type(spec))):
         value = getattr(spec, name)
         if not value:
             continue

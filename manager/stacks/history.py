@@ -83,7 +83,8 @@ def saved(services: Iterable[Service], own: Iterable[Member] = ()) -> tuple[Memb
         fits = size + (spec_bytes := len(encode(spec))) <= SPECS_BYTES_MAX
         size += spec_bytes * fits
         member = Member(name=spec.name, service_id=service.id, revision=revision.number)
-        members.append(replace(member, spec=spec if fits else None, image=revision.image))
+        member = replace(member, image=revision.image, volume_guard=service.volume_guard)
+        members.append(replace(member, spec=spec if fits else None))
     return tuple(members)
 
 

@@ -84,9 +84,11 @@ def _restore_some(
         assert spec is not None  # noqa: S101 - it has no obstacle
         if before and (type(before.spec.mode), before.spec.name) == (type(spec.mode), spec.name):
             after = runs.restored(before, _restored(state, before, member, spec, now), now)
+            after = _attributed(before, after, member, release)
             changes.append(Update(object=after))
         else:
             after = runs.restored(None, transitions.created(new_id(), spec, now, member.image), now)
+            after = _attributed(None, after, member, release)
             changes += [Delete(table="service", id=before.id)] if before else []
             changes.append(Create(object=after))
         number = current_revision(after).number
@@ -97,6 +99,14 @@ def _restore_some(
         if size >= ENTRY_BYTES:
             break
     return (*changes, Update(object=replace(release, members=tuple(members))))
+
+
+def _attributed(
+    before: Service | None, after: Service, member: Member, release: Release
+) -> Service:
+    """The restored service with the author of the rollback, and no less guarded than it was in the release."""
+    after = replace(after, volume_guard=member.volume_guard or after.volume_guard)
+    return transitions.authored(before, after, release.author, release.commit)
 
 
 def _restored(

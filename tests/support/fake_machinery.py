@@ -316,6 +316,7 @@ class FakeVolumes:
         layers: Sequence[str],
         is_task: bool = False,
         slot: object = None,
+        guard: object = None,
     ) -> VolumePlace:
         if self.refusal is not None:
             raise self.refusal

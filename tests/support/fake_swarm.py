@@ -11,8 +11,9 @@ from common.engine_api.facts import EngineFacts
 from common.engine_api.filters import Filters
 from common.engine_api.network_report import NetworkReport
 from common.engine_api.network_request import WireNetwork
-from common.errors import InvalidInputError, NoLeaderError, UnavailableError
+from common.errors import InvalidInputError, NoLeaderError, NotFoundError, UnavailableError
 from common.images.lookup import ImageLookup
+from common.images.reference import Reference
 from common.model.cluster import Cluster
 from common.model.network import Network
 from common.model.node import (
@@ -60,6 +61,8 @@ class FakeEngine:
     def __init__(self) -> None:
         self.digests: dict[str, str] = {}
         self.lookups: dict[str, ImageLookup] = {}
+        self.served: dict[str, str] = {}
+        """The images of registries, with the credentials that each needs."""
         self.resolved: list[tuple[str, str]] = []
         self.own_networks = FakeOwnNetworks()
         self.report = NetworkReport()
@@ -72,6 +75,11 @@ class FakeEngine:
         self.resolved.append((image, auth))
         digest = self.digests.get(image, "").partition("@")[2]
         return self.lookups.get(image) or ImageLookup(digest=digest)
+
+    async def image_manifest(self, name: Reference, registry_auth: str) -> tuple[str, bytes]:
+        if self.served.get(name.familiar) not in ("", registry_auth):
+            raise NotFoundError(f"pull access denied for {name.familiar_name}")
+        return name.digest, b"{}"
 
     def cluster_networks(self) -> Collection[Network]:
         return self.told

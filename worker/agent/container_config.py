@@ -82,6 +82,7 @@ def container_of(
         log_driver=task.spec.log_driver,
         host=host,
         task_id=task.id,
+        volume_guard=task.volume_guard,
         network=_network(task, network_name),
         joins=joins_of(task, network_name),
     )

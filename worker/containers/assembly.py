@@ -111,6 +111,7 @@ class Assembler:
                 layers=image.layers,
                 is_task=bool(container.config.task_id),
                 slot=container.config.slot_volumes,
+                guard=container.config.volume_guard,
             )
             name, source = place.name, place.path
         elif mount.type is MountType.BIND:

@@ -5,6 +5,7 @@ from contextlib import AbstractContextManager
 from typing import Protocol
 
 from common.model.container_spec import Mount
+from common.model.volume import VolumeGuard
 from worker.balancer.table import Key, PortFault, PublishedPort
 from worker.images.config import ResolvedImage
 from worker.network.attachment import Attachment, Join, Sandbox
@@ -285,6 +286,7 @@ class Volumes(Protocol):
         layers: Sequence[str],
         is_task: bool = False,
         slot: SlotVolumes | None = None,
+        guard: VolumeGuard | None = None,
     ) -> VolumePlace:
         """The volume of a mount; creates it, and fills it from the image, if it does not exist.
 

@@ -7,6 +7,7 @@ from enum import StrEnum
 from common.model.container_spec import ContainerSpec, Driver, HealthConfig
 from common.model.fields import Timestamp
 from common.model.resources import ResourceRequirements
+from common.model.volume import VolumeGuard
 from worker.network.attachment import Attachment, Join
 from worker.volumes.volume import SlotVolumes
 
@@ -158,6 +159,7 @@ class ContainerConfig:
     """The networks it is on when ``network`` is the name of one; () is the default bridge alone, where that says so."""
     slot_volumes: SlotVolumes | None = None
     """Set for a task that keeps the anonymous volumes of its slot."""
+    volume_guard: VolumeGuard | None = None
 
 
 class ContainerState(StrEnum):

@@ -12,6 +12,7 @@ from common.errors import ConflictError, NotFoundError, UnavailableError
 from common.events import EventLog
 from common.ids import IdSource
 from common.model.container_spec import Driver, Mount
+from common.model.volume import VolumeGuard
 from common.system.clock import Clock
 from worker.kernel.fs.directory_trees import tree_size
 from worker.volumes.disk import Content, Fill, Mounting, VolumeDisk
@@ -21,7 +22,7 @@ from worker.volumes.options import check_driver
 from worker.volumes.records import VolumeRecords, on_disk
 from worker.volumes.slot_volumes import slot_volume
 from worker.volumes.staging import Staging
-from worker.volumes.volume import SlotVolumes, Volume, VolumePlace, check_name
+from worker.volumes.volume import SlotVolumes, Volume, VolumePlace, check_guard, check_name
 
 __all__ = ["LocalVolumes", "Pruned", "Volume"]
 
@@ -242,6 +243,7 @@ class LocalVolumes:
         layers: Sequence[str],
         is_task: bool = False,
         slot: SlotVolumes | None = None,
+        guard: VolumeGuard | None = None,
     ) -> VolumePlace:
         """The volume of a mount; creates it, and fills it from the image, if it does not exist."""
         volume_options = mount.volume_options
@@ -265,6 +267,8 @@ class LocalVolumes:
             self.hold(name, container_id, is_task=is_task)
             if mount.source or slot is not None:
                 await self._check_usable(name, container_id)
+            if guard is not None and (existing := self._records.find(name)) is not None:
+                check_guard(guard, existing, wanted)
             if name not in self._records.by_name:
                 await self._records.create(wanted, source, mount.target)
             elif self.users(name) == {container_id} and not self.assigned.is_frozen(name):

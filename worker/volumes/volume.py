@@ -4,9 +4,12 @@ import hashlib
 import re
 from collections.abc import Mapping
 from dataclasses import dataclass, field
+from fnmatch import fnmatchcase
 from posixpath import normpath
 
-from common.errors import InvalidInputError
+from common.errors import ForbiddenError, InvalidInputError
+from common.model.stack import STACK_LABEL
+from common.model.volume import VolumeGuard
 
 ANONYMOUS_LABEL = "com.docker.volume.anonymous"
 
@@ -73,6 +76,27 @@ def check_name(name: str) -> None:
             f'"{name}" includes invalid characters for a local volume name, only "[a-zA-Z0-9][a-zA-Z0-9_.-]" '
             "are allowed. If you intended to pass a host directory, use absolute path"
         )
+
+
+def check_guard(guard: VolumeGuard, existing: Volume, wanted: Volume) -> None:
+    """Refuses an existing volume that would lead a ``deploy`` credential's task to the host or to another stack.
+
+    Raises:
+        ForbiddenError: names the grant that allows it.
+    """
+    if any(fnmatchcase(existing.name, pattern) for pattern in guard.granted):
+        return
+    stack = existing.labels.get(STACK_LABEL)
+    if stack is not None and stack not in guard.stacks:
+        reason = "belongs to another stack"
+    elif existing.options and existing.options != wanted.options and not guard.allows_options:
+        reason = "has driver options"
+    else:
+        return
+    raise ForbiddenError(
+        f"volume {existing.name} on this node {reason}",
+        hint=f"deploy the service with a credential that has the grant --allow-volume {existing.name}",
+    )
 
 
 def subpath_fault(subpath: str) -> str:

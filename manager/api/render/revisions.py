@@ -40,4 +40,6 @@ def _revision(service: Service, revision: Revision) -> Json:
         "Outcome": revision.outcome.value,
         "Reason": revision.reason,
         "Restores": revision.restores,
+        "Author": revision.author,
+        "Commit": revision.commit,
     }

@@ -1,0 +1,89 @@
+"""A read-only view of the state without some of its objects."""
+
+from collections.abc import Callable, Iterator, Mapping
+from typing import Any
+
+from typing_extensions import override
+
+from common.model.service import Service
+from manager.store.changes import StoredObject
+from manager.store.indexes import AttachmentTasks, Names, ObjectsByKey, ObjectsByKeys
+from manager.store.state import State
+from manager.store.volume_tables import VolumeTables
+
+Shows = Callable[[StoredObject], bool]
+
+
+class FilteredState(State):
+    """Answers every query as if the hidden objects did not exist. It copies nothing, and follows the state."""
+
+    def __init__(self, actual: State, shows: Shows) -> None:
+        self._actual, self._shows = actual, shows
+
+    def __getattr__(self, name: str) -> Any:  # noqa: ANN401 - a table or an index of ``State``
+        """The queries of ``State`` run over filtered tables and indexes."""
+        return _filtered(getattr(self._actual, name), self._shows)
+
+    @override
+    def services_with_id_prefix(self, prefix: str) -> Iterator[Service]:
+        return filter(self._shows, self._actual.services_with_id_prefix(prefix))
+
+
+class _FilteredVolumes(VolumeTables):
+    def __init__(self, actual: VolumeTables, shows: Shows) -> None:
+        self._actual, self._shows = actual, shows
+        self._claims = actual._claims  # noqa: SLF001 - ids, which are looked up in a filtered table
+
+    def __getattr__(self, name: str) -> Any:  # noqa: ANN401 - a table or an index of ``VolumeTables``
+        return _filtered(getattr(self._actual, name), self._shows)
+
+
+def _filtered(part: object, shows: Shows) -> object:
+    """Other parts hold only ids, names or subnets."""
+    if isinstance(part, dict):
+        return _Table(part, shows)
+    if isinstance(part, ObjectsByKey | ObjectsByKeys | AttachmentTasks | Names):
+        return _Index(part, shows)
+    return _FilteredVolumes(part, shows) if isinstance(part, VolumeTables) else part
+
+
+class _Table(Mapping[str, StoredObject]):
+    def __init__(self, actual: Mapping[str, StoredObject], shows: Shows) -> None:
+        self._actual, self._shows = actual, shows
+
+    @override
+    def __getitem__(self, key: str) -> StoredObject:
+        item = self._actual[key]
+        if not self._shows(item):
+            raise KeyError(key)
+        return item
+
+    @override
+    def __iter__(self) -> Iterator[str]:
+        return (key for key, item in self._actual.items() if self._shows(item))
+
+    @override
+    def __len__(self) -> int:
+        return sum(map(self._shows, self._actual.values()))
+
+
+class _Index:
+    """The lookups of the classes in ``indexes``."""
+
+    def __init__(self, actual: Any, shows: Shows) -> None:  # noqa: ANN401 - one of those classes
+        self._actual, self._shows = actual, shows
+
+    def of(self, key: object) -> list[StoredObject]:
+        return [*filter(self._shows, self._actual.of(key))]
+
+    def on(self, network_id: str) -> list[StoredObject]:
+        return [*filter(self._shows, self._actual.on(network_id))]
+
+    def holder(self, name: str) -> StoredObject | None:
+        return self._one(self._actual.holder(name))
+
+    def named(self, name: str) -> StoredObject | None:
+        return self._one(self._actual.named(name))
+
+    def _one(self, item: StoredObject | None) -> StoredObject | None:
+        return item if item is not None and self._shows(item) else None
