@@ -198,7 +198,7 @@ class WorkerNode:
         self._registries = Registries(
             options.registries, clock, rng, stored=self._images.catalog.stored_manifest
         )
-        puller = Puller(self._images, self._registries)
+        self._puller = puller = Puller(self._images, self._registries)
         self._image_supply = ImageSupply(self._images.catalog, self._registries, puller)
         self._named_images = NamedImages(self._images, self._registries, puller, self._image_supply)
         self._kept_images = KeptImages(self._image_supply.has, self._bring_image, clock)
@@ -355,27 +355,43 @@ class WorkerNode:
     def routes(self) -> list[web.RouteDef]:
         """The routes of the Engine API that concern this node alone."""
         return [
-            *routes(
-                NodeParts(
-                    images=self._images,
-                    engine=self._engine,
-                    network=self._network,
-                    volumes=self._volumes,
-                    builder=self.builder,
-                    build_contexts=self.builder.kept_contexts,
-                ),
-                self._clock,
-                self._events,
-                self._transfers,
-            ),
+            *routes(self._parts(), self._clock, self._events, self._transfers),
             report_route(self.network_report),
         ]
 
     def rulings(self) -> "Rulings":
-        """Which roles may call each of ``routes``."""
-        from worker.api.rulings import rulings  # noqa: PLC0415 - only credentials need it
+        """Which roles may call each of ``routes``. Only credentials need these modules."""
+        from worker.api.access.node_addresses import read_node_networks  # noqa: PLC0415
+        from worker.api.rulings import rulings  # noqa: PLC0415
+        from worker.images.confined import ImageSources  # noqa: PLC0415
+        from worker.images.registry.address_filter import AddressFilter  # noqa: PLC0415
 
-        return rulings()
+        address_filter = AddressFilter(read_node_networks)
+        sources = ImageSources(
+            store=self._images,
+            registries=self._registries,
+            puller=self._puller,
+            supply=self._image_supply,
+            named=self._named_images,
+            filtered_registries=lambda: Registries(
+                self._options.registries,
+                self._clock,
+                self._rng,
+                stored=self._images.catalog.stored_manifest,
+                address_filter=address_filter,
+            ),
+        )
+        return rulings(self._parts(), sources, address_filter, self._clock, self._events)
+
+    def _parts(self) -> NodeParts:
+        return NodeParts(
+            images=self._images,
+            engine=self._engine,
+            network=self._network,
+            volumes=self._volumes,
+            builder=self.builder,
+            build_contexts=self.builder.kept_contexts,
+        )
 
     def cluster_networks(self) -> Collection[Network]:
         """The networks of the cluster that this node has: those of its containers, and ingress."""

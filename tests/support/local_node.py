@@ -101,6 +101,7 @@ class Node:
     registries: FakeRegistries
     builder: FakeBuilder
     routes: list[web.RouteDef]
+    parts: NodeParts
 
     async def get(self, path: str, status: int = 200, **query: str) -> Any:
         async with self.client.get(path, params=query) as answer:
@@ -177,4 +178,5 @@ async def local_node(tmp_path: Path) -> AsyncIterator[Node]:
                 registries,
                 builder,
                 table,
+                parts,
             )

@@ -65,6 +65,18 @@ class Builds:
         self._running: dict[str, asyncio.Timeout] = {}
         self.sessions = BuildSessions()
 
+    async def client_session(self, request: web.Request) -> web.StreamResponse:
+        """``POST /build/session``."""
+        return await self.sessions.serve(request)
+
+    async def grpc(self, request: web.Request) -> web.StreamResponse:
+        """``POST /grpc``."""
+        return await self._buildkit.grpc(request)
+
+    async def buildkit_session(self, request: web.Request) -> web.StreamResponse:
+        """``POST /session``."""
+        return await self._buildkit.session(request)
+
     async def build(self, request: web.Request) -> web.StreamResponse:
         """``POST /build``. The build ends with its client."""
         header = request.headers.get(REGISTRY_CONFIG_HEADER, "")

@@ -9,11 +9,13 @@ from common.engine_api.filters import Filters
 from common.engine_api.http import filters, flag, integer, json_list_response, json_response
 from common.engine_api.logs import LogOptions, LogResponse, log_options
 from common.engine_api.streaming import while_connected
-from common.errors import NotFoundError
+from common.errors import InvalidInputError, NotFoundError
 from common.ids import CONTAINER_ID_LENGTH
 from common.system.clock import Clock
 from worker.api.container_filters import FILTERS, ContainerFilter
+from worker.api.policy import Policy, policy_of
 from worker.api.render.container import ContainerView, render_container, render_container_summary
+from worker.api.render.redaction import redacted_container
 from worker.containers.engine import LocalEngine
 from worker.containers.logs import LogQuery
 from worker.containers.record import Container
@@ -34,11 +36,14 @@ class Containers:
         """``GET /containers/json``: those that run; all of them with ``all``, ``limit`` or a filter on the state."""
         wanted, limit = filters(request, *FILTERS), integer(request, "limit", default=_NO_LIMIT)
         every = flag(request, "all") or limit > 0 or wanted.get("status") or wanted.get("exited")
-        matcher = ContainerFilter(wanted, self._engine.find, self._images.inspect)
+        policy = policy_of(request)
+        matcher = self._filter(wanted, policy)
         found = [
             container
             for container in self._candidates(wanted)
-            if (every or container.is_active) and matcher.accepts(container)
+            if (every or container.is_active)
+            and policy.shows_container(container)
+            and matcher.accepts(container)
         ]
         now = self._clock.now()
         shown = found[:limit] if limit > 0 else found
@@ -52,6 +57,19 @@ class Containers:
                 sizes=sizes.get(container.id, {}),
             ),
         )
+
+    def _filter(self, wanted: Filters, policy: Policy) -> ContainerFilter:
+        """A confined client's filters do not reveal which other containers and images exist."""
+        if policy.images is None:
+            return ContainerFilter(wanted, self._engine.find, self._images.inspect)
+
+        def find(reference: str) -> Container:
+            with suppress(InvalidInputError):
+                if policy.shows_container(container := self._engine.find(reference)):
+                    return container
+            raise NotFoundError(f"No such container: {reference}")
+
+        return ContainerFilter(wanted, find, policy.images.listed)
 
     def _candidates(self, wanted: Filters) -> Sequence[Container]:
         """At least all that match, the newest first; those of whole ids without looking at the others."""
@@ -78,7 +96,10 @@ class Containers:
         sizes = (
             await container_sizes(self._engine, self._images, container.id) if wants_sizes else {}
         )
-        return json_response(render_container(container, self._deps(container, sizes)))
+        shown = render_container(container, self._deps(container, sizes))
+        return json_response(
+            redacted_container(shown) if policy_of(request).hides_values else shown
+        )
 
     def _deps(self, container: Container, sizes: Mapping[str, int]) -> ContainerView:
         image, paths = self._images.resolve(container.image_id), self._engine.paths(container.id)
@@ -105,7 +126,8 @@ class Containers:
         container = self._engine.find(request.match_info["id"])
         options = log_options(request)
         records = self._engine.logs(container.id, _query(options))
-        details = self._engine.log_details(container.id)
+        # The log option env copies environment values into the details.
+        details = {} if policy_of(request).hides_values else self._engine.log_details(container.id)
         response = await LogResponse.begin(request, options, tty=container.config.spec.tty)
 
         async def copy() -> None:

@@ -4,10 +4,13 @@ import asyncio
 import base64
 from collections.abc import Mapping
 from contextlib import suppress
+from dataclasses import replace
 from typing import Any, Final
 
 from aiohttp import web
 
+from common.access.caller import needs_admin
+from common.access.rulings import caller_of
 from common.engine_api.detach_keys import detach_sequence
 from common.engine_api.hijack import Hijacked, hijack, hijacked_response
 from common.engine_api.http import json_response, read_json
@@ -39,7 +42,12 @@ class Execs:
     async def create(self, request: web.Request) -> web.Response:
         """``POST /containers/{id}/exec``."""
         container = self._engine.find(request.match_info["id"])
-        config = exec_config_of(await read_json(request))
+        caller = caller_of(request)
+        config = replace(
+            exec_config_of(await read_json(request)), credential_id=caller.credential_id
+        )
+        if config.process.privileged and not caller.is_admin:
+            raise needs_admin(caller, "a privileged exec")
         await self._execs.check_user(container.id, config.process.user)
         return json_response({"Id": self._execs.create(container.id, config).id}, status=201)
 

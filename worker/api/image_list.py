@@ -6,7 +6,7 @@ from collections import Counter
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 from math import inf
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from aiohttp import web
 
@@ -15,8 +15,13 @@ from common.engine_api.http import filters, flag, moment_of
 from common.engine_api.image_patterns import name_selector
 from common.errors import InvalidInputError
 from common.system.clock import Clock
+from worker.api.policy import policy_of
 from worker.api.render.image import render_image_summary, render_manifests
 from worker.images.store import Image, ImageStore
+
+if TYPE_CHECKING:
+    from worker.images.catalog import ImageCatalog
+    from worker.images.confined import ConfinedImages
 
 FILTERS = ("before", "dangling", "label", "reference", "since", "until")
 PART_BYTES = 256 * 1024
@@ -34,7 +39,7 @@ class ImageList:
 
     async def list(self, request: web.Request) -> web.StreamResponse:
         """``GET /images/json``. ``RepoDigests`` are always given, as in Docker, so ``digests`` changes nothing."""
-        selection, every = self._selection(request), self._images.catalog.all()
+        selection, every = self._selection(request), self._catalog(request).all()
         found = await asyncio.to_thread(selection.apply, every)
         more: dict[str, dict[str, Any]] = {image.id: {} for image in found}
         if flag(request, "shared-size"):
@@ -50,13 +55,16 @@ class ImageList:
             request, [render_image_summary(image) | more[image.id] for image in found]
         )
 
+    def _catalog(self, request: web.Request) -> "ImageCatalog | ConfinedImages":
+        return policy_of(request).images or self._images.catalog
+
     def _selection(self, request: web.Request) -> "_Selection":
         wanted = filters(request, *FILTERS)
         if pattern := request.query.get("filter"):  # API versions before 1.41
             wanted = Filters({**wanted.values, "reference": wanted.get("reference") | {pattern}})
         before = [moment_of(text, now=self._clock.now()) for text in wanted.get("until")]
-        before += [self._images.catalog.listed(name).created for name in wanted.get("before")]
-        since = [self._images.catalog.listed(name).created for name in wanted.get("since")]
+        before += [self._catalog(request).listed(name).created for name in wanted.get("before")]
+        since = [self._catalog(request).listed(name).created for name in wanted.get("since")]
         return _Selection(
             wanted=wanted,
             is_dangling=boolean_filter(wanted, "dangling"),

@@ -1,19 +1,23 @@
 """Handlers of ``/images``."""
 
 import json
-from collections.abc import AsyncIterator, Callable, Iterable, Mapping, Sequence
+from collections.abc import AsyncGenerator, Callable, Iterable, Mapping, Sequence
 from contextlib import aclosing
 
 from aiohttp import web
 
+from common.access.caller import needs_admin
+from common.access.rulings import caller_of
 from common.engine_api.http import filters, flag, json_list_response, json_response, moment_of
-from common.errors import InvalidInputError, NotImplementedHereError, SwarmdError
+from common.errors import ForbiddenError, InvalidInputError, NotImplementedHereError, SwarmdError
 from common.images.oci import parse_platform
 from common.images.reference import Reference, parse_reference
 from common.system.clock import Clock
 from worker.api.image_list import boolean_filter, manifests_of
+from worker.api.policy import policy_of
 from worker.api.progress import failure
 from worker.api.render.image import render_history, render_image
+from worker.api.render.redaction import redacted_image, redacted_step
 from worker.api.transfers import Transfers, requested_platforms
 from worker.build.changes import settings_after
 from worker.build.threads import in_dockerfile_thread
@@ -43,22 +47,26 @@ class Images:
             raise InvalidInputError(
                 "conflicting options: manifests and platform cannot both be set"
             )
-        image = self._image(request)
+        image = await self._image(request)
         shown = render_image(image)
+        if policy_of(request).hides_values:
+            shown = redacted_image(shown)
         if wants_manifests:
             shown["Manifests"] = (await in_thread(manifests_of, self._images, [image]))[image.id]
         return json_response(shown)
 
     async def history(self, request: web.Request) -> web.StreamResponse:
         """``GET /images/{name}/history``."""
-        image = self._image(request)
+        image = await self._image(request)
         sizes = [self._images.content.layer_size(layer) for layer in image.stored.layers]
         steps = await in_thread(render_history, image, sizes)
-        return await json_list_response(request, steps, lambda step: step)
+        hides = policy_of(request).hides_values
+        return await json_list_response(request, steps, redacted_step if hides else dict)
 
-    def _image(self, request: web.Request, parameter: str = "platform") -> Image:
+    async def _image(self, request: web.Request, parameter: str = "platform") -> Image:
         name, platforms = request.match_info["name"], requested_platforms(request, parameter)
-        image = self._images.catalog.listed(name)
+        confined = policy_of(request).images
+        image = await confined.usable(name) if confined else self._images.catalog.listed(name)
         check_provides(name, image.config, platforms)
         return image
 
@@ -74,9 +82,14 @@ class Images:
             )
         platform = request.query.get("platform", "")
         changes = request.query.getall("changes", [])
+        name = _named(request.query.get("repo", ""), request.query.get("tag", ""))
+        if confined := policy_of(request).images:
+            if name is None:
+                raise needs_admin(caller_of(request), "an image without a tag")
+            confined.check_write(name)
         image_id = await self._images.import_(
             _body(request),
-            name=_named(request.query.get("repo", ""), request.query.get("tag", "")),
+            name=name,
             platform=parse_platform(platform, own_platform()) if platform else None,
             settings=await in_dockerfile_thread(lambda: settings_after(changes)),
             message=request.query.get("message", ""),
@@ -89,8 +102,13 @@ class Images:
         As with Docker, a client reads of a bad archive where it expects the progress.
         """
         platforms = requested_platforms(request)
+        confined = policy_of(request).images
+        chunks = confined.checked_archive(_body(request), platforms) if confined else _body(request)
         try:
-            loaded = await self._images.load(_body(request), platforms)
+            async with aclosing(chunks):
+                loaded = await self._images.load(chunks, platforms)
+        except ForbiddenError:
+            raise
         except SwarmdError as error:
             return _messages(failure(error))
         named = [f"Loaded image: {name.familiar}" for image in loaded for name in image.names]
@@ -105,6 +123,8 @@ class Images:
         names += request.query.getall("names", [])
         if not names:
             raise InvalidInputError("no images to save", hint="use /images/get?names=x:1")
+        if confined := policy_of(request).images:
+            names = [exact for name in names for exact in await confined.to_save(name)]
         pieces = await save(self._images, names, requested_platforms(request))
         response = web.StreamResponse(headers={"Content-Type": "application/x-tar"})
         response.enable_chunked_encoding()
@@ -120,20 +140,28 @@ class Images:
         name = _named(request.query.get("repo", ""), request.query.get("tag", ""))
         if name is None:
             raise InvalidInputError("invalid reference format")
-        await self._images.tagger.tag(request.match_info["name"], name)
+        source = request.match_info["name"]
+        if confined := policy_of(request).images:
+            confined.check_write(name)
+            source = (await confined.usable(source)).id
+        await self._images.tagger.tag(source, name)
         if warnings := self._images.tagger.tag_warnings([name]):
             return json_response({"SwarmdWarnings": warnings}, status=201)
         return web.Response(status=201)
 
     async def remove(self, request: web.Request) -> web.Response:
         """``DELETE /images/{name}``."""
-        self._image(request, "platforms")
-        removed = await self._images.pruner.remove(
-            request.match_info["name"],
-            force=flag(request, "force"),
-            is_running=self._is_running,
-            prunes_parents=not flag(request, "noprune"),
-        )
+        given, confined = request.match_info["name"], policy_of(request).images
+        names = confined.to_remove(given) if confined else [given]
+        await self._image(request, "platforms")
+        removed: list[Removed] = []
+        for name in names:
+            removed += await self._images.pruner.remove(
+                name,
+                force=flag(request, "force"),
+                is_running=self._is_running,
+                prunes_parents=not (confined or flag(request, "noprune")),
+            )
         return json_response(_rendered(removed))
 
     def _is_running(self, container_id: str) -> bool:
@@ -148,7 +176,7 @@ def _named(repository: str, tag: str) -> Reference | None:
     return parse_reference(f"{name.name}:{tag}") if tag and not name.digest else name
 
 
-async def _body(request: web.Request) -> AsyncIterator[bytes]:
+async def _body(request: web.Request) -> AsyncGenerator[bytes, None]:
     async for chunk in request.content.iter_any():
         yield chunk
 

@@ -1,8 +1,10 @@
 """The routes of the local half of the Engine API."""
 
+from collections.abc import Callable
 from dataclasses import dataclass
 
 from aiohttp import web
+from aiohttp.typedefs import Handler
 
 from common.events import EventLog
 from common.system.clock import Clock
@@ -18,6 +20,7 @@ from worker.api.images import Images, Pruning
 from worker.api.interfaces import NodeNetworks
 from worker.api.lifecycle import Lifecycle
 from worker.api.machine import memory_bytes, node_of
+from worker.api.policy import BuildHandlers, policy_of
 from worker.api.stats import Stats
 from worker.api.system_df import SystemDf
 from worker.api.transfers import Transfers
@@ -44,6 +47,14 @@ class NodeParts:
     """The builder's, for files that clients have sent."""
 
 
+def build_handlers(
+    builder: Builder, contexts: Contexts, network: NodeNetworks, clock: Clock, events: EventLog
+) -> Builds:
+    """The handlers of builds, with sessions and build ids of their own."""
+    buildkit = BuildKitEndpoints(builder, contexts, clock, network.host_address)
+    return Builds(builder, contexts, buildkit, clock, events)
+
+
 def routes(
     parts: NodeParts, clock: Clock, events: EventLog, transfers: Transfers
 ) -> list[web.RouteDef]:
@@ -61,15 +72,22 @@ def routes(
     pruning = Pruning(images, clock, lambda: (one.config.spec.image for one in engine.all()))
     system_df = SystemDf(engine, images, volumes, parts.builder, clock)
     contexts = Contexts(images, parts.build_contexts)
-    buildkit = BuildKitEndpoints(parts.builder, contexts, clock, network.host_address)
-    builds = Builds(parts.builder, contexts, buildkit, clock, events)
+    builds = build_handlers(parts.builder, contexts, network, clock, events)
+
+    def of_client(pick: Callable[[BuildHandlers], Handler]) -> Handler:
+        async def handle(request: web.Request) -> web.StreamResponse:
+            with policy_of(request).builds(builds) as handlers:
+                return await pick(handlers)(request)
+
+        return handle
+
     return [
-        web.post("/build", builds.build),
-        web.post("/build/cancel", builds.cancel),
-        web.post("/build/session", builds.sessions.serve),
+        web.post("/build", of_client(lambda own: own.build)),
+        web.post("/build/cancel", of_client(lambda own: own.cancel)),
+        web.post("/build/session", of_client(lambda own: own.client_session)),
         web.post("/build/prune", builds.prune),
-        web.post("/grpc", buildkit.grpc),
-        web.post("/session", buildkit.session),
+        web.post("/grpc", of_client(lambda own: own.grpc)),
+        web.post("/session", of_client(lambda own: own.buildkit_session)),
         web.get("/images/json", ImageList(images, clock).list, allow_head=False),
         web.post("/images/create", image.create),
         web.post("/images/load", image.load),

@@ -1,5 +1,6 @@
 """Handler of ``GET /system/df``: disk usage of images, containers, volumes and the build cache."""
 
+from dataclasses import replace
 from typing import Any
 
 from aiohttp import web
@@ -9,6 +10,7 @@ from common.system.clock import Clock
 from worker.api.build import render_cache_record
 from worker.api.containers import container_sizes
 from worker.api.image_list import large_json_response, layer_users, shared_sizes
+from worker.api.policy import Policy, policy_of
 from worker.api.render.container import render_container_summary
 from worker.api.render.image import render_image_summary
 from worker.api.volumes import render_volume
@@ -42,14 +44,17 @@ class SystemDf:
             if kind not in TYPES:
                 raise InvalidInputError(f"unknown object type: {kind}")
         answer: dict[str, Any] = {}
+        policy = policy_of(request)
         if "image" in wanted:
             answer |= await self._of_images()
         if "container" in wanted:
             answer["Containers"] = await self._of_containers()
         if "volume" in wanted:
-            answer["Volumes"] = await self._of_volumes()
+            answer["Volumes"] = await self._of_volumes(policy)
         if "build-cache" in wanted:
             records = await self._builder.cache()
+            if policy.hides_values:  # instructions are recorded with their variables expanded
+                records = [replace(record, description="") for record in records]
             answer["BuildCache"] = [render_cache_record(record) for record in records]
         return await large_json_response(request, answer)
 
@@ -78,7 +83,7 @@ class SystemDf:
             shown.append({**render_container_summary(container, now=now), **sizes})
         return shown
 
-    async def _of_volumes(self) -> list[dict[str, Any]]:
+    async def _of_volumes(self, policy: Policy) -> list[dict[str, Any]]:
         shown = []
         for volume in self._volumes.all():
             try:
@@ -89,6 +94,6 @@ class SystemDf:
             if not references and not self._volumes.is_dangling(volume):
                 references = 1  # clients count a volume without references as reclaimable
             usage = {"Size": size, "RefCount": references}
-            one = render_volume(volume, self._volumes)
+            one = render_volume(volume, self._volumes, policy)
             shown.append({**one, "UsageData": usage})
         return shown

@@ -25,12 +25,14 @@ from common.images.registry_auth import (
 )
 from common.system.clock import Clock
 from worker.api.image_list import boolean_filter
+from worker.api.policy import policy_of
 from worker.api.progress import respond_with_progress
 from worker.api.render.image import render_platform
 from worker.images.manifest import own_platform
 from worker.images.named_images import NamedImages
 from worker.images.progress import ProgressCallback, status
 from worker.images.push import Pusher
+from worker.images.registry.errors import RegistryError
 
 SEARCH_LIMIT, SEARCH_LIMIT_MAX = 25, 100
 _IMPORT_PARAMETERS = ("fromSrc", "repo", "message", "changes")
@@ -73,16 +75,16 @@ class Transfers:
         text = request.query.get("platform", "")
         platform = parse_platform(text, own_platform()) if text else own_platform()
         ignored = [key for key in _IMPORT_PARAMETERS if request.query.get(key)]
-        credentials = _given(request)
+        credentials, confined = _given(request), policy_of(request).images
 
         async def work(tell: ProgressCallback) -> None:
             names = [name]
             if not name.tag and not name.digest:
-                tags = await self._registries.tags(name, credentials)
+                tags = await (confined or self._registries).tags(name, credentials)
                 names = [parse_reference(f"{name}:{tag}") for tag in tags]
             for one in names:
                 try:
-                    await self._images.pull(
+                    await (confined or self._images).pull(
                         one,
                         platform=platform,
                         credentials=credentials,
@@ -93,6 +95,8 @@ class Transfers:
                     UnauthorizedError,
                     ForbiddenError,
                 ) as error:  # Docker's 404: clients know it
+                    if confined and not isinstance(error, RegistryError):
+                        raise
                     raise NotFoundError(error.message, hint=error.hint) from error
             if ignored:
                 tell(status(f"Warning: a pull ignores {', '.join(ignored)}"))
@@ -104,26 +108,27 @@ class Transfers:
         name, tag = parse_reference(request.match_info["name"]), request.query.get("tag", "")
         if tag:
             name = parse_reference(f"{name.domain}/{name.path}:{tag}")
-        names = self._pusher.names(
-            name, all_tags=not name.tag, platforms=requested_platforms(request)
-        )
+        pusher = policy_of(request).images or self._pusher
+        names = pusher.names(name, all_tags=not name.tag, platforms=requested_platforms(request))
         credentials = _given(request)
 
         async def work(tell: ProgressCallback) -> None:
-            await self._pusher.push(names, credentials, tell)
+            await pusher.push(names, credentials, tell)
 
         return await respond_with_progress(request, self._clock, work)
 
     async def log_in(self, request: web.Request) -> web.Response:
         """``POST /auth``."""
         credentials = credentials_of(await read_json(request))
-        token = await self._registries.log_in(credentials)
+        token = await (policy_of(request).images or self._registries).log_in(credentials)
         return json_response({"Status": "Login Succeeded", "IdentityToken": token})
 
     async def distribution(self, request: web.Request) -> web.Response:
         """``GET /distribution/{name}/json``."""
         name = parse_reference(request.match_info["name"])
-        found = await self._images.distribution(name, _given(request))
+        found = await (policy_of(request).images or self._images).distribution(
+            name, _given(request)
+        )
         descriptor = {
             "mediaType": found.descriptor.media_type,
             "digest": found.descriptor.digest,

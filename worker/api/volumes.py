@@ -9,9 +9,11 @@ from aiohttp import web
 from common.engine_api.application import requested_version
 from common.engine_api.filters import Filters, name_filter
 from common.engine_api.http import filters, flag, json_response, read_json
-from common.errors import InvalidInputError, NotFoundError, NotImplementedHereError
+from common.errors import ForbiddenError, InvalidInputError, NotFoundError, NotImplementedHereError
 from common.model.container_spec import Driver
 from common.model.engine_json import parse, rfc3339
+from worker.api.policy import UNRESTRICTED, Policy, policy_of
+from worker.api.render.redaction import redacted_volume
 from worker.volumes.assigned import AssignedVolumes
 from worker.volumes.local import LocalVolumes, Volume
 
@@ -43,21 +45,27 @@ class Volumes:
         """``GET /volumes``."""
         wanted = filters(request, *FILTERS)
         is_named, dangling = name_filter(wanted), _boolean(wanted, "dangling")
+        policy = policy_of(request)
         found = [
             volume
             for volume in self._volumes.all()
             if is_named(volume.name)
+            and policy.shows_volume(volume)
             and (dangling is None or dangling == self._volumes.is_dangling(volume))
             and wanted.accepts("driver", lambda driver: driver == "local")
             and wanted.accepts_labels(volume.shown_labels)
         ]
         return json_response(
-            {"Volumes": [self._render(volume) for volume in found], "Warnings": None}
+            {
+                "Volumes": [render_volume(volume, self._volumes, policy) for volume in found],
+                "Warnings": None,
+            }
         )
 
     async def inspect(self, request: web.Request) -> web.Response:
         """``GET /volumes/{name}``."""
-        return json_response(self._render(self._volumes.get(request.match_info["name"])))
+        volume = self._volumes.get(request.match_info["name"])
+        return json_response(render_volume(volume, self._volumes, policy_of(request)))
 
     async def create(self, request: web.Request) -> web.Response:
         """``POST /volumes/create``; returns an existing volume of that name."""
@@ -65,12 +73,16 @@ class Volumes:
         if isinstance(body, dict) and body.get("ClusterVolumeSpec"):
             raise NotImplementedHereError("cluster volumes: not implemented")
         wanted = parse(_Wanted, body or {}, "volume")
+        policy = policy_of(request)
+        policy.check_volume(wanted.name, wanted.labels, wanted.driver_opts)
         volume = await self._volumes.create(
             wanted.name,
             driver=Driver(name=wanted.driver, options=wanted.driver_opts),
             labels=wanted.labels,
         )
-        return json_response(self._render(volume), status=201)
+        if not policy.shows_volume(volume):  # it existed, with the label of another stack
+            raise ForbiddenError(f"volume {volume.name} belongs to another stack")
+        return json_response(render_volume(volume, self._volumes, policy), status=201)
 
     async def remove(self, request: web.Request) -> web.Response:
         """``DELETE /volumes/{name}``."""
@@ -94,14 +106,13 @@ class Volumes:
             {"VolumesDeleted": list(pruned.names), "SpaceReclaimed": pruned.bytes_freed}
         )
 
-    def _render(self, volume: Volume) -> dict[str, Any]:
-        return render_volume(volume, self._volumes)
 
-
-def render_volume(volume: Volume, volumes: LocalVolumes) -> dict[str, Any]:
+def render_volume(
+    volume: Volume, volumes: LocalVolumes, policy: Policy = UNRESTRICTED
+) -> dict[str, Any]:
     """Engine API ``Volume``."""
     status = _status(volume, volumes.assigned)
-    return {
+    shown = {
         "CreatedAt": rfc3339(volume.created_at),
         "Driver": "local",
         "Labels": dict(volume.shown_labels),
@@ -111,6 +122,7 @@ def render_volume(volume: Volume, volumes: LocalVolumes) -> dict[str, Any]:
         "Scope": "local",
         **({"Status": status} if status else {}),
     }
+    return redacted_volume(shown) if policy.hides_volume_options else shown
 
 
 def _status(volume: Volume, assignments: AssignedVolumes) -> dict[str, Any]:

@@ -10,7 +10,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from itertools import groupby
 from pathlib import Path
-from typing import Final
+from typing import TYPE_CHECKING, Final
 from urllib.parse import unquote, urlsplit
 
 from common.errors import InvalidInputError
@@ -26,6 +26,9 @@ from worker.images.content_store import Workspace
 from worker.images.store import ImageStore
 from worker.images.unpacker.process import LayerFile, Unpackers, unpackers_max
 from worker.kernel.fs.paths import open_in_root
+
+if TYPE_CHECKING:
+    from worker.images.registry.address_filter import AddressFilter
 
 _URL: Final = re.compile(r"https?://.+", re.DOTALL)
 _CHECKSUM: Final = re.compile(r"sha256:[0-9a-f]{64}")
@@ -74,7 +77,14 @@ class Additions:
         self._images = images
         self._unpackers = asyncio.Semaphore(unpackers_max())
 
-    async def fetched(self, address: str, place: Path, *, checksum: str = "") -> Part:
+    async def fetched(
+        self,
+        address: str,
+        place: Path,
+        address_filter: "AddressFilter | None",
+        *,
+        checksum: str = "",
+    ) -> Part:
         """A file by its URL, with the name that it has there; or the files of a git repository.
 
         Raises:
@@ -83,7 +93,7 @@ class Additions:
         """
         source = git_source(address)
         if source is not None:
-            archive = await git_archive(source, place / "repository")
+            archive = await git_archive(source, place / "repository", address_filter)
             return Part(lower=(str(await self._unpacked(archive, place)),), paths=("",))
         name = posixpath.basename(unquote(urlsplit(address).path)) or "download"
         if name in (".", "..") or "\0" in name or "/" in name:
@@ -92,7 +102,7 @@ class Additions:
             )
         directory = place / "files"
         await in_build_thread(lambda _: directory.mkdir())
-        found = await download(address, directory / name)
+        found = await download(address, directory / name, address_filter)
         if checksum:
             digest = await in_build_thread(lambda _: digest_of_file(found.path))
             if digest != checksum:

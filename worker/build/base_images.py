@@ -80,7 +80,9 @@ class BaseImages:
             return SCRATCH_IMAGE
         wanted = platform or own_platform()
         is_id = id_prefix(text) is not None and not self._store.catalog.has_name(text)
-        found = self._stored(text)
+        confined = options.confinement.images if options.confinement else None
+        found = confined.stored_base(text) if confined else self._stored(text)
+        pull = confined.pull_base if confined else self._puller.pull
         if found is None or (
             not is_id
             and (options.pulls or fits(wanted, _platform(found.config.raw, wanted)) is None)
@@ -90,7 +92,7 @@ class BaseImages:
                 name.domain
             )
             try:
-                pulled = await self._puller.pull(
+                pulled = await pull(
                     name, platform=wanted, credentials=credentials or ANONYMOUS, tell=tell
                 )
             except SwarmdError as error:

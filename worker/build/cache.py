@@ -21,7 +21,7 @@ from common.errors import InvalidInputError, SwarmdError
 from common.images.oci import DOCKER_LAYER_GZIP, Descriptor
 from common.system.clock import Clock
 from common.text import numbers
-from worker.build.interfaces import CacheRecord
+from worker.build.interfaces import BuildOptions, CacheRecord
 
 log = logging.getLogger("swarmd.build")
 
@@ -84,6 +84,12 @@ def key_of(*parts: str | bytes) -> str:
         data = part.encode(errors="surrogateescape") if isinstance(part, str) else part
         digest.update(b"%d:" % len(data) + data)
     return digest.hexdigest()
+
+
+def namespaced(key: str, options: BuildOptions) -> str:
+    """The key in the cache namespace of a confined build; other builds use it as it is."""
+    confinement = options.confinement
+    return key_of("namespace", confinement.cache_namespace, key) if confinement else key
 
 
 class BuildCache:

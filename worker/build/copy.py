@@ -17,7 +17,7 @@ from worker.build.add import Additions, Part, check_checksum, is_remote
 from worker.build.cache import key_of
 from worker.build.copy_files import Copier, CopyRules, find_owner, mode_change
 from worker.build.dockerfile.instructions import Copy
-from worker.build.interfaces import Context, Progress, Step
+from worker.build.interfaces import BuildOptions, Context, Progress, Step
 from worker.build.layers import Layers, Make
 from worker.build.mount_points import LowerLayers
 from worker.build.plan import StagePlan
@@ -43,6 +43,7 @@ ROOT_OWNER: Final = (0, 0)
 class Sources(Protocol):
     """Finds stages, images and contexts by their names (``worker.build.solve.Build`` is it)."""
 
+    options: BuildOptions
     progress: Progress
 
     async def files_of(self, name: str, one: StagePlan, step: Step | None = None) -> Tree | Context:
@@ -62,6 +63,7 @@ class PreparedCopy:
     parts: tuple[Part, ...]
     excluded: Excluded
     key: str
+    options: BuildOptions
 
 
 class FileCopies:
@@ -119,6 +121,7 @@ class FileCopies:
             parts=tuple(parts),
             excluded=excluded,
             key=key_of(*digests, json.dumps([flags, texts, names])),
+            options=sources.options,
         )
 
     async def _parts(
@@ -151,7 +154,8 @@ class FileCopies:
                 if copy.is_add and copy.unpack is not False:
                     parts = await self._additions.unpacked(parts[0], await sources.scratch())
         for address in remote:
-            part = await self._additions.fetched(address, await sources.scratch())
+            place = await sources.scratch()
+            part = await self._additions.fetched(address, place, sources.options.address_filter)
             parts += await self._as_asked(copy, part, await sources.scratch())
         return parts
 
@@ -171,7 +175,10 @@ class FileCopies:
                     scratch = place / f"part{number}"
                     await in_build_thread(lambda _, made=scratch: made.mkdir())  # type: ignore[misc]
                     found = await self._additions.fetched(
-                        part.paths[0], scratch, checksum=part.checksum
+                        part.paths[0],
+                        scratch,
+                        source.options.address_filter,
+                        checksum=part.checksum,
                     )
                     parts += await self._as_asked(copy, found, scratch)
                 else:

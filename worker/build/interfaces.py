@@ -12,7 +12,7 @@ from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, AsyncExitStack
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Protocol
+from typing import TYPE_CHECKING, Protocol
 
 from common.errors import SwarmdError
 from common.images.oci import Descriptor
@@ -20,6 +20,10 @@ from common.images.reference import Reference
 from common.images.registry_auth import Credentials
 from common.model.container_spec import Ulimit
 from worker.runtime.bundle import CgroupLimits
+
+if TYPE_CHECKING:
+    from worker.images.confined import ConfinedImages
+    from worker.images.registry.address_filter import AddressFilter
 
 
 class BuildFailedError(SwarmdError):
@@ -90,6 +94,17 @@ class NoSecrets:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class Confinement:
+    """What the Dockerfile of a ``deploy`` credential may reach."""
+
+    cache_namespace: str
+    """Cache records and cache mounts are shared only within it."""
+    images: "ConfinedImages"
+    address_filter: "AddressFilter"
+    """For the sources of ADD."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class BuildOptions:
     """What to build (the flags of ``docker build``)."""
 
@@ -136,6 +151,12 @@ class BuildOptions:
     """False: the result is not added to the node's images."""
     holds: AsyncExitStack | None = None
     """Keeps the result's layers until the caller closes it."""
+    confinement: Confinement | None = None
+
+    @property
+    def address_filter(self) -> "AddressFilter | None":
+        """That of the confinement."""
+        return self.confinement.address_filter if self.confinement else None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

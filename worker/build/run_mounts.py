@@ -11,7 +11,7 @@ from typing import Final, Protocol
 
 from common.errors import InvalidInputError
 from common.text.numbers import size_bytes
-from worker.build.cache import key_of
+from worker.build.cache import key_of, namespaced
 from worker.build.cache_mounts import CacheMounts
 from worker.build.dockerfile.instructions import RunMount
 from worker.build.interfaces import BuildOptions, ClientSecrets, Context, Progress, Step
@@ -178,7 +178,7 @@ class RunMounts:
                                 options,
                                 target,
                                 files.lower if files else (),
-                                files.key if files else "",
+                                namespaced(files.key if files else "", build.options),
                             )
                         )
                         mounts.append(

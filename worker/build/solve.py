@@ -12,7 +12,7 @@ from common.aio.gather import first_error
 from common.errors import InvalidInputError, NotFoundError, SwarmdError
 from common.images.oci import Platform, digest_of, fits
 from worker.build.base_images import SCRATCH_IMAGE, BaseImage, BaseImages
-from worker.build.cache import BuildCache, Record, key_of
+from worker.build.cache import BuildCache, Record, key_of, namespaced
 from worker.build.copy import FileCopies
 from worker.build.dockerfile.instructions import Copy, Dockerfile, Instruction, Run, Source
 from worker.build.dockerfile.parser import parse_trigger
@@ -389,6 +389,7 @@ class Build:
         self, step: Step, description: str, operation: Operation, tree: Tree, one: StagePlan
     ) -> StepResult:
         key, make = await self._prepared(step, operation, tree, one)
+        key = namespaced(key, self.options)
         uncached = self.options.uncached_stages & {one.stage.name, str(one.number)}
         self.progress.started(step)
         async with self.machinery.slots:
@@ -559,6 +560,7 @@ class Build:
         cache = self.machinery.cache
         said = encoded([settings, [entry.created_by for entry in history], stage.author])
         key = key_of("image", stage.tree.key, *(one.diff_id for one in stage.tree.layers), said)
+        key = namespaced(key, self.options)
         record = cache.find(key) if self.options.is_cached else None
         if record is None:
             now = cache.now()

@@ -47,6 +47,8 @@ class ExecConfig:
     attach_stdout: bool = False
     attach_stderr: bool = False
     detach_keys: str = ""
+    credential_id: str = ""
+    """Of the client that created it; "" for one without a credential."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -186,6 +186,11 @@ class NamedImages:
             _log.info("cannot determine the platform of an image: %s", error)
             return ()
 
+    async def is_built_in_swarm(self, name: Reference) -> bool:
+        """Whether the managers know the name for an image that no registry has."""
+        found = await self._ask_managers(name, ANONYMOUS)
+        return found is not None and (found.is_local or found.is_conflict)
+
     async def _ask_managers(self, name: Reference, credentials: Credentials) -> ImageFound | None:
         """What the managers say of a name; None where there are none to ask.
 

@@ -11,10 +11,11 @@ They lie in the image store's temporary directory, which a start of swarmd empti
 """
 
 import asyncio
+import copy
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager
 from pathlib import Path
-from typing import Final
+from typing import TYPE_CHECKING, Final, Self
 
 from common.aio.gather import run_alongside
 from common.errors import SystemFailureError
@@ -32,6 +33,9 @@ from worker.images.spool import in_thread, spool
 from worker.images.store import ImageStore
 from worker.images.unpacker.process import LayerFile, Unpackers, unpackers_max
 from worker.kernel.fs.directory_trees import remove_tree
+
+if TYPE_CHECKING:
+    from worker.images.registry.address_filter import AddressFilter
 
 DISK_LOOK_SECONDS: Final = 0.2
 _TAR_MAGIC: Final = b"ustar"
@@ -52,6 +56,14 @@ class Contexts:
         self._images, self._spared_bytes = images, spared_bytes
         self._unpackers = asyncio.Semaphore(unpackers_max())
         self._kept = kept or KeptFiles(SystemClock())
+        self._owner = ""
+        self._filter: AddressFilter | None = None
+
+    def confined(self, credential_id: str, address_filter: "AddressFilter") -> Self:
+        """The same for one credential: it reuses only its own archives, and its downloads are filtered."""
+        other = copy.copy(self)
+        other._owner, other._filter = credential_id, address_filter  # noqa: SLF001 - of this class
+        return other
 
     def free_bytes(self) -> int:
         """How much room the disk has."""
@@ -83,7 +95,7 @@ class Contexts:
             async with self._place() as place:
                 path = place / "archive"
                 size = await spool(chunks, path, bytes_max=self._images.limits.archive_bytes)
-                key = await in_thread(digest_of_file, path), dockerfile
+                key = await in_thread(digest_of_file, path), dockerfile, self._owner
                 if key not in self._kept:
                     found = await self._unpacked(place, path, size, dockerfile, is_filtered=True)
                     self._kept.add(key, place, found)
@@ -102,11 +114,11 @@ class Contexts:
         async with self._place() as place:
             source = git_source(address)
             if source is not None:
-                path = await git_archive(source, place / "repository")
+                path = await git_archive(source, place / "repository", self._filter)
                 size = (await in_thread(path.stat)).st_size
                 yield await self._unpacked(place, path, size, dockerfile)
                 return
-            found = await download(address, place / "archive")
+            found = await download(address, place / "archive", self._filter)
             text = await in_thread(_dockerfile, found)
             if text is None:
                 yield await self._unpacked(place, found.path, found.size, dockerfile)

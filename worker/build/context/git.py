@@ -15,12 +15,21 @@ import shutil
 from collections.abc import Mapping
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Final
+from typing import TYPE_CHECKING, Final
 from urllib.parse import urljoin
 
 from common.aio.gather import gather_all
-from common.errors import InvalidInputError, SystemFailureError, TooLargeError, UnavailableError
-from worker.build.context.download import without_password
+from common.errors import (
+    ForbiddenError,
+    InvalidInputError,
+    SystemFailureError,
+    TooLargeError,
+    UnavailableError,
+)
+from worker.build.context.download import http_url, proxy_of, without_password
+
+if TYPE_CHECKING:
+    from worker.images.registry.address_filter import AddressFilter
 
 FETCH_SECONDS_MAX: Final = 900.0
 """For one command of git."""
@@ -29,6 +38,9 @@ PACK_BYTES_MAX: Final = 4 * 1024**3
 SUBMODULES_MAX: Final = 64
 OUTPUT_BYTES_MAX: Final = 4 * 1024 * 1024
 _PROTOCOLS: Final = "http:https:git:ssh"
+_PINS_ADDRESSES_SINCE: Final = (2, 37)
+"""The version of git that has ``http.curloptResolve``."""
+_HOST: Final = re.compile(r"[a-z0-9._:-]+")
 _GITLINK: Final = "160000"
 _COMMIT: Final = re.compile(r"[0-9a-f]{40,64}")
 _REPOSITORY: Final = re.compile(
@@ -68,16 +80,19 @@ def git_source(text: str) -> GitSource | None:
     return GitSource(url=url, ref=ref, subdir="/".join(parts))
 
 
-async def git_archive(source: GitSource, place: Path) -> Path:
+async def git_archive(
+    source: GitSource, place: Path, address_filter: "AddressFilter | None" = None
+) -> Path:
     """Fetches a repository into a new directory ``place``; gives the tar archive of its files.
 
     Raises:
         InvalidInputError: there is no such repository, ref or subdirectory.
         UnavailableError: the server does not answer in time.
+        ForbiddenError: the filter refuses the repository or a submodule.
         TooLargeError: it is larger than ``PACK_BYTES_MAX``.
         SystemFailureError: git is not installed, or the disk failed.
     """
-    repository = _Repository(place)
+    repository = _Repository(place, address_filter)
     await repository.create()
     commit = await repository.fetch(source.url, source.ref)
     tree = await repository.with_submodules(commit, source.url)
@@ -89,7 +104,10 @@ async def git_archive(source: GitSource, place: Path) -> Path:
 class _Repository:
     """A repository without a working tree."""
 
-    def __init__(self, place: Path) -> None:
+    def __init__(self, place: Path, address_filter: "AddressFilter | None") -> None:
+        self._filter = address_filter
+        self._restrictions: Mapping[str, str] = {}
+        """Environment variables that confine the next fetch."""
         self._place, self._submodules = place, 0
         self._work_tree = place / "empty"
         """Some commands insist on one; no file is written to it."""
@@ -104,6 +122,8 @@ class _Repository:
 
     async def fetch(self, url: str, ref: str) -> str:
         """Fetches one commit; gives its id."""
+        if self._filter is not None:
+            url = await self._confine(url, self._filter)
         try:
             await self._git("fetch", "--quiet", "--depth=1", "--no-tags", "--", url, ref or "HEAD")
         except InvalidInputError:
@@ -126,6 +146,33 @@ class _Repository:
             raise InvalidInputError(
                 f"repository {without_password(url)} has no branch, tag or commit {ref!r}"
             ) from None
+
+    async def _confine(self, text: str, address_filter: "AddressFilter") -> str:
+        """Restricts git to the checked addresses of a URL's host; returns the URL in canonical form."""
+        if not text.startswith(("http://", "https://")):  # ssh would use the node's keys
+            raise ForbiddenError(
+                f"the role deploy cannot fetch {without_password(text)}", hint="use http or https"
+            )
+        url = http_url(text)
+        host, proxy = url.raw_host or "", proxy_of(url)
+        if not _HOST.fullmatch(host):
+            raise InvalidInputError(f"invalid URL {without_password(text)!r}")
+        addresses = await address_filter.check(host, is_proxied=bool(proxy))
+        version = re.findall(r"\d+", await self._git("version"))
+        if tuple(map(int, version[:2])) < _PINS_ADDRESSES_SINCE:
+            raise ForbiddenError(
+                "the role deploy cannot fetch git repositories on this node",
+                hint="install git 2.37 or later",
+            )
+        settings = {"http.followRedirects": "false", "http.proxy": proxy}
+        if addresses and ":" not in host:
+            listed = ",".join(f"[{one}]" if ":" in str(one) else str(one) for one in addresses)
+            settings["http.curloptResolve"] = f"{host}:{url.port}:{listed}"
+        variables = {"GIT_ALLOW_PROTOCOL": "http:https", "no_proxy": "", "NO_PROXY": ""}
+        for number, (key, value) in enumerate(settings.items()):
+            variables |= {f"GIT_CONFIG_KEY_{number}": key, f"GIT_CONFIG_VALUE_{number}": value}
+        self._restrictions = variables | {"GIT_CONFIG_COUNT": str(len(settings))}
+        return str(url)
 
     async def with_submodules(self, commit: str, url: str) -> str:
         """The tree of a commit, in which each submodule is a directory."""
@@ -202,7 +249,7 @@ class _Repository:
             stdout=asyncio.subprocess.PIPE,
             stderr=asyncio.subprocess.PIPE,
             cwd=self._work_tree if inside else "/",
-            env=_environment(when),
+            env={**_environment(when), **self._restrictions},
             start_new_session=True,
         )
         return await _result(process, words)

@@ -6,7 +6,7 @@ from collections.abc import AsyncGenerator, Awaitable, Callable, Sequence
 from contextlib import aclosing
 from dataclasses import dataclass
 from http import HTTPStatus
-from typing import Any, Final, Self, TypeVar
+from typing import TYPE_CHECKING, Any, Final, Self, TypeVar
 
 import aiohttp
 
@@ -36,6 +36,9 @@ from worker.images.registry.responses import pull_error, push_error
 from worker.images.registry.settings import RegistrySettings
 from worker.images.registry.transport import Request, Timing, Transport
 from worker.images.registry.upload import Content, PushedAs, Upload
+
+if TYPE_CHECKING:
+    from worker.images.registry.address_filter import AddressFilter
 
 __all__ = ["Manifest", "PushedAs", "Registries"]
 
@@ -77,6 +80,7 @@ class Registries:
         timing: Timing = Timing(),  # noqa: B008 - immutable
         *,
         stored: Callable[[Reference], Awaitable[bytes]] = _nothing_stored,
+        address_filter: "AddressFilter | None" = None,
     ) -> None:
         """``stored`` gives the manifest of an image of this node by repository and digest, or b""."""
         self._stored, self._fetching = stored, KeyLocks()
@@ -86,7 +90,7 @@ class Registries:
         """What each name was last resolved to."""
         self._limited = BoundedCache[str, bool](clock, CACHED_MAX)
         """Manifests that a rate limit has kept from being downloaded."""
-        self._transport = Transport(settings, clock, timing)
+        self._transport = Transport(settings, clock, timing, address_filter)
         self._requests = Requests(self._transport, clock, rng, settings.max_download_attempts)
         self._accounts = Accounts(self._requests)
         self._downloads = asyncio.Semaphore(settings.max_concurrent_downloads)

@@ -10,7 +10,7 @@ from functools import partial
 from http import HTTPStatus
 from socket import AddressFamily
 from types import SimpleNamespace
-from typing import Final, Self
+from typing import TYPE_CHECKING, Final, Self
 
 import aiohttp
 from aiohttp.abc import AbstractResolver, ResolveResult
@@ -36,6 +36,9 @@ from worker.images.registry.trust import (
     may_have_credentials,
     proxy_for,
 )
+
+if TYPE_CHECKING:
+    from worker.images.registry.address_filter import AddressFilter
 
 REDIRECTS_MAX: Final = 10
 """In a row."""
@@ -92,28 +95,48 @@ class Request:
 class Transport:
     """An async context manager: leaving it closes the connections."""
 
-    def __init__(self, settings: RegistrySettings, clock: Clock, timing: Timing) -> None:
+    def __init__(
+        self,
+        settings: RegistrySettings,
+        clock: Clock,
+        timing: Timing,
+        address_filter: "AddressFilter | None" = None,
+    ) -> None:
+        """With ``address_filter`` it acts for a confined client: registries get none of the node's credentials."""
+        self._filter = address_filter
         self._settings, self._clock, self._timing = settings, clock, timing
         self.files = HostFiles(settings, clock)
         self._dead = BoundedCache[tuple[str | None, int | None], str](clock, DEAD_HOSTS_MAX)
         self._settled = BoundedCache[Host, Host](clock, DEAD_HOSTS_MAX)
         self._names = _Names(clock)
         self._sessions: dict[bool, aiohttp.ClientSession] = {}
+        self._filtered: aiohttp.ClientSession | None = None
 
     async def __aenter__(self) -> Self:
         self._sessions = {
             refuses: _session(_Resolver(self._names, refuses_own=refuses))
             for refuses in (False, True)
         }
+        if self._filter is not None:
+            resolver = _Resolver(self._names, refuses_own=False)
+            self._filtered = _session(resolver, self._filter.open_socket)
         return self
 
     async def __aexit__(self, *_exc: object) -> None:
-        for session in self._sessions.values():
+        for session in filter(None, (*self._sessions.values(), self._filtered)):
             await session.close()
 
     async def hosts(self, registry: str) -> tuple[Host, ...]:
         """The hosts to ask in order, the registry itself last."""
-        return await asyncio.to_thread(self.files.hosts, registry)
+        hosts = await asyncio.to_thread(self.files.hosts, registry)
+        if self._filter is None:
+            return hosts
+        return tuple(
+            host
+            if host.mirrored
+            else replace(host, headers=(), tls=replace(host.tls, certificates=()))
+            for host in hosts
+        )
 
     async def settle(self, host: Host) -> Host:
         """A host as it really is: with HTTP or HTTPS, with a certificate that counts or not.
@@ -124,6 +147,13 @@ class Transport:
         known = self._settled.get(host)
         if known is not None:
             return known
+        if self._filter is not None and not host.has_scheme:
+            registry = _shown(host.url)
+            await self._filter.check(
+                host.url.raw_host or "",
+                is_proxied=bool(self._proxy(host.url)),
+                hint=f"it needs the grant --allow-base-image '{registry}/*'",
+            )
         addresses = await self._addresses(host)
         name, port = host.url.raw_host or "", host.url.port
         is_own = is_own_host(name) or any(map(is_own_address, addresses))
@@ -229,6 +259,11 @@ class Transport:
         proxy = self._proxy(url)
         is_other = url.raw_host != host.url.raw_host
         refuses_own = (is_led or is_other) and not host.leads_to_node and not proxy
+        session = self._sessions[refuses_own]
+        if self._filtered is not None and not host.has_scheme:  # else the node's files name it
+            session = session if proxy else self._filtered
+            if proxy and is_other and self._filter is not None:
+                await self._filter.check(url.raw_host or "", is_proxied=True)
         headers = CIMultiDict({"Accept-Encoding": "identity", **request.headers})
         if may_have_credentials(host.url, url):
             headers.extend(host.headers)
@@ -238,7 +273,7 @@ class Transport:
         seconds = self._timing.answer_seconds + request.work_seconds
         try:
             async with asyncio.timeout(connect_seconds + seconds) as limit:
-                return await self._sessions[refuses_own].request(
+                return await session.request(
                     request.method,
                     url,
                     headers=headers,
@@ -402,11 +437,14 @@ class _Resolver(AbstractResolver):
         """It holds no resources."""
 
 
-def _session(resolver: _Resolver) -> aiohttp.ClientSession:
+def _session(
+    resolver: _Resolver, open_socket: aiohttp.SocketFactoryType | None = None
+) -> aiohttp.ClientSession:
     connector = aiohttp.TCPConnector(
         limit=0,  # the transfers have a limit of their own
         keepalive_timeout=KEEPALIVE_SECONDS,
         resolver=resolver,
+        socket_factory=open_socket,
     )
     trace = aiohttp.TraceConfig()
     trace.on_request_headers_sent.append(_on_headers_sent)

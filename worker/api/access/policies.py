@@ -1,0 +1,52 @@
+"""The policies of the roles ``view`` and ``deploy``."""
+
+from collections.abc import Mapping
+from contextlib import AbstractContextManager
+
+from typing_extensions import override
+
+from common.access.caller import Caller
+from common.access.grants import Grant, Privilege, is_granted
+from worker.api.access.builds import CredentialBuilds
+from worker.api.access.containers import is_own_container
+from worker.api.access.volumes import check_name, check_options, is_own_volume
+from worker.api.policy import BuildHandlers, Policy
+from worker.containers.record import Container
+from worker.images.confined import ConfinedImages
+from worker.volumes.volume import Volume
+
+
+class ViewPolicy(Policy):
+    """Shows all objects, without values that can be secret."""
+
+    hides_values = hides_volume_options = True
+
+
+class DeployPolicy(Policy):
+    """Confines one request to the caller's stacks and grants."""
+
+    def __init__(self, caller: Caller, images: ConfinedImages, builds: CredentialBuilds) -> None:
+        self._caller, self._builds = caller, builds
+        self.images = images
+        self.hides_volume_options = not is_granted(
+            caller.rights, Grant.PRIVILEGE, Privilege.VOLUME_OPTIONS
+        )
+
+    @override
+    def shows_container(self, container: Container, /) -> bool:
+        return is_own_container(container, self._caller)
+
+    @override
+    def shows_volume(self, volume: Volume, /) -> bool:
+        return is_own_volume(volume, self._caller)
+
+    @override
+    def check_volume(
+        self, name: str, labels: Mapping[str, str], options: Mapping[str, str]
+    ) -> None:
+        check_name(name, labels, self._caller)
+        check_options(name, options, self._caller)
+
+    @override
+    def builds(self, _shared: BuildHandlers, /) -> AbstractContextManager[BuildHandlers]:
+        return self._builds.of(self._caller)
