@@ -1,0 +1,150 @@
+"""A node's routes behind their rulings, with callers that a test names, and a registry on loopback."""
+
+import gzip
+import json
+import random
+from collections.abc import AsyncIterator, Callable, Iterable, Mapping
+from contextlib import asynccontextmanager
+from dataclasses import dataclass
+from functools import partial
+from pathlib import Path
+
+from aiohttp import ClientTimeout, web
+
+from common.access.caller import Caller, NodeScope
+from common.access.rulings import CALLER, Rulings, restricted
+from common.events import EventLog
+from common.images.oci import OCI_CONFIG, manifest_of
+from common.model.access import AccessRole, Rights
+from common.system.clock import SystemClock
+from tests.support.api_client import Client, api_client
+from tests.support.archives import digest, file, tar
+from tests.support.faulty_registry import FaultyRegistry, running
+from tests.support.local_node import Node, local_node
+from worker.api import NodeParts
+from worker.api.rulings import rulings
+from worker.images.confined import ImageSources
+from worker.images.manifest import architecture
+from worker.images.named_images import NamedImages
+from worker.images.pull import Puller
+from worker.images.pull_policy import ImageSupply
+from worker.images.registry.address_filter import AddressFilter
+from worker.images.registry.client import Registries
+from worker.images.registry.settings import RegistrySettings
+
+PUBLIC, PRIVATE = "127.0.0.1", "127.0.0.2"
+"""The filter of these tests allows only the first."""
+VIEW = Caller(rights=Rights(role=AccessRole.VIEW), name="viewer", credential_id="viewer")
+
+
+def address_filter() -> AddressFilter:
+    return AddressFilter(tuple, lambda address: str(address) != PUBLIC)
+
+
+def deployer(
+    stack: str = "shop", name: str = "", scope: NodeScope | None = None, **grants: str
+) -> Caller:
+    """Each grant is a list of words."""
+    given = {kind.replace("_", "-"): tuple(text.split()) for kind, text in grants.items()}
+    return Caller(
+        rights=Rights(role=AccessRole.DEPLOY, stacks=(stack,), grants=given),
+        name=name or f"{stack}-ci",
+        credential_id=name or f"{stack}-ci",
+        scope=scope or NodeScope(),
+    )
+
+
+def as_caller(
+    routes: Iterable[web.RouteDef], table: Rulings, caller: Callable[[web.Request], Caller]
+) -> list[web.RouteDef]:
+    """The restricted routes, with the caller set as the gate does."""
+
+    async def handle(route: web.RouteDef, request: web.Request) -> web.StreamResponse:
+        request[CALLER] = caller(request)
+        return await route.handler(request)
+
+    def wrapped(route: web.RouteDef) -> web.RouteDef:
+        async def handler(request: web.Request) -> web.StreamResponse:
+            return await handle(route, request)
+
+        return web.RouteDef(route.method, route.path, handler, route.kwargs)
+
+    return [wrapped(route) for route in restricted(routes, table)]
+
+
+def publish(registry: FaultyRegistry, tag: str, content: bytes = b"public") -> str:
+    """Puts an image into all repositories of a registry; returns its id."""
+    layer = tar(file("content", content))
+    rootfs = {"type": "layers", "diff_ids": [digest(layer)]}
+    config = json.dumps({"os": "linux", "architecture": architecture(), "rootfs": rootfs}).encode()
+    blob = registry.layer(gzip.compress(layer))
+    body = json.loads(manifest_of(config, [blob]))
+    body["config"]["mediaType"] = OCI_CONFIG
+    registry.add(tag, json.dumps(body).encode(), body["mediaType"])
+    return registry.add_blob(config)
+
+
+@asynccontextmanager
+async def node_rulings(
+    parts: NodeParts, root: Path
+) -> AsyncIterator[tuple[Rulings, FaultyRegistry]]:
+    """The rulings of a node, and a registry at the public address that also stands in for Docker Hub."""
+    clock = SystemClock()
+    async with running(FaultyRegistry(PUBLIC)) as registry:
+        hub = root / "certs.d" / "docker.io"
+        hub.mkdir(parents=True)
+        (hub / "hosts.toml").write_text(f'server = "{registry.url}"\n')
+        settings = RegistrySettings(config_path=(hub.parent,))
+        client = partial(Registries, settings, clock, random.Random(0))
+        async with client() as registries:
+            puller = Puller(parts.images, registries)
+            supply = ImageSupply(parts.images.catalog, registries, puller)
+            sources = ImageSources(
+                store=parts.images,
+                registries=registries,
+                puller=puller,
+                supply=supply,
+                named=NamedImages(parts.images, registries, puller, supply),
+                filtered_registries=lambda: client(address_filter=address_filter()),
+            )
+            yield rulings(parts, sources, address_filter(), clock, EventLog(clock)), registry
+
+
+@dataclass
+class ConfinedNode:
+    node: Node
+    """Its client is unrestricted."""
+    client: Client
+    rulings: Rulings
+    registry: FaultyRegistry
+    callers: list[Caller]
+
+    def headers(self, caller: Caller) -> dict[str, str]:
+        self.callers.append(caller)
+        return {"X-Test-Caller": str(len(self.callers) - 1)}
+
+    async def send(
+        self,
+        caller: Caller,
+        request: str,
+        body: object = None,
+        headers: Mapping[str, str] | None = None,
+        **query: str,
+    ) -> tuple[int, str]:
+        """``request`` is a method and a path; a body other than bytes is sent as JSON."""
+        method, path = request.split()
+        content = {"data": body} if isinstance(body, bytes) else {"json": body}
+        sent = {**self.headers(caller), **(headers or {})}
+        async with self.client.request(
+            method, path, params=query or None, headers=sent, timeout=ClientTimeout(4), **content
+        ) as answer:
+            return answer.status, (await answer.read()).decode(errors="replace")
+
+
+@asynccontextmanager
+async def confined_node(root: Path) -> AsyncIterator[ConfinedNode]:
+    callers: list[Caller] = []
+    async with local_node(root) as node, node_rulings(node.parts, root) as (table, registry):
+        routes = as_caller(node.routes, table, lambda it: callers[int(it.headers["X-Test-Caller"])])
+        async with api_client(routes) as client:
+            yield ConfinedNode(node, client, table, registry, callers)

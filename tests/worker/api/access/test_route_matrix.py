@@ -1,0 +1,105 @@
+"""Every route of a node against every role."""
+
+import random
+import re
+
+from common.access.caller import ROOT, NodeScope
+from common.events import EventLog
+from common.system.clock import SystemClock
+from tests.support.confined_node import VIEW, deployer
+from worker.containers.execs import ExecConfig
+from worker.node import WorkerNode, WorkerOptions
+from worker.runtime.bundle import FurtherProcess
+
+VIEW_ROUTES = {
+    "GET /containers/json", "GET /containers/{id}/json", "GET /containers/{id}/logs", "GET /containers/{id}/stats",
+    "GET /images/json", "GET /images/{name}/json", "GET /images/{name}/history",
+    "GET /volumes", "GET /volumes/{name}", "GET /system/df",
+}  # fmt: skip
+ADMIN_ROUTES = {
+    "POST /build/prune", "POST /images/prune", "POST /volumes/prune", "POST /containers/prune", "POST /commit",
+    "POST /containers/create", "DELETE /containers/{id}", "GET /containers/{id}/attach/ws",
+    "GET /containers/{id}/changes", "GET /containers/{id}/export",
+    *(f"POST /containers/{{id}}/{verb}" for verb in ("start", "stop", "restart", "pause", "unpause", "rename", "update")),
+}  # fmt: skip
+SHOP = deployer(scope=NodeScope(tasks={"shop-task": True}), privilege="exec")
+QUERY = {
+    "all": "1", "size": "0", "stream": "0", "stdout": "1", "details": "1", "path": "/", "manifests": "1",
+    "repo": "shop-copy", "names": "bank-web:1", "h": "1", "w": "1", "one-shot": "1",
+}  # fmt: skip
+
+
+def requests(api, stack):
+    """Each route, and a request to it about an object of the stack."""
+    container = api.node.engine.find(f"{stack}_web.1")
+    process = ExecConfig(process=FurtherProcess(argv=("sh", f"{stack}-value")))
+    objects = {
+        "containers": container.config.name,
+        "exec": api.node.engine.execs.create(container.id, process).id,
+        "images": f"{stack}-web:1",
+        "distribution": f"{stack}-web:1",
+        "volumes": f"{stack}_data",
+    }
+    for route in api.node.routes:
+        template = route.path.replace(":.+", "")
+        path = re.sub(r"\{\w+\}", objects.get(template.split("/")[1], ""), template)
+        yield f"{route.method} {template}", f"{route.method} {path}"
+
+
+async def test_every_route_has_a_ruling(tmp_path):
+    clock = SystemClock()
+    options = WorkerOptions(
+        data_root=tmp_path, exec_root=tmp_path, cgroup_parent="/none", bridge="none0", version="0"
+    )
+    worker = WorkerNode(options, EventLog(clock), clock, random.Random(0))
+    worker._netfilter.close()
+
+    assert set(worker.rulings()) == {(route.method, route.path) for route in worker.routes()}
+
+
+async def test_view_reads_state_without_values_and_changes_nothing(api):
+    for route, request in requests(api, "bank"):
+        status, text = await api.send(VIEW, request, **QUERY)
+
+        assert status == (200 if route in VIEW_ROUTES else 403), (route, text)
+        assert "bank-value" not in text, route
+        assert "bank-content" not in text, route
+
+
+async def test_deploy_neither_sees_nor_changes_another_stack(api):
+    other = api.node.engine.find("bank_web.1")
+    image = api.node.images.catalog.listed("bank-web:1")
+    for route, request in requests(api, "bank"):
+        status, text = await api.send(SHOP, request, **QUERY)
+
+        if "{" in route or route == "GET /images/get":
+            assert status in (403, 404), (route, text)
+        else:
+            assert "bank" not in text, route
+        for canary in ("bank-value", "bank-content", "bank-task", other.id, image.id):
+            assert canary not in text, route
+    assert api.node.engine.find("bank_web.1") == other
+    assert api.node.images.catalog.listed("bank-web:1").names == image.names
+    assert api.node.parts.volumes.find("bank_data")
+
+
+async def test_deploy_cannot_use_the_routes_of_admin_on_its_own_stack(api):
+    closed = {
+        f"{method} {path.replace(':.+', '')}"
+        for (method, path), ruling in api.rulings.items()
+        if ruling.deploy is False
+    }
+    assert closed == ADMIN_ROUTES | {"GET /system/df", "GET /swarmd/networks/report"}
+    for route, request in requests(api, "shop"):
+        if route in closed:
+            assert (await api.send(SHOP, request, **QUERY))[0] == 403, route
+        elif route in VIEW_ROUTES:
+            assert (await api.send(SHOP, request, **QUERY))[0] == 200, route
+
+
+async def test_admin_is_never_refused_and_sees_values(api):
+    for request in ("GET /containers/bank_web.1/json", "GET /images/bank-web:1/json"):
+        assert "bank-value" in (await api.send(ROOT, request))[1]
+    for route in api.node.routes:
+        request = f"{route.method} {re.sub(r'[{].*[}]', 'missing', route.path)}"
+        assert (await api.send(ROOT, request))[0] not in (401, 403), request
