@@ -89,9 +89,9 @@ async def test_images_stay_whole_whatever_is_done_at_once(tmp_path: Path) -> Non
         check_whole(store)
 
     again = await store_in(tmp_path)
-    assert [(image.id, image.names) for image in again.all()] == [
+    assert [(image.id, image.names) for image in again.catalog.all()] == [
         (image.id, image.names) for image in store.catalog.all()
     ]
-    await again.prune(lambda _image: True)
+    await again.pruner.prune(lambda _image: True)
     kinds = ("layers", "configs", "blobs", "partial", "tmp")
     assert [path for kind in kinds for path in (tmp_path / kind).iterdir()] == []

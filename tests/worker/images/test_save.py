@@ -45,7 +45,9 @@ async def test_a_pulled_image_keeps_its_manifest_and_layers_byte_for_byte(tmp_pa
     loaded = await other.load(chunks(await saved(one, "reg.example/web:1")))
 
     assert [(item.id, item.names) for item in loaded] == [(pulled.image_id, (name,))]
-    assert await other.manifest_of(pulled.image_id) == await one.manifest_of(pulled.image_id)
+    assert await other.catalog.manifest_of(pulled.image_id) == await one.catalog.manifest_of(
+        pulled.image_id
+    )
 
 
 async def test_several_images_share_their_layers_in_the_archive(tmp_path: Path) -> None:
@@ -82,7 +84,7 @@ async def test_what_is_not_whole_is_refused_before_anything_is_sent(tmp_path: Pa
     for path in (tmp_path / "blobs").iterdir():  # as a release without registries left it
         path.unlink()
 
-    assert (await store_in(tmp_path)).resolve("old:1")
+    assert (await store_in(tmp_path)).catalog.resolve("old:1")
     with pytest.raises(ConflictError, match="did not keep layer archives"):
         await save(await store_in(tmp_path), ["old:1"])
 
@@ -93,7 +95,7 @@ async def test_an_image_that_is_removed_while_it_is_saved_is_saved_whole(tmp_pat
     pieces = await save(one, ["hello:1"])
     archive = await anext(pieces)
 
-    await one.remove("hello:1", force=False, is_running=lambda _id: False)
+    await one.pruner.remove("hello:1", force=False, is_running=lambda _id: False)
 
     archive += b"".join([piece async for piece in pieces])
     assert [item.id for item in await other.load(chunks(archive))] == [image_id]

@@ -110,7 +110,7 @@ async def test_images_share_layers_and_survive_a_restart(store: ImageStore, tmp_
     again = await store_in(tmp_path / "images")
 
     assert len(list((tmp_path / "images/layers").iterdir())) == 2
-    assert again.resolve("one").layers == again.resolve("two").layers[1:]
+    assert again.catalog.resolve("one").layers == again.catalog.resolve("two").layers[1:]
 
 
 @pytest.mark.parametrize("pack", [gzip.compress, lambda data: data])
@@ -383,7 +383,7 @@ async def test_leftovers_of_a_crash_are_removed_at_the_start(
     again = await store_in(root)
 
     assert tree(tmp_path) == before
-    assert again.resolve("hello:1") == store.catalog.resolve("hello:1")
+    assert again.catalog.resolve("hello:1") == store.catalog.resolve("hello:1")
 
 
 async def test_one_damaged_config_keeps_no_other_image_away(
@@ -396,7 +396,7 @@ async def test_one_damaged_config_keeps_no_other_image_away(
 
     again = await store_in(tmp_path / "images")
 
-    assert [image.names[0].familiar for image in again.all()] == ["good:latest"]
+    assert [image.names[0].familiar for image in again.catalog.all()] == ["good:latest"]
 
 
 async def test_one_config_that_cannot_be_read_any_more_keeps_no_other_image_away(
@@ -413,8 +413,8 @@ async def test_one_config_that_cannot_be_read_any_more_keeps_no_other_image_away
 
     again = await store_in(tmp_path / "images")
 
-    assert [image.names[0].familiar for image in again.all()] == ["good:latest"]
-    assert not again.has_name("a:1")
+    assert [image.names[0].familiar for image in again.catalog.all()] == ["good:latest"]
+    assert not again.catalog.has_name("a:1")
 
 
 async def test_what_an_unpacker_gives_is_checked(store: ImageStore, tmp_path: Path) -> None:
@@ -466,7 +466,7 @@ async def test_a_store_of_the_former_release_opens_and_it_opens_ours(
     await again.open()
 
     assert former.images[loaded.id].manifest == expected.manifest
-    assert again.inspect("hello:1").stored == expected
+    assert again.catalog.inspect("hello:1").stored == expected
 
 
 LOCAL = {
