@@ -150,7 +150,9 @@ class BuildNode:
         cache.open()
         self.images = ImageStore(str(self.root / "images"), self.clock, events, kept=cache.digests)
         await self.images.open()
-        volumes = LocalVolumes(str(self.root / "volumes"), self.clock, events, new_id)
+        self.volumes = volumes = LocalVolumes(
+            str(self.root / "volumes"), self.clock, events, new_id
+        )
         await volumes.open()
         self.runtime = RuntimeClient(self.root / "run", self.parent)
         backends = EngineBackends(

@@ -27,6 +27,7 @@ LOADED_ON_FIRST_USE = {
     "google.protobuf", "grpclib", "h2", "worker.api.buildkit.control", "worker.api.buildkit.session",
     "worker.volumes.moves.source", "worker.volumes.moves.target", "worker.volumes.transfer.session", "xxhash",
     "worker.containerfs.volume_export", "worker.containerfs.volume_import",
+    "worker.api.access", "worker.api.rulings", "worker.images.confined", "worker.images.registry.address_filter",
 }  # fmt: skip
 NEVER_LOADED = {"cli.lab", "cli.swarmctl", "click", "rich"}
 

@@ -54,9 +54,9 @@ REFUSED_OPTIONS: Final = frozenset({"cgroup_parent", "confinement"})
 """Like these, an option without a ruling must have its default."""
 _NETWORKS: Final = frozenset({"", "default", "bridge", "none"})
 _ULIMITS: Final = frozenset(
-    {"as", "core", "cpu", "data", "fsize", "locks", "memlock", "nofile", "nproc", "rss", "stack"}
+    {"as", "core", "cpu", "data", "fsize", "locks", "nofile", "nproc", "rss", "stack"}
 )
-"""Not ``rtprio`` and ``nice``, which give a step priority over the host's processes."""
+"""The others, such as ``rtprio`` and ``memlock``, give a step what otherwise takes a capability."""
 _DEFAULTS: Final = BuildOptions()
 
 

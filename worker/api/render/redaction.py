@@ -4,6 +4,7 @@ import re
 from collections.abc import Mapping
 from typing import Any, Final
 
+REDACTED: Final = "<redacted>"
 _INSTRUCTION: Final = re.compile(
     r"(?:/bin/sh -c #\(nop\) +)?(ADD|ARG|CMD|COPY|ENTRYPOINT|ENV|EXPOSE|HEALTHCHECK|LABEL|MAINTAINER"
     r"|ONBUILD|RUN|SHELL|STOPSIGNAL|USER|VOLUME|WORKDIR)\b"
@@ -52,12 +53,13 @@ def redacted_volume(shown: Json) -> Json:
 
 
 def _names(env: object) -> list[str]:
-    return [str(line).partition("=")[0] for line in env] if isinstance(env, list) else []
+    lines = env if isinstance(env, list) else []
+    return [f"{str(line).partition('=')[0]}={REDACTED}" for line in lines]
 
 
 def _options(options: Mapping[str, str] | None) -> dict[str, str] | None:
-    """The option ``o`` of a network file system can hold a password."""
-    return {key: "" if key == "o" else value for key, value in options.items()} if options else None
+    """The options of a network file system can hold a password."""
+    return dict.fromkeys(options, REDACTED) if options else None
 
 
 def _mount(mount: Json) -> Json:

@@ -14,7 +14,6 @@ from tests.support.archives import digest, file, tar
 from tests.support.confined_node import ConfinedNode, confined_node
 from tests.support.local_node import Node
 from worker.containers.record import ContainerConfig
-from worker.images.store import BuiltLayer
 
 
 async def add_image(node: Node, stack: str) -> None:
@@ -24,9 +23,8 @@ async def add_image(node: Node, stack: str) -> None:
     files.mkdir()
     archive.write_bytes(layer)
     blob = Descriptor(media_type=DOCKER_LAYER_GZIP, digest=digest(layer), size=len(layer))
-    await node.images.adopt_layer(
-        BuiltLayer(diff_id=blob.digest, size_bytes=1, files=files, blob=blob, archive=archive)
-    )
+    node.images.content.adopt_files(blob.digest, files, 1)
+    node.images.content.blobs.add(blob.digest, archive)
     config = {
         "os": "linux",
         "config": {"Env": [f"BAKED={stack}-value"], "OnBuild": [f"ENV LATER={stack}-value"]},

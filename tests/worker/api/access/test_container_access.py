@@ -99,10 +99,10 @@ async def test_view_gets_the_names_of_variables_and_no_mount_password(api):
 
     text = (await api.send(VIEW, "GET /containers/files/json"))[1]
 
-    assert json.loads(text)["Config"]["Env"] == ["A", "BAKED"]
+    assert json.loads(text)["Config"]["Env"] == ["A=<redacted>", "BAKED=<redacted>"]
     for request in ("GET /containers/files/json", "GET /volumes", "GET /system/df"):
         text = (await api.send(VIEW, request))[1]
-        assert "//127.0.0.1/share" in text
+        assert "device" in text
         assert "hunter2" not in text
 
 
