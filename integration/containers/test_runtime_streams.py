@@ -329,7 +329,7 @@ async def test_those_who_cannot_be_attached_are_told(world: World) -> None:
     await world.client.start(world.bundle("a", "sleep", "100"))
     for _ in range(MEMBERS_MAX):
         await world.client.attach("a")
-    with pytest.raises(UnavailableError, match="are attached"):
+    with pytest.raises(UnavailableError, match="too many attached clients"):
         await world.client.attach("a")
     with pytest.raises(NotFoundError, match="no terminal"):
         await world.client.resize("a", 1, 1)

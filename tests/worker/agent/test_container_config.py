@@ -124,8 +124,10 @@ def test_a_task_joins_what_the_managers_gave_it_under_the_names_that_the_node_kn
 
 REFUSED = {
     "network blue not found": networks("blue"),
-    "a task cannot join bridge and host together": networks("host", "bridge"),
-    "a task of runtime 'plugin' cannot run here": Task(id="t1", spec=TaskSpec(runtime="plugin")),
+    "a task cannot join bridge and host at the same time": networks("host", "bridge"),
+    "task runtime 'plugin' is not supported on this node": Task(
+        id="t1", spec=TaskSpec(runtime="plugin")
+    ),
 }
 
 

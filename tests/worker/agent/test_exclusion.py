@@ -181,7 +181,7 @@ async def test_a_port_of_the_host_and_an_address_are_one_tasks_at_a_time_whateve
         await assign(world, "address", slot=3, address="10.0.1.5/24")
         assert running(world) == ["old"]
         assert world.err("port").endswith("release host port 5432/tcp")
-        assert world.err("address").endswith("uses address 10.0.1.5 of network net")
+        assert world.err("address").endswith("release address 10.0.1.5 of network net")
 
 
 def test_what_a_container_uses() -> None:

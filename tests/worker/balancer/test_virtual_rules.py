@@ -255,7 +255,7 @@ def test_an_element_that_leads_elsewhere_is_a_fault() -> None:
     kernel = Kernel()
     kernel.run(frame("t") + difference("t", {}, rows(VIP, A)))
     assert list(faults(kernel.listing(), rows(VIP, B))) == [
-        "slots4: 10.0.1.5 . 0 leads to 10.0.1.7 instead of 10.0.1.8"
+        "slots4: 10.0.1.5 . 0 maps to 10.0.1.7 instead of 10.0.1.8"
     ]
 
 

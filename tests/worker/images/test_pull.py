@@ -48,15 +48,15 @@ LIMITS = Limits(layer_bytes=1_000_000, layer_entries=50)
 class Node:
     """A store and a registry."""
 
-    def __init__(self, root: Path) -> None:
-        self.root, self.registry = root, FakeRegistries()
+    def __init__(self, root: Path, limits: Limits = LIMITS) -> None:
+        self.root, self.registry, self.limits = root, FakeRegistries(), limits
         self.heard: list[dict] = []
 
     async def open(self, flush: Callable[[str], None] = lambda _path: None) -> "Node":
         clock = SystemClock()
         content = ContentStore(str(self.root), flush=flush)
         self.store = ImageStore(
-            str(self.root), clock, EventLog(clock), limits=LIMITS, content=content
+            str(self.root), clock, EventLog(clock), limits=self.limits, content=content
         )
         await self.store.open()
         self.puller = Puller(self.store, self.registry)
@@ -396,8 +396,8 @@ class StalledRegistries(FakeRegistries):
                 await self.may_go_on.wait()
 
 
-async def test_a_pull_that_comes_slowly_holds_up_no_archive(node: Node) -> None:
-    node.store.limits, slow = Limits(), StalledRegistries()
+async def test_a_pull_that_comes_slowly_holds_up_no_archive(tmp_path: Path) -> None:
+    node, slow = await Node(tmp_path / "images", Limits()).open(), StalledRegistries()
     noise = random.Random(1).randbytes(WRITE_BYTES + 100_000)
     slow.add("1", [tar(file(f"{n}", noise)) for n in range(unpackers_max())])
     name = parse_reference("slow.example/web:1")
@@ -467,7 +467,7 @@ def _huge(registry: FakeRegistries) -> None:
 
 
 HOSTILE = {
-    "more layers in the config than in the manifest": (_wrong_count, "names 2 layers"),
+    "more layers in the config than in the manifest": (_wrong_count, "lists 2 layers"),
     "a helm chart": (_chart, "is not a container image"),
     "a layer that the config does not name": (_lying_diff_id, "layer digest mismatch"),
     "one blob as two layers": (_one_blob_for_two_layers, "several layers for one blob"),

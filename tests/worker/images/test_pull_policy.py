@@ -293,7 +293,7 @@ async def test_without_managers_the_registry_says_what_a_tag_is(node: Node) -> N
     swarm.managers.is_away = True
 
     assert (await node.names.distribution(parse_reference(NAME))).descriptor.digest == swarm.digest
-    with pytest.raises(UnavailableError, match="the leader cannot be asked"):
+    with pytest.raises(UnavailableError, match="cannot reach the leader"):
         await node.names.resolve_image(NAME, "")
 
 

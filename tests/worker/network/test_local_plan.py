@@ -242,7 +242,7 @@ def test_what_is_refused(asked: Network, error: type[SwarmdError], words: str) -
 
 def test_there_are_only_so_many() -> None:
     others = [dataclasses.replace(OTHER, id=f"n{number}") for number in range(NETWORKS_MAX)]
-    with pytest.raises(ForbiddenError, match=f"{NETWORKS_MAX} networks"):
+    with pytest.raises(ForbiddenError, match=f"too many networks .*{NETWORKS_MAX}"):
         plan(network(), host(*others))
 
 

@@ -225,7 +225,7 @@ def test_chosen_is(wanted: DeviceSelection, expected: list[str]) -> None:
 NO_CHOICE = {
     "more than there are": (
         DeviceSelection(count=3, capabilities=(("gpu",),)),
-        "3 devices of vendor",
+        "3 devices of kind vendor",
     ),
     "another vendor's": (
         DeviceSelection(driver="nvidia", count=-1, capabilities=(("gpu",),)),

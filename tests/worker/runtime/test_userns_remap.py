@@ -53,7 +53,7 @@ def test_a_user_by_name_or_number(files: tuple[Path, Path], setting: str) -> Non
 
 
 REFUSED = {
-    "nobody": ("no-such-user", "no user 'no-such-user'"),
+    "nobody": ("no-such-user", "user 'no-such-user' not found"),
     "no such group": ("daemon:no-such-group", "group 'no-such-group' not found"),
     "no range": ("daemon", "no subordinate user id range"),
 }

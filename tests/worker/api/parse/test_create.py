@@ -604,7 +604,7 @@ def test_refuses(words: str) -> None:
 
 BODIES: dict[str, Any] = {
     "config cannot be empty in order to create a container": None,
-    "no image is named": {"Cmd": ["x"]},
+    "no image specified": {"Cmd": ["x"]},
     "invalid value for config.Image: expected a string, found int": {"Image": 5},
     "invalid value for config.HostConfig.Binds: expected a list, found str": {
         "Image": "x",

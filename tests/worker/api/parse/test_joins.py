@@ -102,7 +102,7 @@ REFUSED: dict[str, tuple[dict[str, Any], str, type[SwarmdError]]] = {
     "Container cannot be connected to network endpoints: app, none": (
         {"app": {}, "none": {}}, "app", InvalidInputError,
     ),
-    "a network is named more than once": ({"app": {}, "app-id": {}}, "app", InvalidInputError),
+    "a network is specified more than once": ({"app": {}, "app-id": {}}, "app", InvalidInputError),
     "user specified IP address is supported on user defined networks only": (
         {"bridge": IP}, "", InvalidInputError,
     ),
@@ -129,7 +129,7 @@ REFUSED: dict[str, tuple[dict[str, Any], str, type[SwarmdError]]] = {
     "more than 64 aliases on one network": (
         {"app": {"Aliases": [f"a{number}" for number in range(65)]}}, "app", InvalidInputError,
     ),
-    "more than 64 networks of one container": (
+    "can be connected to at most 64 networks": (
         {f"n{number}": {} for number in range(65)}, "n0", InvalidInputError,
     ),
     "bad format for links: db:x:y": ({"app": {"Links": ["db:x:y"]}}, "app", InvalidInputError),

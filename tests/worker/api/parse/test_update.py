@@ -56,15 +56,15 @@ def test_the_swap_alone_belongs_to_the_limit_that_there_is() -> None:
 REFUSED: dict[str, tuple[dict[str, Any], type[SwarmdError]]] = {
     "Minimum memory limit allowed is 6MB": ({"Memory": 5}, InvalidInputError),
     "Conflicting options": ({"NanoCpus": 10**9, "CpuPeriod": 1000}, InvalidInputError),
-    "Devices of a container that exists cannot be changed": (
+    "Devices cannot be changed on an existing container": (
         {"Devices": [{"PathOnHost": "/dev/fuse"}]},
         NotImplementedHereError,
     ),
-    "Ulimits of a container that exists cannot be changed": (
+    "Ulimits cannot be changed on an existing container": (
         {"Ulimits": [{"Name": "nofile", "Soft": 1, "Hard": 1}]},
         NotImplementedHereError,
     ),
-    "CgroupParent of a container that exists cannot be changed": (
+    "CgroupParent cannot be changed on an existing container": (
         {"CgroupParent": "/x"},
         NotImplementedHereError,
     ),

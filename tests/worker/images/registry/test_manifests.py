@@ -122,7 +122,7 @@ REFUSED = {
     "of more than 4 MiB": (
         answer(b" " * (MANIFEST_BYTES_MAX + 1)),
         SystemFailureError,
-        f"more than {MANIFEST_BYTES_MAX} bytes",
+        f"larger than {MANIFEST_BYTES_MAX} bytes",
     ),
 }
 

@@ -151,7 +151,7 @@ async def test_a_blob_that_breaks_off_does_not_look_whole_to_who_gets_it_through
         sending = asyncio.ensure_future(giver.server.send(ours, BLOB, 0))
         assert await theirs.read() == DATA[:1000]
 
-    with pytest.raises(UnavailableError, match="broken off"):
+    with pytest.raises(UnavailableError, match="interrupted"):
         await sending
     with pytest.raises(UnavailableError, match="connection to the other node was lost"):
         await theirs.read()
@@ -164,14 +164,14 @@ async def test_only_what_the_managers_allow_is_given(giver: Giver, reader: NodeB
 
     await giver.clock.advance(DECISION_SECONDS + 1)
 
-    with pytest.raises(UnavailableError, match="node giver answers 403"):
+    with pytest.raises(UnavailableError, match="node giver returned status 403"):
         await reader.piece(giver.source(), BLOB, 0, 9, 5.0)
-    with pytest.raises(UnavailableError, match="node giver answers 403"):
+    with pytest.raises(UnavailableError, match="node giver returned status 403"):
         await reader.greet(giver.source(), BLOB)
 
 
 async def test_what_is_not_here_is_said_soon(giver: Giver, reader: NodeBlobsClient) -> None:
-    with pytest.raises(UnavailableError, match="node giver answers 404"):
+    with pytest.raises(UnavailableError, match="node giver returned status 404"):
         await reader.greet(giver.source(), BLOB)
 
 
@@ -220,7 +220,7 @@ async def test_readers_of_a_download_that_broke_off_go_on_elsewhere_at_once(
         await until(lambda: giver.managers.asked["may_serve"] == 1)
 
     async with asyncio.timeout(5):
-        with pytest.raises(UnavailableError, match=r"answers (404|503)"):
+        with pytest.raises(UnavailableError, match=r"returned status (404|503)"):
             await reading
 
 
@@ -230,7 +230,7 @@ async def test_a_node_that_gives_to_too_many_says_so(
     monkeypatch.setattr(server_module, "REQUESTS_MAX", 0)
     giver.add()
 
-    with pytest.raises(UnavailableError, match="node giver answers 503"):
+    with pytest.raises(UnavailableError, match="node giver returned status 503"):
         await reader.greet(giver.source(), BLOB)
 
 
@@ -412,10 +412,10 @@ async def test_a_slow_line_is_no_error_where_there_is_time_but_silence_is(
 
 
 HOSTILE = {
-    "more than was asked for": (_too_much, "answers 206"),
-    "an answer without an end": (_without_end, "answers 206"),
+    "more than was asked for": (_too_much, "returned status 206"),
+    "an answer without an end": (_without_end, "returned status 206"),
     "less than it says": (_too_little, "ended a blob early|interrupted"),
-    "a redirect": (_elsewhere, "answers 302"),
+    "a redirect": (_elsewhere, "returned status 302"),
     "nothing": (_nothing, "did not respond in time"),
     "a byte now and then": (_trickle, "did not respond in time"),
     "a number without end": (_lengths, "has stalled|did not respond in time"),

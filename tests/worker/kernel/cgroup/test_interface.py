@@ -425,7 +425,7 @@ def test_v1_a_container_of_0_1_0_has_no_group_for_block_devices_and_is_entered_a
 def test_v1_a_limit_without_its_controller_is_refused(tmp_path: Path) -> None:
     (tmp_path / "memory").mkdir()
     groups = CgroupsV1(Hierarchies({"memory": str(tmp_path / "memory")}, ""), "swarmd")
-    with pytest.raises(OSError, match="no pids cgroup controller"):
+    with pytest.raises(OSError, match="pids cgroup controller is not available"):
         groups.create("c", Limits({"pids": 5}))
 
 

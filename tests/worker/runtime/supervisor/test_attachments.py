@@ -125,7 +125,7 @@ def test_one_who_takes_nothing_for_long_is_cut_off_and_the_container_goes_on(hal
     assert hall.attachments.members == []
     assert not hall.attachments.is_full
     assert hall.relieved == 1
-    assert "cut off" in hall.words[0]
+    assert "disconnecting" in hall.words[0]
 
 
 def test_one_who_has_left_while_he_was_full_relieves(hall: Hall) -> None:
