@@ -98,7 +98,7 @@ def rulings(
         ("POST", "/containers/{id}/update"): ADMIN_ONLY,
         ("POST", "/containers/{id}/wait"): Ruling(deploy=deploy(containers.read)),
         ("DELETE", "/containers/{id:.+}"): ADMIN_ONLY,
-        ("GET", "/containers/{id}/top"): Ruling(deploy=deploy(containers.read)),
+        ("GET", "/containers/{id}/top"): Ruling(deploy=deploy(containers.top)),
         ("GET", "/containers/{id}/stats"): read_container,
         ("POST", "/containers/{id}/attach"): Ruling(deploy=deploy(containers.attach)),
         ("GET", "/containers/{id}/attach/ws"): ADMIN_ONLY,

@@ -1,6 +1,7 @@
 """Guards of the routes of containers and execs: a ``deploy`` credential reaches only the containers of its tasks."""
 
 from contextlib import suppress
+from typing import Final
 
 from aiohttp import web
 
@@ -11,6 +12,8 @@ from common.errors import InvalidInputError, NotFoundError
 from worker.containers.engine import LocalEngine
 from worker.containers.record import Container
 
+_PS_ARGUMENTS: Final = ("", "-ef", "aux")
+
 
 class ContainerGuards:
     """Each guard replaces the name or id prefix in the request by the full id that it has checked."""
@@ -19,8 +22,14 @@ class ContainerGuards:
         self._engine = engine
 
     async def read(self, request: web.Request, caller: Caller) -> None:
-        """Inspect, logs, stats, top and wait."""
+        """Inspect, logs, stats and wait."""
         self._pin(request, caller)
+
+    async def top(self, request: web.Request, caller: Caller) -> None:
+        """Other arguments could make the host's ``ps`` show processes outside the container."""
+        self._pin(request, caller)
+        if request.query.get("ps_args", "") not in _PS_ARGUMENTS:
+            raise needs_admin(caller, "ps options other than -ef and aux")
 
     async def control(self, request: web.Request, caller: Caller) -> None:
         """Signals and resize."""

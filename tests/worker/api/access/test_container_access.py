@@ -59,6 +59,12 @@ async def test_a_task_that_exceeds_the_grants_cannot_be_entered(api, request_):
     assert "exceeds its grants" in text
 
 
+async def test_top_passes_no_free_arguments_to_the_hosts_ps(api):
+    status, text = await api.send(SHOP, "GET /containers/shop_web.1/top", ps_args="-eo pid,args")
+
+    assert (status, "ps options" in text) == (403, True)
+
+
 async def test_exec_and_cp_need_the_privilege(api):
     for request in ("POST /containers/shop_web.1/exec", "GET /containers/shop_web.1/archive"):
         status, text = await api.send(SHOP, request, SHELL)

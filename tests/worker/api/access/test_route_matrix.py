@@ -20,7 +20,8 @@ ADMIN_ROUTES = {
     "POST /build/prune", "POST /images/prune", "POST /volumes/prune", "POST /containers/prune", "POST /commit",
     "POST /containers/create", "DELETE /containers/{id}", "GET /containers/{id}/attach/ws",
     "GET /containers/{id}/changes", "GET /containers/{id}/export",
-    *(f"POST /containers/{{id}}/{verb}" for verb in ("start", "stop", "restart", "pause", "unpause", "rename", "update")),
+    *(f"POST /containers/{{id}}/{verb}" for verb in ("start", "stop", "restart", "pause", "unpause")),
+    "POST /containers/{id}/rename", "POST /containers/{id}/update",
 }  # fmt: skip
 SHOP = deployer(scope=NodeScope(tasks={"shop-task": True}), privilege="exec")
 QUERY = {
