@@ -26,12 +26,12 @@ class TokenBucket:
         self._burst, self._per_second = burst, per_second
         self._tokens, self._at = float(burst), 0.0
 
-    def take(self, now: float) -> bool:
-        """Takes one token at the moment ``now`` (monotonic); False: there is none, and none is taken."""
+    def take(self, now: float, amount: float = 1.0) -> bool:
+        """Takes tokens at the moment ``now`` (monotonic); False: there are too few, and none is taken."""
         self._refill(now)
-        if self._tokens < 1.0:
+        if self._tokens < amount:
             return False
-        self._tokens -= 1.0
+        self._tokens -= amount
         return True
 
     def reserve(self, amount: float, now: float) -> float:

@@ -50,7 +50,7 @@ from worker.build.builder import BuilderPaths, ImageBuilder
 from worker.build.cache import DEFAULT_SIZE, BuildCache, cache_size, disk_bytes
 from worker.containers.assembly import EngineBackends
 from worker.containers.engine import EngineDependencies, LocalEngine
-from worker.containers.record import ContainerState
+from worker.containers.record import Container, ContainerState
 from worker.containers.security import Hardware
 from worker.dataplane.cluster_networks import ClusterNetworks
 from worker.dataplane.dns_standby import DnsStandby
@@ -382,6 +382,10 @@ class WorkerNode:
             ),
         )
         return rulings(self._parts(), sources, address_filter, self._clock, self._events)
+
+    def find_container(self, reference: str) -> Container:
+        """As ``LocalEngine.find``."""
+        return self._engine.find(reference)
 
     def _parts(self) -> NodeParts:
         return NodeParts(

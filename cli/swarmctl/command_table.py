@@ -9,6 +9,7 @@ from cli.swarmctl.flags.declaration import Command
 GROUPS: Final[Mapping[str, Mapping[str, str]]] = {
     "": {
         "root": "setup",
+        "commands.audit": "audit",
         "commands.completion": "completion",
         "commands.help": "help",
         "commands.inspect": "inspect",
@@ -134,6 +135,7 @@ OVERVIEW: Final[Mapping[str, Mapping[str, str]]] = {
         "lab": "Manage a multi-host test cluster on this machine",
     },
     "Commands": {
+        "audit": "Show who changed what, and which requests were refused",
         "completion": "Generate the completion script for a shell",
         "events": "Get real time events from the server",
         "inspect": "Return low-level information on swarmd objects",

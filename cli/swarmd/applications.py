@@ -16,7 +16,12 @@ from common.system.clock import Clock
 from common.version import VERSION
 from manager.api import routes as cluster_routes
 from manager.api.interfaces import SwarmNode
-from manager.api.node_proxy import node_proxy
+from manager.api.node_proxy import NODE, node_proxy
+from manager.audit.log import AuditLog
+from manager.audit.names import Named, Names
+from manager.audit.recorder import recorder, with_trails
+from manager.audit.trail import Auditor
+from manager.store.state import State
 from worker.node import WorkerNode
 
 if TYPE_CHECKING:
@@ -31,26 +36,46 @@ class Applications:
         node: SwarmNode,
         worker: WorkerNode,
         events: EventLog,
+        audit: AuditLog,
         clock: Clock,
         rng: random.Random,
     ) -> None:
         self._node, self._worker = node, worker
-        self._routes = [*cluster_routes(node, worker, events, clock, rng), *worker.routes()]
+        routes = cluster_routes(node, worker, events, audit, clock, rng)
+        self._routes = with_trails([*routes, *worker.routes()])
+        names = Names(self._find_local)
+        self._auditor = Auditor(log=audit, names=names, clock=clock, state=self._state)
 
     def unrestricted(self, *, has_tls: bool) -> web.Application:
         """For the socket, the listeners of ``--host``, and tunnels without a caller."""
         checks = [_refuse_credentials] if has_tls else []
-        return _application(self._routes, *checks, node_proxy(self._node))
+        record = self._recorder(on_api_port=False)
+        return _application(self._routes, record, *checks, node_proxy(self._node))
 
     def for_api_port(self, gate: "Gate") -> web.Application:
         """For clients with credentials."""
         anonymous = {route for route, ruling in self._rulings.items() if ruling.anonymous}
         routes = restricted(self._routes, self._rulings)
-        return _application(routes, gate.middleware(anonymous), node_proxy(self._node))
+        record = self._recorder(on_api_port=True)
+        return _application(routes, record, gate.middleware(anonymous), node_proxy(self._node))
 
     def for_tunnels(self, identify: Middleware) -> web.Application:
         """For requests that a manager forwards with the rights of a credential; they are not forwarded again."""
         return _application(restricted(self._routes, self._rulings), identify)
+
+    def _recorder(self, *, on_api_port: bool) -> Middleware:
+        return recorder(self._auditor, NODE, on_api_port=on_api_port)
+
+    def _state(self) -> State | None:
+        manager = self._node.manager
+        return None if manager is None else manager.store.state
+
+    def _find_local(self, kind: str, reference: str) -> Named | None:
+        if kind == "container":
+            container = self._worker.find_container(reference)
+            return container.config.name, container.id
+        network = self._worker.own_networks.find(reference) if kind == "network" else None
+        return None if network is None else (network["Name"], network["Id"])
 
     @cached_property
     def _rulings(self) -> Rulings:

@@ -23,6 +23,7 @@ from common.ids import system_random
 from common.system.clock import SystemClock
 from common.system.log import set_up_logging
 from common.version import VERSION
+from manager.audit.log import AuditLog
 from worker.images.sharing.rate import bytes_per_second
 from worker.node import WorkerNode, WorkerOptions
 from worker.runtime.userns_remap import remap_of
@@ -81,6 +82,8 @@ class Daemon:
         self._worker = worker
         if self._stop.is_set():
             return False
+        audit = AuditLog(options.data_root / "audit", self._clock)
+        await stack.enter_async_context(audit.running())
         api = LocalApi()
         node = SwarmNode(
             MemberDependencies(
@@ -97,7 +100,7 @@ class Daemon:
         await stack.enter_async_context(node)
         if self._stop.is_set():
             return False
-        applications = Applications(node, worker, self._events, self._clock, self._rng)
+        applications = Applications(node, worker, self._events, audit, self._clock, self._rng)
         api.applications.set_result(applications)
         application = applications.unrestricted(has_tls=bool(options.tlscacert))
         listeners = Listeners(application, options, api, unix_sockets())

@@ -8,6 +8,7 @@ from typing import Any, TypeVar
 
 from aiohttp import web
 
+from common.access.audit import AUDIT
 from common.engine_api.filters import Filters, parse_filters
 from common.errors import InvalidInputError, TooLargeError
 from common.model.engine_json import INT64_MAX, INT64_MIN, NANOSECONDS, from_rfc3339, ns_of_rfc3339
@@ -55,6 +56,8 @@ async def parse_body(
     The same goes for ``values_needed``, which is as of ``parse_json``.
     """
     body = await _read(request)
+    if (audit := request.get(AUDIT)) is not None:
+        audit.body = body
     if len(body) <= INLINE_BYTES_MAX:
         return parse(parse_json(body))
     return await asyncio.to_thread(lambda: parse(parse_json(body, values_needed)))

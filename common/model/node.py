@@ -142,6 +142,8 @@ class Node(Stored):
     the node registers or is no longer drained."""
     drained_at: Timestamp = field(default=0.0, metadata=NOT_IN_JSON)
     """When its drain started, from which the deadline counts; 0.0 if it is not drained, or by release 0.1.0."""
+    was_manager: bool = field(default=False, metadata=NOT_IN_JSON)
+    """It was demoted, and may still have an audit log."""
 
 
 def is_open(node: Node) -> bool:

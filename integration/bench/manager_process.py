@@ -36,6 +36,7 @@ from common.system.clock import SystemClock
 from common.system.process_limits import tune_garbage_collection
 from integration.bench.told import obey
 from manager.api import routes, tell_swarm_events
+from manager.audit.log import AuditLog
 from manager.node import Manager
 from manager.raft.membership import Peer
 from manager.raft.storage.open_storage import Storage
@@ -79,7 +80,8 @@ class BenchedManager:
         node, events = FakeNode(self._clock), EventLog(self._clock)
         node.node_id = NODE_ID
         node.manager = self._manager  # type: ignore[assignment]  # the real one
-        known = routes(node, FakeEngine(), events, self._clock, self._rng)
+        audit = AuditLog(Path("/nonexistent"), self._clock)
+        known = routes(node, FakeEngine(), events, audit, self._clock, self._rng)
         runner = web.AppRunner(
             engine_application(known, server="swarmd/bench"),
             access_log=None,

@@ -23,6 +23,7 @@ from common.model.stack import Release
 from manager.api.interfaces import LocalEngine, SwarmNode
 from manager.api.manager_access import manager_of
 from manager.api.parse.references import with_network_ids
+from manager.audit.trail import trail_of
 from manager.orchestrator import transitions
 from manager.store.changes import Change, Create, StoredObject, Update
 from manager.store.state import State
@@ -119,7 +120,10 @@ class ClientStore:
                 await _confirm(claim, self._engine)
             changes = admitted.changes
         signed = [self._signed(change, is_first=change is changes[0]) for change in changes]
-        return await self._store.propose(signed, only_this_epoch=only_this_epoch)
+        index = await self._store.propose(signed, only_this_epoch=only_this_epoch)
+        if (trail := trail_of(self._request)) is not None:
+            trail.committed(signed, index)
+        return index
 
     def _signed(self, change: Change, *, is_first: bool) -> Change:
         """Records the author of what the client asked for; not of restarts, baselines or automatic rollbacks."""

@@ -31,6 +31,8 @@ from manager.api.client_store import ClientStore
 from manager.api.interfaces import SwarmNode
 from manager.api.manager_access import manager_of
 from manager.api.volumes import forget_on_removed_node
+from manager.audit.forwarded import ForwardedResponse
+from manager.audit.trail import Trail, trail_of
 from manager.store.state import State
 
 NODE: Final = "X-Swarmd-Node"
@@ -72,6 +74,8 @@ def node_proxy(node: SwarmNode) -> Middleware:
         found = manager.store.state.find_node(wanted)
         if found.id == node.node_id:
             return await handler(request)
+        if (trail := trail_of(request)) is not None:
+            await trail.forward(found.id, node_name(found))
         if found.status.state in (NodeState.DOWN, NodeState.DISCONNECTED):
             raise UnavailableError(f"node {node_name(found)} is {found.status.state.value}")
         if not caller.credential_id:
@@ -102,23 +106,28 @@ def _on_node(state: State, caller: Caller, node: Node) -> Caller:
 
 async def proxied(request: web.Request, stream: ByteStream) -> web.StreamResponse:
     """Sends a request to the engine at the other end of a tunnel, and its answer to the client."""
+    trail, seen = trail_of(request), ForwardedResponse()
+    if trail is not None:
+        trail.forwarded = seen
     try:
         await stream.write(preamble(caller_of(request)) + request_head(request))
         try:
-            await _send_body(request, stream)
+            await _send_body(request, stream, trail)
         except UnavailableError:
             if not stream.has_come:
                 raise
-            return await _copy_early_response(take_over(request), stream)
-        return await _relay(take_over(request), stream)
+            return await _copy_early_response(take_over(request), stream, seen)
+        return await _relay(take_over(request), stream, seen)
     finally:
         stream.close()
 
 
-async def _copy_early_response(client: Hijacked, stream: ByteStream) -> web.StreamResponse:
+async def _copy_early_response(
+    client: Hijacked, stream: ByteStream, seen: ForwardedResponse
+) -> web.StreamResponse:
     """The node has responded and closed the connection before it had the whole body; the rest is dropped."""
     try:
-        await _copy_to_client(stream, client)
+        await _copy_to_client(stream, client, seen)
     except (UnavailableError, ConnectionError):
         client.abort()
     await client.end()
@@ -134,7 +143,8 @@ def request_head(request: web.Request) -> bytes:
         for name, value in request.headers.items()
         if name.lower() not in left_out
     ]
-    lines.append("Connection: Upgrade" if "Upgrade" in request.headers else "Connection: close")
+    # Without close, a node that declines the upgrade would serve further requests, which no audit log has.
+    lines.append(f"Connection: {'Upgrade, close' if 'Upgrade' in request.headers else 'close'}")
     if request.can_read_body and _is_chunked(request):
         lines.append("Transfer-Encoding: chunked")
     return "\r\n".join([*lines, "", ""]).encode("utf-8", "surrogateescape")
@@ -149,22 +159,26 @@ def _is_chunked(request: web.Request) -> bool:
     return request.content_length is None or _is_decoded(request)
 
 
-async def _send_body(request: web.Request, stream: ByteStream) -> None:
+async def _send_body(request: web.Request, stream: ByteStream, trail: Trail | None) -> None:
     if not request.can_read_body:
         return
     is_chunked = _is_chunked(request)
     async for piece in request.content.iter_any():
+        if trail is not None:
+            trail.forward_body(piece)
         await stream.write(b"%x\r\n%b\r\n" % (len(piece), piece) if is_chunked else piece)
     if is_chunked:
         await stream.write(b"0\r\n\r\n")
 
 
-async def _relay(client: Hijacked, stream: ByteStream) -> web.StreamResponse:
+async def _relay(
+    client: Hijacked, stream: ByteStream, seen: ForwardedResponse
+) -> web.StreamResponse:
     """Copies the response to the client, and further data of the client to the node, until the node is done."""
     try:
         async with asyncio.TaskGroup() as group:
             saying = group.create_task(_copy_to_node(client, stream))
-            await _copy_to_client(stream, client)
+            await _copy_to_client(stream, client, seen)
             saying.cancel()
     except* (UnavailableError, ConnectionError):
         client.abort()  # closes both sides together
@@ -183,6 +197,7 @@ async def _copy_to_node(client: Hijacked, stream: ByteStream) -> Never:
     raise ConnectionResetError("the client is gone")
 
 
-async def _copy_to_client(stream: ByteStream, client: Hijacked) -> None:
+async def _copy_to_client(stream: ByteStream, client: Hijacked, seen: ForwardedResponse) -> None:
     while piece := await stream.read():
+        seen.feed(piece)
         await client.write(piece)

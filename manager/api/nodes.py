@@ -116,11 +116,10 @@ def _response(warnings: Sequence[str]) -> web.Response:
 
 def _changes(state: State, node: Node, changed: Node) -> list[Change]:
     """A demotion also names the version of the cluster, so that of two concurrent ones only one succeeds."""
-    changes: list[Change] = [Update(object=changed)]
     cluster = state.cluster()
     if node.spec.role is Role.MANAGER and changed.spec.role is Role.WORKER and cluster is not None:
-        changes.append(Update(object=cluster))
-    return changes
+        return [Update(object=replace(changed, was_manager=True)), Update(object=cluster)]
+    return [Update(object=changed)]
 
 
 def _check_role(

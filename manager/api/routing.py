@@ -31,15 +31,21 @@ from manager.api.swarm import Swarm
 from manager.api.system import System
 from manager.api.tasks import Tasks
 from manager.api.volumes import Volumes
+from manager.audit.log import AuditLog
 
 _Handler = Callable[[web.Request], Awaitable[web.StreamResponse]]
 
 
 def routes(
-    node: SwarmNode, engine: LocalEngine, events: EventLog, clock: Clock, rng: random.Random
+    node: SwarmNode,
+    engine: LocalEngine,
+    events: EventLog,
+    audit: AuditLog,
+    clock: Clock,
+    rng: random.Random,
 ) -> list[web.RouteDef]:
     """All routes, without a version prefix, for ``common.engine_api.application``; ``worker.api`` adds its own."""
-    system = System(node, engine, events, clock)
+    system = System(node, engine, events, audit, clock)
     swarm, nodes, tasks = Swarm(node, clock), Nodes(node, clock), Tasks(node)
     logs = Logs(node, clock)
     snapshots = Snapshots(node, clock)
@@ -52,6 +58,12 @@ def routes(
     volumes = Volumes(node, clock, rng)
     networks = Networks(node, engine, clock, rng)
     secrets, configs = SecretsAndConfigs(node, SECRETS, rng), SecretsAndConfigs(node, CONFIGS, rng)
+
+    async def read_audit(request: web.Request) -> web.StreamResponse:
+        from manager.api import audit as handler  # noqa: PLC0415 - only when the log is read
+
+        return await handler.read_audit(request, node, audit, clock)
+
     return [
         web.get("/_ping", system.ping),
         web.get("/version", system.version),
@@ -76,6 +88,7 @@ def routes(
         # brings the state up to date itself, if it has to
         web.post("/services/create", services.create),
         web.get("/swarmd/problems", Problems(node, clock).list),
+        web.get("/swarmd/audit", read_audit),
         *about_the_cluster(
             node,
             [

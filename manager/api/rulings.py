@@ -42,6 +42,7 @@ _RULINGS: Final[Rulings] = {
     ("GET", "/swarm/snapshot"): ADMIN_ONLY,
     ("POST", "/swarm/snapshot"): ADMIN_ONLY,
     # credentials
+    ("GET", "/swarmd/audit"): ADMIN_ONLY,
     ("GET", "/swarmd/access/self"): ANY_ROLE,
     ("GET", "/swarmd/access/port"): ADMIN_ONLY,
     ("POST", "/swarmd/access/port"): ADMIN_ONLY,

@@ -1,5 +1,6 @@
 """``/_ping``, ``/version``, ``/info`` and ``/plugins``."""
 
+from dataclasses import replace
 from typing import Any
 
 from aiohttp import web
@@ -14,6 +15,7 @@ from manager.api.manager_access import has_leader
 from manager.api.parse import no_effect
 from manager.api.render.cluster import render_cluster_info
 from manager.api.render.system import render_info, render_version
+from manager.audit.log import AuditLog
 
 CLASSIC_BUILDER = "1"
 """Never "2": Docker's command line would then require BuildKit."""
@@ -32,9 +34,10 @@ class System:
     """The handlers of ``/_ping``, ``/version``, ``/info`` and ``/plugins``."""
 
     def __init__(
-        self, node: SwarmNode, engine: LocalEngine, events: EventLog, clock: Clock
+        self, node: SwarmNode, engine: LocalEngine, events: EventLog, audit: AuditLog, clock: Clock
     ) -> None:
         self._node, self._engine, self._events, self._clock = node, engine, events, clock
+        self._audit = audit
 
     async def ping(self, _request: web.Request) -> web.Response:
         """``GET /_ping`` and ``HEAD /_ping``: clients negotiate the API version with it."""
@@ -55,6 +58,11 @@ class System:
     async def info(self, _request: web.Request) -> web.Response:
         """``GET /info``."""
         facts = await self._engine.facts()
+        if fault := self._audit.fault:
+            warning = (
+                f"WARNING: cannot write the audit log ({fault}): credentials cannot make changes"
+            )
+            facts = replace(facts, warnings=(*facts.warnings, warning))
         return json_response(
             render_info(
                 facts,

@@ -4,6 +4,7 @@ import random
 from collections.abc import AsyncIterator, Mapping
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, field
+from pathlib import Path
 from typing import Any
 
 from aiohttp import web
@@ -12,6 +13,7 @@ from common.events import EventLog
 from common.model.service import Service
 from common.model.task import Task, TaskState, TaskStatus
 from manager.api import routes
+from manager.audit.log import AuditLog
 from manager.store.changes import Create, StoredObject
 from manager.store.store import Store
 from tests.support.api_client import Client, api_client
@@ -42,7 +44,8 @@ class ApiSwarm:
         return self.manager.store
 
     def routes(self) -> list[web.RouteDef]:
-        return routes(self.node, self.engine, self.events, self.clock, random.Random(7))
+        audit = AuditLog(Path("/nonexistent"), self.clock)
+        return routes(self.node, self.engine, self.events, audit, self.clock, random.Random(7))
 
     async def init(self) -> None:
         answer = await self.client.post("/swarm/init", json={})

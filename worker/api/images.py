@@ -6,6 +6,7 @@ from contextlib import aclosing
 
 from aiohttp import web
 
+from common.access.audit import audit_error, audit_object
 from common.access.caller import needs_admin
 from common.access.rulings import caller_of
 from common.engine_api.http import filters, flag, json_list_response, json_response, moment_of
@@ -110,10 +111,12 @@ class Images:
         except ForbiddenError:
             raise
         except SwarmdError as error:
+            audit_error(request, error)
             return _messages(failure(error))
         named = [f"Loaded image: {name.familiar}" for image in loaded for name in image.names]
         unnamed = [f"Loaded image ID: {image.id}" for image in loaded if not image.names]
         names = [name for image in loaded for name in image.names]
+        audit_object(request, ",".join(name.familiar for name in names))
         warnings = [f"WARNING: {text}" for text in self._images.tagger.tag_warnings(names)]
         return _messages(*({"stream": f"{text}\n"} for text in (*warnings, *named, *unnamed)))
 

@@ -7,6 +7,7 @@ from typing import Any, Final
 
 from aiohttp import web
 
+from common.access.audit import audit_object
 from common.engine_api.filters import Filters
 from common.engine_api.http import (
     filters,
@@ -73,6 +74,7 @@ class Lifecycle:
         except NotFoundError as error:  # another container; after a 404, clients pull the image
             raise InvalidInputError(error.message) from error
         container = await self._engine.create(creation.config)
+        audit_object(request, container.config.name, container.id)
         stale = [
             f"volume {point.name} on this node is stale: {why}"
             for point in container.mounts

@@ -124,7 +124,7 @@ def only_manager_changes(state: State, own: Node) -> Sequence[Sequence[Change]]:
         first = Update(object=replace(known, spec=spec, status=status))
     changes = [first]
     changes += [
-        Update(object=replace(node, spec=replace(node.spec, role=Role.WORKER)))
+        Update(object=replace(node, spec=replace(node.spec, role=Role.WORKER), was_manager=True))
         for node in state.nodes.values()
         if node.spec.role is Role.MANAGER and node.id != own.id
     ]

@@ -46,9 +46,9 @@ async def _demote(manager: Manager, node_id: str) -> None:
         node = manager.store.state.nodes.get(node_id)
         if node is None or node.spec.role is Role.WORKER:
             return
-        spec = replace(node.spec, role=Role.WORKER)
+        demoted = replace(node, spec=replace(node.spec, role=Role.WORKER), was_manager=True)
         try:
-            await manager.store.propose([Update(object=replace(node, spec=spec))])
+            await manager.store.propose([Update(object=demoted)])
         except ConflictError:  # another update was faster
             if attempt == ATTEMPTS_MAX:
                 raise

@@ -24,6 +24,7 @@ from grpclib.const import Cardinality, Handler, Status
 from grpclib.exceptions import GRPCError
 from grpclib.server import Stream
 
+from common.access.audit import audited
 from common.errors import (
     ConflictError,
     InvalidInputError,
@@ -141,17 +142,22 @@ class BuildKit:
 
     async def serve(self, request: web.Request) -> web.StreamResponse:
         """``POST /grpc``: the connection is the client's until it leaves; its builds end with it."""
-        return await serve(request, [self], FailureDetails())
+        return await serve(request, [_Connection(self, request)], FailureDetails())
 
-    def __mapping__(self) -> Mapping[str, Handler]:
-        """The methods."""
+    def methods(self, request: web.Request) -> Mapping[str, Handler]:
+        """The methods on the connection of a request."""
         control, bridge = "/moby.buildkit.v1.Control", "/moby.buildkit.v1.frontend.LLBBridge"
         answers: tuple[
             tuple[str, Callable[..., Awaitable[Message]], type[Message], type[Message]], ...
         ] = (
             (f"{control}/Info", self._info, pb.Nothing, pb.Info),
             (f"{control}/ListWorkers", self._workers, pb.Nothing, pb.Workers),
-            (f"{control}/Solve", self._solve, pb.SolveRequest, pb.SolveResponse),
+            (
+                f"{control}/Solve",
+                partial(self._audited_solve, request),
+                pb.SolveRequest,
+                pb.SolveResponse,
+            ),
             (f"{control}/DiskUsage", self._usage, pb.UsageRequest, pb.Usage),
             (f"{bridge}/Ping", self._ping, pb.Nothing, pb.Pong),
             (f"{bridge}/Solve", self._frontend, pb.FrontendRequest, pb.FrontendResponse),
@@ -163,7 +169,7 @@ class BuildKit:
             tuple[str, Callable[..., AsyncIterator[Message]], type[Message], type[Message]], ...
         ] = (
             (f"{control}/Status", self._status, pb.StatusRequest, pb.Status),
-            (f"{control}/Prune", self._prune, pb.PruneRequest, pb.UsageRecord),
+            (f"{control}/Prune", partial(self._prune, request), pb.PruneRequest, pb.UsageRecord),
         )
         return (
             {
@@ -209,7 +215,9 @@ class BuildKit:
         _refuse_filters(asked.filter)
         return pb.Usage(records=map(_record, await self._builder.cache()))
 
-    async def _prune(self, asked: pb.PruneRequest) -> AsyncIterator[pb.UsageRecord]:
+    async def _prune(
+        self, request: web.Request, asked: pb.PruneRequest
+    ) -> AsyncIterator[pb.UsageRecord]:
         _refuse_filters(asked.filter)
         records = {record.id: record for record in await self._builder.cache()}
         options = PruneOptions(
@@ -217,14 +225,23 @@ class BuildKit:
             keep_bytes=asked.reserved_bytes or asked.used_bytes_max,
             unused_for_seconds=asked.keep_nanoseconds / 1e9,
         )
-        removed, _ = await self._builder.prune(options)
+        async with audited(request, "builder prune"):
+            removed, _ = await self._builder.prune(options)
         for record_id in removed:
             if record_id in records:
                 yield _record(records[record_id])
 
     # -------------------------------------------------------------------------------- builds
 
-    async def _solve(self, asked: pb.SolveRequest, _build: str) -> pb.SolveResponse:
+    async def _audited_solve(
+        self, request: web.Request, asked: pb.SolveRequest, _build: str
+    ) -> pb.SolveResponse:
+        outputs = [asked.old_exporter_attributes, *(one.attributes for one in asked.exporters)]
+        names = dict.fromkeys(output["name"] for output in outputs if "name" in output)
+        async with audited(request, "image build", ",".join(names)):
+            return await self._solve(asked)
+
+    async def _solve(self, asked: pb.SolveRequest) -> pb.SolveResponse:
         if not asked.ref or asked.ref in self._solves or len(self._solves) >= SOLVES_MAX:
             raise UnavailableError("build ref already in use, or too many builds running")
         status = BuildStatus(self._clock, asked.options.get("filename", ""))
@@ -355,6 +372,17 @@ class BuildKit:
             "containerimage.config.digest": built.id,
         }
         return pb.SolveResponse(result=result | ({"image.name": names} if names else {}))
+
+
+@dataclass(frozen=True, slots=True)
+class _Connection:
+    """The gRPC service of one connection."""
+
+    buildkit: BuildKit
+    request: web.Request
+
+    def __mapping__(self) -> Mapping[str, Handler]:
+        return self.buildkit.methods(self.request)
 
 
 _STATUS_CODES: Final = frozenset(status.value for status in Status)
