@@ -24,8 +24,7 @@ RUN ["/bin/busybox", "sh", "-c", "/bin/busybox mkdir /site && echo build $BUILD 
 STOPSIGNAL KILL
 CMD ["/bin/busybox", "sh", "-c", "echo started; exec /bin/busybox httpd -f -h /site"]
 """
-STACK = (
-    """\
+STACK = """\
 services:
   web:
     image: shop-web
@@ -40,8 +39,6 @@ services:
 secrets: {key: {file: ./key}}
 volumes: {data: {}}
 """
-    % PASSWORD
-)  # noqa: UP031
 SDK = """\
 import docker
 client = docker.from_context("prod")
