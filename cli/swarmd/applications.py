@@ -19,7 +19,7 @@ from manager.api.interfaces import SwarmNode
 from manager.api.node_proxy import NODE, node_proxy
 from manager.audit.log import AuditLog
 from manager.audit.names import Named, Names
-from manager.audit.recorder import recorder, with_trails
+from manager.audit.recorder import Recorder, with_trails
 from manager.audit.trail import Auditor
 from manager.store.state import State
 from worker.node import WorkerNode
@@ -64,7 +64,7 @@ class Applications:
         return _application(restricted(self._routes, self._rulings), identify)
 
     def _recorder(self, *, on_api_port: bool) -> Middleware:
-        return recorder(self._auditor, NODE, on_api_port=on_api_port)
+        return Recorder(self._auditor, NODE, on_api_port=on_api_port).middleware
 
     def _state(self) -> State | None:
         manager = self._node.manager

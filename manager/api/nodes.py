@@ -1,6 +1,7 @@
 """``/nodes``: list, inspect, update, remove."""
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from dataclasses import replace
 from typing import Any, Final
 
 from aiohttp import web

@@ -1,4 +1,4 @@
-"""Distributes records over partitions with separate size limits, so that a flood evicts only its own kind. It blocks."""
+"""Distributes records over partitions with separate size limits, so that a flood evicts no others. It blocks."""
 
 from collections import OrderedDict
 from collections.abc import Iterable

@@ -81,14 +81,13 @@ def line_of(record: Record) -> bytes:
         "Result": record.result,
     }
     claims = client.claims and islice(client.claims.items(), CLAIMS_MAX)
-    for key, value in (
-        ("ObjectID", record.object_id),
-        ("Version", record.version),
-        ("Node", record.node),
-        ("Detail", record.detail),
-        ("CredentialID", client.credential_id),
-        ("Claims", claims and {bounded(name): bounded(text) for name, text in claims}),
-    ):
-        if value:
-            fields[key] = value
+    optional = {
+        "ObjectID": record.object_id,
+        "Version": record.version,
+        "Node": record.node,
+        "Detail": record.detail,
+        "CredentialID": client.credential_id,
+        "Claims": claims and {bounded(name): bounded(text) for name, text in claims},
+    }
+    fields |= {key: value for key, value in optional.items() if value}
     return f"{_ENCODER.encode(fields)}\n".encode()

@@ -4,7 +4,7 @@ from collections.abc import Iterable
 from typing import Final
 
 from aiohttp import web
-from aiohttp.typedefs import Handler, Middleware
+from aiohttp.typedefs import Handler
 
 from common.access.audit import AUDIT
 from manager.audit.actions import UNKNOWN_ROUTE, Action, Kind, action_of
@@ -15,54 +15,54 @@ from manager.audit.trail import Auditor, Trail, outcome_of, trail_of
 _BECOMING_MANAGER: Final = ("swarm init", "swarm join", "swarm unlock", "swarm snapshot restore")
 
 
-def recorder(auditor: Auditor, node_header: str, *, on_api_port: bool) -> Middleware:
-    """It must precede authentication. A request with ``node_header`` may be forwarded, and refused there."""
-    actions: dict[tuple[web.AbstractRoute, str], Action] = {}
+class Recorder:
+    """A request with ``node_header`` may be forwarded, and refused by the other node."""
 
-    def action_for(request: web.Request) -> Action:
-        route = request.match_info.route
-        action = actions.get((route, request.method))
-        if action is None:
-            if route.resource is None:
-                return UNKNOWN_ROUTE
-            action = actions[route, request.method] = action_of(
-                request.method, route.resource.canonical
-            )
-        return action
-
-    def trail_for(request: web.Request, action: Action) -> Trail:
-        return Trail(auditor, request, action, peer_of(request, on_api_port=on_api_port))
+    def __init__(self, auditor: Auditor, node_header: str, *, on_api_port: bool) -> None:
+        self._auditor, self._node_header, self._on_api_port = auditor, node_header, on_api_port
+        self._actions: dict[tuple[web.AbstractRoute, str], Action] = {}
 
     @web.middleware
-    async def record(request: web.Request, handler: Handler) -> web.StreamResponse:
-        action = action_for(request)
-        if action.kind is Kind.QUIET and node_header not in request.headers:
+    async def middleware(self, request: web.Request, handler: Handler) -> web.StreamResponse:
+        """It must precede authentication."""
+        action = self._action(request)
+        if action.kind is Kind.QUIET and self._node_header not in request.headers:
             try:
                 return await handler(request)
             except Exception as error:
-                if outcome_of(error)[1] is Result.REFUSED and is_recorded(request, action):
-                    trail_for(request, action).end(None, error)
+                is_refused = outcome_of(error)[1] is Result.REFUSED
+                if is_refused and (trail := self._trail(request, action)):
+                    trail.end(None, error)
                 raise
-        if not is_recorded(request, action):
+        if (trail := self._trail(request, action)) is None:
             return await handler(request)
-        trail = request[AUDIT] = trail_for(request, action)
+        request[AUDIT] = trail
         try:
             response = await handler(request)
         except BaseException as error:
             trail.end(None, error)
             raise
-        else:
-            trail.end(response, None)
         finally:
             del request[AUDIT]  # the trail refers to the request
+        trail.end(response, None)
         return response
 
-    def is_recorded(request: web.Request, action: Action) -> bool:
-        """Other nodes record only the requests that may make them a manager."""
-        is_wanted = on_api_port or auditor.state() is not None or action.name in _BECOMING_MANAGER
-        return is_wanted and not is_tunnel(request)
+    def _action(self, request: web.Request) -> Action:
+        route, method = request.match_info.route, request.method
+        action = self._actions.get((route, method))
+        if action is None:
+            if route.resource is None:
+                return UNKNOWN_ROUTE
+            action = self._actions[route, method] = action_of(method, route.resource.canonical)
+        return action
 
-    return record
+    def _trail(self, request: web.Request, action: Action) -> Trail | None:
+        """A node that is no manager records only the requests that may make it one."""
+        is_manager = self._on_api_port or self._auditor.state() is not None
+        if not (is_manager or action.name in _BECOMING_MANAGER) or is_tunnel(request):
+            return None
+        peer = peer_of(request, on_api_port=self._on_api_port)
+        return Trail(self._auditor, request, action, peer)
 
 
 def with_trails(routes: Iterable[web.RouteDef]) -> list[web.RouteDef]:

@@ -37,7 +37,8 @@ _FIELDS: Final = (
     option("-n --tail NUMBER", "Show only this many of the latest records"),
     switch("--local", "Read only the log of this node, which need not be a manager"),
 )
-def audit(
+def audit(  # noqa: PLR0913 - one for each flag
+    *,
     filters: tuple[str, ...],
     format_: str | None,
     no_trunc: bool,
