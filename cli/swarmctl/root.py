@@ -21,10 +21,11 @@ def _print_version(is_on: object) -> None:
         "-H --host ADDRESS",
         "Daemon to connect to: unix:///path, tcp://address:port or ssh://user@host",
     ),
+    option("--access FILE", "Connect with this credential file"),
     switch("--stale", "Read the manager's local state, which may be stale; works without a leader"),
     switch("-v --version", "Print version information and quit", action=_print_version),
 )
-def setup(host: str | None, *, stale: bool) -> None:
+def setup(host: str | None, access: str | None, *, stale: bool) -> None:
     """Run containers on a cluster.
 
     As in Docker, these commands also work at the top level: commit, create, diff, export, history, import, kill,
@@ -33,4 +34,9 @@ def setup(host: str | None, *, stale: bool) -> None:
     Without -H, the address is taken from SWARM_HOST, then DOCKER_HOST. The default is
     unix:///run/swarmd/swarmd.sock.
     """
+    if value := access or (None if host else os.environ.get("SWARM_ACCESS")):
+        from cli.swarmctl.access.connect import credential_client  # noqa: PLC0415 - slow to load
+
+        use_client(credential_client(value, "--access" if access else "SWARM_ACCESS", stale=stale))
+        return
     use_client(Client(chosen_host(host, os.environ), stale=stale))

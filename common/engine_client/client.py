@@ -5,12 +5,15 @@ import os
 import socket
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
-from typing import Any, Protocol
+from typing import TYPE_CHECKING, Any, Protocol, TypeVar
 
 from common.engine_client import http1
 from common.engine_client.duplex import UPGRADE_HEADERS, Duplex
 from common.engine_client.http1 import ProtocolError, Response, quoted
 from common.text.plain_text import plain
+
+if TYPE_CHECKING:
+    from common.engine_client.endpoints import Endpoints
 
 CONNECT_TIMEOUT_SECONDS = 30.0
 CHUNK_BYTES = 64 * 1024
@@ -22,6 +25,10 @@ NODE_HEADER = "X-Swarmd-Node"
 """Names the node that a request is for; any manager forwards it."""
 Query = Mapping[str, str | Sequence[str]]
 """Query parameters; one with several values is repeated."""
+UNAVAILABLE = 503
+REFUSALS = ("This node is not a swarm manager.", "The swarm does not have a leader.")
+"""Errors with status 503 that come before anything is changed."""
+Result = TypeVar("Result")
 _CUT_OFF = "swarmd at {} closed the connection before the end of its response"
 _NO_CERTIFICATE = (
     ". Over TCP it requires a client certificate (DOCKER_TLS_VERIFY, DOCKER_CERT_PATH)."
@@ -63,6 +70,8 @@ class _Connection:
     ) -> None:
         """``stderr`` is the error output of the program behind the socket, after it has been closed."""
         self.sock, self.name, self.stderr = sock, name, stderr
+        self.address = ""
+        """Which of a client's ``Endpoints`` it leads to."""
 
     def request(
         self,
@@ -88,16 +97,18 @@ class Client:
         *,
         stale: bool = False,
         timeout_seconds: float | None = None,
+        endpoints: "Endpoints | None" = None,
     ) -> None:
         """``stale`` accepts reads from a manager's local state, which also works without a leader.
 
-        Without ``timeout_seconds`` it waits for responses without a limit.
+        Without ``timeout_seconds`` it waits for responses without a limit. With ``endpoints`` it connects to
+        those, and ``host`` is the one that it used last.
         """
         self._timeout_seconds = timeout_seconds
         self._connect_seconds = min(
             CONNECT_TIMEOUT_SECONDS, timeout_seconds or CONNECT_TIMEOUT_SECONDS
         )
-        self.host = host
+        self.host, self.endpoints = host, endpoints
         self._environment = environment
         self._headers = {STALE_HEADER: "true"} if stale else {}
 
@@ -118,7 +129,9 @@ class Client:
 
     def with_timeout(self, seconds: float | None) -> "Client":
         """A copy of this client with a timeout for responses."""
-        other = Client(self.host, self._environment, timeout_seconds=seconds)
+        other = Client(
+            self.host, self._environment, timeout_seconds=seconds, endpoints=self.endpoints
+        )
         other._headers = self._headers
         return other
 
@@ -197,7 +210,7 @@ class Client:
         """
         data = b"" if body is None else json.dumps(body).encode()
         headers = {**self._headers, **UPGRADE_HEADERS, "Content-Type": "application/json"}
-        connection = self._connected(half_close=True)
+        connection = self._connected(path, half_close=True)
         try:
             response = self._exchange(connection, "POST", _target(path, query), data, headers)
             self._must_be_switched(response, path)
@@ -212,13 +225,19 @@ class Client:
         Raises:
             CannotConnectError: swarmd cannot be reached.
         """
-        return Duplex(self._connected(half_close=True).sock)
+        return Duplex(self._connected("", half_close=True).sock)
 
     def _json(self, method: str, path: str, query: Mapping[str, str], body: object = None) -> Any:  # noqa: ANN401
         data = None if body is None else json.dumps(body).encode()
         headers = {"Content-Type": "application/json"} if data else {}
-        with self._answer(method, path, query, data, headers) as response:
-            text = b"".join(self._chunks(response))
+        every, target = {**self._headers, **headers}, _target(path, query)
+
+        def fetch(connection: _Connection) -> bytes:
+            response = self._accepted(connection, method, target, data, every)
+            return b"".join(self._chunks(response))
+
+        connection, text = self._with_failover(method, path, fetch)
+        connection.close()
         return self._read_json(text)
 
     def _must_be_switched(self, response: Response, path: str) -> None:
@@ -252,15 +271,56 @@ class Client:
             ApiError: swarmd returned an error.
             CannotConnectError: swarmd cannot be reached, or does not answer.
         """
-        connection = self._connected()
+        every, target = {**self._headers, **(headers or {})}, _target(path, query)
+        connection, response = self._with_failover(
+            method,
+            path,
+            lambda connection: self._accepted(connection, method, target, body, every),
+            is_repeatable=not isinstance(body, Iterator),
+        )
         try:
-            every = {**self._headers, **(headers or {})}
-            response = self._exchange(connection, method, _target(path, query), body, every)
-            if response.status >= http1.BAD_REQUEST:
-                raise ApiError(response.status, _message(response))
             yield response
         finally:
             connection.close()
+
+    def _with_failover(
+        self,
+        method: str,
+        path: str,
+        exchange: Callable[[_Connection], Result],
+        *,
+        is_repeatable: bool = True,
+    ) -> tuple[_Connection, Result]:
+        """Runs an exchange, and repeats it with other managers if it is a read or has certainly changed nothing."""
+        others = len(self.endpoints) - 1 if self.endpoints and is_repeatable else 0
+        while True:
+            connection = self._connected(path)
+            try:
+                return connection, exchange(connection)
+            except BaseException as error:
+                connection.close()
+                is_unavailable = isinstance(error, ApiError) and error.status == UNAVAILABLE
+                if not self.endpoints or not (
+                    is_unavailable or isinstance(error, LostConnectionError)
+                ):
+                    raise
+                self.endpoints.demote(connection.address)
+                if not others or not (method in ("GET", "HEAD") or str(error).startswith(REFUSALS)):
+                    raise
+                others -= 1
+
+    def _accepted(
+        self,
+        connection: _Connection,
+        method: str,
+        target: str,
+        body: bytes | Iterator[bytes] | None,
+        headers: Mapping[str, str],
+    ) -> Response:
+        response = self._exchange(connection, method, target, body, headers)
+        if response.status >= http1.BAD_REQUEST:
+            raise ApiError(response.status, _message(response))
+        return response
 
     def _exchange(
         self,
@@ -286,7 +346,7 @@ class Client:
                     f"Cannot connect to swarmd at {self.host}: {plain(connection.stderr()) or error}"
                 ) from error
             reason = broken or str(error) or type(error).__name__
-            hint = _NO_CERTIFICATE if self.host.startswith("tcp://") else ""
+            hint = _NO_CERTIFICATE if self.host.startswith("tcp://") and not self.endpoints else ""
             raise LostConnectionError(
                 f"swarmd at {self.host} closed the connection: {reason}{hint}"
             ) from error
@@ -298,7 +358,17 @@ class Client:
         except (OSError, ProtocolError) as error:
             raise LostConnectionError(_CUT_OFF.format(self.host)) from error
 
-    def _connected(self, *, half_close: bool = False) -> _Connection:
+    def _connected(self, path: str, *, half_close: bool = False) -> _Connection:
+        if self.endpoints:
+            address, sock = self.endpoints.connect(
+                to_node=not self.is_on_node and self.endpoints.is_of_a_node(path),
+                half_close=half_close,
+                timeout_seconds=self._timeout_seconds,
+            )
+            sock.settimeout(self._timeout_seconds)
+            connection = _Connection(sock, address)
+            connection.address, self.host = address, f"tcp://{address}"
+            return connection
         scheme, _, rest = self.host.partition("://")
         if scheme not in ("unix", "tcp", "ssh") or not (rest or scheme == "ssh"):
             raise CannotConnectError(
@@ -319,10 +389,10 @@ class Client:
         return connection
 
     def _tcp_connection(self, text: str, *, half_close: bool) -> _Connection:
-        name, port = _name_and_port(text)
+        name, port = name_and_port(text)
         directory = self._environment.get("DOCKER_CERT_PATH")
         if not directory and not self._environment.get("DOCKER_TLS_VERIFY"):
-            return _Connection(_dialled(name, port or PLAIN_PORT, self._connect_seconds), name)
+            return _Connection(dialled(name, port or PLAIN_PORT, self._connect_seconds), name)
         from common.engine_client.tls import secured  # noqa: PLC0415 - slow to load, rarely needed
 
         directory = directory or os.path.expanduser("~/.docker")  # noqa: PTH111
@@ -332,7 +402,7 @@ class Client:
             raise CannotConnectError(
                 f"Cannot use the certificates for {self.host}: {error}"
             ) from error
-        return _Connection(secure(_dialled(name, port or TLS_PORT, self._connect_seconds)), name)
+        return _Connection(secure(dialled(name, port or TLS_PORT, self._connect_seconds)), name)
 
 
 def _unix_connection(path: str, seconds: float) -> _Connection:
@@ -346,7 +416,8 @@ def _unix_connection(path: str, seconds: float) -> _Connection:
     return _Connection(sock)
 
 
-def _dialled(name: str, port: int, seconds: float) -> socket.socket:
+def dialled(name: str, port: int, seconds: float) -> socket.socket:
+    """A TCP connection."""
     sock = socket.create_connection((name, port), seconds)
     sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
     return sock
@@ -395,7 +466,8 @@ def _target(path: str, query: Query) -> str:
     return quoted(path, keep="/") + ("?" + "&".join(pairs) if pairs else "")
 
 
-def _name_and_port(text: str) -> tuple[str, int | None]:
+def name_and_port(text: str) -> tuple[str, int | None]:
+    """Splits ``host[:port]``."""
     name, colon, port = text.rstrip("/").rpartition(":")
     if not colon or text.rstrip("/").endswith("]"):
         return text.rstrip("/").strip("[]"), None

@@ -1,9 +1,13 @@
-"""A TLS socket whose directions can be closed separately, which Python's ``ssl.SSLSocket`` does not support."""
+"""TLS contexts, and a TLS socket whose directions can be closed separately, unlike those of ``ssl.SSLSocket``."""
 
 import contextlib
+import os
 import socket
 import ssl
-from collections.abc import Callable
+import tempfile
+from collections.abc import Callable, Iterator
+from pathlib import Path
+from typing import Any
 
 READ_BYTES = 64 * 1024
 RECORD_BYTES = 16 * 1024
@@ -22,6 +26,46 @@ def secured(
     if half_close:
         return lambda sock: TlsSocket(sock, context, name)
     return lambda sock: context.wrap_socket(sock, server_hostname=name)
+
+
+def context_from_memory(ca: bytes, certificate: bytes, key: bytes) -> ssl.SSLContext:
+    """A client context for PEM data. Without ``ca`` it trusts the system's roots; the certificate is optional.
+
+    Raises:
+        ValueError: a certificate or the key is invalid.
+    """
+    try:
+        context = ssl.create_default_context(cadata=ca.decode("utf-8-sig") if ca else None)
+    except (ssl.SSLError, ValueError, TypeError):
+        raise ValueError("ca.pem is not a valid certificate") from None
+    if not certificate:
+        return context
+    try:
+        with _private_file(certificate + b"\n" + key) as path:
+            context.load_cert_chain(path, password=_refuse_passphrase)
+    except ssl.SSLError as error:
+        if error.reason in ("KEY_VALUES_MISMATCH", "KEY_TYPE_MISMATCH"):
+            raise ValueError("key.pem does not belong to cert.pem") from None
+        raise ValueError("cert.pem or key.pem is damaged") from None
+    return context
+
+
+def _refuse_passphrase() -> bytes:
+    raise ValueError("key.pem is encrypted, which is not supported")
+
+
+@contextlib.contextmanager
+def _private_file(data: bytes) -> Iterator[str]:
+    """Python loads a key only from a file. On Linux that file is in memory; elsewhere it is removed at once."""
+    if hasattr(os, "memfd_create") and Path("/proc/self/fd").is_dir():
+        with open(os.memfd_create("key"), "wb", buffering=0) as file:  # noqa: PTH123 - of a descriptor
+            file.write(data)
+            yield f"/proc/self/fd/{file.fileno()}"
+        return
+    with tempfile.TemporaryDirectory(prefix="swarmctl-") as directory:  # mode 0700
+        path = Path(directory, "key.pem")
+        path.write_bytes(data)
+        yield str(path)
 
 
 class TlsSocket:
@@ -51,6 +95,10 @@ class TlsSocket:
     def fileno(self) -> int:
         """What to wait for."""
         return self._socket.fileno()
+
+    def getpeercert(self) -> dict[str, Any] | None:
+        """The server's certificate."""
+        return self._tls.getpeercert()
 
     def settimeout(self, seconds: float | None) -> None:
         """As of a socket."""

@@ -2,7 +2,7 @@
 
 from typing import Any
 
-from cli.swarmctl.client import current_client
+from cli.swarmctl.client import ApiError, current_client, is_unknown_route
 from cli.swarmctl.commands.swarm_keys import (
     ROLES,
     is_locking,
@@ -11,6 +11,7 @@ from cli.swarmctl.commands.swarm_keys import (
     print_new_swarm,
     print_unlock_key,
 )
+from cli.swarmctl.errors import failure
 from cli.swarmctl.flags import arguments
 from cli.swarmctl.flags.declaration import (
     argument,
@@ -24,8 +25,9 @@ from cli.swarmctl.flags.declaration import (
 from cli.swarmctl.flags.list_flags import FORMAT
 from cli.swarmctl.flags.swarm_flags import ADDRESS_FLAGS, CERT_EXPIRY, EXTERNAL_CA, LISTEN_ADDR
 from cli.swarmctl.output.display import echo
-from cli.swarmctl.output.table import show_objects
+from cli.swarmctl.output.table import show_objects, show_warnings
 
+_API_PORT = "/swarmd/access/port"
 _SPEC_FIELDS = {
     "autolock": ("EncryptionConfig", "AutoLockManagers"),
     "cert_expiry": ("CAConfig", "NodeCertExpiry"),
@@ -197,14 +199,49 @@ def inspect(format_: str | None) -> None:
         implied="true",
     ),
     *_SPEC_FLAGS,
+    option(
+        "--api-port PORT",
+        "Port on which managers accept credentials; 0 closes it",
+        read=integer(0, 65535),
+    ),
+    repeatable(
+        "--api-name NAME", "Add a DNS name or IP address under which clients reach that port"
+    ),
+    repeatable("--api-name-rm NAME", "Remove a name of the API port"),
 )
 def update(**given: Any) -> None:  # noqa: ANN401 - the options
     """Update the swarm."""
     client = current_client()
     before = client.get("/swarm")
+    api = _api_settings(given["api_port"], given["api_name"], given["api_name_rm"])
     spec = _with_flags(before["Spec"], given)
-    client.post("/swarm/update", spec, version=str(before["Version"]["Index"]))
+    if not api or spec != before["Spec"]:
+        client.post("/swarm/update", spec, version=str(before["Version"]["Index"]))
+    if given["autolock"] and not is_locking(before) and api:
+        print_unlock_key(client)  # before a request that can fail, or close this client's port
+    if api:
+        show_warnings(client.post(_API_PORT, api))
     _warn_about_flags(given, _NOT_CONFIGURABLE, "swarmd's Raft snapshots are not configurable")
     echo("Swarm updated.")
-    if given["autolock"] and not is_locking(before):
+    if given["autolock"] and not is_locking(before) and not api:
         print_unlock_key(client)
+
+
+def _api_settings(
+    port: int | None, added: tuple[str, ...], removed: tuple[str, ...]
+) -> dict[str, Any]:
+    """The request that changes the API port; empty if none of its flags is given."""
+    if port is None and not added and not removed:
+        return {}
+    try:
+        names = current_client().get(_API_PORT)["Names"]
+    except ApiError as error:
+        if is_unknown_route(error):
+            raise failure("this daemon has no API port: upgrade all managers") from None
+        raise
+    for name in dict.fromkeys(one.lower().removesuffix(".").strip("[]") for one in removed):
+        if name not in names:
+            raise failure(f"{name} is not a name of the API port: see `swarmctl access port`")
+        names.remove(name)
+    settings: dict[str, Any] = {} if port is None else {"Port": port}
+    return settings | ({"Names": [*names, *added]} if added or removed else {})

@@ -1,0 +1,1 @@
+"""Credentials for the API port: their files, Docker's contexts, and ``swarmctl access``."""

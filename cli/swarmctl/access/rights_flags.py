@@ -1,0 +1,64 @@
+"""The flags that give rights, and the lifetime of a credential."""
+
+import re
+from collections.abc import Mapping
+from typing import Any, Final
+
+from cli.swarmctl.flags import arguments
+from cli.swarmctl.flags.declaration import option, repeatable
+from common.access.grants import Grant, Privilege, flag_of
+from common.model.access import AccessRole
+
+_GRANTS: Final = {
+    Grant.PRIVILEGE: ("PRIVILEGE", f"Grant a privilege: {', '.join(Privilege)}"),
+    Grant.PORT: ("PORT", "Allow publishing a port or a range: 8080, 8000-8100, 53/udp"),
+    Grant.BIND: ("PATH[:ro]", "Allow mounting exactly this host path"),
+    Grant.CAPABILITY: ("CAPABILITY", "Allow adding a Linux capability"),
+    Grant.IMAGE: ("PATTERN", "Allow building, pushing, removing and using an image repository"),
+    Grant.BASE_IMAGE: ("PATTERN", "Allow using an image repository"),
+    Grant.SECRET: ("PATTERN", "Allow a secret outside of the stacks"),
+    Grant.CONFIG: ("PATTERN", "Allow a config outside of the stacks"),
+    Grant.NETWORK: ("PATTERN", "Allow a network outside of the stacks"),
+    Grant.VOLUME: ("PATTERN", "Allow a volume outside of the stacks"),
+}
+RIGHTS_FLAGS: Final = (
+    option("--role", "Role", choices=tuple(role.value for role in AccessRole), required=True),
+    repeatable("--stack STACK", "Stack that the role deploy may manage"),
+    *(
+        repeatable(flag_of(grant, _GRANTS[grant][0]), _GRANTS[grant][1], to=grant.name.lower())
+        for grant in Grant
+    ),
+)
+_DAYS: Final = re.compile(r"([0-9]{1,6})d(.*)")
+_DAY_NANOSECONDS: Final = 24 * 3600 * arguments.NANO
+
+
+def rights_of(flags: Mapping[str, Any]) -> dict[str, Any]:
+    """The API's ``Rights`` for the values of ``RIGHTS_FLAGS``."""
+    grants = {grant.value: flags[grant.name.lower()] for grant in Grant}
+    return {
+        "Role": flags["role"],
+        "Stacks": flags["stack"],
+        "Grants": {kind: values for kind, values in grants.items() if values},
+    }
+
+
+def grant_flags(rights: Mapping[str, Any]) -> list[str]:
+    """The grants of the API's ``Rights``, written as flags."""
+    return [
+        flag_of(Grant(kind), value) if kind in tuple(Grant) else f"{kind}={value}"
+        for kind, values in (rights.get("Grants") or {}).items()
+        for value in values
+    ]
+
+
+def lifetime(text: str) -> int:
+    """A duration that may begin with days (``90d``, ``1d12h``), in nanoseconds."""
+    days, rest = match.groups() if (match := _DAYS.fullmatch(text)) else ("0", text)
+    try:
+        total = int(days) * _DAY_NANOSECONDS + (arguments.duration(rest) if rest else 0)
+    except ValueError:
+        total = 0
+    if total < arguments.NANO:
+        raise ValueError(f"invalid lifetime {text!r}: use a duration such as 90d, 12h or 30m")
+    return total
