@@ -1,6 +1,6 @@
 """Chooses the swarmd that a command talks to; the client itself is ``common.engine_client.client``."""
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from contextvars import ContextVar
 
 from common.engine_client.client import ApiError, CannotConnectError, Client, LostConnectionError
@@ -16,16 +16,17 @@ __all__ = [
     "use_client",
 ]
 DEFAULT_HOST = "unix:///run/swarmd/swarmd.sock"
-_CLIENT: ContextVar[Client] = ContextVar("client")
+_CLIENT: ContextVar[Client | Callable[[], Client]] = ContextVar("client")
 
 
 def current_client() -> Client:
     """The client of the current command."""
-    return _CLIENT.get()
+    client = _CLIENT.get()
+    return client() if callable(client) else client
 
 
-def use_client(client: Client) -> None:
-    """Makes it the client of the current command."""
+def use_client(client: Client | Callable[[], Client]) -> None:
+    """Makes it the client of the current command. A function is called at each use."""
     _CLIENT.set(client)
 
 

@@ -1,9 +1,11 @@
 """The tree of commands. A command's module is imported only when the command is used."""
 
 import importlib
+import sys
 from collections.abc import Mapping, Sequence
 from typing import Final
 
+from cli.swarmctl.errors import CommandError
 from cli.swarmctl.flags.declaration import Command
 
 GROUPS: Final[Mapping[str, Mapping[str, str]]] = {
@@ -155,6 +157,8 @@ def find(path: Sequence[str]) -> Command:
         group, _, last = name.rpartition(" ")
         return _load(_modules(group)[last], last)
     modules = _modules(name)
+    if name == "lab" and sys.platform != "linux":
+        raise CommandError("Error: swarmctl lab needs Linux")
     if "setup" in modules:
         found = _load(modules.pop("setup"), "setup")
     else:

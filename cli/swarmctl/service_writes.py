@@ -18,12 +18,11 @@ from cli.swarmctl.failover import FAILOVER_SECONDS, RETRY_SECONDS, UNAVAILABLE, 
 from cli.swarmctl.flags.flag_tables import Spec
 from cli.swarmctl.output.job_text import job_kind, last_run
 from cli.swarmctl.volume_copies import NOT_FOUND
+from common.engine_client.client import REFUSALS
 from common.system.stopwatch import Stopwatch
 
 ATTEMPTS_MAX: Final = 8
 _OUT_OF_SEQUENCE: Final = "update out of sequence"
-_REFUSALS: Final = ("This node is not a swarm manager.", "The swarm does not have a leader.")
-"""Errors with status 503 that come before anything is proposed."""
 _SHOWN_WARNINGS: ContextVar[set[str]] = ContextVar("shown_warnings")
 Json = Mapping[str, Any]
 
@@ -89,7 +88,7 @@ def create_service(client: Client, spec: Spec) -> Written:
     try:
         answer = client.post("/services/create", spec)
     except (ApiError, LostConnectionError) as error:
-        if not _is_interruption(error) or str(error).startswith(_REFUSALS):
+        if not _is_interruption(error) or str(error).startswith(REFUSALS):
             raise
         if not spec.get("Name"):
             raise _unknown_outcome(error, "swarmctl service ls") from None

@@ -293,6 +293,7 @@ class Client:
     ) -> tuple[_Connection, Result]:
         """Runs an exchange, and repeats it with other managers if it is a read or has certainly changed nothing."""
         others = len(self.endpoints) - 1 if self.endpoints and is_repeatable else 0
+        is_first_to_a_node = self.endpoints is not None and not self.endpoints.has_node
         while True:
             connection = self._connected(path)
             try:
@@ -308,6 +309,8 @@ class Client:
                 if not others or not (method in ("GET", "HEAD") or str(error).startswith(REFUSALS)):
                     raise
                 others -= 1
+                if is_first_to_a_node and self.endpoints.is_for_a_node(path):
+                    self.endpoints.release_node()
 
     def _accepted(
         self,
@@ -361,7 +364,8 @@ class Client:
     def _connected(self, path: str, *, half_close: bool = False) -> _Connection:
         if self.endpoints:
             address, sock = self.endpoints.connect(
-                to_node=not self.is_on_node and self.endpoints.is_of_a_node(path),
+                path,
+                is_forwarded=self.is_on_node,
                 half_close=half_close,
                 timeout_seconds=self._timeout_seconds,
             )
@@ -406,6 +410,10 @@ class Client:
 
 
 def _unix_connection(path: str, seconds: float) -> _Connection:
+    if not hasattr(socket, "AF_UNIX"):
+        raise CannotConnectError(
+            "This system has no unix sockets: set SWARM_ACCESS, or use --context"
+        )
     sock = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
     sock.settimeout(seconds)
     try:

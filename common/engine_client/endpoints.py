@@ -32,6 +32,8 @@ _KEEPALIVE: Final = {"TCP_KEEPIDLE": 10, "TCP_KEEPALIVE": 10, "TCP_KEEPINTVL": 5
 _OF_A_NODE: Final = re.compile(
     r"(/v[0-9.]+)?/(build|commit|containers|exec|grpc|images|session|system|volumes)(/|$)"
 )
+_MEMBERSHIP: Final = re.compile(r"(/v[0-9.]+)?/swarm/(init|join|leave|unlock)")
+"""These go only to the first address: no other manager may leave the swarm in its place."""
 _NOT_YET_VALID, _EXPIRED, _NAME_MISMATCHES = 9, 10, (62, 64)
 """OpenSSL's verification codes."""
 Result = TypeVar("Result")
@@ -64,8 +66,11 @@ class _Link(NamedTuple):
 class Endpoints:
     """The addresses of one swarm, shared by the clients and threads of a command."""
 
-    def __init__(self, addresses: Sequence[str], context: ssl.SSLContext) -> None:
-        self._first, self._context = addresses[0], context
+    def __init__(
+        self, addresses: Sequence[str], context: ssl.SSLContext, *, is_api_port: bool = True
+    ) -> None:
+        """Errors for other listeners than the API port give no advice about credentials."""
+        self._first, self._context, self._is_api_port = addresses[0], context, is_api_port
         self._order = tuple(addresses)
         """The most promising address comes first."""
         self._node: _Link | None = None
@@ -75,9 +80,14 @@ class Endpoints:
     def __len__(self) -> int:
         return len(self._order)
 
+    @property
+    def has_node(self) -> bool:
+        """Whether a manager has been chosen for the requests to a node."""
+        return self._node is not None
+
     @staticmethod
-    def is_of_a_node(path: str) -> bool:
-        """Whether each manager gives its own response to this path. A raw connection has the path ""."""
+    def is_for_a_node(path: str) -> bool:
+        """Whether each manager has its own response to this path."""
         return not path or _OF_A_NODE.match(path) is not None
 
     def demote(self, address: str) -> None:
@@ -85,32 +95,39 @@ class Endpoints:
         self._order = (*(one for one in self._order if one != address), address)
 
     def release_node(self) -> None:
-        """Lets the next request to a node choose a manager again."""
+        """Lets the next request to a node choose a manager again, preferably another one."""
+        if (node := self._node) is not None:
+            self.demote(node.address)
         self._node = None
 
     def connect(
-        self, *, to_node: bool, half_close: bool, timeout_seconds: float | None
+        self, path: str, *, is_forwarded: bool, half_close: bool, timeout_seconds: float | None
     ) -> "tuple[str, WatchedSocket | TlsSocket]":
-        """An address and a connection to it.
+        """An address and a connection to it, for a request to ``path``; "" stands for any request.
 
         Raises:
             CannotConnectError: no manager is reachable.
-            NodeLostError: the manager that has served earlier requests ``to_node`` is unreachable.
+            NodeLostError: the manager that has served earlier requests to a node is unreachable.
         """
         seconds = min(CONNECT_SECONDS, timeout_seconds or CONNECT_SECONDS)
-        if to_node:
+        if _MEMBERSHIP.fullmatch(path):
+            link = self._connect_to_any([self._first], seconds, half_close=half_close)
+        elif not is_forwarded and self.is_for_a_node(path):
             link = self._connect_to_node(seconds, half_close=half_close)
         else:
-            link = self._connect_to_any(seconds, half_close=half_close)
+            link = self._connect_to_any(self._order, seconds, half_close=half_close)
         if isinstance(link.sock, TlsSocket):
             return link.address, link.sock
         return link.address, WatchedSocket(link.sock, lambda: self._is_alive(link))
 
-    def _connect_to_any(self, seconds: float, *, half_close: bool) -> _Link:
-        order = self._order
+    def _connect_to_any(self, order: Sequence[str], seconds: float, *, half_close: bool) -> _Link:
         link, errors = _race(order, lambda one: self._dial(one, seconds, half_close=half_close))
         if link is None:
-            raise CannotConnectError(_unreachable(errors))
+            raise CannotConnectError(
+                _unreachable(errors)
+                if self._is_api_port
+                else f"Cannot connect to swarmd at tcp://{self._first}: {_explained(errors[self._first])}"
+            )
         for address in order[: order.index(link.address)]:
             self.demote(address)
         return link
@@ -118,7 +135,9 @@ class Endpoints:
     def _connect_to_node(self, seconds: float, *, half_close: bool) -> _Link:
         with self._pinning:
             if (node := self._node) is None:
-                self._node = link = self._connect_to_any(seconds, half_close=half_close)
+                self._node = link = self._connect_to_any(
+                    self._order, seconds, half_close=half_close
+                )
                 if link.address != self._first:
                     sys.stderr.write(
                         f"WARNING: {self._first} is unavailable: using the containers, images and "
@@ -263,7 +282,7 @@ def _keep_alive(sock: socket.socket) -> None:
 def _unreachable(errors: dict[str, OSError]) -> str:
     lines = [f"  {address}: {_explained(error)}" for address, error in errors.items()]
     hints = dict.fromkeys(filter(None, map(_hint, errors.values())))
-    return "\n".join(["Cannot connect to any manager:", *lines, *hints])
+    return "\n".join(["Cannot connect to swarmd:", *lines, *hints])
 
 
 def _explained(error: OSError) -> str:
@@ -272,7 +291,7 @@ def _explained(error: OSError) -> str:
             return "its certificate does not include this name"
         if error.verify_code in (_NOT_YET_VALID, _EXPIRED):
             return error.verify_message
-        return "its certificate is not signed by the root CA in the credential file"
+        return "its certificate is not signed by the CA in ca.pem"
     if isinstance(error, ssl.SSLError):
         return f"TLS handshake failed ({error.reason or 'connection closed'})"
     if isinstance(error, TimeoutError):
@@ -287,7 +306,7 @@ def _hint(error: OSError) -> str:
         if error.verify_code in (_NOT_YET_VALID, _EXPIRED):
             return "Check the clock of this machine."
         return (
-            "The file belongs to another swarm, or was issued before the root CA was rotated. "
+            "The credential file belongs to another swarm, or was issued before the root CA was rotated. "
             "An administrator issues a new one with `swarmctl access renew`."
         )
     if isinstance(error, ConnectionRefusedError):

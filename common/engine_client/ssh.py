@@ -59,6 +59,8 @@ class SshProcess:
             OSError: ssh cannot be run.
         """
         self._stderr = ""
+        if not hasattr(socket, "AF_UNIX"):  # a process on Windows cannot have a socket as its stdin
+            raise OSError("ssh:// is not supported on Windows; use a credential file")
         ours, theirs = socket.socketpair()
         said = tempfile.TemporaryFile()  # noqa: SIM115 - the watcher closes it
         try:

@@ -52,6 +52,8 @@ def replacing(path: Path) -> Iterator[IO[bytes]]:
 
 def sync_directory(directory: Path) -> None:
     """Calls fsync on a directory, which makes created, renamed and removed entries durable."""
+    if not hasattr(os, "O_DIRECTORY"):  # swarmctl on Windows
+        return
     descriptor = os.open(directory, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
     try:
         os.fsync(descriptor)

@@ -24,6 +24,10 @@ def credential_client(value: str, source: str, *, stale: bool) -> Client:
     Raises:
         InvalidInputError: the file cannot be read, or is damaged.
     """
+    if not value.strip():  # a CI secret that is not defined must not select the local socket
+        raise InvalidInputError(
+            f"{source} is empty", hint="give a credential file or its base64 text, or unset it"
+        )
     try:
         return client_for(load(value, source), stale=stale)
     except ValueError as error:

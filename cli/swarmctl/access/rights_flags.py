@@ -35,7 +35,18 @@ _DAY_NANOSECONDS: Final = 24 * 3600 * arguments.NANO
 
 def rights_of(flags: Mapping[str, Any]) -> dict[str, Any]:
     """The API's ``Rights`` for the values of ``RIGHTS_FLAGS``."""
-    grants = {grant.value: flags[grant.name.lower()] for grant in Grant}
+    grants = {
+        Grant.PRIVILEGE: flags["privilege"],
+        Grant.PORT: flags["port"],
+        Grant.BIND: flags["bind"],
+        Grant.CAPABILITY: flags["capability"],
+        Grant.IMAGE: flags["image"],
+        Grant.BASE_IMAGE: flags["base_image"],
+        Grant.SECRET: flags["secret"],
+        Grant.CONFIG: flags["config"],
+        Grant.NETWORK: flags["network"],
+        Grant.VOLUME: flags["volume"],
+    }
     return {
         "Role": flags["role"],
         "Stacks": flags["stack"],

@@ -184,7 +184,7 @@ def _header(name: str, found: os.stat_result, kind: bytes, size: int = 0, link: 
         return _long_header(name, found, kind, size, link)
     head = b"%b%07o\x000000000\x000000000\x00%011o\x00%011o\x00        %b%b" % (
         raw.ljust(_NAME_BYTES, b"\0"),
-        stat.S_IMODE(found.st_mode),
+        _mode(found),
         size,
         modified,
         kind,
@@ -194,10 +194,15 @@ def _header(name: str, found: os.stat_result, kind: bytes, size: int = 0, link: 
     return head[: _CHECKSUM.start] + b"%06o\x00 " % sum(head) + head[_CHECKSUM.stop :]
 
 
+def _mode(found: os.stat_result) -> int:
+    """Windows has no permission bits; as with docker, all files are executable then."""
+    return 0o755 if os.name == "nt" else stat.S_IMODE(found.st_mode)
+
+
 def _long_header(name: str, found: os.stat_result, kind: bytes, size: int, link: str) -> bytes:
     info = tarfile.TarInfo(name)
     info.type, info.size, info.linkname = kind, size, link
-    info.mode, info.mtime = stat.S_IMODE(found.st_mode), int(found.st_mtime)
+    info.mode, info.mtime = _mode(found), int(found.st_mtime)
     return info.tobuf(tarfile.PAX_FORMAT)
 
 

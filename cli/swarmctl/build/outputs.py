@@ -134,6 +134,8 @@ def _create(tar: tarfile.TarFile, entry: tarfile.TarInfo, root: Path) -> None:
     elif entry.islnk():
         path.hardlink_to(root / entry.linkname)
     elif entry.isfifo():
+        if not hasattr(os, "mkfifo"):
+            raise OSError(f"cannot create {path}: this system has no named pipes")
         os.mkfifo(path, entry.mode)
     elif content := tar.extractfile(entry):
         with path.open("xb") as file:

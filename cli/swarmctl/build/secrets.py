@@ -141,7 +141,7 @@ class SecretSession:
         """The parameter ``session`` of the build."""
         self._given = given
         self._stream: Duplex = client.post_upgrade("/build/session", id=self.id)
-        self._stopped, self._stop = os.pipe()
+        self._stopped, self._stop = socket.socketpair()  # Windows selects only sockets
         self._thread = threading.Thread(target=self._serve, name="build secrets", daemon=True)
 
     def __enter__(self) -> Self:
@@ -154,11 +154,11 @@ class SecretSession:
         _error: BaseException | None,
         _trace: TracebackType | None,
     ) -> None:
-        os.close(self._stop)
+        self._stop.close()
         self._thread.join(END_SECONDS)
         if self._thread.is_alive():
             return  # it waits for the agent's owner, and ends with this process
-        os.close(self._stopped)
+        self._stopped.close()
         self._stream.close()
 
     def _serve(self) -> None:
@@ -180,8 +180,8 @@ class SecretSession:
         """Waits for swarmd; False: the build is over."""
         if self._stream.holds_more():
             return True
-        ready, _, _ = select.select([self._stream.fileno(), self._stopped], [], [])
-        return self._stopped not in ready
+        ready, _, _ = select.select([self._stream.fileno(), self._stopped.fileno()], [], [])
+        return self._stopped.fileno() not in ready
 
     def _answer(self, line: bytes) -> None:
         try:

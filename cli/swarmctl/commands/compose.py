@@ -41,6 +41,7 @@ from cli.swarmctl.flags.moments import moment
 from cli.swarmctl.flags.shared_flags import PROCESS
 from cli.swarmctl.output.display import echo
 from cli.swarmctl.output.tasks import show_tasks
+from cli.swarmctl.source_commit import send_commit
 from common.images.reference import parse_reference
 from common.system.stopwatch import Stopwatch
 
@@ -105,6 +106,7 @@ def up(
 
     Starts all services, or the given ones and their dependencies. Ctrl-C stops them.
     """
+    send_commit()
     client, project = current_client(), _project_with(names)
     options = Options(
         prunes=remove_orphans,

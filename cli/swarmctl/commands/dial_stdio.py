@@ -10,7 +10,7 @@ from cli.swarmctl.flags.declaration import command
 from common.engine_client.duplex import Duplex
 
 READ_BYTES = 64 * 1024
-WRITE_BYTES = select.PIPE_BUF
+WRITE_BYTES = getattr(select, "PIPE_BUF", 512)
 """A pipe that is ready to be written takes at least this much without blocking."""
 
 

@@ -29,6 +29,7 @@ from cli.swarmctl.output.display import echo
 from cli.swarmctl.output.table import each, exit_on_failure
 from cli.swarmctl.service_images import RegistryError, pin, warn_if_unpinned, with_tag
 from cli.swarmctl.service_writes import Waiting, Written, create_service, update_service
+from cli.swarmctl.source_commit import send_commit
 from common.images.reference import parse_reference
 from common.labels.table import CANARY, UPDATE_ACTION
 from common.text.numbers import digits
@@ -138,6 +139,7 @@ def create(
     **options: Any,  # noqa: ANN401 - the flags of the tables
 ) -> None:
     """Create a new service."""
+    send_commit()
     asked = _registry_flags(options)
     variables = read_env_files(options.pop("env_file"), os.environ)
     given = given_flags(options)
@@ -181,6 +183,7 @@ def update(
             raise wrong_usage("other flags may not be combined with --rollback")
         service_rollouts.roll_back(service, waiting)
         return
+    send_commit()
     if "image" in given:
         given["image"] = with_tag(given["image"])
     given = _with_network_ids(given)

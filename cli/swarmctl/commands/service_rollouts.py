@@ -27,6 +27,8 @@ HISTORY_COLUMNS: Final = {
     "Digest": "DIGEST",
     "Outcome": "OUTCOME",
     "RunningTasks": "RUNNING",
+    "Author": "AUTHOR",
+    "Commit": "COMMIT",
     "Message": "MESSAGE",
     "Reason": "REASON",
 }
@@ -63,6 +65,8 @@ def _history_row(revision: Json, *, whole: bool) -> dict[str, str | bool]:
         "Outcome": revision["Outcome"],
         "RunningTasks": str(revision["RunningTasks"]),
         "Restores": str(revision["Restores"] or ""),
+        "Author": revision.get("Author", ""),
+        "Commit": formatting.short(revision.get("Commit", ""), whole=whole),
         "Message": formatting.cut(revision["Message"], _TEXT_LENGTH_MAX, whole=whole),
         "Reason": formatting.cut(revision["Reason"], _TEXT_LENGTH_MAX, whole=whole),
     }

@@ -21,6 +21,8 @@ _HISTORY_COLUMNS = {
     "Created": "CREATED",
     "Outcome": "OUTCOME",
     "Revisions": "REVISIONS",
+    "Author": "AUTHOR",
+    "_Commit": "COMMIT",
     "Description": "MESSAGE",
 }
 
@@ -97,5 +99,8 @@ def _release_row(release: dict[str, Any]) -> dict[str, Any]:
         "Label": f"{release['Release']}{' *' * release['Current']}",
         "Created": formatting.ago(release["CreatedAt"], now()),
         "Revisions": " ".join(revisions[:_REVISIONS_SHOWN]) + (f" +{more}" if more > 0 else ""),
+        "Author": release.get("Author", ""),
+        "Commit": release.get("Commit", ""),
+        "_Commit": formatting.short(release.get("Commit", "")),
         "Description": " ".join(": ".join(filter(None, texts)).split()),
     }

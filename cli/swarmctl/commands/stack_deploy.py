@@ -1,13 +1,14 @@
 """swarmctl stack deploy, plan, rollback, config, logs and rm."""
 
+from pathlib import Path
 from typing import Any
 
 import click
 
 from cli.swarmctl.client import current_client
 from cli.swarmctl.compose.cluster import in_stack
-from cli.swarmctl.compose.files import load_project, request_of, show_warnings
-from cli.swarmctl.compose.load import merged
+from cli.swarmctl.compose.files import load_project, named_files, request_of, show_warnings
+from cli.swarmctl.compose.load import STANDARD_INPUT, merged
 from cli.swarmctl.compose.logs import Asked, show_logs
 from cli.swarmctl.compose.remove import remove_stack
 from cli.swarmctl.compose.run import Options, Planner, Waiting, roll_back
@@ -21,6 +22,7 @@ from cli.swarmctl.flags.moments import moment
 from cli.swarmctl.flags.shared_flags import WAITING
 from cli.swarmctl.output import formatting
 from cli.swarmctl.output.display import echo
+from cli.swarmctl.source_commit import send_commit
 
 CHANGES = 2
 """Exit code of ``stack plan --exit-code`` where something would change."""
@@ -84,7 +86,10 @@ def deploy(  # noqa: PLR0913 - docker's flags
     **options: Any,  # noqa: ANN401 - how files are read
 ) -> None:
     """Deploy a new stack or update an existing stack."""
-    client, project = current_client(), load_project(files, stack, **options)
+    project = load_project(files, stack, **options)
+    first = named_files(files)[0]
+    send_commit(None if first == STANDARD_INPUT else Path(first).absolute().parent)
+    client = current_client()
     wanted = Options(
         prunes=prune,
         resolve=resolve_image,

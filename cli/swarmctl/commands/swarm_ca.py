@@ -13,6 +13,7 @@ from cli.swarmctl.flags.shared_flags import NO_PROGRESS
 from cli.swarmctl.flags.swarm_flags import CERT_EXPIRY, EXTERNAL_CA
 from cli.swarmctl.output.display import echo
 from cli.swarmctl.output.live import LiveLines
+from cli.swarmctl.output.table import show_warnings
 from common.system.stopwatch import Stopwatch
 
 PEM_BYTES_MAX = 32 * 1024
@@ -49,7 +50,7 @@ def ca(*, rotate: bool, detach: bool, quiet: bool, **given: Any) -> None:  # noq
         _show_root(swarm)
         return
     spec = _changed(swarm["Spec"], given)
-    client.post("/swarm/update", spec, version=str(swarm["Version"]["Index"]))
+    show_warnings(client.post("/swarm/update", spec, version=str(swarm["Version"]["Index"])))
     if not detach:
         _wait(client, quiet=quiet)
 

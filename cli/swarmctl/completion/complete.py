@@ -2,12 +2,14 @@
 
 import re
 from collections.abc import Iterable, Sequence
+from contextlib import suppress
 from typing import Any, Final
 
 from cli.swarmctl.client import ApiError, CannotConnectError, Client, current_client
 from cli.swarmctl.command_table import ALIASES, OVERVIEW
 from cli.swarmctl.flags.declaration import NODE, Parameter
 from cli.swarmctl.parser import Level, bind, flags_of, split
+from common.errors import SwarmdError
 
 ANSWER_SECONDS: Final = 1.0
 """The timeout of a request: the shell waits meanwhile."""
@@ -41,7 +43,8 @@ def candidates(words: Sequence[str]) -> list[str]:
     else:
         found = [*wanted.choices]
         for kind in _kinds(wanted):
-            found += _names(_client(levels), kind)
+            with suppress(SwarmdError):  # an invalid credential file or context
+                found += _names(_client(levels), kind)
     return sorted({name for name in found if name.startswith(current)})
 
 

@@ -112,7 +112,7 @@ def check_builds(client: Client, project: Project, names: Iterable[str]) -> None
     for name in names:
         if is_due(client, project, name, When.MISSING):
             context = build_of(project, name).context
-            if context.startswith("/") and not os.path.exists(context):  # noqa: PTH110 - never raises
+            if Path(context).is_absolute() and not os.path.exists(context):  # noqa: PTH110 - never raises
                 raise click.ClickException(f"services.{name}.build: context {context} not found")
 
 
@@ -152,7 +152,7 @@ def build_of(project: Project, name: str, options: BuildOptions | None = None) -
     """
     given, options = project.services[name]["build"], options or BuildOptions()
     context, file = given["context"], given.get("dockerfile", _DOCKERFILE)
-    is_here = context.startswith("/")
+    is_here = Path(context).is_absolute()
     dockerfile = "" if file == _DOCKERFILE else file
     return Build(
         context=context,

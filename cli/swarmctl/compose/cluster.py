@@ -59,6 +59,7 @@ class Cluster:
         self._writer, self._is_in_release = client, False
         self._answers: dict[str, RegistryFacts | RegistryError] = {}
         self._warnings: set[str] = set()
+        self._built_images: dict[str, Json] = {}
         self._networks: dict[str, str] = {}
         self._in_doubt: set[tuple[str, str]] = set()
         """The steps whose response was lost: they may have been applied."""
@@ -171,9 +172,15 @@ class Cluster:
                 specs[name] = spec
         return specs
 
+    def built_image(self, image_id: str) -> Json:
+        """Inspects an image that this command has built, once."""
+        if image_id not in self._built_images:
+            self._built_images[image_id] = self._client.get(f"/images/{image_id}/json")
+        return self._built_images[image_id]
+
     def _built(self, image: str, image_id: str) -> RegistryFacts | None:
         """The build itself: its tag may mean another image, of a registry or of a concurrent build."""
-        found = self._client.get(f"/images/{image_id}/json")
+        found = self.built_image(image_id)
         if not found.get("SwarmdManifest"):
             return None
         architecture = "" if found["Architecture"] == "arm" else found["Architecture"]

@@ -26,7 +26,7 @@ def named_files(given: Sequence[str]) -> list[str]:
     if given:
         return [file for text in given for file in text.split(",")]
     if listed := os.environ.get("COMPOSE_FILE"):
-        return listed.split(os.environ.get("COMPOSE_PATH_SEPARATOR", ":"))
+        return listed.split(os.environ.get("COMPOSE_PATH_SEPARATOR", os.pathsep))
     here = Path.cwd()
     for folder in (here, *here.parents):
         for name in FILES:

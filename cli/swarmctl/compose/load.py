@@ -193,7 +193,7 @@ class _Loading:
         self, document: Document, directory: Path, variables: Mapping[str, str]
     ) -> dict[str, Any]:
         """One document in canonical form."""
-        home = Path(variables.get("HOME", "/"))
+        home = Path(variables.get("HOME", variables.get("USERPROFILE", "/")))
         reading = Reading(directory, home, self.findings, self.places)
         with within_budget(Place(document.place.file)):
             root = fill_in(document.root, variables, self.findings)

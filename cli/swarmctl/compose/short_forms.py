@@ -1,6 +1,7 @@
 """The short forms of the specification, brought into the long ones: ports, volumes, sizes, durations, modes."""
 
 import ipaddress
+import os
 import posixpath
 import re
 from pathlib import Path
@@ -101,7 +102,7 @@ def _normal(given: Path) -> Path:
             del parts[-1:]
         else:
             parts.append(part)
-    return Path("/", *parts)
+    return Path(given.drive + "/", *parts)
 
 
 def context(text: Scalar, at: Spot) -> str:
@@ -200,7 +201,8 @@ def with_paths(mount: dict[str, Any], at: Spot) -> dict[str, Any]:
     """A mount whose paths are whole: the source of a bind from the folder of its file."""
     found = {**mount, "target": posixpath.normpath(mount.get("target") or "")}
     if mount.get("type") == "bind" and mount.get("source") is not None:
-        found["source"] = absolute(mount["source"], at)
+        is_of_the_node = mount["source"].startswith("/") and os.name == "nt"
+        found["source"] = mount["source"] if is_of_the_node else absolute(mount["source"], at)
         if not mount["source"].startswith("/"):
             at.reading.findings.local_paths.add(found["source"])
     return found

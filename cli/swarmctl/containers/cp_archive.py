@@ -184,7 +184,8 @@ def _safe(member: tarfile.TarInfo, root: Path, plan: Plan, *, with_owners: bool)
         # tarfile would set mode and time of what the link leads to, wherever that is.
         safe.type, safe.linkname = tarfile.SYMTYPE, str((root / linked).readlink())
     if not with_owners:
-        safe.uid, safe.gid, safe.uname, safe.gname = os.geteuid(), os.getegid(), "", ""
+        safe.uid, safe.gid = (os.geteuid(), os.getegid()) if hasattr(os, "geteuid") else (0, 0)
+        safe.uname = safe.gname = ""
         safe.mode &= ~_SPECIAL_BITS
     return safe
 

@@ -59,6 +59,7 @@ def execute(name: str, command: tuple[str, ...], given: dict[str, Any]) -> None:
     """
     detached = bool(given["detach"])
     how = attach_options(
+        is_detached=detached,
         tty=bool(given["tty"]),
         stdin=bool(given["interactive"]) and not detached,
         detach_keys=given["detach_keys"],

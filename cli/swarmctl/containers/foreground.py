@@ -49,13 +49,20 @@ def exit_code_of_error(text: str) -> int:
 
 
 def attach_options(
-    *, tty: bool, stdin: bool, detach_keys: str | None = None, sig_proxy: bool = False
+    *,
+    tty: bool,
+    stdin: bool,
+    detach_keys: str | None = None,
+    sig_proxy: bool = False,
+    is_detached: bool = False,
 ) -> AttachOptions:
     """Options for attaching to a process.
 
     Raises:
         click.ClickException: a TTY is required but stdin is none, or the detach keys are invalid.
     """
+    if not (terminal.HAS_POSIX_TERMINAL or is_detached):
+        raise failure("swarmctl cannot attach on Windows: use --detach, WSL or the docker CLI")
     descriptor = _standard_input() if stdin else None
     if tty and descriptor is not None and not os.isatty(descriptor):
         raise CommandError("the input device is not a TTY")

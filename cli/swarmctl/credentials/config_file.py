@@ -102,7 +102,7 @@ def _keep_owner(path: Path, descriptor: int) -> None:
         former = path.stat()
     except FileNotFoundError:
         return
-    if os.geteuid() == 0:
+    if hasattr(os, "geteuid") and os.geteuid() == 0:
         os.fchown(descriptor, former.st_uid, former.st_gid)
 
 

@@ -152,7 +152,10 @@ class _AttachLoop:
             else None
         )
         self._frames = None if attach_options.tty else Demultiplexer()
-        self._selector = selectors.PollSelector()  # epoll takes no regular files
+        # epoll takes no regular files, and poll on macOS no terminals.
+        self._selector = (
+            selectors.PollSelector() if sys.platform == "linux" else selectors.SelectSelector()
+        )
         self._pending = b""
         self._input_ended = attach_options.stdin is None
         self._input_closed = False

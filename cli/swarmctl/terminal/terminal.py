@@ -1,10 +1,7 @@
 """The user's terminal (raw mode, size), and signals as a file descriptor to poll."""
 
-import fcntl
 import os
 import signal
-import struct
-import termios
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 from types import FrameType, TracebackType
@@ -13,21 +10,19 @@ from typing import Any, Self
 from cli.swarmctl.errors import CommandError
 
 _IFLAG, _OFLAG, _CFLAG, _LFLAG, _CC = 0, 1, 2, 3, 6
-_SIZE = struct.Struct("HHHH")
-FORWARDED = frozenset(
-    (
-        signal.SIGHUP,
-        signal.SIGINT,
-        signal.SIGQUIT,
-        signal.SIGABRT,
-        signal.SIGUSR1,
-        signal.SIGUSR2,
-        signal.SIGALRM,
-        signal.SIGTERM,
-    )
-)
+HAS_POSIX_TERMINAL = hasattr(signal, "SIGWINCH")
+"""False on Windows, where swarmctl cannot attach."""
+if HAS_POSIX_TERMINAL:
+    import termios
+
+
+def _signals(names: str) -> frozenset[signal.Signals]:
+    return frozenset(getattr(signal, name) for name in names.split() if hasattr(signal, name))
+
+
+FORWARDED = _signals("SIGHUP SIGINT SIGQUIT SIGABRT SIGUSR1 SIGUSR2 SIGALRM SIGTERM")
 """Signals that ``--sig-proxy`` forwards to the container."""
-TERMINATING = frozenset((signal.SIGHUP, signal.SIGINT, signal.SIGQUIT, signal.SIGTERM))
+TERMINATING = _signals("SIGHUP SIGINT SIGQUIT SIGTERM")
 """Signals that end swarmctl after it has restored the terminal."""
 _READ_BYTES = 256
 _SIGNALLED = 128
@@ -79,10 +74,9 @@ def _raw_mode(mode: list[Any]) -> list[Any]:
 def size(descriptor: int) -> tuple[int, int] | None:
     """Rows and columns; None if this is no terminal, or its size is unknown."""
     try:
-        packed = fcntl.ioctl(descriptor, termios.TIOCGWINSZ, bytes(_SIZE.size))
+        columns, rows = os.get_terminal_size(descriptor)
     except OSError:
         return None
-    rows, columns, _, _ = _SIZE.unpack(packed)
     return (rows, columns) if rows and columns else None
 
 
@@ -102,7 +96,9 @@ class SignalPipe:
         self._read, self._write, self._before_fd = -1, -1, -1
 
     def __enter__(self) -> Self:
-        self._read, self._write = os.pipe2(os.O_NONBLOCK | os.O_CLOEXEC)
+        self._read, self._write = os.pipe()
+        os.set_blocking(self._read, False)
+        os.set_blocking(self._write, False)
         self._before_fd = signal.set_wakeup_fd(self._write, warn_on_full_buffer=False)
         self._before = {number: signal.signal(number, _note) for number in self._wanted}
         return self

@@ -68,7 +68,7 @@ async def test_life_of_a_credential(swarmctl: Swarmctl, monkeypatch: pytest.Monk
     assert " ".join(grants) in out
     code, _, err = await swarmctl("access", "ls")
     assert code == 1
-    assert "admin" in err
+    assert "credential ci is not allowed" in err
     assert "uses no credential" in (await swarmctl.admin("access", "whoami"))[1]
 
     _, text, _ = await swarmctl.admin("access", "renew", "ci", "-o", "-", "--base64")
@@ -87,11 +87,12 @@ async def test_nothing_is_issued_without_a_place_for_the_file(
 ) -> None:
     file = await swarmctl.create()
     before = file.read_bytes()
+    monkeypatch.setattr("cli.swarmctl.main.protect_terminal", lambda: None)
     monkeypatch.setattr(sys.stdout, "isatty", lambda: True)
     for output in (file.parent / "missing" / "x.tar", file.parent, "-", ""):
         for words in (("create", "other", "--role", "view"), ("renew", "ci")):
             code, _, err = await swarmctl.admin("access", *words, "-o", output)
-            assert code
+            assert code, output
             assert "cannot write" in err or "terminal" in err
     _, _, err = await swarmctl.admin("access", "create", "ci", "--role", "view", "-o", file)
     assert "already exists" in err

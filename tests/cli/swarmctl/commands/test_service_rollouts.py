@@ -505,10 +505,18 @@ def test_recognises_the_spec_that_was_sent(case: str) -> None:
 
 def test_history(api: UnixApi, run: Run) -> None:
     failed = revision(2, "failed", Reason="x" * 80, Current=True)
-    api.answer("GET /swarmd/services/web/revisions", [revision(1, RunningTasks=3), failed])
+    api.answer(
+        "GET /swarmd/services/web/revisions",
+        [revision(1, RunningTasks=3, Author="ci", Commit="c" * 40), failed],
+    )
     head, first, second = run("service", "history", "web")[1].splitlines()
-    assert " ".join(head.split()) == "REVISION CREATED IMAGE DIGEST OUTCOME RUNNING MESSAGE REASON"
-    assert " ".join(first.split()).endswith("ago app:1 111111111111 succeeded 3 build 1")
+    assert (
+        " ".join(head.split())
+        == "REVISION CREATED IMAGE DIGEST OUTCOME RUNNING AUTHOR COMMIT MESSAGE REASON"
+    )
+    assert " ".join(first.split()).endswith(
+        "ago app:1 111111111111 succeeded 3 ci cccccccccccc build 1"
+    )
     assert (second[:3], second[-2:]) == ("2 *", "x…")
     assert run("service", "history", "-q", "web")[1] == "1\n2\n"
     template = "{{if .Current}}{{.Revision}} {{.Digest}} {{.Reason}}{{end}}"

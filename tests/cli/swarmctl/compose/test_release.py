@@ -186,11 +186,13 @@ def test_without_releases_a_deploy_works_and_atomic_is_refused(api, shop, run, a
 
 
 def test_the_history_shows_outcome_revisions_and_reason(api, run):
-    failed = release("failed", reason="service shop_web: exit 1", Message="v2")
+    failed = release(
+        "failed", reason="service shop_web: exit 1", Message="v2", Author="ci", Commit="c" * 40
+    )
     api.answer("GET /swarmd/stacks/shop", {"Releases": [failed]})
     row = " ".join(run("stack", "history", "shop")[1].splitlines()[1].split())
     assert row.startswith("2 * ")
-    assert row.endswith(" ago failed web=1 v2: service shop_web: exit 1")
+    assert row.endswith(" ago failed web=1 ci cccccccccccc v2: service shop_web: exit 1")
 
 
 def test_an_image_that_cannot_be_resolved_is_reported_once(api, shop):
