@@ -25,6 +25,7 @@ STAGGER_SECONDS: Final = 2.0
 """The head start of an address before the next one is dialled too."""
 IDLE_SECONDS: Final = 5.0
 """After this much silence on a connection, a second handshake checks that its manager is alive."""
+PROBE_SECONDS: Final = 10.0
 BALANCER_ROUNDS: Final = 20
 """How often the addresses are dialled to reach one particular manager behind a load balancer."""
 _KEEPALIVE: Final = {"TCP_KEEPIDLE": 10, "TCP_KEEPALIVE": 10, "TCP_KEEPINTVL": 5, "TCP_KEEPCNT": 4}
@@ -187,7 +188,7 @@ class Endpoints:
     def _is_alive(self, link: _Link) -> bool:
         """Any reply counts, even a refusal: a port that was closed or moved keeps its connections."""
         try:
-            self._dial(link.address, CONNECT_SECONDS, half_close=False, peer=link.peer).sock.close()
+            self._dial(link.address, PROBE_SECONDS, half_close=False, peer=link.peer).sock.close()
         except OSError as error:
             is_unreachable = error.errno in (errno.EHOSTUNREACH, errno.ENETUNREACH)
             return not (is_unreachable or isinstance(error, TimeoutError))

@@ -29,7 +29,7 @@ RIGHTS_FLAGS: Final = (
         for grant in Grant
     ),
 )
-_DAYS: Final = re.compile(r"([0-9]{1,6})d(.*)")
+_DAYS: Final = re.compile(r"([0-9]{1,6})d([0-9a-z.]*)")
 _DAY_NANOSECONDS: Final = 24 * 3600 * arguments.NANO
 
 
