@@ -23,6 +23,7 @@ from common.system.stopwatch import now
 
 CREDENTIALS: Final = "/swarmd/access/credentials"
 PORT: Final = "/swarmd/access/port"
+DAY_SECONDS: Final = 24 * 3600
 _COLUMNS: Final = {
     "ID": "ID",
     "Name": "NAME",
@@ -153,6 +154,8 @@ def _row(credential: Json) -> dict[str, str]:
 
 def _expiry(credential: Json) -> str:
     left = formatting.seconds_of(credential["ExpiresAt"]) - now()
+    if left >= 2 * DAY_SECONDS:  # Docker's words would call 90 days "2 months"
+        return f"in {round(left / DAY_SECONDS)} days"
     return f"in {formatting.span(left).lower()}" if left > 0 else f"{formatting.span(-left)} ago"
 
 

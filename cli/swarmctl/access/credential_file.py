@@ -29,6 +29,7 @@ _ADDRESS: Final = re.compile(r"(?:[A-Za-z0-9_.-]{1,253}|\[[0-9A-Fa-f:.]{2,45}\])
 _PORTS: Final = range(1, 65536)
 _GZIP: Final = b"\x1f\x8b"
 _SHOWN_PATH: Final = re.compile(r"[^\r\n]{1,200}")
+_SHOWN_CHARACTERS_MAX: Final = 32
 _URL_SAFE: Final = bytes.maketrans(b"-_", b"+/")
 _COPY_AGAIN: Final = "copy the whole file again, or issue a new one with `swarmctl access renew`"
 
@@ -102,7 +103,7 @@ def load(value: str, source: str) -> CredentialFile:
                 data = opened.read(FILE_BYTES_MAX + 1)
         except (OSError, RuntimeError) as error:
             # A piece of base64 text could hold the key. It has no dot, unlike most paths.
-            shown = f" {value}" if "." in value or len(value) < MEMBERS_MAX else ""
+            shown = f" {value}" if "." in value or len(value) <= _SHOWN_CHARACTERS_MAX else ""
             reason = getattr(error, "strerror", None) or "invalid path"
             raise InvalidInputError(
                 f"{source}: cannot read the credential file{shown}: {reason}",
@@ -135,9 +136,9 @@ def decode(data: bytes) -> CredentialFile:
     ca, certificate, key = (members.get(_TLS_DIRECTORY + name, b"") for name in TLS_FILES)
     if not ca:
         raise ValueError("ca.pem is missing")
-    if bool(certificate) != bool(key):
-        raise ValueError(f"{'key.pem' if certificate else 'cert.pem'} is missing")
     own = own_metadata(meta)
+    if (certificate or key or own.get("CredentialID")) and not (certificate and key):
+        raise ValueError(f"{'key.pem' if certificate else 'cert.pem'} is missing")
     return CredentialFile(
         name=str(meta.get("Name", "")),
         addresses=addresses_of(meta),
@@ -240,7 +241,7 @@ def _members(data: bytes) -> dict[str, bytes]:
     offset = 0
     for _ in range(MEMBERS_MAX):
         header = data[offset : offset + tarfile.BLOCKSIZE]
-        if header and not header.strip(b"\0"):
+        if not header.strip(b"\0"):  # `docker context export` may omit the end marker
             return found
         if len(header) < tarfile.BLOCKSIZE:
             raise ValueError("it is truncated")

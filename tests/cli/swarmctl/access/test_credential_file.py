@@ -48,6 +48,7 @@ def meta(host: object = "tcp://a:1", addresses: object = ()) -> bytes:
 
 FORMS = {
     "tar": TAR,
+    "exported by docker, without an end marker": TAR[:-1024],
     "gzip": gzip.compress(TAR),
     "one line": base64.b64encode(TAR),
     "wrapped with CRLF and a BOM": b"\xef\xbb\xbf" + TEXT.replace(b"\n", b"\r\n"),
@@ -80,7 +81,7 @@ DAMAGE = {
     "cut gzip": (gzip.compress(TAR)[:-9], "truncated"),
     "bad gzip": (b"\x1f\x8b" + TAR, "gzip data is damaged"),
     "cut in a file": (TAR[:600], "truncated"),
-    "cut between files": (TAR[:2048], "truncated"),
+    "cut between files": (TAR[:2048], "cert.pem is missing"),
     "cut text": (TEXT[:770], "truncated"),
     "bad header": (b"x" + TAR[1:], "tar archive is damaged"),
     "masked text": (TEXT[:500] + b"***" + TEXT[500:], "neither a tar archive nor"),
