@@ -3,7 +3,8 @@
 from collections.abc import Callable
 from typing import Final, TypeVar
 
-from cli.swarmctl.client import ApiError, CannotConnectError
+from cli.swarmctl.client import ApiError, CannotConnectError, Client
+from cli.swarmctl.output.display import echo
 from common.system.stopwatch import Stopwatch
 
 FAILOVER_SECONDS: Final = 60.0
@@ -41,3 +42,17 @@ class Failover:
             return self._has_reached_manager
         is_manager = self._has_reached_manager or not str(error).startswith(_NOT_A_MANAGER)
         return error.status == UNAVAILABLE and is_manager
+
+
+def on_one_manager(client: Client, operation: Callable[[], Result]) -> Result:
+    """Runs an operation that needs one node throughout, such as a build; restarts it if that manager is lost."""
+    if endpoints := client.endpoints:
+        for _ in range(len(endpoints) - 1):
+            try:
+                return operation()
+            except (ApiError, CannotConnectError) as error:
+                if isinstance(error, ApiError) and error.status != UNAVAILABLE:
+                    raise
+                echo(f"WARNING: starting again on another manager: {error}", err=True)
+                endpoints.release_node()
+    return operation()

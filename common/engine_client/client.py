@@ -359,6 +359,8 @@ class Client:
             while chunk := response.read(CHUNK_BYTES):
                 yield chunk
         except (OSError, ProtocolError) as error:
+            if self.endpoints and isinstance(error, ConnectionAbortedError):
+                raise LostConnectionError(f"Lost swarmd at {self.host}: {error}") from error
             raise LostConnectionError(_CUT_OFF.format(self.host)) from error
 
     def _connected(self, path: str, *, half_close: bool = False) -> _Connection:

@@ -19,6 +19,7 @@ from cli.swarmctl.flags.list_flags import FORMAT, INSPECT_FORMAT, QUIET
 from cli.swarmctl.output import formatting
 from cli.swarmctl.output.display import echo
 from cli.swarmctl.output.table import each, exit_on_failure, inspect_each, show_list, show_objects
+from common.engine_client.client import REFUSALS, UNAVAILABLE
 from common.system.stopwatch import now
 
 CREDENTIALS: Final = "/swarmd/access/credentials"
@@ -78,11 +79,14 @@ def _issue(path: str, body: Json, name: str, output: str, *, as_base64: bool) ->
         key, request = new_request()
         try:
             issued: Json = client.post(path, body | {"CSR": request.decode()})
-        except ApiError as error:
-            require_access_routes(error)
-            raise
-        except LostConnectionError as error:
-            raise failure(f"{error}\nIf `swarmctl access ls` lists {name}, {again}") from None
+        except (ApiError, LostConnectionError) as error:
+            if isinstance(error, ApiError):
+                require_access_routes(error)
+                if error.status != UNAVAILABLE or str(error).startswith(REFUSALS):
+                    raise
+            raise failure(
+                f"{error}\nThe request may have been applied. If `swarmctl access ls` lists {name}, {again}"
+            ) from None
         try:
             write(from_response(issued, key))
         except OSError as error:

@@ -52,6 +52,8 @@ def _reserved(output: str, stack: ExitStack) -> IO[bytes]:
     path = Path(os.path.realpath(output))
     if output.endswith(("/", os.sep)) or (Path(output or ".").exists() and not path.is_file()):
         raise failure(f"cannot write {output}: it is not a regular file; use -o - for STDOUT")
+    if os.path.exists(path) and not os.access(path, os.W_OK):  # noqa: PTH110 - never raises
+        raise failure(f"cannot write {output}: it is read-only")
     try:
         file = stack.enter_context(replacing(path))
         file.write(bytes(RESERVED_BYTES))

@@ -1,6 +1,7 @@
 """From a project to what runs: what ``stack deploy``, ``stack plan`` and ``compose up`` have in common."""
 
 from dataclasses import dataclass, replace
+from functools import partial
 from typing import Final
 
 import click
@@ -25,7 +26,7 @@ from cli.swarmctl.compose.screen import Screen
 from cli.swarmctl.compose.service_spec import Placed
 from cli.swarmctl.compose.stack import Json, Stack, stack_of
 from cli.swarmctl.compose.watch import follow_rollback, stopped_services
-from cli.swarmctl.failover import UNAVAILABLE, Failover
+from cli.swarmctl.failover import Failover, on_one_manager
 from cli.swarmctl.output.job_text import job_kind
 from common.errors import SwarmdError
 from common.labels.table import MIGRATION
@@ -111,7 +112,8 @@ class Planner:
             project = replace(project, local_paths=frozenset())
         built: dict[str, str] = {}
         if any("build" in service for service in project.services.values()):
-            project, built = self._build_on_any_manager(project)
+            build = partial(self._build, project)
+            project, built = build() if options.all_here else on_one_manager(client, build)
         is_here = options.all_here or bool(project.local_paths)
         has_migrations = bool(project.migrations)
         info = self.failover.call(lambda: client.get("/info")) if is_here or has_migrations else {}
@@ -127,19 +129,6 @@ class Planner:
             has_jobs=_JOBS_FEATURE in features,
         )
         return project, placed
-
-    def _build_on_any_manager(self, project: Project) -> tuple[Project, dict[str, str]]:
-        """Builds all images again on the next manager if the one that builds them is lost."""
-        endpoints = self._client.endpoints
-        for _ in range(len(endpoints) - 1 if endpoints and not self.options.all_here else 0):
-            try:
-                return self._build(project)
-            except (ApiError, CannotConnectError) as error:
-                if not endpoints or (isinstance(error, ApiError) and error.status != UNAVAILABLE):
-                    raise
-                show_warnings([f"building again on another manager: {error}"])
-                endpoints.release_node()
-        return self._build(project)
 
     def _build(self, project: Project) -> tuple[Project, dict[str, str]]:
         """The project with the names of its images, and the ids of those that come from no registry."""

@@ -4,6 +4,7 @@ import pytest
 
 from cli.swarmctl.access.connect import client_for
 from cli.swarmctl.client import ApiError, CannotConnectError, Client, LostConnectionError
+from cli.swarmctl.failover import on_one_manager
 from common.engine_client import endpoints
 from common.engine_client.endpoints import NodeLostError
 
@@ -106,3 +107,12 @@ def test_no_other_manager_leaves_the_swarm(client, managers):
     with pytest.raises(CannotConnectError):
         client.post("/swarm/leave")
     assert managers[1].connections == 0
+
+
+def test_a_build_starts_again_on_the_next_manager(client, managers):
+    def build() -> list[str]:
+        session = client.post("/build/session")["Id"]
+        managers[0].stop()
+        return [session, client.post("/build")["Id"]]
+
+    assert on_one_manager(client, build) == ["b", "b"]
