@@ -304,9 +304,9 @@ def test_what_somebody_breaks_is_seen_and_made_good(world: World) -> None:
     host.sh("nft flush chain inet swarmd overlay-input")
     assert sorted(host.differences()) == [
         ("", "the host's rules for overlay networks are incomplete"),
-        (BLUE, "the neighbour entry for 10.0.7.12 is missing or wrong"),
         (BLUE, "the forwarding entry for 02:42:0a:00:07:0d is missing or wrong"),
         (BLUE, "the forwarding entry for 02:42:0a:00:07:63 should not exist"),
+        (BLUE, "the neighbour entry for 10.0.7.12 is missing or wrong"),
         (INGRESS, "the host's link to the network is missing"),
     ]
     host.run(host.overlays.check())
