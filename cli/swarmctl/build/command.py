@@ -31,6 +31,7 @@ from cli.swarmctl.flags.declaration import (
 from cli.swarmctl.flags.shared_flags import CONTENT_TRUST
 from cli.swarmctl.images.progress import checked, show_progress
 from cli.swarmctl.output.display import echo
+from cli.swarmctl.output.live import can_redraw
 from common.images.reference import parse_reference
 
 _QUERY_FLAGS: Final = {
@@ -248,6 +249,6 @@ def _secrets(secrets: Sequence[str], agents: Sequence[str]) -> Any:  # noqa: ANN
 def _display(progress: str) -> Display:
     if progress == "quiet":
         return Quiet()
-    if progress == "plain" or (progress == "auto" and not sys.stderr.isatty()):
+    if progress == "plain" or (progress == "auto" and not can_redraw(sys.stderr)):
         return PlainLines(sys.stderr)
     return Screen(sys.stderr)

@@ -1,7 +1,7 @@
 """swarmctl stats: resource usage of containers, computed from two samples of the API."""
 
-import sys
 from collections.abc import Mapping, Sequence
+from contextlib import closing
 from typing import Any, NamedTuple
 
 from cli.swarmctl.all_nodes import NODE_COLUMN, ask_nodes, at_once
@@ -10,8 +10,8 @@ from cli.swarmctl.container_lookup import on_container
 from cli.swarmctl.flags.declaration import NODE, argument, command, option, switch
 from cli.swarmctl.flags.list_flags import ALL_NODES, FORMAT, NO_TRUNC
 from cli.swarmctl.output import formatting
-from cli.swarmctl.output.display import drawing
-from cli.swarmctl.output.table import exit_on_failure, show_list
+from cli.swarmctl.output.live import LiveLines
+from cli.swarmctl.output.table import exit_on_failure, list_lines, show_list
 from common.system.stopwatch import Stopwatch
 
 EVERY_SECONDS = 1.0
@@ -25,7 +25,6 @@ _COLUMNS = {
     "BlockIO": "BLOCK I/O",
     "PIDs": "PIDS",
 }
-_CLEARED = "\x1b[H\x1b[J"
 Sample = Mapping[str, Any]
 UNKNOWN = "--"
 
@@ -62,19 +61,27 @@ def stats(names: tuple[str, ...], format_: str | None, sort: str | None, **more:
         return dict(zip(watched, at_once(_sample, watched), strict=True))
 
     before = look()
-    while True:
-        stopwatch.sleep(EVERY_SECONDS)
-        samples = look()
-        if sys.stdout.isatty() and not more["no_stream"]:
-            drawing(sys.stdout).write(_CLEARED)
-        if sort:
-            samples = _sorted(samples, before, sort)
-        columns = {**(NODE_COLUMN if more["all_nodes"] else {}), **_COLUMNS}
-        _show(samples, before, columns, format_, whole=more["no_trunc"])
-        if more["no_stream"]:
-            exit_on_failure(failed, named=True)
-            return
-        before = samples
+    with closing(LiveLines()) as live:
+        while True:
+            stopwatch.sleep(EVERY_SECONDS)
+            samples = look()
+            if sort:
+                samples = _sorted(samples, before, sort)
+            columns = {**(NODE_COLUMN if more["all_nodes"] else {}), **_COLUMNS}
+            whole = more["no_trunc"]
+            rows = [
+                {"Node": item.node, **row(item.name, sample, before.get(item), whole=whole)}
+                for item, sample in samples.items()
+            ]
+            if live.is_live and not more["no_stream"]:
+                lines = list_lines(rows, columns, format_=format_, whole=whole)
+                live.draw("\n".join(lines).split("\n"), raw=True)
+            else:
+                show_list(rows, columns, format_=format_, whole=whole)
+            if more["no_stream"]:
+                exit_on_failure(failed, named=True)
+                return
+            before = samples
 
 
 def _found(name: str, client: Client, at: str) -> _Watched:
@@ -118,22 +125,6 @@ def _sample(watched: _Watched) -> Sample | None:
     except ApiError:
         return None  # the container is gone
     return sample
-
-
-def _show(
-    samples: Mapping[_Watched, Sample | None],
-    before: Mapping[_Watched, Sample | None],
-    columns: Mapping[str, str],
-    format_: str | None,
-    *,
-    whole: bool,
-) -> None:
-    rows = [
-        {"Node": item.node, **row(item.name, sample, before.get(item), whole=whole)}
-        for item, sample in samples.items()
-    ]
-    show_list(rows, columns, format_=format_, whole=whole)
-    sys.stdout.flush()
 
 
 def row(name: str, sample: Sample | None, before: Sample | None, *, whole: bool) -> dict[str, str]:
