@@ -174,7 +174,7 @@ class ConfinedImages:
             sent, plain = workspace.path / "sent", workspace.path / "plain"
             await spool(chunks, sent, bytes_max=store.limits.archive_bytes)
             await in_thread(os.link, sent, plain)
-            images = await in_thread(store._read_archive, plain, platforms)  # noqa: SLF001 - must parse as the load does
+            images = await in_thread(store.read_archive, plain, platforms)
             layers: dict[str, Blob] = {}
             for image in images:
                 if not image.names:

@@ -106,7 +106,7 @@ class ImageStore:
         async with self.staging.workspace() as workspace:
             archive = await self._spooled(chunks, workspace)
             async with self._reading:
-                images = await in_thread(self._read_archive, archive, platforms)
+                images = await in_thread(self.read_archive, archive, platforms)
                 async with self._here(images) as blobs:
                     await self._unpack_all(workspace, archive, images, blobs)
                     new = await in_thread(lambda: {it.id: _new_image(it, blobs) for it in images})
@@ -211,9 +211,8 @@ class ImageStore:
         await spool(chunks, archive, bytes_max=self.limits.archive_bytes)
         return archive
 
-    def _read_archive(
-        self, archive: Path, platforms: Sequence[Platform]
-    ) -> Sequence[ArchivedImage]:
+    def read_archive(self, archive: Path, platforms: Sequence[Platform]) -> Sequence[ArchivedImage]:
+        """The images that ``load`` would find. Replaces a compressed file by its content; call it in a thread."""
         with archive.open("rb") as file, bad_archive():
             if is_compressed(file.read(MAGIC_BYTES)):
                 file.seek(0)
