@@ -155,6 +155,8 @@ class AttachNetwork:
     addresses: tuple[str, ...] = ()
     """That it asks for, without prefix lengths."""
     aliases: tuple[str, ...] = ()
+    without_ipv6: bool = False
+    """IPv6 is disabled in the container. An older manager ignores this, and allocates an IPv6 address."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

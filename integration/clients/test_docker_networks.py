@@ -2,6 +2,7 @@
 
 import itertools
 import json
+import re
 import shutil
 import subprocess
 from collections.abc import Iterator
@@ -404,22 +405,30 @@ def test_options_of_an_endpoint_on_a_network_with_a_blank_in_its_name(node: Host
 
 
 def test_a_container_with_ipv6_disabled_has_no_ipv6_address(node: Host) -> None:
-    for name in ("dual1", "dual2"):
-        node.docker("network", "create", "--ipv6", name)
+    node.docker("network", "create", "--ipv6", "dual1")
+    node.docker("network", "create", "--ipv6", "dual2")
+    node.docker("network", "create", "--ipv6", "-d", "overlay", "--attachable", "dual3")
     options = ("--name", "v4", "--network", "dual1", "--sysctl", "net.ipv6.conf.all.disable_ipv6=1")
     node.docker("run", "-d", *options, "hello:1", "sleep", "1000")
     node.docker("network", "connect", "dual2", "v4")
+    node.docker("network", "connect", "dual3", "v4")
 
     shown = json.loads(node.docker("inspect", "v4").stdout)[0]["NetworkSettings"]["Networks"]
     assert [(bool(one["IPAddress"]), one["GlobalIPv6Address"]) for one in shown.values()] == [
         (True, "")
-    ] * 2
+    ] * 3
     assert ":" not in node.docker("exec", "v4", "cat", "/etc/hosts").stdout
-    answer = node.docker("exec", "v4", "nslookup", "-type=AAAA", "v4.", check=False).stdout
-    assert "127.0.0.11" in answer
-    assert "Address: fd" not in answer
+    task = ("--name", "srv4", "--network", "dual3", *options[-2:], "--no-healthcheck")
+    node.docker("service", "create", "-d", *task, "hello:1")
+    until_served(node, "srv4", "exec", "v4")
+    for name in ("v4.", "v4.dual3.", "srv4.", "tasks.srv4."):
+        answer = node.docker("exec", "v4", "nslookup", name, check=False).stdout
+        found = re.findall(r"Name:.*\nAddress: (.*)", answer)
+        assert [":" in address for address in found] == [False], answer
+    node.docker("service", "rm", "srv4")
     node.docker("rm", "-f", "v4")
     node.docker("network", "rm", "dual1", "dual2")
+    wait_for("dual3", lambda: node.docker("network", "rm", "dual3", check=False).returncode == 0)
 
 
 def test_an_interface_of_an_ipv4_network_has_ipv6_disabled(node: Host) -> None:

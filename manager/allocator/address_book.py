@@ -1,7 +1,7 @@
 """The IP addresses on the cluster's networks and their holders, stored or only proposed."""
 
 import ipaddress
-from collections.abc import Iterable, Sequence
+from collections.abc import Collection, Iterable, Sequence
 
 from common.model.network import Network
 from common.model.service import Service
@@ -101,6 +101,7 @@ class AddressBook:
         version: int,
         networks: Iterable[Network],
         requested: Sequence[str] = (),
+        without_ipv6: Collection[str] = (),
     ) -> list[tuple[Interface, ...]]:
         """Allocates an address of each family on each network; present addresses of the holder are kept.
 
@@ -109,6 +110,7 @@ class AddressBook:
             version: on which version of the holder that is decided.
             networks: where.
             requested: the very addresses that it is to have, at most one of each family.
+            without_ipv6: the ids of the networks on which it gets no IPv6 address.
 
         Raises:
             NoAddressError: one cannot be had; the holder has then what it had before.
@@ -119,14 +121,15 @@ class AddressBook:
         try:
             for network in networks:
                 self.open(network)
-                given.append(self._give(holder, network, requested))
+                versions = {4} if network.id in without_ipv6 else {4, 6}
+                given.append(self._give(holder, network, requested, versions))
         except NoAddressError:
             self._hold(holder, before)
             raise
         return given
 
     def _give(
-        self, holder: str, network: Network, requested: Sequence[str]
+        self, holder: str, network: Network, requested: Sequence[str], versions: set[int]
     ) -> tuple[Interface, ...]:
         known, pools = self._networks[network.id]
         had = [
@@ -135,7 +138,7 @@ class AddressBook:
             if network_id == network.id
         ]
         given: list[Interface] = []
-        for version in sorted({pool.subnet.version for pool in pools}):
+        for version in sorted(versions & {pool.subnet.version for pool in pools}):
             family = [pool for pool in pools if pool.subnet.version == version]
             own = next((address for address in had if address.version == version), None)
             interface = _pick(family, own, _wanted(requested, version), known)

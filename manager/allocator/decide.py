@@ -7,7 +7,8 @@ from itertools import chain
 from common.model.endpoint import Endpoint, EndpointSpec, VirtualIp
 from common.model.network import Network
 from common.model.service import Service, ServiceSpec
-from common.model.task import NetworkAttachment, NetworkAttachmentSpec, Task, TaskState
+from common.model.task import NetworkAttachment, NetworkAttachmentSpec, Task, TaskSpec, TaskState
+from common.network.ipv6_sysctls import disables_ipv6
 from manager.allocator.address_book import AddressBook, NoAddressError
 from manager.allocator.published_ports import OtherServices, PortsError, allocate_ports
 from manager.allocator.service_networks import (
@@ -135,11 +136,11 @@ def _with_endpoint(view: AllocationView, attached: Sequence[AttachedNetwork]) ->
     if wants_virtual_ips(service.spec):
         holder = holder_of_service(service.id)
         networks = [join.network for join in attached if join.network.is_overlay]
+        without_ipv6 = _without_ipv6(service.spec.task_template, attached)
+        given = book.give(holder, service.version, networks, without_ipv6=without_ipv6)
         addresses = tuple(
             VirtualIp(network_id=network.id, addr=str(interface))
-            for network, interfaces in zip(
-                networks, book.give(holder, service.version, networks), strict=True
-            )
+            for network, interfaces in zip(networks, given, strict=True)
             for interface in interfaces
         )
     endpoint = Endpoint(spec=requested, ports=ports, virtual_ips=addresses)
@@ -180,13 +181,20 @@ def _networks_of_attachment(task: Task, networks: Networks) -> Sequence[Attached
     return attached
 
 
+def _without_ipv6(spec: TaskSpec, attached: Sequence[AttachedNetwork]) -> Collection[str]:
+    """The ids of the networks on which sysctls disable IPv6."""
+    sysctls = spec.container_spec.sysctls if spec.container_spec else {}
+    return {join.network.id for join in attached if disables_ipv6(sysctls, join.config.driver_opts)}
+
+
 def _attachments(
     task: Task,
     attached: Sequence[AttachedNetwork],
     book: AddressBook,
     requested: Sequence[str] = (),
 ) -> tuple[NetworkAttachment, ...]:
-    given = book.give(task.id, task.version, [join.network for join in attached], requested)
+    networks = [join.network for join in attached]
+    given = book.give(task.id, task.version, networks, requested, _without_ipv6(task.spec, attached))
     return tuple(
         NetworkAttachment(
             network_id=join.network.id,

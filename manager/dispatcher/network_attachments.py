@@ -17,6 +17,7 @@ from common.model.task import (
     TaskStatus,
 )
 from common.network.addresses import ip_address
+from common.network.ipv6_sysctls import WITHOUT_IPV6
 from common.protocol.messages import ATTACHMENTS_AT_ONCE_MAX, AttachNetwork, NetworkAttached
 from manager.dispatcher.status_writer import StatusUpdate
 from manager.store.changes import Change, Create, Delete
@@ -54,9 +55,14 @@ def attachment_task(
         raise UnavailableError(
             f"this node has {ATTACHMENTS_PER_NODE_MAX} containers on the cluster's networks already"
         )
+    config = NetworkAttachmentConfig(
+        target=network.id,
+        aliases=requested.aliases,
+        driver_opts=dict(WITHOUT_IPV6) if requested.without_ipv6 else {},
+    )
     spec = TaskSpec(
         runtime=ATTACHMENT,
-        networks=(NetworkAttachmentConfig(target=network.id, aliases=requested.aliases),),
+        networks=(config,),
         network_attachment_spec=NetworkAttachmentSpec(
             container_id=requested.container_id, addresses=requested.addresses
         ),

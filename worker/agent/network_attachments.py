@@ -72,7 +72,13 @@ class NetworkAttachments:
     # -------------------------------------------------------------------------- for the engine
 
     async def attach(
-        self, network: str, container_id: str, addresses: Sequence[str], aliases: Sequence[str]
+        self,
+        network: str,
+        container_id: str,
+        addresses: Sequence[str],
+        aliases: Sequence[str],
+        *,
+        without_ipv6: bool = False,
     ) -> Join:
         """Requests an attachment from the managers. When it returns, this node has the network with all of its records.
 
@@ -91,6 +97,7 @@ class NetworkAttachments:
                 container_id=container_id,
                 addresses=tuple(addresses),
                 aliases=tuple(aliases),
+                without_ipv6=without_ipv6,
             )
         )
         try:

@@ -9,6 +9,7 @@ from pathlib import Path
 from common.errors import ConflictError, InvalidInputError
 from common.model.container_spec import Mount, MountType
 from common.network.etc_text import check_etc_text
+from common.network.ipv6_sysctls import disables_ipv6
 from worker.containers.bundle import ETC_FILES, BundlePaths, bundle_of
 from worker.containers.defaults import hostname_of, joins_with_hostname, mounts_of
 from worker.containers.etc_files import (
@@ -27,7 +28,7 @@ from worker.containers.interfaces import (
 )
 from worker.containers.published_ports import NoHostPorts, PortPublisher
 from worker.containers.record import Container, ContainerFile, MountPoint
-from worker.containers.resources import HOST, disables_ipv6, joined
+from worker.containers.resources import HOST, joined
 from worker.containers.security import THIS_HOST, Hardware
 from worker.containers.store import ContainerStore, disk_errors
 from worker.images.config import ResolvedImage
@@ -228,7 +229,7 @@ class Assembler:
             hostname=f"{hostname}.{domain}" if domain and "." not in hostname else hostname,
             addresses=[text for one in attachments for text in (one.address, one.address6) if text],
             host_address=host_address,
-            has_ipv6=has_ipv6() and not disables_ipv6(config),
+            has_ipv6=has_ipv6() and not disables_ipv6(config.spec.sysctls),
         )
 
     async def disconnect(self, container_id: str) -> None:

@@ -13,10 +13,11 @@ from common.model.container_spec import (
 from common.model.network import NODE_NETWORKS
 from common.model.task import SHORT_ID_LENGTH
 from common.network.etc_text import check_etc_text
+from common.network.ipv6_sysctls import disables_ipv6
 from common.services.health_probes import KINDS, asked_by_labels, check_labels, target_of
 from worker.containers.log_drivers import log_file_name, log_options_of
 from worker.containers.record import Container, ContainerConfig, ContainerFile
-from worker.containers.resources import disables_ipv6, joined, joins_of
+from worker.containers.resources import joined, joins_of
 from worker.containers.restart_policy import check_policy
 from worker.containers.signals import DEFAULT_STOP_SIGNAL, signal_number
 from worker.containers.tmpfs import tmpfs_plan
@@ -76,9 +77,11 @@ def hostname_of(spec: ContainerSpec, container_id: str) -> str:
 
 def joins_with_hostname(config: ContainerConfig) -> Sequence[Join]:
     """The networks to join; a configured hostname is an additional alias on each, as in Docker."""
-    joins, hostname = joins_of(config), config.spec.hostname
-    if disables_ipv6(config):
-        joins = [replace(join, without_ipv6=True) for join in joins]
+    sysctls, hostname = config.spec.sysctls, config.spec.hostname
+    joins = [
+        replace(join, without_ipv6=True) if disables_ipv6(sysctls, join.driver_opts) else join
+        for join in joins_of(config)
+    ]
     if not hostname or config.host.uts_mode:  # then it is the host's, or another container's
         return joins
     return [replace(join, aliases=(*join.aliases, hostname)) for join in joins]

@@ -149,14 +149,6 @@ def sysctls_of(config: ContainerConfig) -> Mapping[str, str]:
     return {**OWN_NETWORK_SYSCTLS, **config.spec.sysctls}
 
 
-def disables_ipv6(config: ContainerConfig) -> bool:
-    """Whether a sysctl turns IPv6 off for the container's interfaces."""
-    return any(
-        config.spec.sysctls.get(f"net.ipv6.conf.{scope}.disable_ipv6", "0").strip() != "0"
-        for scope in ("all", "default")
-    )
-
-
 def anonymous_volumes(container: Container) -> Collection[str]:
     """The volumes that the container has not asked for by name: its own, and those of ``--volumes-from``."""
     if container.config.slot_volumes is not None:  # they belong to the service

@@ -28,7 +28,7 @@ class Join:
     link_local: tuple[str, ...] = ()
     """Further link-local addresses of the interface, such as 169.254.8.8."""
     without_ipv6: bool = False
-    """IPv6 is disabled in the container: its interface on a bridge or macvlan network gets no IPv6 address."""
+    """IPv6 is disabled in the container: its interface gets no IPv6 address."""
 
 
 DEFAULT_JOIN = Join(network_id=BRIDGE_ID, network_name=BRIDGE)

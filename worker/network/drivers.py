@@ -63,7 +63,13 @@ class AttachableNetworks(Protocol):
     """Attaches containers of ``docker run`` to networks of the cluster (implemented by the agent)."""
 
     async def attach(
-        self, network: str, container_id: str, addresses: Sequence[str], aliases: Sequence[str]
+        self,
+        network: str,
+        container_id: str,
+        addresses: Sequence[str],
+        aliases: Sequence[str],
+        *,
+        without_ipv6: bool = False,
     ) -> Join:
         """Requests an attachment from the managers. When it returns, this node has the network with all of its records.
 

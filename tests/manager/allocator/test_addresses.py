@@ -3,6 +3,8 @@
 from dataclasses import replace
 from typing import Any
 
+import pytest
+
 from common.model.cluster import Cluster
 from common.model.container_spec import Driver
 from common.model.endpoint import EndpointMode, EndpointSpec, PortConfig
@@ -10,6 +12,7 @@ from common.model.network import Network
 from common.model.service import Service
 from common.model.task import NetworkAttachmentConfig, NetworkAttachmentSpec, Task, TaskSpec
 from common.model.task import TaskState as S
+from common.network.driver_options import SYSCTLS_OPTION
 from manager.allocator.loop import AllocatorLoop
 from manager.allocator.service_networks import lacks_virtual_ips
 from manager.store.changes import Delete, Update
@@ -79,6 +82,27 @@ def test_until_there_is_a_first_ingress_network_tasks_that_publish_run_without_i
     made = state.tasks["web.1"]
     assert (made.status.state, made.networks) == (S.PENDING, ())
     assert [port.published_port for port in made.ports] == [8080]
+
+
+@pytest.mark.parametrize(
+    ("sysctls", "option", "families"),
+    [
+        ({"net.ipv6.conf.all.disable_ipv6": "1"}, "", 1),
+        ({"net.ipv6.conf.all.disable_ipv6": "0"}, "", 2),
+        ({}, "net.ipv4.conf.IFNAME.log_martians=1,net.ipv6.conf.ifname.disable_ipv6=1", 1),
+        ({}, "net.ipv6.conf.IFNAME.disable_ipv6=0", 2),
+    ],
+)
+def test_no_ipv6_address_where_a_sysctl_disables_ipv6(
+    sysctls: dict[str, str], option: str, families: int
+) -> None:
+    config = NetworkAttachmentConfig(target="net", driver_opts={SYSCTLS_OPTION: option})
+    spec = template(networks=(config,))
+    of = service(1, spec=replace(spec, container_spec=replace(spec.container_spec, sysctls=sysctls)))
+    state = state_of([network(subnets=("10.9.0.0/24", "fd00:9::/64")), of, task(1, S.NEW, of=of)])
+    look(begun(state), state)
+    assert virtual_ips(state) == [("net", "10.9.0.2/24"), ("net", "fd00:9::2/64")][:families]
+    assert addresses(state, "web.1") == {"net": ("10.9.0.3/24", "fd00:9::3/64")[:families]}
 
 
 def test_dual_stack_gives_one_address_of_each_family() -> None:

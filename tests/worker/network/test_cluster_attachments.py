@@ -20,7 +20,13 @@ class Managers:
         self.given_back: list[str] = []
 
     async def attach(
-        self, network: str, container_id: str, addresses: Sequence[str], aliases: Sequence[str]
+        self,
+        network: str,
+        container_id: str,
+        addresses: Sequence[str],
+        aliases: Sequence[str],
+        *,
+        without_ipv6: bool = False,
     ) -> Join:
         self.asked.append((network, container_id, tuple(addresses), tuple(aliases)))
         if network == self.refused:

@@ -90,7 +90,7 @@ def addresses_of(join: Join, plan: Plan) -> list[vxlan.Interface]:
         InvalidInputError: there is none, or one that is not of the network's subnets.
     """
     found: list[vxlan.Interface] = []
-    for text in filter(None, (join.address, join.address6)):
+    for text in filter(None, (join.address, "" if join.without_ipv6 else join.address6)):
         address = ipaddress.ip_address(text)
         subnet = next(
             (gateway.network for gateway in plan.gateways if address in gateway.network), None
