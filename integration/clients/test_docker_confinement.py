@@ -55,6 +55,21 @@ def test_privileged(node: Host) -> None:
     assert int(devices) > 20
 
 
+def test_writable_cgroups(node: Host) -> None:
+    script = (
+        "cd /sys/fs/cgroup; [ -e cgroup.procs ] || cd pids; "
+        "mkdir child && echo $$ >child/cgroup.procs && echo writable; mkdir /sys/x 2>&1; true"
+    )
+    writable = ("--security-opt", "writable-cgroups=true")
+    for runtime in ("swarmd", *(["crun"] if shutil.which("crun") else [])):
+        said = run(node, "--runtime", runtime, *writable, script=script)
+        assert (said[0], "Read-only" in said) == ("writable", True)
+    for options in ((), ("--privileged", "--security-opt", "writable-cgroups=false")):
+        assert "writable" not in run(node, *options, script=script)
+    refused = node.docker("create", "--cgroupns", "host", *writable, "hello:1", check=False)
+    assert "use --cgroupns private" in refused.stderr
+
+
 def test_system_paths_can_be_shown(node: Host) -> None:
     script = (
         "test -w /proc/sys/kernel/panic && echo writable; grep -c '/proc/' /proc/self/mounts; true"

@@ -89,6 +89,7 @@ def bundle_of(  # noqa: PLR0913, PLR0917 - one value each
         masked_paths=confinement.masked_paths,
         read_only_paths=confinement.read_only_paths,
         privileged=confinement.privileged,
+        writable_cgroups=confinement.writable_cgroups,
         devices=confinement.devices,
         device_rules=confinement.device_rules,
         hooks=confinement.more.hooks,

@@ -130,6 +130,8 @@ class HostOptions:
     """"" is the default one, "unconfined", or the name of a profile that the host has loaded."""
     anonymous_volumes_from: tuple[str, ...] = ()
     """The volumes of ``volumes_from`` that are anonymous in their container."""
+    writable_cgroups: bool | None = None
+    """None: only if it is privileged."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -96,6 +96,7 @@ def _check_remapped(config: ContainerConfig) -> None:
     faults = {
         "privileged mode is incompatible with user namespaces. You must run the container in the host "
         "namespace when running privileged mode": host.privileged,
+        "option WritableCgroups conflicts with user namespaces": bool(host.writable_cgroups),
         "cannot share the host's network namespace when user namespaces are enabled": (
             config.network == HOST
         ),

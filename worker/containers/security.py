@@ -10,6 +10,7 @@ from pathlib import Path
 from common.errors import InvalidInputError
 from common.model.container_spec import SeccompOptions
 from worker.containers.record import ContainerConfig, HostOptions
+from worker.containers.resources import HOST
 from worker.runtime.apparmor_profile import AppArmor
 from worker.runtime.bundle import MASKED_PATHS, READ_ONLY_PATHS, DeviceNode
 from worker.runtime.capabilities import CAPABILITIES, UnknownCapabilityError, container_capabilities
@@ -32,6 +33,7 @@ class Confinement:
     """The fields of a ``Bundle`` that confine the container."""
 
     privileged: bool
+    writable_cgroups: bool
     capabilities: frozenset[str]
     no_new_privileges: bool
     apparmor: str
@@ -111,6 +113,7 @@ def confinement_of(config: ContainerConfig, hardware: Hardware = THIS_HOST) -> C
     is_ours = host.runtime in ("", OWN)
     return Confinement(
         privileged=host.privileged,
+        writable_cgroups=_has_writable_cgroups(host),
         capabilities=capabilities,
         no_new_privileges=bool(privileges and privileges.no_new_privileges),
         apparmor=apparmor_profile(config, hardware.apparmor()),
@@ -124,6 +127,15 @@ def confinement_of(config: ContainerConfig, hardware: Hardware = THIS_HOST) -> C
         device_rules=_EVERYTHING_ALLOWED if host.privileged else host.device_cgroup_rules,
         more=edits,
     )
+
+
+def _has_writable_cgroups(host: HostOptions) -> bool:
+    if host.writable_cgroups and host.cgroupns_mode == HOST and not host.privileged:
+        raise InvalidInputError(
+            "writable-cgroups with the host's cgroup namespace would expose all cgroups of the host",
+            hint="use --cgroupns private, or --privileged",
+        )
+    return host.privileged if host.writable_cgroups is None else host.writable_cgroups
 
 
 def _capabilities(config: ContainerConfig) -> frozenset[str]:

@@ -215,7 +215,9 @@ class Bundle:
     masked_paths: tuple[str, ...] = MASKED_PATHS
     read_only_paths: tuple[str, ...] = READ_ONLY_PATHS
     privileged: bool = False
-    """/sys and control groups can be written to; masks, capabilities and devices are said by the other fields."""
+    """/sys is writable; the other fields set masks, capabilities and devices."""
+    writable_cgroups: bool | None = None
+    """None: if it is privileged."""
     devices: tuple[DeviceNode, ...] = ()
     """Besides Docker's six."""
     device_rules: tuple[str, ...] = ()

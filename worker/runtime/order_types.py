@@ -129,6 +129,8 @@ class StartOrder(TypedDict):
     masked_paths: list[str]
     read_only_paths: list[str]
     privileged: bool
+    writable_cgroups: bool
+    """An older swarmd does not send it: the default is ``privileged``."""
     devices: list[DeviceOrder]
     device_rules: list[Rule]
     limits: dict[str, int | str]

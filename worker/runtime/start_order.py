@@ -133,6 +133,9 @@ def start_order(bundle: Bundle) -> StartOrder:
         masked_paths=[_absolute(path) for path in bundle.masked_paths],
         read_only_paths=[_absolute(path) for path in bundle.read_only_paths],
         privileged=bundle.privileged,
+        writable_cgroups=(
+            bundle.privileged if bundle.writable_cgroups is None else bundle.writable_cgroups
+        ),
         devices=[_device_order(device, bundle.namespaces) for device in bundle.devices],
         device_rules=_device_rules(bundle),
         limits=plain_limits(bundle.limits),

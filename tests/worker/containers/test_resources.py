@@ -123,6 +123,7 @@ def test_namespaces(host: HostOptions, remapped: Remap | None, expected: Namespa
 
 NOT_REMAPPED = {
     "privileged": replace(PLAIN, host=HostOptions(privileged=True)),
+    "writable cgroups": replace(PLAIN, host=HostOptions(writable_cgroups=True)),
     "the host's network": replace(PLAIN, network="host"),
     "the host's processes": replace(PLAIN, host=HostOptions(pid_mode="host")),
 }

@@ -220,6 +220,7 @@ def _options(
         cgroupns_mode=modes.cgroupns,
         userns_mode=modes.userns,
         seccomp_profile=security.seccomp_profile,
+        writable_cgroups=security.writable_cgroups,
         masked_paths=host.masked_paths,
         read_only_paths=host.readonly_paths,
         devices=tuple(map(device_of, host.devices)),

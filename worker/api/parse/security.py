@@ -22,12 +22,14 @@ class SecurityOptions:
     """"" is the default one, "unconfined", or the JSON text of one."""
     apparmor_profile: str = ""
     """"" is the default one, "unconfined", or the name of one."""
+    writable_cgroups: bool | None = None
+    """None: only in a privileged container."""
     lines: tuple[str, ...] = ()
     """As they were, to be shown."""
 
 
 def security_of(lines: Iterable[str], *, has_selinux: bool = False) -> SecurityOptions:
-    """Parses "no-new-privileges", "seccomp=…", "apparmor=…" and "label=…"; a later option overrides an earlier one.
+    """Parses the options; a later one overrides an earlier one.
 
     Labels are SELinux's: without it they mean nothing, and are shown again.
 
@@ -36,11 +38,14 @@ def security_of(lines: Iterable[str], *, has_selinux: bool = False) -> SecurityO
         NotImplementedHereError: one that there is, but not here.
     """
     no_new_privileges, profile, apparmor = False, "", ""
+    writable_cgroups = None
     for line in lines:
         name, value = _parts(line)
         match name:
             case "no-new-privileges":
                 no_new_privileges = _bool(line, value)
+            case "writable-cgroups":
+                writable_cgroups = _bool(line, value)
             case "seccomp":
                 profile = "" if value == "builtin" else value
             case "apparmor":
@@ -53,12 +58,13 @@ def security_of(lines: Iterable[str], *, has_selinux: bool = False) -> SecurityO
         no_new_privileges=no_new_privileges,
         seccomp_profile=profile,
         apparmor_profile=apparmor,
+        writable_cgroups=writable_cgroups,
         lines=tuple(lines),
     )
 
 
 def _parts(line: str) -> tuple[str, str]:
-    if line == "no-new-privileges":
+    if line in ("no-new-privileges", "writable-cgroups"):
         return line, "true"
     if line == "disable":
         return "label", "disable"

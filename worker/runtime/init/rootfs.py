@@ -196,10 +196,11 @@ def enter_rootfs(order: "StartOrder", context: "LaunchContext", memory_fd: int) 
     if console_fd >= 0:
         open_console(console_fd, order["process"]["rows"], order["process"]["columns"])
         bind_console()
+    is_writable = order.get("writable_cgroups", order["privileged"])
     if groups_fd >= 0:
-        _attach_cgroups(groups_fd, read_only=not order["privileged"])
+        _attach_cgroups(groups_fd, read_only=not is_writable)
     else:
-        _mount_cgroups(context.entrance.shown, read_only=not order["privileged"])
+        _mount_cgroups(context.entrance.shown, read_only=not is_writable)
     for device in order["devices"]:
         make_device(device)
     for name, value in order["sysctls"]:

@@ -534,6 +534,7 @@ REFUSED: dict[str, tuple[dict[str, Any], dict[str, Any], type[SwarmdError]]] = {
     "invalid IP address in add-host: '1.1'": ({}, {"ExtraHosts": ["a:1.1"]}, InvalidInputError),
     "invalid IP address: dns": ({}, {"Dns": ["dns"]}, InvalidInputError),
     'invalid --security-opt 1: "seccomp"': ({}, {"SecurityOpt": ["seccomp"]}, InvalidInputError),
+    'invalid --security-opt 2: "writable-cgroups=x"': ({}, {"SecurityOpt": ["writable-cgroups=x"]}, InvalidInputError),
     'invalid --security-opt 2: "x=y"': ({}, {"SecurityOpt": ["x=y"]}, InvalidInputError),
     "invalid port specification: 'web/tcp'": ({"ExposedPorts": {"web/tcp": {}}}, {}, InvalidInputError),
     "invalid port specification: '70000'": ({}, {"PortBindings": {"80": [{"HostPort": "70000"}]}}, InvalidInputError),

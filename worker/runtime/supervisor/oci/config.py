@@ -290,7 +290,7 @@ def _kernel_mounts(order: "StartOrder", context: ConfigContext) -> "list[Value]"
 
 def _groups(order: "StartOrder", bind: str) -> "Value":
     """v1: those that were put together for it. v2: a new mount, or the host's, whose options a new one would change."""
-    read_only = () if order["privileged"] else ("ro",)
+    read_only = () if order.get("writable_cgroups", order["privileged"]) else ("ro",)
     if bind:
         return _new(CGROUPS, "bind", bind, "rbind", *_STRICT, "ro")
     if order["namespaces"]["cgroup"] == HOST:

@@ -84,7 +84,7 @@ def make_tree(order: "StartOrder", view: str, cgroup_path: str, context: "Around
     if memory_fd >= 0:
         tree.memory_bind = _attach(f"{view}/shm", memory_fd)
     if shown:
-        read_only = not order["privileged"]
+        read_only = not order.get("writable_cgroups", order["privileged"])
         tree.cgroup_bind = _show_groups(f"{view}/cgroup", cgroup_path, shown, read_only=read_only)
     show_hierarchies(shown)
     return tree
