@@ -1,6 +1,7 @@
 """Creates and deletes what a container consists of: directory, volumes, network, process. Every step is idempotent."""
 
 import asyncio
+import logging
 from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial
@@ -8,6 +9,7 @@ from pathlib import Path
 
 from common.errors import ConflictError, InvalidInputError
 from common.model.container_spec import Mount, MountType
+from common.model.task import SHORT_ID_LENGTH
 from common.network.etc_text import check_etc_text
 from common.network.ipv6_sysctls import disables_ipv6
 from worker.containers.bundle import ETC_FILES, BundlePaths, bundle_of
@@ -26,6 +28,7 @@ from worker.containers.interfaces import (
     Runtime,
     Volumes,
 )
+from worker.containers.links import link_hosts
 from worker.containers.published_ports import NoHostPorts, PortPublisher
 from worker.containers.record import Container, ContainerFile, MountPoint
 from worker.containers.resources import HOST, joined
@@ -38,6 +41,8 @@ from worker.network.attachment import Attachment, Sandbox
 from worker.network.builtin import BRIDGE_ID, GATEWAY_ID
 from worker.runtime.oci_runtimes import Runtimes
 from worker.runtime.userns_remap import Remap
+
+log = logging.getLogger("swarmd.containers")
 
 HOST_RESOLV_CONF = Path("/etc/resolv.conf")
 HOST_HOSTS = Path("/etc/hosts")
@@ -72,6 +77,8 @@ class Assembler:
         self._exec_root = Path(exec_root)
         self._backends = backends
         self.port_publisher = PortPublisher(backends.ports)
+        self.find_running: Callable[[str], Container | None] = lambda _reference: None
+        """Finds the target of a legacy link."""
 
     def paths(self, container_id: str) -> BundlePaths:
         """A container's directories."""
@@ -183,6 +190,11 @@ class Assembler:
         sharer = joined(config.network)
         with disk_errors():
             texts = _etc_of(self.paths(sharer)) if sharer else self._etc_texts(container, sandbox)
+            if sharer and (owner := self.find_running(sharer)):
+                # The copy would not follow the targets of links, so DNS resolves them.
+                links = link_hosts(owner.attachments, self.find_running)
+                if links:
+                    texts[_HOSTS] = updated_hosts_text(texts[_HOSTS], before=links, after="")
             _write_etc(texts, self.paths(container.id))
 
     def update_etc(self, container: Container, sandbox: Sandbox) -> None:
@@ -210,6 +222,25 @@ class Assembler:
                     ),
                 )
 
+    def update_link(self, container: Container, was: Container, target: Container) -> None:
+        """Updates a container's /etc/hosts after the target of its legacy link has changed its address, or stopped."""
+        short_id = target.id[:SHORT_ID_LENGTH]
+        before, after = (
+            link_hosts(container.config.joins, {short_id: one}.get) for one in (was, target)
+        )
+        try:
+            _edit_in_place(
+                Path(self.paths(container.id).etc, _HOSTS),
+                lambda text: updated_hosts_text(text, before=before, after=after),
+            )
+        except FileNotFoundError:
+            return  # It does not run; its next start writes the file.
+        except OSError as error:  # must not fail the target's start or exit
+            log.warning(
+                "cannot update a link in /etc/hosts",
+                extra={"container": container.id, "reason": str(error)},
+            )
+
     def _etc_texts(self, container: Container, sandbox: Sandbox | None) -> dict[str, str]:
         spec = container.config.spec
         return {
@@ -224,13 +255,14 @@ class Assembler:
             return host_network_hosts_text(config.spec, host_text, host_address=host_address)
         hostname, domain = hostname_of(config.spec, container.id), config.host.domainname
         attachments = sandbox.attachments if sandbox else ()
-        return hosts_text(
+        own = hosts_text(
             config.spec,
             hostname=f"{hostname}.{domain}" if domain and "." not in hostname else hostname,
             addresses=[text for one in attachments for text in (one.address, one.address6) if text],
             host_address=host_address,
             has_ipv6=has_ipv6() and not disables_ipv6(config.spec.sysctls),
         )
+        return own + link_hosts(attachments, self.find_running)
 
     async def disconnect(self, container_id: str) -> None:
         """Releases a container's published ports and its networks."""

@@ -73,6 +73,8 @@ class LocalEngine:
             self._assembler.records, dependencies.clock, dependencies.events
         )
         self._registry = registry
+        self._assembler.find_running = registry.find_running
+        registry.update_link = self._assembler.update_link
         self._lifecycle = Lifecycle(registry, self._assembler, backends, self._background)
         self._stopper = Stopper(registry, self._lifecycle, backends)
         self._creator = Creator(registry, self._assembler, backends, dependencies.new_id)

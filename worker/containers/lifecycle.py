@@ -132,7 +132,7 @@ class Lifecycle:
         starting = _starting(container, sandbox, now=self._clock.now())
         try:
             starting = replace(starting, ports=await self._assembler.port_publisher.open(starting))
-            env = with_linked(starting, self._find_running)
+            env = with_linked(starting, self._registry.find_running)
             pid = await self._assembler.run(starting, image, sandbox, files, env=env)
         except SwarmdError as error:
             await self._start_failed(live, starting, error)
@@ -146,13 +146,6 @@ class Lifecycle:
         self._registry.update(live, replace(starting, state=ContainerState.RUNNING, pid=pid))
         self.watch_run(live)
         self._registry.log_event(live.container, "start")
-
-    def _find_running(self, reference: str) -> Container | None:
-        try:
-            live = self._registry.find(reference)
-        except SwarmdError:  # it was removed; its name is to be another's again
-            return None
-        return live.container if live.has_process else None
 
     async def _start_failed(
         self, live: LiveContainer, starting: Container, error: SwarmdError

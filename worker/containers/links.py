@@ -1,12 +1,15 @@
-"""Environment variables of legacy links on the default bridge (``--link``), as Docker sets them. Pure."""
+"""Environment variables and /etc/hosts lines of legacy links on the default bridge (``--link``). Pure."""
 
-from collections.abc import Callable, Iterator, Mapping
+import re
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 
-from worker.containers.record import Container
-from worker.network.attachment import Attachment
+from worker.containers.defaults import hostname_of
+from worker.containers.record import Container, ContainerConfig
+from worker.network.attachment import Attachment, Join
 from worker.network.builtin import BRIDGE_ID
 
 _TCP = "tcp"
+_HOST_NAME = re.compile(r"[\w.-]+")
 
 
 def with_linked(container: Container, find: Callable[[str], Container | None]) -> tuple[str, ...]:
@@ -27,6 +30,38 @@ def with_linked(container: Container, find: Callable[[str], Container | None]) -
     own = {line.partition("=")[0] for line in container.env}
     more = (f"{name}={value}" for name, value in attributes.items() if name not in own)
     return (*more, *container.env)
+
+
+def link_targets(config: ContainerConfig) -> Collection[str]:
+    """The short ids of the containers that it has legacy links to."""
+    return {
+        short_id
+        for join in config.joins
+        if join.network_id == BRIDGE_ID
+        for short_id in join.links.values()
+    }
+
+
+def link_address(target: Container) -> str:
+    """The address that links to the container resolve to; "" unless it runs on the default bridge."""
+    return _bridge_address(target.attachments) if target.has_process else ""
+
+
+def link_hosts(
+    networks: Sequence[Attachment] | Sequence[Join], find: Callable[[str], Container | None]
+) -> str:
+    """The lines of /etc/hosts for linked containers that run: address, alias, hostname and name, as in Docker."""
+    aliases: dict[str, list[str]] = {}
+    for network in networks:
+        for alias, short_id in network.links.items() if network.network_id == BRIDGE_ID else ():
+            aliases.setdefault(short_id, []).append(alias)
+    lines = []
+    for short_id, (first, *others) in aliases.items():
+        target = find(short_id)
+        if target is not None and (address := link_address(target)):
+            names = dict.fromkeys((first, hostname_of(target.config.spec, target.id), *others))
+            lines.append(f"{address}\t{' '.join(filter(_HOST_NAME.fullmatch, names))}\n")
+    return "".join(lines)
 
 
 def _upper(alias: str) -> str:

@@ -1,17 +1,19 @@
 """All containers of this node, by id and by name; each change is on disk before it is visible."""
 
 import asyncio
-from collections.abc import AsyncIterator, Collection, Iterable, Sequence
+from collections.abc import AsyncIterator, Callable, Collection, Iterable, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, field, replace
 from weakref import WeakSet
 
 from typing_extensions import override
 
-from common.errors import InvalidInputError, NotFoundError, SystemFailureError
+from common.errors import InvalidInputError, NotFoundError, SwarmdError, SystemFailureError
 from common.events import EventLog
+from common.model.task import SHORT_ID_LENGTH
 from common.system.clock import Clock
 from common.text.matches import listed
+from worker.containers.links import link_address, link_targets
 from worker.containers.record import Container, ContainerState
 from worker.containers.resources import networks_of
 from worker.containers.restart_policy import is_durable
@@ -107,7 +109,11 @@ class ContainerRegistry:
         self._names: dict[str, str] = {}
         self._by_network: dict[str, dict[str, LiveContainer]] = {}
         """Those on each network, or to be on it, by their ids."""
+        self._by_link_target: dict[str, dict[str, LiveContainer]] = {}
+        """Those with a legacy link to each container, by its short id."""
         self._changes = ContainerEvents()
+        self.update_link: Callable[[Container, Container, Container], None] | None = None
+        """Called with a container and the previous and current record of a link target whose address has changed."""
 
     # -------------------------------------------------------------------------------- looking
 
@@ -150,6 +156,14 @@ class ContainerRegistry:
         if not matching:
             raise NotFoundError(f"No such container: {reference}")
         return self._live[matching[0]]
+
+    def find_running(self, reference: str) -> Container | None:
+        """As ``find``; None if there is no such container or it does not run."""
+        try:
+            live = self.find(reference)
+        except SwarmdError:
+            return None
+        return live.container if live.has_process else None
 
     def all(self) -> Sequence[LiveContainer]:
         """All of them, the newest first."""
@@ -194,7 +208,7 @@ class ContainerRegistry:
         live = LiveContainer(container)
         self._names[container.config.name] = container.id
         self._live[container.id] = live
-        self._index(live, before=(), now=networks_of(container))
+        self._index(live, before=None, now=container)
         self._changes.publish(container)
         return live
 
@@ -202,7 +216,7 @@ class ContainerRegistry:
         """Removes a container whose record has been deleted."""
         del self._live[live.container.id]
         del self._names[live.container.config.name]
-        self._index(live, before=networks_of(live.container), now=())
+        self._index(live, before=live.container, now=None)
         live.waits.gone(live.container)
 
     def update(self, live: LiveContainer, container: Container) -> None:
@@ -216,19 +230,19 @@ class ContainerRegistry:
 
     def _replace(self, live: LiveContainer, container: Container) -> None:
         """In memory, and for subscribers."""
-        self._index(live, before=networks_of(live.container), now=networks_of(container))
-        live.container = container
+        before, live.container = live.container, container
+        self._index(live, before=before, now=container)
         self._changes.publish(container)
+        linking = self._by_link_target.get(container.id[:SHORT_ID_LENGTH])
+        if linking and self.update_link and link_address(before) != link_address(container):
+            for other in linking.values():
+                self.update_link(other.container, before, container)
 
-    def _index(self, live: LiveContainer, *, before: Collection[str], now: Collection[str]) -> None:
-        """Moves a container from the networks that it was on to those that it is on now."""
-        for network_id in before:
-            if network_id not in now:
-                del self._by_network[network_id][live.container.id]
-                if not self._by_network[network_id]:
-                    del self._by_network[network_id]
-        for network_id in now:
-            self._by_network.setdefault(network_id, {})[live.container.id] = live
+    def _index(self, live: LiveContainer, *, before: Container | None, now: Container | None) -> None:
+        """Updates the indexes by network and by link target."""
+        _move(self._by_network, live, *(networks_of(one) if one else () for one in (before, now)))
+        targets = (link_targets(one.config) if one else () for one in (before, now))
+        _move(self._by_link_target, live, *targets)
 
     def end(self, live: LiveContainer, container: Container) -> None:
         """Records an exit; for a container that is being removed, in memory only if the disk fails.
@@ -291,6 +305,22 @@ class ContainerRegistry:
     def log_event_for_all(self, action: str, **attributes: str) -> None:
         """Adds an event that concerns no single container, such as a prune."""
         self._events.tell("container", action, "", attributes)
+
+
+def _move(
+    index: dict[str, dict[str, LiveContainer]],
+    live: LiveContainer,
+    before: Collection[str],
+    now: Collection[str],
+) -> None:
+    """Moves a container from its previous keys of an index to its current ones."""
+    for key in before:
+        if key not in now:
+            del index[key][live.container.id]
+            if not index[key]:
+                del index[key]
+    for key in now:
+        index.setdefault(key, {})[live.container.id] = live
 
 
 def _newest_first(lives: Iterable[LiveContainer]) -> Sequence[LiveContainer]:

@@ -3,8 +3,8 @@
 from dataclasses import replace
 
 from tests.support.machine import plain
-from worker.containers.links import with_linked
-from worker.containers.record import Container, HostOptions
+from worker.containers.links import link_hosts, with_linked
+from worker.containers.record import Container, ContainerState, HostOptions
 from worker.network.attachment import Attachment
 from worker.network.builtin import BRIDGE_ID
 
@@ -48,3 +48,10 @@ def test_nothing_is_said_of_networks_with_names_nor_of_one_that_is_elsewhere() -
     assert with_linked(container("web", on("app", db="id"), "A=b"), {"id": DB}.get) == ("A=b",)
     away = replace(DB, attachments=(on("app"),))
     assert with_linked(container("web", on(db="id")), {"id": away}.get) == ()
+
+
+def test_hosts_has_valid_names_of_running_targets_on_the_default_bridge() -> None:
+    running = replace(DB, state=ContainerState.RUNNING)
+    networks = [on(database="id", db="id", **{"a\nb": "id"}), on("app", other="id")]
+    assert link_hosts(networks, {"id": running}.get) == "172.17.0.2\tdatabase dbdbdbdbdbdb db\n"
+    assert link_hosts(networks, {"id": DB}.get) == ""
