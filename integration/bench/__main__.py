@@ -8,13 +8,14 @@ import traceback
 from collections.abc import Sequence
 from pathlib import Path
 
-from integration.bench.registry import MODULES, bench_named
+from integration.bench.registry import MODULES, PARTS, bench_named
 from integration.bench.rows import QUICK_VARIABLE, Row, as_json, as_table
 
 
 def main(arguments: Sequence[str]) -> int:
     parser = argparse.ArgumentParser(prog="./test.sh bench", description=__doc__)
-    parser.add_argument("name", nargs="*", help=f"of {', '.join(MODULES)}; all when none is given")
+    names = [*MODULES, *PARTS]
+    parser.add_argument("name", nargs="*", help=f"of {', '.join(names)}; all when none is given")
     parser.add_argument("--json", type=Path, metavar="FILE", help="also write the rows there")
     parser.add_argument(
         "--quick",
@@ -25,9 +26,9 @@ def main(arguments: Sequence[str]) -> int:
     if options.quick:
         os.environ[QUICK_VARIABLE] = "1"
     signal.signal(signal.SIGTERM, lambda number, _frame: sys.exit(128 + number))  # cleans up first
-    unknown = [name for name in options.name if name not in MODULES]
+    unknown = [name for name in options.name if name not in names]
     if unknown:
-        parser.error(f"there is no benchmark {', '.join(unknown)}; there are {', '.join(MODULES)}")
+        parser.error(f"there is no benchmark {', '.join(unknown)}; there are {', '.join(names)}")
     rows: list[Row] = []
     broken = [name for name in options.name or MODULES if not _run(name, rows)]
     print(as_table(rows))

@@ -19,9 +19,8 @@ from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 from time import perf_counter
 
-from integration.bench.engine import API, REQUEST_SECONDS, Engine, EngineError
+from integration.bench.engine import API, REQUEST_SECONDS, Engine, EngineError, peer_socket
 from integration.bench.rows import QUICK_VARIABLE, Peer, Row, row
-from integration.bench.service import PEER_SOCKET
 from integration.support.cluster import lab
 from integration.support.host import Host
 
@@ -143,7 +142,7 @@ def _one_manager() -> Iterator[str]:
 @contextlib.contextmanager
 def _peer() -> Iterator[list[str]]:
     """The peer's socket, if there is a peer; afterwards it has none of our services."""
-    path = os.environ.get(PEER_SOCKET, "").removeprefix("unix://")
+    path = peer_socket()
     if not path:
         yield []
         return

@@ -19,10 +19,9 @@ from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
 from pathlib import Path
 
-from integration.bench.engine import Engine, EngineError
+from integration.bench.engine import Engine, EngineError, peer_socket
 from integration.bench.optional_peer import if_it_runs
 from integration.bench.rows import QUICK_VARIABLE, Peer, Row, row
-from integration.bench.service import PEER_SOCKET
 from integration.support.build_world import box_archive
 from integration.support.host import Host
 from integration.support.links import run
@@ -52,7 +51,7 @@ def measure() -> Iterator[Row]:
     samples, count = (QUICK_SAMPLES, 100) if quick else (SAMPLES, FILES)
     with contextlib.ExitStack() as stack:
         builders = {"swarmd": stack.enter_context(_swarmd())}
-        if path := os.environ.get(PEER_SOCKET, "").removeprefix("unix://"):
+        if path := peer_socket():
             builders["docker"] = stack.enter_context(_by_api(path))
         if shutil.which("buildah") and (buildah := if_it_runs("buildah", _buildah(), stack)):
             builders["buildah"] = buildah

@@ -18,6 +18,7 @@ LINES = ("/images/create", "/build")
 DEADLINE_SECONDS = 180.0
 REQUEST_SECONDS = 60.0
 REMOVAL_POLL_SECONDS = 0.05
+PEER_SOCKETS = "PEER_DOCKER_HOST"
 
 
 class EngineError(Exception):
@@ -25,23 +26,23 @@ class EngineError(Exception):
 
 
 class _Connection(http.client.HTTPConnection):
-    def __init__(self, path: str) -> None:
-        super().__init__("localhost", timeout=REQUEST_SECONDS)
+    def __init__(self, path: str, timeout_seconds: float) -> None:
+        super().__init__("localhost", timeout=timeout_seconds)
         self._path = path
 
     @override
     def connect(self) -> None:
         self.sock = socket.socket(socket.AF_UNIX)
-        self.sock.settimeout(REQUEST_SECONDS)
+        self.sock.settimeout(self.timeout)
         self.sock.connect(self._path)
 
 
 class Engine:
     """One daemon."""
 
-    def __init__(self, path: str) -> None:
+    def __init__(self, path: str, *, timeout_seconds: float = REQUEST_SECONDS) -> None:
         self.path = path
-        self._connection = _Connection(path)
+        self._connection = _Connection(path, timeout_seconds)
 
     def call(self, method: str, path: str, body: Any = None) -> Any:
         """One request; ``bytes`` are sent as they are, anything else as JSON."""
@@ -154,6 +155,17 @@ class Engine:
         """Removes the services that are called so, and what is left of their containers."""
         for service in self.call("GET", f"/services?filters={_filters({'name': [prefix]})}"):
             self.remove(service["ID"])
+
+
+def peer_sockets() -> list[str]:
+    """The paths in ``PEER_DOCKER_HOST``, which are separated by commas."""
+    texts = os.environ.get(PEER_SOCKETS, "").split(",")
+    return [text.strip().removeprefix("unix://") for text in texts if text.strip()]
+
+
+def peer_socket() -> str:
+    """The socket of the dockerd that single-node rows are compared with; "" if there is none."""
+    return next(iter(peer_sockets()), "")
 
 
 def wait(

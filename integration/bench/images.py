@@ -38,10 +38,9 @@ from common.images.reference import parse_reference
 from common.images.registry_auth import ANONYMOUS
 from common.system.clock import SystemClock
 from integration.bench import processes
-from integration.bench.engine import Engine, EngineError
+from integration.bench.engine import Engine, EngineError, peer_socket
 from integration.bench.fresh_process import in_fresh_process
 from integration.bench.rows import QUICK_VARIABLE, Peer, Row, row
-from integration.bench.service import PEER_SOCKET
 from integration.support.host import Host
 from integration.support.image_layouts import Layout
 from integration.support.links import inside, run
@@ -226,7 +225,7 @@ def _ours(layout: Layout, place: Path | None) -> Iterator[Side]:
 
 @contextlib.contextmanager
 def _peer(layout: Layout) -> Iterator[Side | None]:
-    path = os.environ.get(PEER_SOCKET, "").removeprefix("unix://")
+    path = peer_socket()
     if not path:
         yield None
         return

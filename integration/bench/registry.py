@@ -26,9 +26,11 @@ MODULES: Mapping[str, str] = {
     "volumes": "integration.bench.volumes",
 }
 """Modules with a function ``measure``, imported when they are to run."""
+PARTS: Mapping[str, str] = {"failover": "integration.bench.failover"}
+"""Rows of those benchmarks that can also be run alone."""
 
 
 def bench_named(name: str) -> Bench:
     """The benchmark of that name."""
-    measure: Bench = import_module(MODULES[name]).measure
+    measure: Bench = import_module({**MODULES, **PARTS}[name]).measure
     return measure

@@ -20,13 +20,12 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
-from integration.bench.engine import Engine, wait
+from integration.bench.engine import Engine, wait, peer_socket
 from integration.bench.fresh_process import pss_bytes
 from integration.bench.oci_peer import PARENT
 from integration.bench.rows import QUICK_VARIABLE, Peer, Row, row
 from integration.bench.service import (
     IMAGE,
-    PEER_SOCKET,
     WAITS_FOR_SIGTERM,
     archive_of_busybox,
 )
@@ -214,7 +213,7 @@ def _engine_rows(many: tuple[int, ...], pairs: int) -> Iterator[Row]:
 
 def _beside_docker(ours: Engine, image: str, pairs: int) -> Row:
     name, unit = "run true by the API", "ms"
-    path = os.environ.get(PEER_SOCKET, "").removeprefix("unix://")
+    path = peer_socket()
     if not path:
         samples = [_run_by_api(ours, image) for _ in range(pairs + 1)][1:]
         return row("runtime", name, unit, samples, Peer(name="docker", samples=()))

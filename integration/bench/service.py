@@ -24,8 +24,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from integration.bench import processes
-from integration.bench.engine import Engine, kill_task, wait
+from integration.bench import failover, processes
+from integration.bench.engine import Engine, kill_task, wait, peer_socket
 from integration.bench.rows import Peer, Row, row
 from integration.support.host import Host
 
@@ -42,7 +42,6 @@ IMAGE = "swarmd-bench:1"
 PREFIX = "swarmd-bench-"
 WAITS_FOR_SIGTERM = "trap 'exit 0' TERM; mkfifo /tmp/wait; read -r line <>/tmp/wait"
 """One process that does nothing and ends at once when it is told to."""
-PEER_SOCKET = "PEER_DOCKER_HOST"
 
 _numbers = itertools.count(1)
 
@@ -77,6 +76,7 @@ def measure() -> Iterator[Row]:
         yield from _scale_rows(both, 100)
         yield both.row(f"rolling update of {ROLL}", "s", _rolls)
         yield both.row("kill to replacement", "ms", _kills)
+    yield from failover.measure()
 
 
 def _scale_rows(both: "_Both", replicas: int) -> Iterator[Row]:
@@ -238,7 +238,7 @@ def swarmd_side() -> Iterator[Side]:
 @contextlib.contextmanager
 def peer_side() -> Iterator[Side | None]:
     """The dockerd that ``PEER_DOCKER_HOST`` names, with the image; None if it is not set."""
-    path = os.environ.get(PEER_SOCKET, "").removeprefix("unix://")
+    path = peer_socket()
     if not path:
         yield None
         return
