@@ -325,6 +325,18 @@ def test_outputs_local_and_tar(host: Host, docker: Client, tmp_path: Path, clien
     assert image_ids(docker) == before
 
 
+def test_a_local_output_has_the_same_modes_as_with_buildx(
+    host: Host, docker: Client, tmp_path: Path
+) -> None:
+    (tmp_path / "program").write_text("x")
+    (tmp_path / "Dockerfile").write_text("FROM scratch\nCOPY --chmod=6755 program /\n")
+
+    for name, client in (("buildx", docker), ("swarmctl", host.ctl)):
+        out = tmp_path / name
+        client("build", "--output", str(out), str(tmp_path))
+        assert [path.stat().st_mode & 0o7777 for path in (out, out / "program")] == [0o700, 0o6755]
+
+
 def test_names_that_are_not_utf8_are_copied_and_exported(docker: Client, tmp_path: Path) -> None:
     context, out, name = tmp_path / "context", tmp_path / "out", os.fsdecode(b"caf\xe9")
     (context / name).mkdir(parents=True)

@@ -83,7 +83,8 @@ def receiving(output: Output) -> Iterator[IO[bytes]]:
         return
     destination = Path(output.destination)
     directory = destination if output.type == "local" else destination.parent
-    directory.mkdir(parents=True, exist_ok=True)
+    # As with buildx, other users cannot enter a new directory: it may get setuid programs.
+    directory.mkdir(0o700 if output.type == "local" else 0o777, parents=True, exist_ok=True)
     with tempfile.TemporaryFile(dir=directory if os.access(directory, os.W_OK) else None) as file:
         yield file
         file.seek(0)
@@ -142,5 +143,11 @@ def _create(tar: tarfile.TarFile, entry: tarfile.TarInfo, root: Path) -> None:
 
 
 def _set_attributes(path: Path, entry: tarfile.TarInfo) -> None:
-    path.chmod(entry.mode)
+    """Sets mode and time. A program keeps setuid or setgid only if it has the owner or group that it had in the image."""
+    mode, status = entry.mode, path.stat()
+    if entry.isreg() and status.st_uid != entry.uid:
+        mode &= ~stat.S_ISUID
+    if entry.isreg() and status.st_gid != entry.gid:
+        mode &= ~stat.S_ISGID
+    path.chmod(mode)
     os.utime(path, (entry.mtime, entry.mtime))

@@ -1,12 +1,13 @@
 """``swarmctl build --output``."""
 
 import io
+import os
 
 import pytest
 
 from cli.swarmctl.build.outputs import Output, extract, parse_output, receiving
 from common.errors import InvalidInputError
-from tests.support.archives import directory, file, hardlink, symlink, tar
+from tests.support.archives import directory, entry, file, hardlink, symlink, tar
 
 PARSED = {
     "out": Output(type="local", destination="out"),
@@ -70,3 +71,14 @@ def test_a_failed_build_leaves_the_earlier_archive(tmp_path):
         raise KeyboardInterrupt
 
     assert path.read_bytes() == b"earlier"
+
+
+@pytest.mark.parametrize(
+    ("other_user", "other_group", "mode"), [(0, 0, 0o6755), (1, 0, 0o2755), (0, 1, 0o4755)]
+)
+def test_setuid_and_setgid_do_not_pass_to_another_owner(tmp_path, other_user, other_group, mode):
+    owner = {"uid": os.geteuid() + other_user, "gid": os.getegid() + other_group}
+
+    extract(io.BytesIO(tar(entry("program", data=b"x", mode=0o6755, **owner))), tmp_path)
+
+    assert (tmp_path / "program").stat().st_mode & 0o7777 == mode
