@@ -17,7 +17,11 @@ def disables_ipv6(
     sysctls: Mapping[str, str], driver_opts: Mapping[str, str] = MappingProxyType({})
 ) -> bool:
     """Whether the container's sysctls, or the driver options of one endpoint, disable IPv6."""
-    values = [sysctls.get(f"net.ipv6.conf.{scope}.disable_ipv6", "0") for scope in ("all", "default")]
+    values = [
+        sysctls.get(f"net.ipv6.conf.{scope}.disable_ipv6", "0") for scope in ("all", "default")
+    ]
     settings = (text.partition("=") for text in driver_opts.get(SYSCTLS_OPTION, "").split(","))
-    values += [value for name, _, value in settings if name.lower() == _INTERFACE_SYSCTL.lower()][-1:]
+    values += [value for name, _, value in settings if name.lower() == _INTERFACE_SYSCTL.lower()][
+        -1:
+    ]
     return any(value.strip() != "0" for value in values)

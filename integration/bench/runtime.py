@@ -20,7 +20,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
-from integration.bench.engine import Engine, wait, peer_socket
+from integration.bench.engine import Engine, peer_socket, wait
 from integration.bench.fresh_process import pss_bytes
 from integration.bench.oci_peer import PARENT
 from integration.bench.rows import QUICK_VARIABLE, Peer, Row, row

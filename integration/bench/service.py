@@ -25,7 +25,7 @@ from pathlib import Path
 from typing import Any
 
 from integration.bench import failover, processes
-from integration.bench.engine import Engine, kill_task, wait, peer_socket
+from integration.bench.engine import Engine, kill_task, peer_socket, wait
 from integration.bench.rows import Peer, Row, row
 from integration.support.host import Host
 

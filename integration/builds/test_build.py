@@ -166,6 +166,7 @@ REFUSED = {
         "needs to be defined before",
     ),
     "a mount on the root": ("RUN --mount=type=bind true", 'invalid mount target "/"'),
+    "a truncated archive": ("ADD cut.tar /", "invalid archive"),
     "all rights": ("RUN --security=insecure true", "--security=insecure is not allowed"),
     "a command that fails": ("RUN exit 3", "exit code: 3"),
     "a program that is not there": ('RUN ["/nothing"]', "no such file"),
@@ -176,6 +177,7 @@ REFUSED = {
 async def test_says_why_a_build_fails_and_leaves_nothing(node: BuildNode) -> None:
     (node.context.root / "leak").symlink_to("/etc/hostname")
     node.write({"leak2": "x", "tree/data/old/x": "x"})
+    node.write({"cut.tar": tar(file("a"), file("b", bytes(5000)))[:3000]})
     for name, (line, why) in REFUSED.items():
         with pytest.raises(SwarmdError) as raised:
             await node.build(f"FROM box:1\n{line}\n")

@@ -382,6 +382,36 @@ def test_a_link_is_taken_away_while_the_container_runs(node: Host) -> None:
     node.docker("rm", "-f", "web", "db")
 
 
+def test_etc_hosts_follows_the_target_of_a_link(node: Host) -> None:
+    def linked(container: str = "web") -> list[str]:
+        lines = node.docker("exec", container, "cat", "/etc/hosts").stdout.splitlines()
+        return [line for line in lines if "database" in line]
+
+    def expected() -> list[str]:
+        return [f"{networks_of(node, 'db')['bridge']['IPAddress']}\tdatabase dbhost db"]
+
+    node.docker("run", "-d", "--name", "db", "--hostname", "dbhost", "hello:1")
+    node.docker("run", "-d", "--name", "web", "--link", "db:database", "hello:1")
+    first = expected()
+    assert linked() == first
+    node.docker(
+        "run", "-d", "--name", "side", "--network", "container:web", "hello:1", "sleep", "99"
+    )
+    node.docker("exec", "web", "sh", "-c", "echo 192.0.2.1 own >>/etc/hosts")
+
+    node.docker("kill", "db")
+    node.docker("wait", "db")
+    assert linked() == []
+    node.docker("start", "db")
+
+    assert linked() == expected() != first
+    until_served(node, "database", "exec", "side")
+    node.docker("rm", "--link", "web/database")
+    assert linked() == []
+    assert "192.0.2.1 own" in node.docker("exec", "web", "cat", "/etc/hosts").stdout
+    node.docker("rm", "-f", "side", "web", "db")
+
+
 def test_options_of_an_endpoint_on_a_network_with_a_blank_in_its_name(node: Host) -> None:
     option = "com.docker.network.endpoint"
     node.docker("network", "create", "two words")
@@ -466,31 +496,3 @@ def test_leaving_the_swarm_disconnects_containers_from_its_networks(node: Host) 
         node.docker("swarm", "leave", "--force")
         node.docker("network", "rm", "docker_gwbridge")
     node.init()
-
-
-def test_etc_hosts_follows_the_target_of_a_link(node: Host) -> None:
-    def linked(container: str = "web") -> list[str]:
-        lines = node.docker("exec", container, "cat", "/etc/hosts").stdout.splitlines()
-        return [line for line in lines if "database" in line]
-
-    def expected() -> list[str]:
-        return [f"{networks_of(node, 'db')['bridge']['IPAddress']}\tdatabase dbhost db"]
-
-    node.docker("run", "-d", "--name", "db", "--hostname", "dbhost", "hello:1")
-    node.docker("run", "-d", "--name", "web", "--link", "db:database", "hello:1")
-    first = expected()
-    assert linked() == first
-    node.docker("run", "-d", "--name", "side", "--network", "container:web", "hello:1", "sleep", "99")
-    node.docker("exec", "web", "sh", "-c", "echo 192.0.2.1 own >>/etc/hosts")
-
-    node.docker("kill", "db")
-    node.docker("wait", "db")
-    assert linked() == []
-    node.docker("start", "db")
-
-    assert linked() == expected() != first
-    until_served(node, "database", "exec", "side")
-    node.docker("rm", "--link", "web/database")
-    assert linked() == []
-    assert "192.0.2.1 own" in node.docker("exec", "web", "cat", "/etc/hosts").stdout
-    node.docker("rm", "-f", "side", "web", "db")

@@ -1,6 +1,7 @@
 """docker run, exec, attach and their like by the real docker CLI, at a terminal too, and by the docker SDK."""
 
 import contextlib
+import http.client
 import json
 import os
 import shutil
@@ -9,6 +10,7 @@ import subprocess
 import sys
 import time
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
@@ -445,3 +447,68 @@ def test_exit_codes_of_processes_that_close_their_output_early(node: Host) -> No
         assert attached.recv(4096) == b""
         assert node.api("GET", "/containers/quiet/json")["State"]["ExitCode"] == 7
     node.docker("rm", "quiet")
+
+
+def lines_of(node: Host, method: str, path: str, body: Any = None) -> Iterator[bytes]:
+    """Sends a request and waits for the response's headers; returns the lines of its body."""
+    connection = http.client.HTTPConnection("swarmd")
+    connection.sock = socket.socket(socket.AF_UNIX)
+    connection.sock.settimeout(DEADLINE_SECONDS)
+    connection.sock.connect(node.socket.removeprefix("unix://"))
+    connection.request(method, path, json.dumps(body or {}), {"Content-Type": "application/json"})
+    response = connection.getresponse()
+    assert response.status == 200
+
+    def lines() -> Iterator[bytes]:
+        with contextlib.closing(connection), response:
+            yield from response
+
+    return lines()
+
+
+def test_inspect_shows_the_exit_as_soon_as_any_stream_reports_it(node: Host) -> None:
+    def state() -> tuple[str, int]:
+        shown = node.engine.get("/containers/last/json")["State"]
+        return shown["Status"], shown["ExitCode"]
+
+    def after_end(lines: Iterator[bytes]) -> tuple[str, int]:
+        assert list(lines)
+        return state()
+
+    def after_line(lines: Iterator[bytes], marker: bytes) -> tuple[str, int]:
+        assert any(marker in line for line in lines)
+        return state()
+
+    def after_exec(lines: Iterator[bytes], exec_id: str) -> tuple[bool, int]:
+        list(lines)
+        shown = node.engine.get(f"/exec/{exec_id}/json")
+        return shown["Running"], shown["ExitCode"]
+
+    def start_exec(script: str) -> tuple[Iterator[bytes], str]:
+        body = {"Cmd": ["sh", "-c", script], "AttachStdout": True}
+        exec_id = node.engine.post("/containers/last/exec", body)["Id"]
+        return lines_of(node, "POST", f"/exec/{exec_id}/start"), exec_id
+
+    script = "echo up; until [ -e /end ]; do sleep 0.01; done; exit 7"
+    node.docker("run", "-d", "--name", "last", "-p", "80", "hello:1", "sh", "-c", script)
+    assert after_exec(*start_exec("echo x; exit 5")) == (False, 5)
+    logs = lines_of(node, "GET", "/containers/last/logs?follow=1&stdout=1")
+    wait = lines_of(node, "POST", "/containers/last/wait")
+    events = lines_of(node, "GET", "/events")
+    stats = lines_of(node, "GET", "/containers/last/stats")
+    assert after_line(stats, b'"read":"2') == ("running", 0)
+
+    with ThreadPoolExecutor(max_workers=5) as pool:
+        seen = {
+            "logs": pool.submit(after_end, logs),
+            "wait": pool.submit(after_end, wait),
+            "events": pool.submit(after_line, events, b'"die"'),
+            "stats": pool.submit(after_line, stats, b'"read":"0001-'),
+        }
+        killed = pool.submit(after_exec, *start_exec("touch /end; sleep 1000"))
+
+    assert {name: one.result() for name, one in seen.items()} == dict.fromkeys(seen, ("exited", 7))
+    assert killed.result() == (False, 137)
+    node.docker("rm", "last")
+    list(stats)  # As in Docker, the stream of statistics ends when the container is removed.
+    assert node.docker("inspect", "last", check=False).returncode == 1

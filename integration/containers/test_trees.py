@@ -67,6 +67,8 @@ async def test_what_a_path_means(world: Lab) -> None:
     assert (link["name"], link["linkTarget"], link["mode"] >> 27 & 1) == ("link", "/d", 1)
     assert (followed["name"], followed["linkTarget"], followed["mode"] >> 31 & 1) == ("link", "", 1)
     assert sorted(unpacked(await world.get(ran, "link/."))) == [".", "./f"]
+    assert "./d/f" in unpacked(await world.get(ran, "/."))
+    await world.put(ran, "/d", b"")  # an archive of zero bytes
     assert sorted(unpacked(await world.get(ran, "/d/../d/f"))) == ["f"]
     with pytest.raises(NotFoundError, match="Could not find the file /nothing in container"):
         await world.get(ran, "/nothing")

@@ -237,6 +237,27 @@ def test_a_port_at_an_address_of_the_host_answers_there_alone(host: Host, shop: 
     assert ("Hello" in page("127.0.0.1", "8083"), page("127.0.0.1", "8082")) == (True, "")
 
 
+def test_a_published_port_moves_to_another_service(host: Host, shop: Path) -> None:
+    def deploy(owner: str) -> None:
+        services = {
+            name: {
+                "image": "hello:1",
+                "pull_policy": "never",
+                "environment": {"REPLICA": name},
+                "ports": ["8084:80"] if name == owner else [],
+                "deploy": {"update_config": {"monitor": "100ms"}},
+            }
+            for name in ("new", "old")
+        }
+        (shop / "compose.yaml").write_text(json.dumps({"services": services}))
+        stack(host, shop, "deploy")
+
+    for owner in ("old", "new"):
+        deploy(owner)
+        pages = [host.page(8084) for _ in range(10)]
+        assert all(f"replica {owner}," in page for page in pages), pages
+
+
 def test_a_stack_that_no_node_can_take_ends_with_the_reason(host: Host, shop: Path) -> None:
     (shop / "compose.yaml").write_text(
         "services: {web: {image: 'hello:1', pull_policy: never, cpus: 1000,"

@@ -194,7 +194,9 @@ def _attachments(
     requested: Sequence[str] = (),
 ) -> tuple[NetworkAttachment, ...]:
     networks = [join.network for join in attached]
-    given = book.give(task.id, task.version, networks, requested, _without_ipv6(task.spec, attached))
+    given = book.give(
+        task.id, task.version, networks, requested, _without_ipv6(task.spec, attached)
+    )
     return tuple(
         NetworkAttachment(
             network_id=join.network.id,

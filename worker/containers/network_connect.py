@@ -68,7 +68,7 @@ class NetworkConnector:
             return await self._change(live, without_link(live.container.config, alias))
 
     async def renamed(self, live: LiveContainer) -> None:
-        """Updates the container's name on its networks after it was renamed.
+        """Updates the container's name on its networks, and in links to it, after it was renamed.
 
         Raises:
             SystemFailureError: the machine refused.
@@ -76,6 +76,11 @@ class NetworkConnector:
         async with self._registry.locked(live):
             if live.has_process and live.container.config.joins:
                 await self._change(live, live.container.config)
+        for other in self._registry.linking_to(live.container.id):
+            async with other.lock:
+                if self._registry.is_here(other):
+                    config = _with_renamed_target(other.container.config, live.container)
+                    self._registry.update(other, replace(other.container, config=config))
 
     async def _change(self, live: LiveContainer, config: ContainerConfig) -> Container:
         before = live.container
@@ -181,6 +186,23 @@ def without_link(config: ContainerConfig, alias: str) -> ContainerConfig:
     changed = replace(bridge, links=links)
     joins = tuple(changed if join is bridge else join for join in config.joins)
     return replace(config, joins=joins, host=replace(config.host, extra=extra))
+
+
+def _with_renamed_target(config: ContainerConfig, target: Container) -> ContainerConfig:
+    """The configuration with the target's current name in the links that inspect shows."""
+    aliases = {
+        alias
+        for join in config.joins
+        if join.network_id == BRIDGE_ID
+        for alias, short_id in join.links.items()
+        if target.id.startswith(short_id)
+    }
+    shown = [
+        f"{target.config.name}:{_alias_of(text)}" if _alias_of(text) in aliases else text
+        for text in json.loads(config.host.extra.get("Links", "[]"))
+    ]
+    extra = {**config.host.extra, "Links": json.dumps(shown)} if shown else config.host.extra
+    return replace(config, host=replace(config.host, extra=extra))
 
 
 def _alias_of(link: str) -> str:

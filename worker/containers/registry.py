@@ -173,6 +173,10 @@ class ContainerRegistry:
         """Those that are on a network, or are to be on it once they start, the newest first."""
         return _newest_first(self._by_network.get(network_id, {}).values())
 
+    def linking_to(self, container_id: str) -> Sequence[LiveContainer]:
+        """Those with a legacy link to a container."""
+        return [*self._by_link_target.get(container_id[:SHORT_ID_LENGTH], {}).values()]
+
     def check_here(self, live: LiveContainer) -> None:
         """Raises if the container was removed, or is being removed.
 
@@ -233,12 +237,13 @@ class ContainerRegistry:
         before, live.container = live.container, container
         self._index(live, before=before, now=container)
         self._changes.publish(container)
-        linking = self._by_link_target.get(container.id[:SHORT_ID_LENGTH])
-        if linking and self.update_link and link_address(before) != link_address(container):
-            for other in linking.values():
+        if self.update_link and link_address(before) != link_address(container):
+            for other in self.linking_to(container.id):
                 self.update_link(other.container, before, container)
 
-    def _index(self, live: LiveContainer, *, before: Container | None, now: Container | None) -> None:
+    def _index(
+        self, live: LiveContainer, *, before: Container | None, now: Container | None
+    ) -> None:
         """Updates the indexes by network and by link target."""
         _move(self._by_network, live, *(networks_of(one) if one else () for one in (before, now)))
         targets = (link_targets(one.config) if one else () for one in (before, now))

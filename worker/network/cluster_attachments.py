@@ -69,7 +69,9 @@ class ClusterAttachments:
     ) -> Join:
         wanted = [address for address in (join.address, join.address6) if address]
         names = names_of(container_id, name, join.aliases)
-        place = await attachable.attach(join.network_id, container_id, wanted, names, without_ipv6=join.without_ipv6)
+        place = await attachable.attach(
+            join.network_id, container_id, wanted, names, without_ipv6=join.without_ipv6
+        )
         self._given.setdefault(container_id, set()).add(place.task_id)
         # Networks whose managers assign no addresses keep the requested ones.
         return replace(

@@ -98,7 +98,9 @@ def test_no_ipv6_address_where_a_sysctl_disables_ipv6(
 ) -> None:
     config = NetworkAttachmentConfig(target="net", driver_opts={SYSCTLS_OPTION: option})
     spec = template(networks=(config,))
-    of = service(1, spec=replace(spec, container_spec=replace(spec.container_spec, sysctls=sysctls)))
+    of = service(
+        1, spec=replace(spec, container_spec=replace(spec.container_spec, sysctls=sysctls))
+    )
     state = state_of([network(subnets=("10.9.0.0/24", "fd00:9::/64")), of, task(1, S.NEW, of=of)])
     look(begun(state), state)
     assert virtual_ips(state) == [("net", "10.9.0.2/24"), ("net", "fd00:9::2/64")][:families]

@@ -216,3 +216,48 @@ async def test_a_volume_whose_directory_was_deleted_is_removed(node: Node) -> No
 async def test_an_invalid_dangling_filter_is_refused(node: Node) -> None:
     answer = await node.get("/volumes", status=400, filters='{"dangling": ["maybe"]}')
     assert "invalid filter 'dangling'" in answer["message"]
+
+
+async def test_a_tmpfs_replaces_an_anonymous_volume_at_its_path(node: Node) -> None:
+    shown = await create(node, Volumes={"/t": {}}, HostConfig={"Tmpfs": {"/t": "size=1m"}})
+
+    assert (shown["Mounts"], shown["HostConfig"]["Tmpfs"]) == ([], {"/t": "size=1m"})
+    assert await volumes(node) == []
+
+
+async def test_inspect_shows_custom_masked_and_read_only_paths(node: Node) -> None:
+    host = {"MaskedPaths": [], "ReadonlyPaths": ["/proc/bus"]}
+    assert host.items() <= (await create(node, HostConfig=host))["HostConfig"].items()
+    privileged = (await create(node, "two", HostConfig={"Privileged": True}))["HostConfig"]
+    assert (privileged["MaskedPaths"], privileged["ReadonlyPaths"]) == (None, None)
+
+
+async def test_an_image_is_found_by_its_id_but_not_by_its_id_as_a_tag(node: Node) -> None:
+    full = (await node.get("/images/hello:1/json"))["Id"]
+    digits = full.removeprefix("sha256:")
+    expected = {
+        full: 201,
+        digits: 201,
+        digits[:12]: 201,
+        f"hello:{full}": 400,
+        f"hello:{digits}": 404,
+        f"hello:{digits[:12]}": 404,
+    }
+    for image, status in expected.items():
+        assert (await post(node, "/containers/create", {"Image": image}))[0] == status, image
+
+
+async def test_a_restart_policy_conflicts_with_auto_removal(node: Node) -> None:
+    await create(node, HostConfig={"AutoRemove": True})
+    policy = {"RestartPolicy": {"Name": "always"}}
+    assert (await post(node, "/containers/one/update", policy))[0] == 409
+
+
+async def test_links_follow_renamed_containers(node: Node) -> None:
+    await create(node, "db")
+    await create(node, HostConfig={"Links": ["db:alias"]})
+
+    await post(node, "/containers/one/rename", name="web")
+    await post(node, "/containers/db/rename", name="store")
+
+    assert (await node.get("/containers/web/json"))["HostConfig"]["Links"] == ["/store:/web/alias"]

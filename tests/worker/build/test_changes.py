@@ -18,7 +18,7 @@ GOOD: dict[str, tuple[list[str], dict[str, Any]]] = {
     "a variable in the old form": (["ENV A 1 2"], {"Env": ["A=1 2"]}),
     "labels": (["LABEL a.b=1", "LABEL c=2"], {"Labels": {"a.b": "1", "c": "2"}}),
     "ports": (
-        ["EXPOSE 80 53/udp 90-91"],
+        ["EXPOSE 80 53/UDP 90-91"],
         {"ExposedPorts": {"80/tcp": {}, "53/udp": {}, "90/tcp": {}, "91/tcp": {}}},
     ),
     "directories, each below the former": (
