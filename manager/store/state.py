@@ -4,6 +4,7 @@ from collections.abc import Collection, Iterable, Iterator, Mapping
 from typing import TypeVar
 
 from common.errors import InvalidInputError, NotFoundError
+from common.model.access import Credential
 from common.model.cluster import Cluster
 from common.model.config import Config
 from common.model.endpoint import Protocol
@@ -28,6 +29,8 @@ from manager.store.indexes import (
     configs_of,
     dependencies_of,
     host_ports_of,
+    image_word,
+    image_word_of,
     labels_of,
     networks_of,
     networks_of_task,
@@ -49,7 +52,7 @@ class State:
     between.
     """
 
-    def __init__(self) -> None:
+    def __init__(self) -> None:  # noqa: PLR0915 - a statement for each table and index
         self.index = 0
         """The Raft index of the last applied entry."""
         self.epoch = 0
@@ -66,6 +69,8 @@ class State:
         self._stacks: dict[str, Stack] = {}
         self._releases: dict[str, Release] = {}
         self._image_tags: dict[str, ImageTag] = {}
+        self._credentials: dict[str, Credential] = {}
+        self.credentials: Mapping[str, Credential] = self._credentials
         self.stacks: Mapping[str, Stack] = self._stacks
         self.releases: Mapping[str, Release] = self._releases
         self.image_tags: Mapping[str, ImageTag] = self._image_tags
@@ -92,6 +97,7 @@ class State:
         self._network_uses = ObjectsByKeys(networks_of)
         self._labelled = ObjectsByKeys(labels_of)
         self._dependents = ObjectsByKeys(dependencies_of)
+        self._image_words = ObjectsByKey(image_word_of)
         self._attachment_tasks = AttachmentTasks()
         self._task_ports = ServicesByTask(ports_of_task, "ports")
         self._task_networks = ServicesByTask(networks_of_task, "networks")
@@ -135,6 +141,10 @@ class State:
     def services_labelled(self, label: str) -> Collection[Service]:
         """The services with a label, written ``key=value``."""
         return self._labelled.of(label)
+
+    def services_with_image_like(self, stack: str) -> Collection[Service]:
+        """The services whose image may be named after a stack: it begins with the same word."""
+        return self._image_words.of(image_word(f"{stack}-"))
 
     def services_publishing(self, protocol: Protocol, port: int) -> Collection[Service]:
         """The services that publish an ingress port, requested or allocated."""
@@ -297,6 +307,7 @@ class State:
             "stack": [*self._stacks.values()],
             "release": [*self._releases.values()],
             "image_tag": [*self._image_tags.values()],
+            "credential": [*self._credentials.values()],
         }
         return known | {table: rows for table, rows in since.items() if rows}
 
@@ -350,6 +361,8 @@ class State:
                 _put(self._releases, item)
             case ImageTag():
                 _put(self._image_tags, item)
+            case Credential():
+                _put(self._credentials, item)
             case _:
                 _put(self._clusters, item)
 
@@ -379,6 +392,7 @@ class State:
         old, new = _put(self._services, item)
         self._service_names.note(old, new)
         self.volumes.note_service(old, new)
+        self._image_words.note(old, new)
         ids, names = self._service_prefixes
         ids.note(old.id if old else None, new.id if new else None)
         names.note(old.spec.name if old else None, new.spec.name if new else None)

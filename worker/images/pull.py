@@ -133,9 +133,9 @@ class Puller:
     """Pulls images into the store."""
 
     def __init__(self, store: ImageStore, registries: Registries) -> None:
-        self._store, self._registries = store, registries
-        self._blobs = store.content.blobs
-        self.readable = ReadableBlobs(self._blobs, store.content.config_path, store.is_manifest)
+        self._store, self._catalog, self._registries = store, store.catalog, registries
+        self._blobs, config_path = store.content.blobs, store.content.config_path
+        self.readable = ReadableBlobs(self._blobs, config_path, store.catalog.is_manifest)
         """What other nodes can read of the store and of pulls under way."""
         self._key_locks = KeyLocks()
         self._unpackers = asyncio.Semaphore(unpackers_max())
@@ -200,10 +200,10 @@ class Puller:
 
         Of an index it must be the one for this platform; a manifest of its own leaves no choice.
         """
-        image_id = self._store.id_of(name)
+        image_id = self._catalog.id_of(name)
         if not image_id:
             return ""
-        image = self._store.inspect(image_id)
+        image = self._catalog.inspect(image_id)
         is_chosen = image.stored.manifest != name.digest
         if is_chosen and fits(platform, platform_of(image.config)) is None:
             return ""
@@ -214,7 +214,7 @@ class Puller:
         # A pull by digest has asked nothing so far, and does not show that a registry has the image.
         is_local = bool(source.name.digest) or source.registries.is_local
         with suppress(NotFoundError):  # it has been removed just now
-            await self._store.name(image_id, names, is_local=is_local)
+            await self._store.tagger.name(image_id, names, is_local=is_local)
             return image_id
         return ""
 
@@ -225,7 +225,7 @@ class Puller:
         source.begin()
         manifest = parse_manifest(bodies[-1])
         if not isinstance(manifest, ImageManifest):
-            raise InvalidInputError("invalid manifest: indexes within indexes")
+            raise InvalidInputError("invalid manifest: image indexes are nested too deeply")
         limits = self._store.limits
         source.pull.expect_config(manifest.config.digest, manifest.config.size)
         config_json = await self._config_json(source, manifest.config)
@@ -244,15 +244,15 @@ class Puller:
             is_local=source.registries.is_local,
         )
         async with (
-            self._store.workspace(self._unpackers) as workspace,
-            self._store.arrival(arriving),
+            self._store.staging.workspace(self._unpackers) as workspace,
+            self._store.staging.arrival(arriving),
         ):
             pairs = zip(manifest.layers, config.diff_ids, strict=True)
             layers = {blob.digest: (blob, diff_id) for blob, diff_id in pairs}
             await gather_all(self._layer(source, workspace, *layer) for layer in layers.values())
             for layer in manifest.layers:
                 workspace.blobs[layer.digest] = self._blobs.partial(layer.digest)
-            await self._store.publish(
+            await self._store.writer.publish(
                 workspace, {image_id: new}, {name.key: image_id for name in names}, bodies[:-1]
             )
         self._checked.difference_update(arriving)
@@ -260,9 +260,9 @@ class Puller:
 
     async def _config_json(self, source: _Source, blob: Descriptor) -> bytes:
         """The stored config if the image is here under another name: no other node may have it."""
-        if self._store.has(blob.digest):
+        if self._catalog.has(blob.digest):
             with suppress(NotFoundError):  # it has been removed just now
-                return await self._store.config_json(blob.digest)
+                return await self._catalog.config_json(blob.digest)
         return await config_json_of(
             source.registries, source.name, blob, source.credentials, self._store.limits
         )
@@ -279,7 +279,7 @@ class Puller:
             if not isinstance(parsed, ImageIndex):
                 return bodies
             by_digest = by_digest.with_digest(choose(parsed, platform, source.name.familiar).digest)
-        raise InvalidInputError("invalid manifest: indexes within indexes")
+        raise InvalidInputError("invalid manifest: image indexes are nested too deeply")
 
     def _check_room(self, layers: Iterable[Descriptor]) -> None:
         """Fails early if the disk has no room for the compressed layers."""
@@ -289,7 +289,7 @@ class Puller:
         needed = missing + FREE_BYTES_MIN
         if needed > free:
             raise SystemFailureError(
-                f"no space left on device: a pull needs {needed // _MIB} MiB here, {free // _MIB} MiB are free",
+                f"no space left on device: the pull needs {needed // _MIB} MiB, but only {free // _MIB} MiB are free",
                 hint="remove images with `swarmctl image prune`",
             )
 
@@ -504,7 +504,7 @@ async def config_json_of(
     """
     if blob.media_type and blob.media_type not in _CONFIG_TYPES:
         raise InvalidInputError(
-            f"{name.familiar} is no image of a container: its config is of type {blob.media_type[:100]!r}"
+            f"{name.familiar} is not a container image: its config has media type {blob.media_type[:100]!r}"
         )
     if blob.size > limits.json_bytes:
         raise InvalidInputError(
@@ -535,14 +535,15 @@ async def config_of(
 def _check(config: ImageConfig, manifest: ImageManifest, limits: Limits) -> None:
     if len(config.diff_ids) != len(manifest.layers):
         raise InvalidInputError(
-            f"invalid image: its config names {len(config.diff_ids)} layers, its manifest {len(manifest.layers)}"
+            f"invalid image: its config lists {len(config.diff_ids)} layers, "
+            f"but its manifest lists {len(manifest.layers)}"
         )
     pairs = {
         (layer.digest, diff_id)
         for layer, diff_id in zip(manifest.layers, config.diff_ids, strict=True)
     }
     if len(pairs) != len({layer.digest for layer in manifest.layers}):
-        raise InvalidInputError("invalid image: its config names several layers for one blob")
+        raise InvalidInputError("invalid image: its config lists several layers for one blob")
     if sum(layer.size for layer in manifest.layers) > limits.archive_bytes:
         raise InvalidInputError(f"the image is larger than {limits.archive_bytes} bytes")
     check_linux(platform_of(config))
@@ -550,5 +551,5 @@ def _check(config: ImageConfig, manifest: ImageManifest, limits: Limits) -> None
 
 def _wrong_digest(name: Reference, blob: Descriptor) -> WrongDigestError:
     return WrongDigestError(
-        f"the registry of {name.familiar} gives other bytes than {blob.digest} names"
+        f"digest mismatch: the registry of {name.familiar} returned the wrong content for {blob.digest}"
     )

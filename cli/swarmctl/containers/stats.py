@@ -1,20 +1,17 @@
 """swarmctl stats: resource usage of containers, computed from two samples of the API."""
 
-import sys
 from collections.abc import Mapping, Sequence
+from contextlib import closing
 from typing import Any, NamedTuple
-
-import click
 
 from cli.swarmctl.all_nodes import NODE_COLUMN, ask_nodes, at_once
 from cli.swarmctl.client import ApiError, Client
 from cli.swarmctl.container_lookup import on_container
-from cli.swarmctl.flags.command_line import NodeCommand
-from cli.swarmctl.flags.filters import all_nodes_option, format_option
-from cli.swarmctl.flags.flag_options import choice
+from cli.swarmctl.flags.declaration import NODE, argument, command, option, switch
+from cli.swarmctl.flags.list_flags import ALL_NODES, FORMAT, NO_TRUNC
 from cli.swarmctl.output import formatting
-from cli.swarmctl.output.display import drawing
-from cli.swarmctl.output.table import exit_on_failure, show_list
+from cli.swarmctl.output.live import LiveLines
+from cli.swarmctl.output.table import exit_on_failure, list_lines, show_list
 from common.system.stopwatch import Stopwatch
 
 EVERY_SECONDS = 1.0
@@ -28,7 +25,6 @@ _COLUMNS = {
     "BlockIO": "BLOCK I/O",
     "PIDs": "PIDS",
 }
-_CLEARED = "\x1b[H\x1b[J"
 Sample = Mapping[str, Any]
 UNKNOWN = "--"
 
@@ -40,18 +36,16 @@ class _Watched(NamedTuple):
     node: str = ""
 
 
-@click.command(cls=NodeCommand)
-@click.argument("names", nargs=-1, metavar="[CONTAINER|TASK...]")
-@click.option(
-    "-a", "--all", "all_", is_flag=True, help="show all containers (default shows just running)"
+@command(
+    argument("names", "[CONTAINER|TASK...]"),
+    switch("-a --all", "Show all containers (default shows just running)", to="all_"),
+    switch("--no-stream", "Disable streaming stats and only pull the first result"),
+    option("--sort", "Sort by usage, highest first", choices=("cpu", "memory")),
+    ALL_NODES._replace(overridden_by="names"),
+    FORMAT,
+    NO_TRUNC,
+    NODE,
 )
-@click.option(
-    "--no-stream", is_flag=True, help="disable streaming stats and only pull the first result"
-)
-@click.option("--no-trunc", is_flag=True, help="do not truncate output")
-@click.option("--sort", type=choice("cpu", "memory"), help="first what uses most: cpu or memory")
-@all_nodes_option()
-@format_option()
 def stats(names: tuple[str, ...], format_: str | None, sort: str | None, **more: bool) -> None:
     """Display a live stream of container(s) resource usage statistics."""
     stopwatch = Stopwatch()
@@ -67,19 +61,27 @@ def stats(names: tuple[str, ...], format_: str | None, sort: str | None, **more:
         return dict(zip(watched, at_once(_sample, watched), strict=True))
 
     before = look()
-    while True:
-        stopwatch.sleep(EVERY_SECONDS)
-        samples = look()
-        if sys.stdout.isatty() and not more["no_stream"]:
-            drawing(sys.stdout).write(_CLEARED)
-        if sort:
-            samples = _sorted(samples, before, sort)
-        columns = {**(NODE_COLUMN if more["all_nodes"] else {}), **_COLUMNS}
-        _show(samples, before, columns, format_, whole=more["no_trunc"])
-        if more["no_stream"]:
-            exit_on_failure(failed, named=True)
-            return
-        before = samples
+    with closing(LiveLines()) as live:
+        while True:
+            stopwatch.sleep(EVERY_SECONDS)
+            samples = look()
+            if sort:
+                samples = _sorted(samples, before, sort)
+            columns = {**(NODE_COLUMN if more["all_nodes"] else {}), **_COLUMNS}
+            whole = more["no_trunc"]
+            rows = [
+                {"Node": item.node, **row(item.name, sample, before.get(item), whole=whole)}
+                for item, sample in samples.items()
+            ]
+            if live.is_live and not more["no_stream"]:
+                lines = list_lines(rows, columns, format_=format_, whole=whole)
+                live.draw("\n".join(lines).split("\n"), raw=True)
+            else:
+                show_list(rows, columns, format_=format_, whole=whole)
+            if more["no_stream"]:
+                exit_on_failure(failed, named=True)
+                return
+            before = samples
 
 
 def _found(name: str, client: Client, at: str) -> _Watched:
@@ -123,22 +125,6 @@ def _sample(watched: _Watched) -> Sample | None:
     except ApiError:
         return None  # the container is gone
     return sample
-
-
-def _show(
-    samples: Mapping[_Watched, Sample | None],
-    before: Mapping[_Watched, Sample | None],
-    columns: Mapping[str, str],
-    format_: str | None,
-    *,
-    whole: bool,
-) -> None:
-    rows = [
-        {"Node": item.node, **row(item.name, sample, before.get(item), whole=whole)}
-        for item, sample in samples.items()
-    ]
-    show_list(rows, columns, format_=format_, whole=whole)
-    sys.stdout.flush()
 
 
 def row(name: str, sample: Sample | None, before: Sample | None, *, whole: bool) -> dict[str, str]:

@@ -76,7 +76,6 @@ def test_a_terminal_gets_a_bar(
 ) -> None:
     monkeypatch.setattr("sys.stdout.isatty", lambda: True)
     monkeypatch.setenv("TERM", "xterm")
-    monkeypatch.setenv("COLUMNS", "100")
     screen = MoveScreen()
     screen.show([move("copying", 1000)])
     screen.close()
