@@ -66,7 +66,8 @@ def test_writable_cgroups(node: Host) -> None:
         assert (said[0], "Read-only" in said) == ("writable", True)
     for options in ((), ("--privileged", "--security-opt", "writable-cgroups=false")):
         assert "writable" not in run(node, *options, script=script)
-    refused = node.docker("create", "--cgroupns", "host", *writable, "hello:1", check=False)
+    shared = ("--cgroupns", "host", *writable)
+    refused = node.docker("run", "--rm", *shared, "hello:1", "true", check=False)
     assert "use --cgroupns private" in refused.stderr
 
 

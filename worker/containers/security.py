@@ -33,7 +33,7 @@ class Confinement:
     """The fields of a ``Bundle`` that confine the container."""
 
     privileged: bool
-    writable_cgroups: bool
+    writable_cgroups: bool | None
     capabilities: frozenset[str]
     no_new_privileges: bool
     apparmor: str
@@ -110,7 +110,7 @@ def confinement_of(config: ContainerConfig, hardware: Hardware = THIS_HOST) -> C
     is_ours = host.runtime in ("", OWN)
     return Confinement(
         privileged=host.privileged,
-        writable_cgroups=_has_writable_cgroups(host),
+        writable_cgroups=_writable_cgroups(host),
         capabilities=capabilities,
         no_new_privileges=bool(privileges and privileges.no_new_privileges),
         apparmor=apparmor_profile(config, hardware.apparmor()),
@@ -126,13 +126,13 @@ def confinement_of(config: ContainerConfig, hardware: Hardware = THIS_HOST) -> C
     )
 
 
-def _has_writable_cgroups(host: HostOptions) -> bool:
+def _writable_cgroups(host: HostOptions) -> bool | None:
     if host.writable_cgroups and host.cgroupns_mode == HOST and not host.privileged:
         raise InvalidInputError(
             "writable-cgroups with the host's cgroup namespace would expose all cgroups of the host",
             hint="use --cgroupns private, or --privileged",
         )
-    return host.privileged if host.writable_cgroups is None else host.writable_cgroups
+    return host.writable_cgroups
 
 
 def _capabilities(config: ContainerConfig) -> frozenset[str]:

@@ -143,7 +143,7 @@ def _create(tar: tarfile.TarFile, entry: tarfile.TarInfo, root: Path) -> None:
 
 
 def _set_attributes(path: Path, entry: tarfile.TarInfo) -> None:
-    """Sets mode and time. A program keeps setuid or setgid only if it has the owner or group that it had in the image."""
+    """Sets mode and time. A program loses setuid or setgid if its owner or group has changed."""
     mode, status = entry.mode, path.stat()
     if entry.isreg() and status.st_uid != entry.uid:
         mode &= ~stat.S_ISUID

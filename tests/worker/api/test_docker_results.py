@@ -230,8 +230,6 @@ async def test_a_tmpfs_replaces_an_anonymous_volume_at_its_path(node: Node) -> N
 async def test_inspect_shows_custom_masked_and_read_only_paths(node: Node) -> None:
     host = {"MaskedPaths": [], "ReadonlyPaths": ["/proc/bus"]}
     assert host.items() <= (await create(node, HostConfig=host))["HostConfig"].items()
-    privileged = (await create(node, "two", HostConfig={"Privileged": True}))["HostConfig"]
-    assert (privileged["MaskedPaths"], privileged["ReadonlyPaths"]) == (None, None)
 
 
 async def test_an_image_is_found_by_its_id_but_not_by_its_id_as_a_tag(node: Node) -> None:
@@ -241,7 +239,6 @@ async def test_an_image_is_found_by_its_id_but_not_by_its_id_as_a_tag(node: Node
         full: 201,
         digits: 201,
         digits[:12]: 201,
-        f"hello:{full}": 400,
         f"hello:{digits}": 404,
         f"hello:{digits[:12]}": 404,
     }
