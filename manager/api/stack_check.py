@@ -34,6 +34,7 @@ from common.model.secret import Secret
 from common.model.service import PinnedImage, Service, ServiceSpec
 from common.model.stack import STACK_LABEL, check_stack_name
 from common.model.task import Task, with_registry_auth
+from common.model.volume import VolumeCopy
 from common.network.driver_options import ignored_options
 from common.services.jobs import slot_count
 from common.services.revisions import current_revision
@@ -55,6 +56,7 @@ from manager.orchestrator.spec_changes import auth_of, image_of
 from manager.orchestrator.transitions import check_same_kind, updated
 from manager.store.changes import StoredObject
 from manager.store.state import State
+from manager.store.volume_tables import VolumeTables
 from manager.store.watch import Changed
 
 BODY_BYTES_MAX: Final = 128 * 1024 * 1024
@@ -62,6 +64,18 @@ WRITES_MAX: Final = 50_000
 ERRORS_MAX: Final = 50
 MESSAGE_CHARACTERS_MAX: Final = 1000
 _KINDS: Final = ("removal", "network", "secret", "config", "service")
+
+
+class _PlannedVolumes(VolumeTables):
+    """The swarm's copies. Planned services must not get into the swarm's own index."""
+
+    def __init__(self, actual: VolumeTables) -> None:
+        super().__init__({})
+        self._actual = actual
+
+    @override
+    def named(self, name: str) -> Collection[VolumeCopy]:
+        return self._actual.named(name)
 
 
 class _PlannedState(State):
@@ -76,7 +90,7 @@ class _PlannedState(State):
         self.configs = ChainMap(self._configs, actual.configs)  # type: ignore[arg-type]  # only read
         self.networks = ChainMap(self._networks, actual.networks)  # type: ignore[arg-type]  # only read
         self.stacks, self.credentials = actual.stacks, actual.credentials
-        self.volumes, self.image_tags = actual.volumes, actual.image_tags
+        self.volumes, self.image_tags = _PlannedVolumes(actual.volumes), actual.image_tags
 
     def add(self, item: StoredObject) -> None:
         self.put(0, [Changed(old=None, new=item)])

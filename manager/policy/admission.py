@@ -188,7 +188,11 @@ def _check_unused(ownership: Ownership, item: StoredObject) -> None:
     """The store's own refusal would name the services."""
     state = ownership.state
     if isinstance(item, Secret | Config | Network):
-        uses = state.services_using_secret, state.services_using_config, state.services_using_network
+        uses = (
+            state.services_using_secret,
+            state.services_using_config,
+            state.services_using_network,
+        )
         if not all(ownership.owns(user) for users_of in uses for user in users_of(item.id)):
             kind = type(item).__name__.lower()
             raise InvalidInputError(f"{kind} {item.spec.name} is in use by another stack")

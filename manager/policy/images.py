@@ -45,7 +45,9 @@ class ImageClaim:
         return error
 
 
-def image_claims(subject: Subject, service: Service, before: Service | None) -> Iterator[ImageClaim]:
+def image_claims(
+    subject: Subject, service: Service, before: Service | None
+) -> Iterator[ImageClaim]:
     """What must be confirmed for the image of a service. An image that ``before`` has or had needs nothing.
 
     Raises:

@@ -2,12 +2,14 @@
 
 import asyncio
 from collections.abc import Coroutine, Mapping, Sequence
+from contextlib import nullcontext
 from pathlib import Path
 
 import pytest
 
 from common.errors import (
     ConflictError,
+    ForbiddenError,
     InvalidInputError,
     NotFoundError,
     NotImplementedHereError,
@@ -15,6 +17,8 @@ from common.errors import (
 )
 from common.events import EventLog
 from common.model.container_spec import Driver, Mount, MountType, VolumeOptions
+from common.model.stack import STACK_LABEL
+from common.model.volume import VolumeGuard
 from tests.support.fake_clock import FakeClock
 from worker.volumes.disk import Mounting
 from worker.volumes.local import LocalVolumes, Pruned
@@ -332,3 +336,24 @@ async def test_no_user_of_the_host_comes_to_what_containers_have_made(tmp_path: 
     await volumes_in(root)
 
     assert root.stat().st_mode & 0o777 == 0o710
+
+
+@pytest.mark.parametrize(
+    ("existing", "guard", "refusal"),
+    [
+        ({"labels": {STACK_LABEL: "shop"}}, {}, ""),
+        ({"labels": {STACK_LABEL: "billing"}}, {}, "belongs to another stack"),
+        ({"labels": {STACK_LABEL: "billing"}}, {"granted": ("shop_*",)}, ""),
+        ({"driver_config": TMPFS}, {}, "has driver options"),
+        ({"driver_config": TMPFS}, {"allows_options": True}, ""),
+    ],
+)
+async def test_a_guarded_task_does_not_get_every_existing_volume(
+    tmp_path, existing, guard, refusal
+):
+    volumes = await volumes_in(tmp_path)
+    await volumes.acquire(mount("shop_db", **existing), "c1", layers=[])
+    expected = pytest.raises(ForbiddenError, match=refusal) if refusal else nullcontext()
+    with expected:
+        rights = VolumeGuard(stacks=("shop",), **guard)
+        assert await volumes.acquire(mount("shop_db"), "c2", layers=[], guard=rights)

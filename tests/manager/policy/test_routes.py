@@ -1,0 +1,150 @@
+"""Every route of a manager against every role: what is refused, and what no response may contain."""
+
+import re
+from itertools import product
+
+import pytest
+
+from common.access.rulings import ADMIN_ONLY
+from common.protocol.image_messages import HeldImage, HeldImages
+from manager.api.rulings import rulings
+from tests.support.api_swarm import NOW
+from tests.support.fake_swarm import NODE_ID
+from tests.support.two_stacks import (
+    ADMIN,
+    CONFIG_BASE64,
+    ENV_VALUE,
+    PASSWORD,
+    TOKEN,
+    VIEWER,
+    deployer,
+    spec,
+    volume,
+)
+
+QUERY = f"?stdout=1&details=1&spec=1&verbose=1&status=1&since=1&until={NOW}&version=1"
+OBJECTS = {
+    "services": ("web", "job"),
+    "tasks": ("task",),
+    "secrets": ("secret",),
+    "configs": ("config",),
+    "networks": ("network",),
+    "releases": ("release",),
+    "volume-moves": ("move",),
+}
+
+
+def requests(swarm, stack):
+    """Each route with each of its actions, aimed at the objects of a stack."""
+    for route in swarm.root.routes():
+        kind = route.path.removeprefix("/swarmd").split("/")[1]
+        ids = [swarm.ids[f"{stack}_{one}"] for one in OBJECTS.get(kind, ())] or [NODE_ID]
+        actions = re.search(r"\{action:(.*?)\}", route.path)
+        paths = set()
+        for key, action in product(ids, actions[1].split("|") if actions else [""]):
+            path = re.sub(r"\{action.*?\}", action, re.sub(r"\{id.*?\}", key, route.path))
+            paths.add(path.replace("{name}", stack if kind == "stacks" else f"{stack}_data"))
+        yield from ((route, path) for path in sorted(paths))
+
+
+async def send(swarm, route, path):
+    body = {"Node": NODE_ID} if "/volumes/" in path else {}
+    if route.path == "/services/{id}/update":
+        body = spec("shop_web")
+    async with swarm.client.request(route.method, path + QUERY, json=body) as answer:
+        return answer.status, (await answer.read()).decode(errors="replace")
+
+
+@pytest.fixture
+async def swarm(swarm):
+    """With a password in the options of a volume, a previous spec, and an image of each stack."""
+    options = volume("billing_nfs", DriverConfig={"Options": {"o": f"password={PASSWORD}"}})
+    swarm.caller = ADMIN
+    assert (await swarm.update(spec("billing_web", container=options)))[0] == 200
+    images = tuple(
+        HeldImage(id=f"sha256:{n}", manifest="", names=(f"docker.io/library/{stack}-app:1",))
+        for n, stack in enumerate(("shop", "billing"))
+    )
+    swarm.root.manager.known_images.catalog.take(NODE_ID, HeldImages(images=images))
+    return swarm
+
+
+async def test_every_route_has_a_ruling(swarm):
+    routes = {(route.method, route.path) for route in swarm.root.routes()}
+    assert set(rulings(swarm.root.node, swarm.root.engine)) == routes
+
+
+async def test_an_administrator_sees_every_canary(swarm):
+    texts = [
+        (await send(swarm, route, path))[1]
+        for route, path in requests(swarm, "billing")
+        if route.method == "GET" and not re.search("snapshot|access|audit|verify", path)
+    ]
+    for canary in (ENV_VALUE, CONFIG_BASE64, TOKEN, PASSWORD, "billing is up", "billing-app"):
+        assert any(canary in text for text in texts), canary
+
+
+async def test_view_reads_everything_but_values_and_changes_nothing(swarm):
+    swarm.caller, index = VIEWER, swarm.root.store.state.index
+    table = rulings(swarm.root.node, swarm.root.engine)
+    for route, path in requests(swarm, "billing"):
+        ruling = table[route.method, route.path]
+        if ruling.anonymous or "verify" in path:
+            continue
+        status, text = await send(swarm, route, path)
+        assert (status == 403) == (not ruling.view), (route, text)
+        assert status < 500, (route, text)
+        assert route.method == "GET" or status == 403 or path == "/swarmd/dependencies"
+        assert not re.search("|".join((ENV_VALUE, CONFIG_BASE64, TOKEN, PASSWORD)), text), route
+    assert swarm.root.store.state.index == index
+    _, service = await swarm.call("GET", "/services/shop_web")
+    assert service["Spec"]["TaskTemplate"]["ContainerSpec"]["Env"] == ["KEY=<redacted>"]
+
+
+async def test_deploy_neither_sees_nor_changes_another_stack(swarm):
+    swarm.caller, index = deployer(), swarm.root.store.state.index
+    for route, path in requests(swarm, "billing"):
+        status, text = await send(swarm, route, path)
+        is_aimed = "{" in route.path and NODE_ID not in path
+        is_absent = status in (403, 404)
+        assert is_absent if is_aimed else status < 500, (route, status, text)
+        unsent = re.sub("billing_data|the stack billing", "", text) if "billing" in path else text
+        assert not re.search(f"billing|{TOKEN}", unsent), (route, text)
+    assert swarm.root.store.state.index == index
+
+
+async def test_deploy_reaches_its_own_stack_and_no_route_of_administrators(swarm):
+    swarm.caller = deployer()
+    table = rulings(swarm.root.node, swarm.root.engine)
+    in_order = sorted(
+        requests(swarm, "shop"), key=lambda one: (one[0].method == "DELETE", one[0].method)
+    )
+    for route, path in in_order:
+        ruling = table[route.method, route.path]
+        if ruling.anonymous or path == "/networks/create":
+            continue
+        status, text = await send(swarm, route, path)
+        assert (status == 403) == (not ruling.deploy), (route, text)
+        assert not re.search(f"billing|{TOKEN}|internal error", text), (route, text)
+        if route.method == "GET" and ruling.deploy and not re.search("/runs|/self", path):
+            assert status == 200, (route, text)
+    assert table["GET", "/swarm/snapshot"] is table["GET", "/swarm/unlockkey"] is ADMIN_ONLY
+
+
+@pytest.mark.parametrize(
+    "path", ["/services", "/tasks", "/secrets", "/configs", "/networks", "/swarmd/volumes"]
+)
+async def test_lists_have_the_own_stack(swarm, path):
+    swarm.caller = deployer()
+    assert "shop" in str((await swarm.call("GET", path))[1])
+
+
+async def test_a_prefix_or_a_filter_does_not_find_another_stack(swarm):
+    swarm.caller, prefix = deployer(), swarm.ids["billing_web"][:20]
+    assert (await swarm.call("GET", f"/services/{prefix}"))[0] == 404
+    for wanted in (f'{{"id":["{prefix}"]}}', '{"name":["b"]}'):
+        assert await swarm.call("GET", "/services", params={"filters": wanted}) == (200, [])
+    assert await swarm.call("POST", "/swarmd/dependencies", {"a": "billing_web"}) == (
+        200,
+        {"a": "waiting for service billing_web, which does not exist"},
+    )
