@@ -42,7 +42,7 @@ from common.model.task import SHORT_ID_LENGTH, Task
 from common.network.driver_options import BRIDGE_DRIVER, VNI_OPTION, ignored_options, requested_vnis
 from common.system.clock import Clock
 from manager.allocator.subnets import SubnetsError, check_ipam, subnet_conflict
-from manager.api.client_store import ClientStore
+from manager.api.client_store import ClientStore, state_of
 from manager.api.interfaces import LocalEngine, SwarmNode
 from manager.api.parse.network_spec import cluster_spec_of
 from manager.api.render.objects import render_network, render_services, services_on
@@ -138,7 +138,7 @@ class Networks:
         wire, warning = await parse_body(request, _request_and_warning)
         if not wire.is_of_the_cluster and not (caller := caller_of(request)).is_admin:
             raise needs_admin(caller, "a network of a single node")
-        self._check_name(wire.name)
+        self._check_name(request, wire.name)
         if not wire.is_of_the_cluster:
             new_id = await self._engine.own_networks.create(wire)
             return json_response({"Id": new_id, "Warning": warning}, status=201)
@@ -219,7 +219,7 @@ class Networks:
         await self._engine.own_networks.disconnect(network_id, name, await read_json(request))
         return web.Response()
 
-    def _check_name(self, name: str) -> None:
+    def _check_name(self, request: web.Request, name: str) -> None:
         """Names are unique across the cluster's and the node-local networks.
 
         The present state of this node suffices: local networks must be creatable without a leader.
@@ -228,7 +228,7 @@ class Networks:
         if manager is None:
             is_known = any(one.spec.name == name for one in self._engine.cluster_networks())
         else:
-            holder = manager.store.state.network_holding_name(name)
+            holder = state_of(self._node, request).network_holding_name(name)
             is_known = holder is not None and holder.spec.name == name
         if is_known or own.has_name(name):
             raise ConflictError(f"network with name {name} already exists")

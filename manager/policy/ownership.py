@@ -65,8 +65,10 @@ class Ownership:
         return stack in self.stacks
 
     def sees(self, item: StoredObject) -> bool:
-        """Whether the caller may read an object, and refer to it."""
+        """Whether the caller may read an object."""
         match item:
+            case Network() if item.spec.ingress:  # its published ports depend on it
+                return True
             case Secret() | Config() | Network():
                 return self.owns(item) or self.has(GRANT_OF[type(item)], item.spec.name)
             case VolumeCopy():
@@ -75,10 +77,9 @@ class Ownership:
                 return all(map(self.sees_volume, item.volumes))
             case ImageTag():
                 return self.may_use_image(parse_reference(item.id))
-            case Credential():
-                return item.id == self.caller.credential_id
             case _:
-                return isinstance(item, Cluster | Node) or self.owns(item)
+                is_itself = isinstance(item, Credential) and item.id == self.caller.credential_id
+                return is_itself or isinstance(item, Cluster | Node) or self.owns(item)
 
     def has(self, grant: Grant, value: str) -> bool:
         """Whether the caller has a grant."""

@@ -6,7 +6,7 @@ from dataclasses import dataclass, field, replace
 
 from typing_extensions import override
 
-from common.features import JOBS, VOLUMES
+from common.features import ACCESS, JOBS, VOLUMES
 from common.model.endpoint import PortConfig, Protocol, PublishMode
 from common.model.node import OVERLAYS, Node, Plugin
 from common.model.placement import Placement, Platform
@@ -87,6 +87,9 @@ class Requirements:
 
     def of(self, task: Task) -> Requirement:
         """The requirements of a task."""
+        if task.volume_guard is not None:  # older agents would ignore it
+            plain = self.of(replace(task, volume_guard=None))
+            return replace(plain, site=replace(plain.site, features=(*plain.site.features, ACCESS)))
         if task.job_iteration is not None and task.slot:  # older agents would count it from 1
             plain = self.of(replace(task, job_iteration=None))
             return replace(plain, site=replace(plain.site, features=(*plain.site.features, JOBS)))

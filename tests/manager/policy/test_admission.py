@@ -7,8 +7,10 @@ import pytest
 
 from common.errors import ForbiddenError
 from common.events import Event
+from common.features import ACCESS
 from common.images.registry_auth import Credentials, encode_credentials
 from common.model.image_tag import ImageTag
+from common.model.node import NodeDescription
 from common.model.service import Outcome
 from common.model.stack import STACK_LABEL, Stack
 from common.model.volume import VolumeGuard
@@ -18,12 +20,14 @@ from manager.orchestrator.tasks import new_task
 from manager.policy.admission import admit
 from manager.policy.events import is_visible
 from manager.policy.scope import on_node
+from manager.scheduler.requirements import Requirements
 from manager.stacks import history, releases, restore
 from manager.stacks.outcome import Finding
 from manager.store.changes import Delete, SetDesiredState, Update
 from tests.support.api_swarm import NOW, task_of
 from tests.support.fake_swarm import NODE_ID
 from tests.support.two_stacks import ADMIN, VIEWER, deployer, spec, volume
+from worker.agent.container_config import container_of
 
 SOCKET = {"Mounts": [{"Type": "bind", "Source": "/run/swarmd.sock", "Target": "/sock"}]}
 NEEDS_BIND = "--allow-bind /run/swarmd.sock"
@@ -214,7 +218,7 @@ async def test_conflicts_with_another_stack_do_not_name_it(swarm):
     assert [("another stack" in one, "billing" in one) for one in messages] == [(True, False)] * 5
 
 
-@pytest.mark.parametrize("target", ["billing_network", "bridge-id", "ingress", "unknown"])
+@pytest.mark.parametrize("target", ["billing_network", "bridge-id", "unknown"])
 async def test_a_network_outside_of_the_stack_needs_a_grant(swarm, target):
     body = spec(TaskTemplate={"Networks": [{"Target": target}]})
     status, message = await swarm.create(body)
@@ -222,6 +226,13 @@ async def test_a_network_outside_of_the_stack_needs_a_grant(swarm, target):
     assert await errors_of_check(swarm, ("service", body)) == [message]
     swarm.caller = deployer(f"--allow-network {target}")
     assert ((await swarm.create(body))[0] == 201) == (target == "billing_network")
+
+
+async def test_the_ingress_network_is_visible_but_neither_joined_nor_removed(swarm):
+    await swarm.as_root("/networks/create", {"Name": "mesh", "Driver": "overlay", "Ingress": True})
+    assert (await swarm.call("GET", "/networks/mesh"))[0] == 200
+    assert (await swarm.create(spec(Networks=[{"Target": "mesh"}])))[0] == 400
+    assert refused(await swarm.call("DELETE", "/networks/mesh"), "outside of its stacks")
 
 
 async def test_networks_of_a_node_are_for_administrators(swarm):
@@ -274,10 +285,22 @@ async def test_tasks_carry_the_rights_to_volumes_to_their_node(swarm):
     await swarm.create(spec(container=volume("shop_new")))
     task = new_task(swarm.root.service("shop_api"), task_id="t", now=NOW)
     assert task.volume_guard == VolumeGuard(stacks=("shop",), granted=("shared",))
+    assert Requirements().of(task).site.features == (ACCESS,)
+    assert container_of(task, NODE_ID, NodeDescription()).volume_guard == task.volume_guard
     await as_admin(swarm, swarm.update, spec(container=volume("nfs")))
     assert swarm.root.service("shop_api").volume_guard.granted == ("shared", "nfs")
     await swarm.call("POST", "/swarmd/services/shop_web/restart")
     assert swarm.root.service("shop_web").volume_guard is None
+
+
+async def test_a_stack_rollback_recreates_a_service_with_its_rights_to_volumes(swarm):
+    await swarm.create(spec(container=volume("shop_new")))
+    first, state = await release(swarm, swarm.update, spec("shop_web")), swarm.root.store.state
+    await swarm.call("DELETE", "/services/shop_api")
+    assert (await swarm.call("POST", f"/swarmd/stacks/shop/rollback?to={first}"))[0] == 201
+    verdict = restore.advance(state, history.history_of(state, "shop"), NOW, lambda: "new")
+    await swarm.root.store.propose(verdict.changes)
+    assert swarm.root.service("shop_api").volume_guard == VolumeGuard(stacks=("shop",))
 
 
 # ------------------------------------------------------------------------------------------ images
