@@ -8,6 +8,7 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
 from common.errors import InvalidInputError
+from common.model.access import ApiSettings
 from common.model.cluster import DEFAULT_CERT_EXPIRY_SECONDS, Cluster, ClusterSpec, RootCa
 from common.model.container_spec import ContainerSpec, FileTarget, HealthConfig, SecretReference
 from common.model.engine_json import ZERO_TIME, from_rfc3339, parse, render, rfc3339
@@ -45,6 +46,8 @@ def without_kept_back(value: Any) -> Any:
                 has_had_ingress=False,
                 features=(),
                 has_adopted_volumes=False,
+                api=ApiSettings(),
+                api_listeners={},
             )
         case Node():
             description = replace(
@@ -84,6 +87,7 @@ def without_kept_back(value: Any) -> Any:
                 progress_at=0.0,
                 move_to="",
                 run=0,
+                volume_guard=None,
                 status=status,
                 spec=spec,
                 waits_for_writers=False,
@@ -97,6 +101,7 @@ def without_kept_back(value: Any) -> Any:
                 revisions=(),
                 rollout=Rollout(),
                 undo_spec=None,
+                volume_guard=None,
             )
         case ServiceSpec():
             return replace(value, task_template=with_registry_auth(value.task_template, ""))
