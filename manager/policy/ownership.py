@@ -6,10 +6,11 @@ from typing import Final
 
 from common.access.caller import Caller
 from common.access.grants import Grant, is_granted
-from common.images.reference import Reference
+from common.images.reference import Reference, parse_reference
 from common.model.access import Credential
 from common.model.cluster import Cluster
 from common.model.config import Config
+from common.model.image_tag import ImageTag
 from common.model.network import Network
 from common.model.node import Node
 from common.model.secret import Secret
@@ -64,9 +65,9 @@ class Ownership:
         return stack in self.stacks
 
     def sees(self, item: StoredObject) -> bool:
-        """Whether the caller may read an object, and refer to it."""
+        """Whether the caller may read an object."""
         match item:
-            case Cluster() | Node():
+            case Network() if item.spec.ingress:  # its published ports depend on it
                 return True
             case Secret() | Config() | Network():
                 return self.owns(item) or self.has(GRANT_OF[type(item)], item.spec.name)
@@ -74,10 +75,11 @@ class Ownership:
                 return self.sees_volume(item.name)
             case VolumeMove():
                 return all(map(self.sees_volume, item.volumes))
-            case Credential():
-                return item.id == self.caller.credential_id
+            case ImageTag():
+                return self.may_use_image(parse_reference(item.id))
             case _:
-                return self.owns(item)
+                is_itself = isinstance(item, Credential) and item.id == self.caller.credential_id
+                return is_itself or isinstance(item, Cluster | Node) or self.owns(item)
 
     def has(self, grant: Grant, value: str) -> bool:
         """Whether the caller has a grant."""
