@@ -27,10 +27,9 @@ from typing import Any
 
 from common.model.stack import STACK_LABEL
 from common.pki.authority import new_request
-from integration.bench.engine import API, REQUEST_SECONDS, Engine, EngineError
+from integration.bench.engine import API, REQUEST_SECONDS, Engine, EngineError, peer_socket
 from integration.bench.processes import cpu_seconds
 from integration.bench.rows import QUICK_VARIABLE, Peer, Row, row
-from integration.bench.service import PEER_SOCKET
 from integration.support.certificates import Authority
 from integration.support.cluster import lab
 from integration.support.encrypted_hosts import in_namespace
@@ -247,7 +246,7 @@ def _one_manager(*, has_tls: bool = False) -> Iterator[Host]:
 @contextlib.contextmanager
 def _peer() -> Iterator[list[str]]:
     """The peer's socket, if there is a peer; afterwards it has none of our services."""
-    path = os.environ.get(PEER_SOCKET, "").removeprefix("unix://")
+    path = peer_socket()
     if not path:
         yield []
         return
