@@ -12,6 +12,8 @@ DEFAULT_DOMAIN = "docker.io"
 DEFAULT_TAG = "latest"
 NAME_LENGTH_MAX = 255
 REFERENCES_REMEMBERED = 1024
+REFERENCES_PARSED_MAX = 64
+"""One request parses its image several times."""
 _REFERENCE_LENGTH_MAX = 4096
 
 _DOMAIN = re.compile(
@@ -86,6 +88,7 @@ class Reference:
         return tag + (f"@{self.digest}" if self.digest else "")
 
 
+@lru_cache(maxsize=REFERENCES_PARSED_MAX)
 def parse_reference(text: str) -> Reference:
     """Reads a reference; the tag stays empty when there is none.
 

@@ -82,7 +82,7 @@ def _credential_rows(host: Host) -> Iterator[Row]:
     """Each sample has a new credential, and so stays within the burst of its rate limit."""
     assert host.process is not None
     daemon = [host.process.pid]
-    count = QUICK_REQUESTS if os.environ.get(QUICK_VARIABLE) else REQUESTS // 2
+    count = QUICK_REQUESTS if os.environ.get(QUICK_VARIABLE) else REQUESTS // 4
     _post(host, "/swarmd/access/port", {"Port": API_PORT})
     host.ctl("tag", "hello:1", f"{STACK}-web:1")
     request = partial(_creation, STACK)
@@ -92,7 +92,7 @@ def _credential_rows(host: Host) -> Iterator[Row]:
     for clients in CLIENTS:
         rates: list[list[float]] = [[], []]
         cpu: list[list[float]] = [[], []]
-        for sample in range(2 * SAMPLES):
+        for sample in range(4 * SAMPLES):
             sides = list(enumerate((_credential(host), certificate)))
             for side, connect in reversed(sides) if sample % 2 else sides:
                 connections = [connect() for _ in range(clients)]

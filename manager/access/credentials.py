@@ -3,6 +3,7 @@
 import hashlib
 import re
 from enum import StrEnum
+from functools import lru_cache
 from typing import Final
 
 from common.errors import ConflictError, InvalidInputError, NotFoundError
@@ -37,7 +38,12 @@ class CredentialState(StrEnum):
 
 def issuer_digest(root: RootCa) -> bytes:
     """Identifies the root CA that signs new certificates."""
-    return hashlib.sha256((root.rotation or root).certificate).digest()
+    return _digest((root.rotation or root).certificate)
+
+
+@lru_cache(maxsize=2)
+def _digest(certificate: bytes) -> bytes:
+    return hashlib.sha256(certificate).digest()
 
 
 def credential_state(credential: Credential, root: RootCa, now: float) -> CredentialState:
@@ -48,7 +54,7 @@ def credential_state(credential: Credential, root: RootCa, now: float) -> Creden
         return CredentialState.EXPIRED
     if credential.issuer_digest == issuer_digest(root):
         return CredentialState.ACTIVE
-    is_of_current_root = credential.issuer_digest == hashlib.sha256(root.certificate).digest()
+    is_of_current_root = credential.issuer_digest == _digest(root.certificate)
     return CredentialState.ACTIVE if is_of_current_root else CredentialState.UNTRUSTED
 
 

@@ -11,6 +11,7 @@ from common.pki.identity import credential_id_in
 from manager.audit.record import Client, bounded
 
 ANONYMOUS: Final = "anonymous"
+LOCAL: Final = "local"
 _PEER_CREDENTIALS: Final = struct.Struct("iII")
 """``struct ucred``: pid, uid, gid."""
 
@@ -25,12 +26,12 @@ def peer_of(request: web.Request, *, on_api_port: bool) -> Client:
     address = request.remote or ""
     transport = request.transport
     if transport is None or transport.is_closing():
-        return Client("unknown", address)
+        return Client(ANONYMOUS, address) if on_api_port else Client("(disconnected)", address)
     if not address:
         data = transport.get_extra_info("socket").getsockopt(
             socket.SOL_SOCKET, socket.SO_PEERCRED, _PEER_CREDENTIALS.size
         )
-        return Client("local", f"uid={_PEER_CREDENTIALS.unpack(data)[1]}")
+        return Client(LOCAL, f"uid={_PEER_CREDENTIALS.unpack(data)[1]}")
     certificate = transport.get_extra_info("peercert") or {}
     credential_id = credential_id_in(certificate)
     if on_api_port or credential_id or not certificate:
@@ -41,6 +42,8 @@ def peer_of(request: web.Request, *, on_api_port: bool) -> Client:
 
 def client_of(request: web.Request, peer: Client) -> Client:
     """The peer, with the credential that authentication has found."""
+    if peer.who == LOCAL:
+        return peer
     if (caller := request.get(CALLER)) is not None:
         return Client(caller.name, peer.source, caller.credential_id, caller.claims)
     claimed = request.get(CLAIMED_NAME)

@@ -17,7 +17,7 @@ STALL_SECONDS: Final = 10.0
 """A write that takes longer counts as a failure."""
 QUEUE_MAX: Final = 8192
 """Records in memory. Failures and refusals may take half of it."""
-_DAEMON: Final = Client("swarmd", "")
+_DAEMON: Final = Client("(swarmd)", "")
 
 log = logging.getLogger("swarmd.audit")
 

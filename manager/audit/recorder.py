@@ -2,6 +2,7 @@
 
 from collections.abc import Iterable
 from typing import Final
+from weakref import WeakKeyDictionary
 
 from aiohttp import web
 from aiohttp.typedefs import Handler
@@ -9,7 +10,7 @@ from aiohttp.typedefs import Handler
 from common.access.audit import AUDIT
 from manager.audit.actions import UNKNOWN_ROUTE, Action, Kind, action_of
 from manager.audit.clients import is_tunnel, peer_of
-from manager.audit.record import Result
+from manager.audit.record import Client, Result
 from manager.audit.trail import Auditor, Trail, outcome_of, trail_of
 
 _BECOMING_MANAGER: Final = ("swarm init", "swarm join", "swarm unlock", "swarm snapshot restore")
@@ -21,6 +22,7 @@ class Recorder:
     def __init__(self, auditor: Auditor, node_header: str, *, on_api_port: bool) -> None:
         self._auditor, self._node_header, self._on_api_port = auditor, node_header, on_api_port
         self._actions: dict[tuple[web.AbstractRoute, str], Action] = {}
+        self._peers: WeakKeyDictionary[web.RequestHandler, Client] = WeakKeyDictionary()
 
     @web.middleware
     async def middleware(self, request: web.Request, handler: Handler) -> web.StreamResponse:
@@ -59,9 +61,13 @@ class Recorder:
     def _trail(self, request: web.Request, action: Action) -> Trail | None:
         """A node that is no manager records only the requests that may make it one."""
         is_manager = self._on_api_port or self._auditor.state() is not None
-        if not (is_manager or action.name in _BECOMING_MANAGER) or is_tunnel(request):
+        if not (is_manager or action.name in _BECOMING_MANAGER):
             return None
-        peer = peer_of(request, on_api_port=self._on_api_port)
+        peer = self._peers.get(request.protocol)
+        if peer is None:
+            if is_tunnel(request):
+                return None
+            peer = self._peers[request.protocol] = peer_of(request, on_api_port=self._on_api_port)
         return Trail(self._auditor, request, action, peer)
 
 

@@ -24,7 +24,7 @@ from manager.store.changes import Change, Create, Delete, Update
 from manager.store.state import State
 
 LOCAL_WAIT_SECONDS: Final = 1.0
-"""How long a request without a credential waits for the record of its start."""
+"""How long a request on another listener than the API port waits for the record of its start."""
 _EXEC: Final = "container exec"
 _GRANT: Final = re.compile(r"it needs the grant (--[a-z-]+)")
 _STORED_AS: Final = {"swarm": "cluster", "api-port": "cluster", "stack": "release"}
@@ -52,9 +52,11 @@ class Trail:
             action = IMPORT
         self._auditor, self._request, self._action, self._peer = auditor, request, action, peer
         self._name, self._kind = action.name, action.kind
-        if verb := request.match_info.get("action"):
-            self._name = action.name.format(action=verb)
+        if "{action}" in action.name:
+            verb = request.match_info["action"]
+            self._name = action.name.replace("{action}", verb)
             self._kind = Kind.QUIET if verb == "renew" else action.kind
+        self._is_on_api_port = peer.who == ANONYMOUS  # until its credential is accepted
         self.body: bytes | bytearray = b""
         self.forwarded: ForwardedResponse | None = None
         """Set by the proxy once it sends the request to another node."""
@@ -67,7 +69,7 @@ class Trail:
         """Names the object while it still exists, and records the start of a long request.
 
         Raises:
-            UnavailableError: the request has a credential, and the log cannot be written.
+            UnavailableError: the request is on the API port, and the log cannot be written.
         """
         if self._kind is Kind.TOKENS or self._kind in _NOT_RECORDED:
             return
@@ -170,12 +172,12 @@ class Trail:
         log = self._auditor.log
         self._check(is_written=not log.fault)
         self._add(Result.STARTED, 0)
-        seconds = STALL_SECONDS if CALLER in self._request else LOCAL_WAIT_SECONDS
+        seconds = STALL_SECONDS if self._is_on_api_port else LOCAL_WAIT_SECONDS
         self._check(is_written=await log.flush(seconds))
         self._has_started = True
 
     def _check(self, *, is_written: bool) -> None:
-        if not is_written and CALLER in self._request:
+        if not is_written and self._is_on_api_port:
             reason = self._auditor.log.fault or "the disk does not respond"
             raise UnavailableError(
                 f"this manager cannot write its audit log ({reason}), so it refuses changes by credentials",
@@ -197,7 +199,7 @@ class Trail:
 
     def _may_search(self) -> bool:
         """A client that is not authenticated must not cause a search of the store."""
-        return CALLER in self._request or self._peer.who != ANONYMOUS
+        return not self._is_on_api_port or CALLER in self._request
 
     def _created_id(self, response: web.StreamResponse | None) -> str:
         if self.forwarded is not None:

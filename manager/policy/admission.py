@@ -71,7 +71,8 @@ def admit(state: State, caller: Caller, changes: Sequence[Change]) -> Admitted:
         if not (admitted and _is_requested_restart(old, new, changes[0])):
             images += check_write(ownership, old, new)
         if isinstance(new, Service) and isinstance(change, Create | Update):
-            admitted.append(replace(change, object=_guarded(ownership, old, new)))
+            guarded = _guarded(ownership, old, new)
+            admitted.append(change if guarded is new else replace(change, object=guarded))
         else:
             admitted.append(change)
     return Admitted(admitted, images)

@@ -63,10 +63,13 @@ def image_claims(
     if id_prefix(text) is not None:
         raise subject.refusal(Grant.BASE_IMAGE, "'*'", f"the image id {text}")
     image = parse_reference(text).tagged()
+    may_use = ownership.may_use_image(image)
+    if may_use and not image.digest:
+        return
     tag = ownership.state.image_tags.get(replace(image, digest="").key)
     claim = ImageClaim(subject=subject, image=image, auth=auth_of(spec))
-    if ownership.may_use_image(image):
-        if image.digest and (tag is None or tag.digest != image.digest):
+    if may_use:
+        if tag is None or tag.digest != image.digest:
             yield replace(claim, is_granted=True)
         return
     digest = image.digest or pinned

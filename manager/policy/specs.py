@@ -5,7 +5,7 @@ A field or label without a rule is refused as soon as it is set, and fails a tes
 
 import re
 from collections.abc import Mapping
-from dataclasses import fields, is_dataclass
+from dataclasses import fields
 from functools import cache
 from typing import Any, Final, cast
 
@@ -182,9 +182,12 @@ def check_spec(subject: Subject, spec: object) -> None:
         value = getattr(spec, name)
         if not value:
             continue
-        rule(subject, value, shown)
+        if rule is not allowed:
+            rule(subject, value, shown)
         for item in value if isinstance(value, tuple) else (value,):
-            if not is_dataclass(item):
+            if not hasattr(
+                item, "__dataclass_fields__"
+            ):  # is_dataclass takes several times as long
                 break
             check_spec(subject, item)
 

@@ -5,6 +5,7 @@ from typing import Any
 
 from typing_extensions import override
 
+from common.model.cluster import Cluster
 from common.model.service import Service
 from manager.store.changes import StoredObject
 from manager.store.indexes import AttachmentTasks, Names, ObjectsByKey, ObjectsByKeys
@@ -23,6 +24,11 @@ class FilteredState(State):
     def __getattr__(self, name: str) -> Any:  # noqa: ANN401 - a table or an index of ``State``
         """The queries of ``State`` run over filtered tables and indexes."""
         return _filtered(getattr(self._actual, name), self._shows)
+
+    @override
+    def cluster(self) -> Cluster | None:
+        cluster = self._actual.cluster()
+        return cluster if cluster is not None and self._shows(cluster) else None
 
     @override
     def services_with_id_prefix(self, prefix: str) -> Iterator[Service]:
@@ -57,6 +63,11 @@ class _Table(Mapping[str, StoredObject]):
         if not self._shows(item):
             raise KeyError(key)
         return item
+
+    @override
+    def get(self, key: str, default: Any = None) -> Any:
+        item = self._actual.get(key)
+        return item if item is not None and self._shows(item) else default
 
     @override
     def __iter__(self) -> Iterator[str]:
