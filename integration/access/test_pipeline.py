@@ -176,6 +176,9 @@ def test_compose_builds_with_it(runner: Runner) -> None:
 
 @needs_docker
 def test_docker_py_builds_and_deploys(cluster: Cluster, runner: Runner) -> None:
+    runner.run(
+        "docker", "context", "use", "prod"
+    )  # docker-py finds no context without a config.json
     assert runner.run(sys.executable, "-c", SDK).stdout == "shop_web\n"
     serves(cluster, "build sdk")
 
