@@ -82,14 +82,14 @@ NODES: dict[str, tuple[list[Any], str, list[str]]] = {
         "+",
         [
             "m1 | down | down",
-            "m1 | outdated | version 1.9 | upgrade this manager to enable the features: volumes, rollouts, jobs",
+            "m1 | outdated | version 1.9 | upgrade this manager to enable the features: volumes, rollouts, jobs, access",
         ],
     ),
     "a worker lacks a feature": (
         [Cluster(id="c", features=SUPPORTED), node("w1", features=())],
         "",
         [
-            "w1 | outdated | version 1.9 | upgrade this node, which lacks the features: volumes, rollouts, jobs"
+            "w1 | outdated | version 1.9 | upgrade this node, which lacks the features: volumes, rollouts, jobs, access"
         ],
     ),
     "a manager of five is lost": (
