@@ -13,15 +13,16 @@ _BITS = 128
 
 def id_source(rng: random.Random) -> IdSource:
     """A function that returns a new object id at each call."""
+    return lambda: id_from_number(rng.getrandbits(_BITS))
 
-    def new_id() -> str:
-        number, digits = rng.getrandbits(_BITS), []
-        for _ in range((ID_LENGTH + 1) // 2):
-            number, pair = divmod(number, 36 * 36)
-            digits.append(_ALPHABET[pair // 36] + _ALPHABET[pair % 36])
-        return "".join(reversed(digits))[-ID_LENGTH:]
 
-    return new_id
+def id_from_number(number: int) -> str:
+    """The object id with the last digits of a number."""
+    digits = []
+    for _ in range((ID_LENGTH + 1) // 2):
+        number, pair = divmod(number, 36 * 36)
+        digits.append(_ALPHABET[pair // 36] + _ALPHABET[pair % 36])
+    return "".join(reversed(digits))[-ID_LENGTH:]
 
 
 def container_id_source(rng: random.Random) -> IdSource:

@@ -1,10 +1,10 @@
-"""Credentials, their rights, and the settings of the API port."""
+"""Credentials, their rights, trust rules, and the settings of the API port."""
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from enum import StrEnum
 
-from common.model.fields import NOT_IN_JSON, Bytes, Timestamp
+from common.model.fields import NOT_IN_JSON, Bytes, Seconds, Timestamp, called
 from common.model.meta import Stored
 
 
@@ -46,6 +46,34 @@ class Credential(Stored):
     """The claims of that token that identify the job."""
     keep_until: Timestamp = field(default=0.0, metadata=NOT_IN_JSON)
     """The record is not deleted before this time: it keeps that token from being used again."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class TrustSpec:
+    """Which CI jobs may log in with their identity token, and the credential that they get."""
+
+    name: str = ""
+    provider: str = ""
+    """A key of ``manager.access.ci_jobs.PROVIDERS``."""
+    issuer: str = ""
+    issuer_ca: str = called("IssuerCA", default="")
+    """PEM certificates that replace the system's roots for the issuer."""
+    audience: str = ""
+    repository_id: str = ""
+    branch: str = ""
+    environment: str = ""
+    allow_pull_requests: bool = False
+    rights: Rights = field(default_factory=Rights)
+    lifetime_seconds: Seconds = 0.0
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class TrustRule(Stored):
+    """A trust rule. Its spec never changes."""
+
+    spec: TrustSpec
+    created_by: str = ""
+    last_login_at: Timestamp = 0.0
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -82,14 +82,26 @@ def check_room_for(state: State, name: str, now: float) -> None:
     Raises:
         ConflictError: the name is taken, or there are too many credentials.
     """
-    named = [one for one in _named(state) if not one.revoked_at]
-    if any(one.name.lower() == name.lower() for one in named):
+    check_name_is_free(state, name)
+    if sum(not one.revoked_at and one.expires_at > now for one in _named(state)) >= CREDENTIALS_MAX:
+        raise ConflictError(
+            f"the swarm already has {CREDENTIALS_MAX} credentials", hint="revoke unused ones"
+        )
+
+
+def check_name_is_free(state: State, name: str) -> None:
+    """Credentials and trust rules share their names, because a login is recorded under the name of its rule.
+
+    Raises:
+        ConflictError: the name is taken.
+    """
+    if any(one.name.lower() == name.lower() and not one.revoked_at for one in _named(state)):
         raise ConflictError(
             f"credential {name} already exists", hint="renew it, or revoke it first"
         )
-    if sum(one.expires_at > now for one in named) >= CREDENTIALS_MAX:
+    if any(rule.spec.name.lower() == name.lower() for rule in state.trust_rules.values()):
         raise ConflictError(
-            f"the swarm already has {CREDENTIALS_MAX} credentials", hint="revoke unused ones"
+            f"trust rule {name} already exists", hint="choose another name, or remove it first"
         )
 
 

@@ -30,6 +30,7 @@ from manager.api.stacks import Stacks
 from manager.api.swarm import Swarm
 from manager.api.system import System
 from manager.api.tasks import Tasks
+from manager.api.trust import Trust
 from manager.api.volumes import Volumes
 
 _Handler = Callable[[web.Request], Awaitable[web.StreamResponse]]
@@ -47,6 +48,7 @@ def routes(
     rollouts = Rollouts(node, clock)
     one_offs = OneOffs(node, engine, clock, rng)
     access = Access(node, clock, rng)
+    trust = Trust(node, clock, rng)
     jobs = Jobs(node, clock)
     stacks = Stacks(node, clock, rng)
     volumes = Volumes(node, clock, rng)
@@ -94,6 +96,11 @@ def routes(
                 web.get("/swarmd/access/credentials/{id}", access.inspect),
                 web.post("/swarmd/access/credentials/{id}/renew", access.renew),
                 web.delete("/swarmd/access/credentials/{id}", access.revoke),
+                web.get("/swarmd/access/trust", trust.list),
+                web.post("/swarmd/access/trust", trust.create),
+                web.get("/swarmd/access/trust/{id}", trust.inspect),
+                web.delete("/swarmd/access/trust/{id}", trust.remove),
+                web.post("/swarmd/access/login", trust.login),
                 # volumes
                 web.get("/swarmd/volumes", volumes.list),
                 web.post("/swarmd/volumes/{name}/move", volumes.move),

@@ -50,6 +50,11 @@ _RULINGS: Final[Rulings] = {
     ("GET", "/swarmd/access/credentials/{id}"): ADMIN_ONLY,
     ("POST", "/swarmd/access/credentials/{id}/renew"): ADMIN_ONLY,
     ("DELETE", "/swarmd/access/credentials/{id}"): ADMIN_ONLY,
+    ("GET", "/swarmd/access/trust"): ADMIN_ONLY,
+    ("POST", "/swarmd/access/trust"): ADMIN_ONLY,
+    ("GET", "/swarmd/access/trust/{id}"): ADMIN_ONLY,
+    ("DELETE", "/swarmd/access/trust/{id}"): ADMIN_ONLY,
+    ("POST", "/swarmd/access/login"): Ruling(view=True, deploy=True, anonymous=True),
     # nodes
     ("GET", "/nodes"): ANY_ROLE,
     ("GET", "/nodes/{id}"): ANY_ROLE,

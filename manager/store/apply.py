@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterable, Mapping
 from typing import Any, Final, Generic, TypeVar
 
 from common.errors import ConflictError, InvalidInputError, NotFoundError, StaleVersionError
-from common.model.access import Credential
+from common.model.access import Credential, TrustRule
 from common.model.cluster import Cluster
 from common.model.config import Config
 from common.model.copy import changed
@@ -91,6 +91,7 @@ _TABLE_NAMES: Final[Mapping[type, str]] = {
     Release: "releases",
     ImageTag: "image_tags",
     Credential: "credentials",
+    TrustRule: "trust_rules",
 }
 """The attributes of ``State``, in the order in which an entry reports its changes."""
 

@@ -9,7 +9,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 
 from common.encoding.codec import tagged
-from common.model.access import Credential
+from common.model.access import Credential, TrustRule
 from common.model.cluster import Cluster
 from common.model.config import Config
 from common.model.endpoint import PortConfig
@@ -38,6 +38,7 @@ StoredObject = (
     | Release
     | ImageTag
     | Credential
+    | TrustRule
 )
 KINDS: Mapping[str, type[StoredObject]] = {
     "cluster": Cluster,
@@ -53,6 +54,7 @@ KINDS: Mapping[str, type[StoredObject]] = {
     "release": Release,
     "image_tag": ImageTag,
     "credential": Credential,
+    "trust_rule": TrustRule,
 }
 """The class of the objects in each table."""
 
@@ -197,4 +199,4 @@ tagged(Cluster, Node, Service, Task, Secret, Config, Network)
 tagged(Create, Update, Delete, AllocateTask, AssignTask, ExplainTask, SetDesiredState, ObserveTask)
 tagged(VolumeCopy, VolumeMove, ClaimVolume)
 tagged(Stack, Release, ImageTag)
-tagged(Credential)
+tagged(Credential, TrustRule)

@@ -4,7 +4,7 @@ from collections.abc import Collection, Iterable, Iterator, Mapping
 from typing import TypeVar
 
 from common.errors import InvalidInputError, NotFoundError
-from common.model.access import Credential
+from common.model.access import Credential, TrustRule
 from common.model.cluster import Cluster
 from common.model.config import Config
 from common.model.endpoint import Protocol
@@ -71,6 +71,8 @@ class State:
         self._image_tags: dict[str, ImageTag] = {}
         self._credentials: dict[str, Credential] = {}
         self.credentials: Mapping[str, Credential] = self._credentials
+        self._trust_rules: dict[str, TrustRule] = {}
+        self.trust_rules: Mapping[str, TrustRule] = self._trust_rules
         self.stacks: Mapping[str, Stack] = self._stacks
         self.releases: Mapping[str, Release] = self._releases
         self.image_tags: Mapping[str, ImageTag] = self._image_tags
@@ -308,6 +310,7 @@ class State:
             "release": [*self._releases.values()],
             "image_tag": [*self._image_tags.values()],
             "credential": [*self._credentials.values()],
+            "trust_rule": [*self._trust_rules.values()],
         }
         return known | {table: rows for table, rows in since.items() if rows}
 
@@ -363,6 +366,8 @@ class State:
                 _put(self._image_tags, item)
             case Credential():
                 _put(self._credentials, item)
+            case TrustRule():
+                _put(self._trust_rules, item)
             case _:
                 _put(self._clusters, item)
 
