@@ -44,6 +44,8 @@ class CredentialFile(NamedTuple):
     key: bytes = b""
     credential_id: str = ""
     expires_at: str = ""
+    audience: str = ""
+    """In a connection file: for which ``access login`` requests an identity token."""
 
     def __repr__(self) -> str:  # type: ignore[explicit-override]
         return f"CredentialFile({self.name!r})"
@@ -68,6 +70,7 @@ def encode(file: CredentialFile) -> bytes:
         "Addresses": file.addresses,
         "CredentialID": file.credential_id,
         "ExpiresAt": file.expires_at,
+        **({"Audience": file.audience} if file.audience else {}),
     }
     kind = "credential" if file.key else "connection"
     meta = {
@@ -146,6 +149,7 @@ def decode(data: bytes) -> CredentialFile:
         key=key,
         credential_id=str(own.get("CredentialID", "")),
         expires_at=str(own.get("ExpiresAt", "")),
+        audience=str(own.get("Audience", "")),
     )
 
 
