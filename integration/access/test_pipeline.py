@@ -4,6 +4,7 @@ import base64
 import json
 import os
 import sys
+import time
 from collections.abc import Iterator
 
 import pytest
@@ -11,7 +12,9 @@ import pytest
 from integration.support.ci_runner import Runner, ci_runner
 from integration.support.cluster import Cluster, lab
 from integration.support.docker_clients import BUILDX, DOCKER
+from integration.support.encrypted_hosts import in_namespace
 from integration.support.host import NOT_PULLED, wait_for
+from tests.support.mock_issuer import GITLAB, SHA, mock_issuer
 
 MANAGERS = ("m1", "m2", "m3")
 CI, VIEW = {"SWARM_ACCESS": "shop-ci.tar"}, {"SWARM_ACCESS": "anna.tar"}
@@ -194,6 +197,32 @@ def test_the_audit_log_is_read_through_any_manager(cluster: Cluster) -> None:
     text = json.dumps(records)
     assert PASSWORD not in text
     assert any(one["Who"] == "shop-ci" and one["Status"] == 403 for one in records)
+
+
+def test_a_job_logs_in_without_a_stored_secret(cluster: Cluster, runner: Runner) -> None:
+    """Only m1 can reach the issuer, which is on its loopback."""
+    sock = in_namespace(cluster["m1"].namespace)
+    with mock_issuer(time.time, sock=sock) as issuer:
+        connection = cluster["m2"].ctl(
+            "access", "trust", "create", "shop-job", "--provider", "gitlab", "--issuer", issuer.url,
+            "--audience", "lab", "--repository-id", "42", "--branch", "main", "--role", "deploy",
+            "--stack", "shop", "--allow-port", "8080", "--allow-base-image", "hello", "--base64", "-o", "-",
+        )  # fmt: skip
+        job = {"SWARM_CONNECTION": connection.stdout, "SWARM_ID_TOKEN": issuer.token("lab", GITLAB)}
+        login = ("swarmctl", "access", "login", "-o", "job.tar")
+        runner.run(*login, env=job)
+        assert "already been used" in runner.run(*login, env=job, check=False).stderr
+    logged_in = {"SWARM_ACCESS": "job.tar", "BUILD": "job"}
+    runner.run("swarmctl", "stack", "deploy", "--build", "shop", env=logged_in)
+    serves(cluster, "build job")
+    history = cluster["m3"].ctl("stack", "history", "shop").stdout
+    assert ("shop-job (anna)" in history, SHA[:7] in history) == (True, True)
+    records = audit(cluster, "m3")
+    assert {201, 409} <= {one["Status"] for one in records if one["Who"] == "shop-job"}
+    assert job["SWARM_ID_TOKEN"][-20:] not in json.dumps(records) + cluster.tails(1000)
+    cluster["m3"].ctl("access", "trust", "rm", "shop-job")
+    refused = runner.run("swarmctl", "service", "ls", env=logged_in, check=False)
+    assert "credential shop-job was revoked" in refused.stderr
 
 
 def test_a_deploy_survives_the_loss_of_its_manager(cluster: Cluster, runner: Runner) -> None:

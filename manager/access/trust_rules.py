@@ -101,7 +101,9 @@ def _check_issuer(spec: TrustSpec) -> None:
             hint="http is allowed only on loopback, and without a CA",
         )
     if len(spec.issuer_ca) > CA_CHARACTERS_MAX or "PRIVATE KEY" in spec.issuer_ca:
-        raise InvalidInputError("the issuer's CA must be at most 32 KiB of certificates, and no key")
+        raise InvalidInputError(
+            "the issuer's CA must be at most 32 KiB of certificates, and no key"
+        )
 
 
 def is_loopback(host: str) -> bool:

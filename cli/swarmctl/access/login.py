@@ -46,7 +46,8 @@ def login(
         key, request = new_request()
         issued = _exchange(swarm, next_token, {"CSR": request.decode(), "Rule": rule or ""})
         write(from_response(issued, key))
-    echo(f"Logged in as {issued['Name']} until {issued['ExpiresAt']}", err=output == "-")
+    expiry = issued["ExpiresAt"][: len("2006-01-02T15:04:05")]
+    echo(f"Logged in as {issued['Name']} until {expiry}Z", err=output == "-")
 
 
 def _exchange(swarm: CredentialFile, next_token: Callable[[], str], body: Json) -> Json:
@@ -60,7 +61,9 @@ def _exchange(swarm: CredentialFile, next_token: Callable[[], str], body: Json) 
         try:
             issued: Json = client.post(LOGIN, body | {"Token": next_token()})
         except (ApiError, LostConnectionError) as error:
-            is_final = isinstance(error, ApiError) and error.status != HTTPStatus.SERVICE_UNAVAILABLE
+            is_final = (
+                isinstance(error, ApiError) and error.status != HTTPStatus.SERVICE_UNAVAILABLE
+            )
             if is_final or not others:
                 raise
             echo(f"WARNING: {error}; trying another manager", err=True)
