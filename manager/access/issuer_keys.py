@@ -195,4 +195,5 @@ def _reason(error: Exception) -> str:
             return f"the proxy responded with status {error.status}"
         case OSError():
             return "the connection failed"
-    return "its response is invalid"
+        case _:
+            return "its response is invalid"

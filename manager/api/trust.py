@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any, Final, cast
 
 from aiohttp import web
 
+from common.access.audit import audit_object
 from common.access.rulings import CLAIMED_NAME, caller_of
 from common.engine_api.http import json_response, read_json
 from common.errors import (
@@ -96,6 +97,7 @@ class Trust:
 
         async with self._writing:
             await update_in_sequence(store, decide)
+        audit_object(request, spec.name, rule.id)
         shown = _rendered(trust_rules.find_rule(store.state, rule.id), Counter())
         return json_response(shown | {"Warnings": trust_rules.warnings_for(spec)}, status=201)
 
@@ -105,6 +107,7 @@ class Trust:
 
         def decide() -> list[Change]:
             rule = trust_rules.find_rule(store.state, request.match_info["id"])
+            audit_object(request, rule.spec.name, rule.id)
             return trust_rules.removal_changes(store.state, rule, self._clock.now())
 
         async with self._writing:
@@ -135,6 +138,7 @@ class Trust:
             keep_until=token.keep_until,
         )
         request[CLAIMED_NAME] = rule.spec.name
+        audit_object(request, draft.name, draft.id)
         credential, certificate = await signed(state, draft, wanted.csr, now)
         # Not a ClientStore: that would treat a request without a caller as root's.
         await self._store_login(cast("Store", manager.store), credential)
