@@ -1,10 +1,10 @@
 """Retries requests during a leader election or a restart of swarmd, for commands that run for a long time."""
 
+import sys
 from collections.abc import Callable
 from typing import Final, TypeVar
 
 from cli.swarmctl.client import ApiError, CannotConnectError, Client
-from cli.swarmctl.output.display import echo
 from common.system.stopwatch import Stopwatch
 
 FAILOVER_SECONDS: Final = 60.0
@@ -53,6 +53,6 @@ def on_one_manager(client: Client, operation: Callable[[], Result]) -> Result:
             except (ApiError, CannotConnectError) as error:
                 if isinstance(error, ApiError) and error.status != UNAVAILABLE:
                     raise
-                echo(f"WARNING: starting again on another manager: {error}", err=True)
+                sys.stderr.write(f"WARNING: starting again on another manager: {error}\n")
                 endpoints.release_node()
     return operation()

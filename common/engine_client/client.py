@@ -5,15 +5,12 @@ import os
 import socket
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
-from typing import TYPE_CHECKING, Any, Protocol, TypeVar
+from typing import Any, Protocol, TypeVar
 
 from common.engine_client import http1
 from common.engine_client.duplex import UPGRADE_HEADERS, Duplex
 from common.engine_client.http1 import ProtocolError, Response, quoted
 from common.text.plain_text import plain
-
-if TYPE_CHECKING:
-    from common.engine_client.endpoints import Endpoints
 
 CONNECT_TIMEOUT_SECONDS = 30.0
 CHUNK_BYTES = 64 * 1024
@@ -40,6 +37,37 @@ class Readable(Protocol):
 
     def read(self, size: int, /) -> bytes:
         """Nothing at the end."""
+        ...
+
+
+class Dialer(Protocol):
+    """Connects to one of several managers; see ``endpoints.Endpoints``."""
+
+    def __len__(self) -> int:
+        """The number of addresses."""
+        ...
+
+    @property
+    def has_node(self) -> bool:
+        """Whether a manager has been chosen for the requests to a node."""
+        ...
+
+    def is_for_a_node(self, path: str) -> bool:
+        """Whether each manager has its own response to this path."""
+        ...
+
+    def connect(
+        self, path: str, *, is_forwarded: bool, half_close: bool, timeout_seconds: float | None
+    ) -> tuple[str, Any]:
+        """An address, and a socket that is connected to it."""
+        ...
+
+    def demote(self, address: str) -> None:
+        """Makes an address the last one to try."""
+        ...
+
+    def release_node(self) -> None:
+        """Lets the next request to a node choose a manager again."""
         ...
 
 
@@ -71,7 +99,7 @@ class _Connection:
         """``stderr`` is the error output of the program behind the socket, after it has been closed."""
         self.sock, self.name, self.stderr = sock, name, stderr
         self.address = ""
-        """Which of a client's ``Endpoints`` it leads to."""
+        """Which of a ``Dialer``'s addresses it leads to."""
 
     def request(
         self,
@@ -97,7 +125,7 @@ class Client:
         *,
         stale: bool = False,
         timeout_seconds: float | None = None,
-        endpoints: "Endpoints | None" = None,
+        endpoints: Dialer | None = None,
     ) -> None:
         """``stale`` accepts reads from a manager's local state, which also works without a leader.
 

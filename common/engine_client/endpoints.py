@@ -155,6 +155,7 @@ class Endpoints:
             return link
 
         order = list(dict.fromkeys([node.address, *self._order]))
+        errors: dict[str, OSError] = {}
         for _ in range(BALANCER_ROUNDS):
             found, errors = _race(order, dial)
             if found is not None:

@@ -163,7 +163,8 @@ def parse_meta(data: bytes) -> dict[str, Any]:
     match meta:
         case {"Endpoints": {"docker": {"Host": str()}}}:
             return meta
-    raise ValueError(f"{META} has no Docker endpoint")
+        case _:
+            raise ValueError(f"{META} has no Docker endpoint")
 
 
 def own_metadata(meta: Mapping[str, Any]) -> Mapping[str, Any]:
@@ -212,8 +213,8 @@ def _archive(data: bytes) -> bytes:
 def _from_base64(data: bytes) -> bytes:
     if b"-----BEGIN" in data and b"-----BEGIN CERTIFICATE" not in data[:32]:
         raise ValueError("it is a PEM file, not a tar archive")
-    text = re.sub(rb"-----[A-Z ]+-----", b"", data)  # certutil -encode adds these lines
-    text = "".join(text.decode("utf-8-sig", "replace").replace("\\n", "").split()).strip("\"'=")
+    data = re.sub(rb"-----[A-Z ]+-----", b"", data)  # certutil -encode adds these lines
+    text = "".join(data.decode("utf-8-sig", "replace").replace("\\n", "").split()).strip("\"'=")
     digits = text.encode().translate(_URL_SAFE)
     try:
         return binascii.a2b_base64(digits + b"=" * (-len(digits) % 4), strict_mode=True)

@@ -136,7 +136,7 @@ async def test_connection_errors_name_their_cause(swarmctl: Swarmctl) -> None:
         "the API port is closed": good._replace(addresses=(closed,)),
         "--api-name": good._replace(addresses=(other_name,)),
         "another swarm, or was issued before": good._replace(ca=new_root(NOW).certificate),
-        "needs a credential": good._replace(certificate=b"", key=b""),
+        "needs a credential": good._replace(certificate=b"", key=b"", credential_id=""),
         "ca.pem is not a valid certificate": good._replace(ca=b"\xff"),
         "cert.pem or key.pem is damaged": good._replace(key=good.key[:100]),
         "key.pem does not belong to cert.pem": good._replace(key=new_root(NOW).key),
