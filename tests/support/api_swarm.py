@@ -43,9 +43,9 @@ class ApiSwarm:
     def store(self) -> Store:
         return self.manager.store
 
-    def routes(self) -> list[web.RouteDef]:
+    def routes(self, seed: int = 7) -> list[web.RouteDef]:
         audit = AuditLog(Path("/nonexistent"), self.clock)
-        return routes(self.node, self.engine, self.events, audit, self.clock, random.Random(7))
+        return routes(self.node, self.engine, self.events, audit, self.clock, random.Random(seed))
 
     async def init(self) -> None:
         answer = await self.client.post("/swarm/init", json={})

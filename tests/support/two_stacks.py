@@ -1,7 +1,6 @@
 """A swarm with the stacks shop and billing, and clients with credentials of each role."""
 
 import base64
-import random
 from collections.abc import AsyncIterator, Mapping
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, field, replace
@@ -20,7 +19,6 @@ from common.model.access import AccessRole, Rights
 from common.model.stack import STACK_LABEL
 from common.model.volume import VolumeCopy, VolumeFacts, VolumeMove, VolumeUser, copy_id
 from common.protocol.messages import LogLine
-from manager.api import routes
 from manager.api.rulings import rulings
 from manager.policy.scope import on_node
 from manager.store.changes import Update
@@ -151,7 +149,7 @@ async def two_stacks() -> AsyncIterator[TwoStacks]:
         swarm = TwoStacks(root)
         for stack in ("shop", "billing"):
             await swarm.populate(stack)
-        handlers = routes(root.node, root.engine, root.events, root.clock, random.Random(8))
+        handlers = root.routes(seed=8)
         guarded = restricted(handlers, rulings(root.node, root.engine))
         application = engine_application(guarded, server="test", middlewares=[identify])
         async with TestClient(TestServer(application)) as swarm.client:
