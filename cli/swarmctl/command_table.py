@@ -11,6 +11,7 @@ from cli.swarmctl.flags.declaration import Command
 GROUPS: Final[Mapping[str, Mapping[str, str]]] = {
     "": {
         "root": "setup",
+        "commands.audit": "audit",
         "commands.completion": "completion",
         "commands.help": "help",
         "commands.inspect": "inspect",
@@ -19,7 +20,8 @@ GROUPS: Final[Mapping[str, Mapping[str, str]]] = {
         "images.lists": "search",
         "images.login": "login logout",
     },
-    "access": {"access.commands": "create inspect ls port renew revoke whoami"},
+    "access": {"access.commands": "create inspect ls port renew revoke whoami", "access.login": "login"},
+    "access trust": {"access.trust": "setup create export inspect ls rm"},
     "builder": {"build.builder": "prune", "build.command": "build"},
     "compose": {"commands.compose": "setup build config down exec logs ps pull run up"},
     "config": {"commands.config": "create inspect ls rm"},
@@ -138,6 +140,7 @@ OVERVIEW: Final[Mapping[str, Mapping[str, str]]] = {
         "lab": "Manage a multi-host test cluster on this machine",
     },
     "Commands": {
+        "audit": "Show who changed what, and which requests were refused",
         "completion": "Generate the completion script for a shell",
         "events": "Get real time events from the server",
         "inspect": "Return low-level information on swarmd objects",
