@@ -199,7 +199,26 @@ def test_the_audit_log_is_read_through_any_manager(cluster: Cluster) -> None:
     records = audit(cluster, "m3")
     text = json.dumps(records)
     assert PASSWORD not in text
-    assert any(one["Who"] == "shop-ci" and one["Status"] == 403 for one in records)
+    assert "/run/secrets" not in text
+    assert [one["Time"] for one in records] == sorted(one["Time"] for one in records)
+    assert {one["Manager"] for one in records} == set(MANAGERS)
+    seen = {(one["Who"], one["Action"], one["Object"], one["Result"]) for one in records}
+    assert seen >= {
+        ("local", "credential create", "shop-ci", "ok"),
+        ("shop-ci", "stack deploy", "shop", "ok"),
+        ("shop-ci", "service create", "shop_web", "ok"),
+        ("shop-ci", "service update", "shop_web", "refused"),
+        ("shop-ci", "swarm snapshot save", "", "refused"),
+    }
+    (started,) = (one for one in records if one["Action"] == "exec start")
+    assert started["Object"].startswith("shop_web.1.")
+    assert (started["Who"], started["Node"], started["Detail"]) == ("shop-ci", "w1", "/bin/busybox")
+    builds = [one for one in records if (one["Action"], one["Result"]) == ("image build", "ok")]
+    assert all("shop-web" in one["Object"] for one in builds)
+    assert len(builds) == (4 if DOCKER and BUILDX else 1)
+    table = cluster["m2"].ctl("audit", "--since", "24h", "--filter", "result=refused").stdout
+    assert "refused (403)" in table
+    assert "needs --allow-port" in table
 
 
 def test_a_job_logs_in_without_a_stored_secret(cluster: Cluster, runner: Runner) -> None:

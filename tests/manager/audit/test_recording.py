@@ -276,3 +276,11 @@ async def test_logs_are_merged_by_time_and_every_missing_one_is_reported(audited
         assert len(await audited.records(f"local=1&{query}")) == count, query
     for query in ("tail=-1", "since=never", 'filters={"result":["good"]}'):
         assert (await audited.send(f"GET /swarmd/audit?{query}"))[0] == 400
+
+
+async def test_a_node_that_has_left_keeps_its_log_and_stops_recording(audited):
+    await audited.send("POST /swarm/leave?force=1")
+    await audited.send("POST /volumes/create", {"Name": "data"})
+
+    assert (await audited.send("GET /swarmd/audit"))[0] == 503
+    assert [one["Action"] for one in await audited.records("local=1")] == ["swarm leave"]

@@ -100,6 +100,7 @@ class _Frontend:
 class _Solve:
     """A build, from the client's ``Solve`` on until it is answered."""
 
+    connection: web.Request
     request: pb.SolveRequest
     status: BuildStatus
     stack: AsyncExitStack
@@ -154,7 +155,7 @@ class BuildKit:
             (f"{control}/ListWorkers", self._workers, pb.Nothing, pb.Workers),
             (
                 f"{control}/Solve",
-                partial(self._audited_solve, request),
+                partial(self._solve, request),
                 pb.SolveRequest,
                 pb.SolveResponse,
             ),
@@ -233,19 +234,13 @@ class BuildKit:
 
     # -------------------------------------------------------------------------------- builds
 
-    async def _audited_solve(
-        self, request: web.Request, asked: pb.SolveRequest, _build: str
+    async def _solve(
+        self, connection: web.Request, asked: pb.SolveRequest, _build: str
     ) -> pb.SolveResponse:
-        outputs = [asked.old_exporter_attributes, *(one.attributes for one in asked.exporters)]
-        names = dict.fromkeys(output["name"] for output in outputs if "name" in output)
-        async with audited(request, "image build", ",".join(names)):
-            return await self._solve(asked)
-
-    async def _solve(self, asked: pb.SolveRequest) -> pb.SolveResponse:
         if not asked.ref or asked.ref in self._solves or len(self._solves) >= SOLVES_MAX:
             raise UnavailableError("build ref already in use, or too many builds running")
         status = BuildStatus(self._clock, asked.options.get("filename", ""))
-        solve = self._solves[asked.ref] = _Solve(asked, status, AsyncExitStack())
+        solve = self._solves[asked.ref] = _Solve(connection, asked, status, AsyncExitStack())
         async with solve.stack:
             try:
                 await solve.stack.enter_async_context(solve.result.used())
@@ -362,7 +357,9 @@ class BuildKit:
         )
         session = await self.sessions.get(solve.request.session)
         options = replace(wanted.options, build=build)
-        built = await self._session_builder.build(options, session, solve.status)
+        tags = ",".join(name.familiar for name in build.names)
+        async with audited(solve.connection, "image build", tags):
+            built = await self._session_builder.build(options, session, solve.status)
         solve.result.finish(built)
         if not build.stores_image:
             return pb.SolveResponse()
