@@ -18,20 +18,21 @@ usage: ./install.sh [install] [--no-start] [--docker-socket | --no-docker-socket
        ./install.sh uninstall [--force] [--purge] [--root DIR]
        ./install.sh status
 
-  install    (default) puts this release below /opt/swarmd with a Python environment of its own, the unit swarmd.service,
-             /etc/swarmd/swarmd.yaml (kept when it is there), swarmd and swarmctl in /usr/local/bin; starts it. Run from a
-             newer release it upgrades: containers go on running, and should the new release not answer within
-             $answer_seconds seconds, the one before is put back.
-  rollback   goes back to the release before. It is refused on a manager whose swarm has enabled a feature that the
-             previous release lacks.
-  uninstall  stops swarmd, removes what was installed, and takes back what swarmd changed on this host. It is refused while
-             containers run or the node is in a swarm; --force stops them and leaves the swarm.
-             --purge also removes /etc/swarmd and /var/lib/swarmd: images, volumes, everything.
-  status     says what is installed and whether it runs.
+  install    (default) Install and start this release: a Python environment under /opt/swarmd, the unit swarmd.service,
+             /etc/swarmd/swarmd.yaml (unless it exists), and swarmd and swarmctl in /usr/local/bin. Run it from a newer
+             release to upgrade: containers keep running, and if the new release does not respond within
+             $answer_seconds seconds, the previous one is restored.
+  rollback   Return to the previous release. Refused on a manager whose swarm has enabled a feature that the previous
+             release lacks.
+  uninstall  Stop swarmd, remove the installed files, and revert swarmd's changes to this host. Refused while containers
+             are running or the node is in a swarm; --force stops them and leaves the swarm.
+             --purge also removes /etc/swarmd and /var/lib/swarmd, including all images and volumes.
+  status     Show what is installed and whether it is running.
 
-  --docker-socket      also answers at /var/run/docker.sock, for the group docker: the default, unless Docker is installed.
-  --no-docker-socket   does not, nor after later upgrades.
-  --no-start installs without starting anything. --root DIR puts every file below DIR and touches nothing else of this host.
+  --docker-socket      Also listen on /var/run/docker.sock, for the group docker (default unless Docker is installed).
+  --no-docker-socket   Do not listen on /var/run/docker.sock. Later upgrades keep this choice.
+  --no-start           Install without starting anything.
+  --root DIR           Put all files under DIR and change nothing else on this host.
 END_USAGE
 }
 
@@ -216,7 +217,7 @@ forget_old_releases() {
 
 without_systemd() {
     if swarmd_runs; then
-        say "the release before still runs: restart swarmd; containers run on"
+        say "the previous release is still running: restart swarmd; containers keep running"
     elif command -v openrc-run >/dev/null; then
         cat <<END_OPENRC
 
@@ -229,20 +230,20 @@ END_OPENRC
 
 To start it now:            /usr/local/bin/swarmd >>/var/log/swarmd.log 2>&1 &
 To start it at each boot:   have your service manager run /usr/local/bin/swarmd in the foreground, as root, and signal only
-                            this process when it stops it: containers run on (docs/install.md, "Without systemd").
+                            this process to stop it, so that containers keep running (docs/install.md, "Without systemd").
 END_OTHER
     fi
 }
 
 install() {
     need_root install
-    if [ "$docker_socket" = yes ] && has_docker; then die "Docker is installed: /var/run/docker.sock is its own"; fi
+    if [ "$docker_socket" = yes ] && has_docker; then die "Docker is installed: /var/run/docker.sock belongs to it"; fi
     if [ -z "$root" ]; then
         # shellcheck disable=SC2086 # a list of words
         need $requirements
         if [ -z "$(release_of current)" ]; then
             need_kernel
-            ! swarmd_runs || die "a swarmd that was not installed by this script runs here: stop it first (./quickstart.sh down)"
+            ! swarmd_runs || die "a swarmd that was not installed by this script is running: stop it first (./quickstart.sh down)"
         fi
     else
         need python3
@@ -253,35 +254,35 @@ install() {
     switch_to "$release"
     if ! has_systemd; then
         forget_old_releases
-        say "installed ${root:-on this host}; systemd does not run here, so nothing was started"
+        say "installed ${root:-on this host}; systemd is not running, so nothing was started"
         [ -n "$root" ] || without_systemd
         return
     fi
     if [ "$start" = no ]; then
         forget_old_releases
         systemctl daemon-reload
-        say "installed; start it by: systemctl enable --now swarmd"
+        say "installed; start it with: systemctl enable --now swarmd"
         return
     fi
     say "starting swarmd.service"
     if ! restart; then
         journalctl -u swarmd.service -n 20 --no-pager >&2 || true
-        [ -n "$was" ] || die "swarmd does not answer; see journalctl -u swarmd"
-        can_manage "$was" || die "the new release does not answer, and $was cannot be put back; see journalctl -u swarmd"
-        say "the new release does not answer: putting $was back"
+        [ -n "$was" ] || die "swarmd is not responding; see journalctl -u swarmd"
+        can_manage "$was" || die "the new release is not responding, and $was cannot be restored; see journalctl -u swarmd"
+        say "the new release is not responding: restoring $was"
         switch_to "$was"
         rm -rf "${directory:?}" "$(opt)/previous"
         [ -z "$before_that" ] || ln -sfn "$before_that" "$(opt)/previous"
-        restart || die "the release before does not answer either; see journalctl -u swarmd"
-        die "not upgraded: $was runs as before"
+        restart || die "the previous release is not responding either; see journalctl -u swarmd"
+        die "not upgraded: $was is running again"
     fi
     forget_old_releases
-    say "$(swarmctl version --format '{{.Server.Version}}' 2>/dev/null || echo swarmd) answers on /run/swarmd/swarmd.sock"
+    say "$(swarmctl version --format '{{.Server.Version}}' 2>/dev/null || echo swarmd) is listening on /run/swarmd/swarmd.sock"
     if [ -z "$was" ] || [ -e "$data/swarm/node" ]; then show_closed_ports; fi
     [ -n "$was" ] || cat <<END_NEXT
 
-To go on, on the first host:     swarmctl swarm init --advertise-addr ADDRESS
-on each other one:               swarmctl swarm join --token TOKEN --advertise-addr ADDRESS FIRST:2377
+Next, on the first host:         swarmctl swarm init --advertise-addr ADDRESS
+On every other host:             swarmctl swarm join --token TOKEN --advertise-addr ADDRESS FIRST:2377
 docs/install.md shows three hosts, and how to upgrade them one by one.
 To undo this:                    ./install.sh uninstall --purge
 END_NEXT
@@ -290,22 +291,22 @@ END_NEXT
 rollback() {
     need_root rollback
     previous=$(release_of previous)
-    if [ -z "$previous" ] || [ ! -x "$(opt)/$previous/bin/swarmd" ]; then die "there is no release to go back to"; fi
+    if [ -z "$previous" ] || [ ! -x "$(opt)/$previous/bin/swarmd" ]; then die "there is no previous release to roll back to"; fi
     can_manage "$previous" || die "not rolled back: nothing was changed"
     warn_of_lost_features "$previous"
-    say "going back to $previous"
+    say "rolling back to $previous"
     switch_to "$previous"
-    if has_systemd; then restart || die "it does not answer; see journalctl -u swarmd"; fi
+    if has_systemd; then restart || die "swarmd is not responding; see journalctl -u swarmd"; fi
 }
 
 # What uninstalling would end: refused, unless --force was given.
 must_be_idle() {
     [ "$force" = no ] || return 0
     [ ! -e "$data/swarm/node" ] ||
-        die "this node is in a swarm: let it leave (swarmctl swarm leave), or uninstall with --force, which ends its containers"
+        die "this node is in a swarm: leave it first (swarmctl swarm leave), or uninstall with --force, which stops its containers"
     running=$(names_of_running)
     [ -z "$running" ] ||
-        die "containers run on this host: $running. Stop them (swarmctl stop), or uninstall with --force, which stops them"
+        die "containers are running on this host: $running. Stop them (swarmctl stop), or uninstall with --force, which stops them"
 }
 
 names_of_running() {
@@ -315,9 +316,9 @@ names_of_running() {
 leave_swarm() {
     [ -e "$data/swarm/node" ] || return 0
     if has_systemd && ! swarmd_runs && systemctl start swarmd.service; then answers || true; fi # so that it can leave
-    say "leaving the swarm: the containers of its tasks are removed"
+    say "leaving the swarm and removing its task containers"
     swarmctl swarm leave --force ||
-        say "swarmd did not leave: remove this node from the swarm on a manager (swarmctl node rm --force $(uname -n))"
+        say "could not leave the swarm: remove this node on a manager (swarmctl node rm --force $(uname -n))"
 }
 
 stop_containers() {
@@ -325,7 +326,7 @@ stop_containers() {
     [ -n "$running" ] || return 0
     say "stopping containers: $(names_of_running)"
     # shellcheck disable=SC2086 # a list of ids
-    swarmctl stop $running >/dev/null || say "some did not stop, and are killed"
+    swarmctl stop $running >/dev/null || say "some containers did not stop and will be killed"
 }
 
 stop_service() {
@@ -346,9 +347,9 @@ has_rest() { has_leftovers || { [ "$purge" = yes ] && [ -e "$kept_data" ]; }; }
 uninstall() {
     need_root uninstall
     if [ -z "$(release_of current)" ] && [ ! -e "$(unit)" ]; then
-        if [ -n "$root" ] || ! has_rest; then die "swarmd is not installed${root:+ below $root}"; fi
-        ! swarmd_runs || die "a swarmd that was not installed by this script runs here: stop it first (./quickstart.sh down)"
-        say "swarmd is not installed any more; taking away what is left of it"
+        if [ -n "$root" ] || ! has_rest; then die "swarmd is not installed${root:+ under $root}"; fi
+        ! swarmd_runs || die "a swarmd that was not installed by this script is running: stop it first (./quickstart.sh down)"
+        say "swarmd is no longer installed; removing its leftovers"
     fi
     if [ -z "$root" ]; then
         must_be_idle
@@ -378,8 +379,8 @@ uninstall() {
 
 status() {
     current=$(release_of current)
-    [ -n "$current" ] || { say "swarmd is not installed${root:+ below $root}"; return; }
-    say "installed: $current; before it: $(release_of previous)"
+    [ -n "$current" ] || { say "swarmd is not installed${root:+ under $root}"; return; }
+    say "installed: $current; previous: $(release_of previous)"
     if has_systemd; then systemctl --no-pager --lines 0 status swarmd.service || true; fi
 }
 

@@ -14,10 +14,10 @@ usage() {
     cat <<END
 usage: ./quickstart.sh [up | down | status]
 
-  up      (default) installs what is missing, starts swarmd, deploys examples/hello on port $port
-  down    stops it and removes everything that "up" made and all containers, images and volumes that were added since;
-          packages and $venv stay
-  status  shows what runs
+  up      (default) Install missing requirements, start swarmd, and deploy examples/hello on port $port
+  down    Stop swarmd and remove everything that "up" created, and all containers, images and volumes added since.
+          Packages and $venv are kept
+  status  Show what is running
 END
 }
 
@@ -33,18 +33,18 @@ swarmctl() { env -u SWARM_HOST -u DOCKER_HOST "$venv/bin/swarmctl" "$@"; }
 
 as_root() {
     [ "$(id -u)" -eq 0 ] && return
-    command -v sudo >/dev/null || die "run it as root (there is no sudo here)"
-    say "swarmd makes namespaces, mounts and firewall rules, so it needs root: asking sudo"
+    command -v sudo >/dev/null || die "run it as root (sudo is not installed)"
+    say "swarmd needs root to create namespaces, mounts and firewall rules: running sudo"
     exec sudo -- "$here/quickstart.sh" "$@"
 }
 
 # That one is no demo: its settings, data and containers are not ours to use or to remove.
 must_not_be_installed() {
     if [ -e /opt/swarmd/current ] || [ -e /etc/systemd/system/swarmd.service ]; then
-        die "swarmd is installed on this host by install.sh, and nothing was changed. $1"
+        die "swarmd is installed on this host by install.sh; nothing was changed. $1"
     fi
     [ ! -e "$kept_data" ] ||
-        die "$data has the data of a swarmd that was installed here, and nothing was changed. To remove it: sudo ./install.sh uninstall --purge"
+        die "$data contains data from an earlier installation; nothing was changed. To remove it: sudo ./install.sh uninstall --purge"
 }
 
 install_python() {
@@ -58,7 +58,7 @@ install_python() {
 }
 
 start_swarmd() {
-    if swarmd_runs; then say "swarmd runs already (pid $(cat "$run/swarmd.pid"))"; return; fi
+    if swarmd_runs; then say "swarmd is already running (pid $(cat "$run/swarmd.pid"))"; return; fi
     say "starting swarmd; its log is $log"
     (umask 027 && : >>"$log")
     setsid "$venv/bin/swarmd" >>"$log" 2>&1 </dev/null &
@@ -72,9 +72,9 @@ start_swarmd() {
 
 init_swarm() {
     [ "$(swarmctl info --format '{{.Swarm.LocalNodeState}}')" = active ] && return
-    say "making a swarm of this one node"
+    say "initializing a single-node swarm"
     swarmctl swarm init --advertise-addr 127.0.0.1 && return
-    say "trying another port for networks between hosts: $other_data_path_port"
+    say "trying another port for overlay networks: $other_data_path_port"
     swarmctl swarm init --advertise-addr 127.0.0.1 --data-path-port "$other_data_path_port"
 }
 
@@ -90,7 +90,7 @@ import_images() {
 }
 
 deploy() {
-    [ -n "$(swarmctl service ls -q --filter name=hello)" ] && { say "the service hello is there already"; return; }
+    [ -n "$(swarmctl service ls -q --filter name=hello)" ] && { say "the service hello already exists"; return; }
     say "deploying hello: $replicas replicas on port $port"
     swarmctl service create --detach --name hello --replicas "$replicas" --publish "$port:80" \
         --env 'REPLICA={{.Task.Slot}}' --update-order start-first --update-failure-action rollback \
@@ -110,7 +110,7 @@ wait_for_replicas() {
         if [ $(($(date +%s) - began)) -ge "$wait_seconds" ]; then
             printf '\n'
             swarmctl service ps --no-trunc hello >&2
-            die "only $state replicas run after $wait_seconds seconds"
+            die "only $state replicas are running after $wait_seconds seconds"
         fi
         sleep 0.2
     done
@@ -122,14 +122,14 @@ fetch() {
 }
 
 fetch_pages() {
-    say "asking http://localhost:$port until each replica has answered"
+    say "requesting http://localhost:$port until every replica has responded"
     seen=
     count=0
     tries=200
     while [ "$count" -lt "$wanted" ]; do
         tries=$((tries - 1))
-        [ "$tries" -gt 0 ] || die "only $count of $wanted replicas answered on port $port"
-        page=$(fetch "http://127.0.0.1:$port/") || die "port $port does not answer"
+        [ "$tries" -gt 0 ] || die "only $count of $wanted replicas responded on port $port"
+        page=$(fetch "http://127.0.0.1:$port/") || die "port $port is not responding"
         case "$seen" in *"$page"*) continue ;; esac
         seen="$seen|$page"
         count=$((count + 1))
@@ -151,7 +151,7 @@ up() {
     fetch_pages
     cat <<END
 
-It works. To go on:
+It works. Next steps:
 
     export PATH=$venv/bin:\$PATH
     curl localhost:$port
@@ -161,15 +161,15 @@ It works. To go on:
     swarmctl service update --image hello:2 --update-parallelism 1 hello
     swarmctl service logs hello
 
-Next, software of your own, or of others, from a registry:
+Run images from a registry:
 
     swarmctl run --rm -it alpine
     swarmctl service create --name web --replicas 2 --publish 8081:80 nginx
 
 The docker CLI works on the same socket: DOCKER_HOST=unix://$run/swarmd.sock docker service ls
 
-What this changed: a bridge swarmd0, one nftables table swarmd, a few sysctls (former values kept in $data),
-the directories $data and $run, cgroups below /swarmd, and the log $log.
+What this changed: a bridge swarmd0, one nftables table swarmd, a few sysctls (previous values saved in $data),
+the directories $data and $run, cgroups under /swarmd, and the log $log.
 To stop and undo all of it:  ./quickstart.sh down
 END
 }
@@ -181,27 +181,27 @@ down() {
         if swarmd_runs || { [ -x "$venv/bin/swarmd" ] && (start_swarmd); }; then
             remove_containers
         else
-            say "swarmd does not start: ending its containers without it"
+            say "swarmd does not start: killing its containers directly"
         fi
-        say "stopping swarmd, which takes its bridge, firewall table and sysctls back"
+        say "stopping swarmd, which removes its bridge and firewall table and restores the sysctls"
         stop_swarmd
     fi
     end_leftovers
     remove_data ""
     rm -f "$log"
-    say "everything is gone but packages and $venv (rm -r it if you like)"
+    say "removed everything except packages and $venv (remove it with rm -r)"
 }
 
 remove_containers() {
     if [ "$(swarmctl info --format '{{.Swarm.LocalNodeState}}')" != inactive ]; then
-        say "leaving the swarm: all its containers stop"
-        swarmctl swarm leave --force || say "it does not leave: its containers are ended without it"
+        say "leaving the swarm and stopping its containers"
+        swarmctl swarm leave --force || say "could not leave the swarm: its containers will be killed directly"
     fi
     others=$(swarmctl ps --all --format '{{.Names}}')
     [ -n "$others" ] || return 0
-    say "removing the containers that were started by hand: $(echo "$others" | tr '\n' ' ')"
+    say "removing standalone containers: $(echo "$others" | tr '\n' ' ')"
     # shellcheck disable=SC2086 # a list of names
-    swarmctl rm --force --volumes $others >/dev/null || say "some are not removed: they are ended without swarmd"
+    swarmctl rm --force --volumes $others >/dev/null || say "some containers could not be removed and will be killed directly"
 }
 
 status() {
@@ -209,7 +209,7 @@ status() {
         swarmctl service ls
         swarmctl service ps hello
     else
-        say "swarmd does not run"
+        say "swarmd is not running"
     fi
 }
 

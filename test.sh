@@ -12,18 +12,18 @@ usage() {
     cat <<END
 usage: ./test.sh [all | lint | unit [PYTEST ARGS…] | integration [PYTEST ARGS…]]
        ./test.sh bench [NAME…] [--quick] [--json FILE]
-                                                  measures; the figures never make it fail
+                                                  benchmarks; the results never fail the run
        ./test.sh chaos [--rounds N] [--seed S] [--only PART]
                                                   long runs: simulation, 5,000 simulated agents, kill -9 of a host, faults among
-                                                  managers, false alarms on busy processors, kill -9 at every step of a start,
+                                                  managers, false alarms under CPU load, kill -9 at every step of a start,
                                                   PostgreSQL through updates, faults and volume moves (stateful), 30 pipeline
                                                   steps a round under load (releases) and an upgrade
-       ./test.sh vm [--list] [NAME…]              whole Debian machines: install, reboot, power cut, other firewalls, AppArmor
+       ./test.sh vm [--list] [NAME…]              Debian virtual machines: install, reboot, power cut, other firewalls, AppArmor
 
-  all (the default) is lint, unit and integration. Integration, bench and chaos need root: they make network
-  namespaces, mounts and cgroups of their own, and clean up after themselves. The test of ./quickstart.sh acts on
-  this host itself (bridge swarmd0, nftables table swarmd) and undoes it; it is skipped when swarmd runs here already.
-  What is set up: Debian packages, and Python packages in $venv. To undo: rm -r $venv
+  all (the default) is lint, unit and integration. Integration, bench and chaos need root: they create their own
+  network namespaces, mounts and cgroups, and clean up after themselves. The test of ./quickstart.sh acts on
+  this host itself (bridge swarmd0, nftables table swarmd) and undoes it; it is skipped if swarmd is already running.
+  The script installs Debian packages, and Python packages in $venv. To undo: rm -r $venv
 END
 }
 
@@ -51,13 +51,13 @@ need_program() {
     PATH=$PATH:$venv/bin
     command -v "$name" >/dev/null && return
     command -v apt-get >/dev/null || die "missing on this host: $name"
-    say "taking $name out of Debian's $package, into $venv"
+    say "extracting $name from the Debian package $package into $venv"
     mkdir -p "$venv/unpacked"
     update_lists
     (
         cd "$venv/unpacked" && apt download "$package" 2>/dev/null &&
             dpkg-deb -x "$package"_*.deb . && mv "$path" "$venv/bin/$name"
-    ) || die "$name could not be fetched"
+    ) || die "could not download $name"
     rm -rf "$venv/unpacked"
 }
 
@@ -67,13 +67,13 @@ need_docker_client() { need_program docker.io usr/bin/docker; }
 need_newer_clients() {
     [ ! -x "$venv/clients/bin/docker-buildx" ] || return 0
     if ! command -v micromamba >/dev/null; then
-        say "there is no micromamba: the tests of docker CLI 29, compose 5 and buildx are skipped"
+        say "micromamba is not installed: skipping the tests of docker CLI 29, compose 5 and buildx"
         return
     fi
-    say "taking docker CLI, compose and buildx from conda-forge, into $venv/clients"
+    say "installing docker CLI, compose and buildx from conda-forge into $venv/clients"
     micromamba create -q -y -p "$venv/clients" -c conda-forge 'docker-cli>=29' 'docker-compose>=5' docker-buildx >"$venv/clients.log" 2>&1 && return
     rm -rf "$venv/clients"
-    say "they could not be fetched ($venv/clients.log): the tests of docker CLI 29, compose 5 and buildx are skipped"
+    say "the download failed ($venv/clients.log): skipping the tests of docker CLI 29, compose 5 and buildx"
 }
 
 need_sshd() {

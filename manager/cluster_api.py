@@ -129,7 +129,7 @@ class ManagerRoutes:
             return
         status = self._manager.status()
         if peer.node_id not in status.nodes | status.removed_nodes:
-            raise ForbiddenError(f"node {peer.node_id} is no manager of this swarm")
+            raise ForbiddenError(f"node {peer.node_id} is not a manager of this swarm")
 
     # ------------------------------------------------------------------------------------- agents
 
@@ -176,7 +176,7 @@ class ManagerRoutes:
             or is_removed(state.cluster(), node_id)
             or not (is_listed or node_id in self._manager.status().nodes)
         ):
-            raise ForbiddenError(f"node {node_id} is no manager of this swarm")
+            raise ForbiddenError(f"node {node_id} is not a manager of this swarm")
 
     async def _serve_agent(
         self, channel: Channel, caller: Caller, node_id: str, address: str
@@ -185,10 +185,10 @@ class ManagerRoutes:
             try:
                 await self._manager.dispatcher.serve(channel, address, node_id)
             except SwarmdError as error:
-                log.info("a session has ended", extra={"node": node_id, "reason": error})
+                log.info("session ended", extra={"node": node_id, "reason": error})
             except Exception:
                 # one failing session must not affect the others
-                log.exception("a session has failed", extra={"node": node_id})
+                log.exception("session failed", extra={"node": node_id})
 
     async def _reached(self, request: web.Request, caller: Caller) -> web.StreamResponse:
         """An agent dials back to open a tunnel."""
@@ -212,7 +212,7 @@ class ManagerRoutes:
         if not self._manager.leads:
             return await self._pass_on(request, caller, _relayed_bytes(BLOB, headers))
         node_id, _ = self._whose_session(request, caller)
-        inbound = _joined(request, await self._blobs.open(node_id, wanted), "the node is gone")
+        inbound = _joined(request, await self._blobs.open(node_id, wanted), "the node disconnected")
         async with closed_when_expired(inbound.close, caller, self._clock):
             return await serve(inbound)
         raise AssertionError("it has returned or raised")
@@ -229,7 +229,7 @@ class ManagerRoutes:
             return await self._pass_on(request, caller, _relayed_bytes(VOLUMES, {MOVE: move_id}))
         node_id, _ = self._whose_session(request, caller)
         outbound = await self._volume_relay.open(node_id, move_id)
-        inbound = _joined(request, outbound, "the node is gone")
+        inbound = _joined(request, outbound, "the node disconnected")
         async with closed_when_expired(inbound.close, caller, self._clock):
             return await serve(inbound)
         raise AssertionError("it has returned or raised")
@@ -249,7 +249,7 @@ class ManagerRoutes:
             self._spawn(self._own_engine(ByteStream(inbound)))
         else:
             outbound = await self._manager.dial_backs.open(node_id)
-            inbound = _joined(request, outbound, "the manager is gone")
+            inbound = _joined(request, outbound, "the manager disconnected")
         async with closed_when_expired(inbound.close, caller, self._clock):
             return await serve(inbound)
         raise AssertionError("it has returned or raised")
@@ -269,7 +269,7 @@ class ManagerRoutes:
                 await run_isolated(answer(channel, self._manager.log_broker))
             except* SwarmdError as errors:
                 details = {"node": caller.identity.node_id, "reason": errors.exceptions[0]}
-                log.info("a log connection of a manager has ended", extra=details)
+                log.info("a manager's log connection ended", extra=details)
 
     async def _join(self, request: web.Request, caller: Caller) -> web.StreamResponse:
         """Adds the client's manager to the Raft log. Idempotent."""
@@ -283,11 +283,11 @@ class ManagerRoutes:
         if node is None:
             raise ForbiddenError(f"node {node_id} is not part of this swarm")
         if node.spec.role is not Role.MANAGER:
-            raise ForbiddenError(f"node {node_id} is to be a worker, not a manager")
+            raise ForbiddenError(f"node {node_id} has the role worker, not manager")
         peer = Peer(member_id=requested.member_id, node_id=node_id, address=requested.address)
         async with self._manager.feature_gate.admit(node_id, requested.features):
             await self._add(peer)
-        log.info("a manager has joined", extra={"node": node_id, "address": requested.address})
+        log.info("a manager joined", extra={"node": node_id, "address": requested.address})
         members = self._manager.status().members
         return json_response({"Managers": [member.address for member in members]})
 
@@ -318,7 +318,7 @@ class ManagerRoutes:
         with contextlib.suppress(NotFoundError):
             cluster, now = self._manager.store.state.cluster(), self._clock.now()
             await self._manager.store.propose(removal(cluster, node_id, now))
-        log.info("a node has cancelled its join", extra={"node": node_id})
+        log.info("a node cancelled its join", extra={"node": node_id})
         return json_response({})
 
     def _misdirected(self) -> web.Response:
@@ -326,7 +326,7 @@ class ManagerRoutes:
         if leader is None:
             raise NoLeaderError
         return json_response(
-            {"message": f"the manager at {leader.address} leads", "leader": leader.address},
+            {"message": f"the leader is the manager at {leader.address}", "leader": leader.address},
             status=MISDIRECTED,
         )
 
@@ -360,5 +360,5 @@ def _ip_address(text: str) -> str:
 async def _member_request(request: web.Request) -> MemberRequest:
     requested = parse(MemberRequest, await read_json_body(request), "the request")
     if not _MEMBER_ID.fullmatch(requested.member_id):
-        raise InvalidInputError(f"{requested.member_id!r} is not the id of a member")
+        raise InvalidInputError(f"{requested.member_id!r} is not a valid member id")
     return requested

@@ -104,7 +104,7 @@ class Caller:
     def identity(self) -> PeerIdentity:
         """The identity, on a path that requires a certificate."""
         if self.peer is None:
-            raise UnauthorizedError("a certificate of this cluster is required")
+            raise UnauthorizedError("a certificate from this cluster is required")
         return self.peer
 
 
@@ -231,7 +231,7 @@ class ClusterListener:
         access = Access.NODE if route is None else route.access
         self._check(peer, access)
         if access is not Access.ANYONE and expires_at < self._clock.now():
-            raise UnauthorizedError("the certificate has expired since the connection was made")
+            raise UnauthorizedError("the certificate expired after the connection was established")
         if route is None:
             raise NotFoundError("page not found")
         request[_CALLER] = Caller(peer=peer, address=request.remote or "", expires_at=expires_at)
@@ -241,7 +241,7 @@ class ClusterListener:
         if access is Access.ANYONE:
             return
         if peer is None:
-            raise UnauthorizedError("a certificate of this cluster is required")
+            raise UnauthorizedError("a certificate from this cluster is required")
         if peer.cluster_id != self._cluster_id:
             raise ForbiddenError("the certificate is from another cluster")
         if access is Access.MANAGER and peer.role is not Role.MANAGER:
@@ -311,7 +311,7 @@ class _ConnectionLimits:
         try:
             peer = peer_of(transport)
         except UnauthorizedError as error:
-            log.info("a client was not let in", extra={"reason": error})
+            log.info("rejected a client", extra={"reason": error})
             return False
         connection = transport.get_protocol()
         if not isinstance(connection, RequestHandler):
@@ -344,7 +344,7 @@ class _ConnectionLimits:
         open_connections = self._connections.setdefault(holder, set())
         _forget_ended(open_connections)
         if len(open_connections) >= most:
-            log.info("too many connections of one client: one was closed", extra={"client": holder})
+            log.info("too many connections from one client: closed one", extra={"client": holder})
             return False
         open_connections.add(connection)
         return True
@@ -393,7 +393,5 @@ async def _close_when_expired(close: Callable[[], None], caller: Caller, clock: 
     """Waits for the expiry of the client's certificate, then calls ``close``."""
     while (left := caller.expires_at - clock.now()) > 0:
         await clock.sleep(min(left, LOOK_SECONDS))
-    log.info(
-        "a session was closed: its certificate has expired", extra={"node": caller.identity.node_id}
-    )
+    log.info("closed a session: its certificate expired", extra={"node": caller.identity.node_id})
     close()

@@ -152,4 +152,4 @@ class FeatureGate:
             await epoch_store.propose([Update(object=enabled)])
         except StaleVersionError:
             return  # decided again at the next check
-        log.info("features are enabled", extra={"features": " ".join(features)})
+        log.info("enabled features", extra={"features": " ".join(features)})

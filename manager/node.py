@@ -117,7 +117,7 @@ class Manager:
             group.create_task(self.logs.run())
             while True:
                 await self._leadership.wait()
-                log.info("this manager is the leader now")
+                log.info("this manager is now the leader")
                 await self._lead()
                 log.warning("this manager is no longer the leader")
         raise AssertionError("it runs until it is cancelled")
@@ -202,7 +202,7 @@ class Manager:
                 await run_isolated(self._epoch())
             except* UnavailableError as errors:
                 log.warning(
-                    "the leader's loops are restarted", extra={"reason": first_error(errors)}
+                    "restarting the leader's control loops", extra={"reason": first_error(errors)}
                 )
             await self._clock.sleep(next(waits))
 

@@ -70,11 +70,11 @@ async def _remove(members: RoleManager, surplus: Collection[Peer]) -> None:
             continue
         except SwarmdError as error:
             log.warning(
-                "a demoted manager cannot be removed from the raft yet",
+                "cannot remove a demoted manager from the Raft group yet",
                 extra={"node": peer.node_id, "reason": error},
             )
             return
-        log.info("a manager was removed from the raft", extra={"node": peer.node_id})
+        log.info("removed a manager from the Raft group", extra={"node": peer.node_id})
 
 
 async def _wake_on_role_changes(watch: Watch, bell: Doorbell) -> Never:

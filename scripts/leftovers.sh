@@ -27,7 +27,7 @@ stop_swarmd() {
     left=$((stop_seconds * 10))
     while kill -0 "$pid" 2>/dev/null; do
         left=$((left - 1))
-        [ "$left" -gt 0 ] || die "swarmd (pid $pid) does not stop; see its log"
+        [ "$left" -gt 0 ] || die "swarmd (pid $pid) did not stop; see its log"
         sleep 0.1
     done
 }
@@ -102,7 +102,7 @@ has_leftovers() {
 
 # Leaves of swarmd nothing on the host but its files. swarmd itself must not run.
 end_leftovers() {
-    if has_leftovers; then say "ending what is left: processes, mounts, links, firewall rules, control groups"; fi
+    if has_leftovers; then say "removing leftovers: processes, mounts, links, firewall rules, cgroups"; fi
     _end_processes
     leftover_mounts | while read -r place; do umount -l "$place"; done
     for link in $(leftover_links); do
@@ -120,21 +120,21 @@ end_leftovers() {
         find "$directory" -depth -type d -exec rmdir {} +
     done
     _unload_apparmor_profile
-    ! has_leftovers || die "this is still there: $(leftover_processes) $(leftover_mounts) $(leftover_links) $(leftover_tables)"
+    ! has_leftovers || die "could not remove: $(leftover_processes) $(leftover_mounts) $(leftover_links) $(leftover_tables)"
 }
 
 # remove_data ROOT: what swarmd keeps below the directories that it has by default, and nothing that is mounted there.
 remove_data() {
-    ! grep -q " $1/var/lib/swarmd/" /proc/self/mounts || die "something is mounted below $1/var/lib/swarmd: unmount it first"
+    ! grep -q " $1/var/lib/swarmd/" /proc/self/mounts || die "a file system is mounted under $1/var/lib/swarmd: unmount it first"
     rm -rf "$1/var/lib/swarmd" "$1/run/swarmd"
     # A directory that the administrator has chosen may hold more than swarmd's files.
-    if [ -z "$1" ] && [ -d "$data" ]; then say "kept: $data, the data-root of your settings; remove it yourself"; fi
+    if [ -z "$1" ] && [ -d "$data" ]; then say "kept: $data, the configured data-root; remove it manually"; fi
 }
 
 # One end of a veth pair goes with the network namespace of the other, which the kernel takes away a little later than the
 # last process in it.
 _delete_link() {
-    said=$(ip link delete "$1" 2>&1) || [ ! -e "/sys/class/net/$1" ] || die "the link $1 cannot be deleted: $said"
+    said=$(ip link delete "$1" 2>&1) || [ ! -e "/sys/class/net/$1" ] || die "cannot delete the link $1: $said"
 }
 
 _end_processes() {
@@ -144,7 +144,7 @@ _end_processes() {
     left=$((end_seconds * 10))
     while found=$(leftover_processes) && [ -n "$found" ]; do
         left=$((left - 1))
-        [ "$left" -gt 0 ] || die "these processes do not end: $(echo "$found" | tr '\n' ' ')"
+        [ "$left" -gt 0 ] || die "these processes did not exit: $(echo "$found" | tr '\n' ' ')"
         # shellcheck disable=SC2086 # a list of words
         kill -KILL $found 2>/dev/null || true # one may have ended by itself
         sleep 0.1

@@ -86,7 +86,7 @@ update_lists() {
     left=$apt_tries
     until apt update; do
         left=$((left - 1))
-        [ "$left" -gt 0 ] || die "apt-get update fails"
+        [ "$left" -gt 0 ] || die "apt-get update failed"
         sleep 10
     done
 }
@@ -114,7 +114,7 @@ need() {
     # shellcheck disable=SC2086 # a list of words
     apt install -y --no-install-recommends $packages || die "apt-get could not install: $packages"
     missing=$(missing_of "$@")
-    [ -z "$missing" ] || die "still missing with the packages $packages:$missing. This release of the distribution may be too old"
+    [ -z "$missing" ] || die "still missing after installing $packages:$missing. This release of the distribution may be too old"
 }
 
 need_kernel() {

@@ -208,7 +208,7 @@ class Host:
             except OSError as error:
                 raise SystemFailureError(f"cannot start swarmd: {error}") from error
         if code:
-            raise HostFailedError(f"swarmd of {self.name} cannot be started:\n{self.tail()}")
+            raise HostFailedError(f"cannot start swarmd on {self.name}:\n{self.tail()}")
 
     def command(self) -> list[str]:
         """The command that starts swarmd; each program in it executes the next one in the same process."""
@@ -232,7 +232,7 @@ class Host:
             if self.answers():
                 return True
             if not self.is_alive() and next(missing) >= EMPTY_SCANS_MIN:
-                raise HostFailedError(f"swarmd of {self.name} has exited:\n{self.tail()}")
+                raise HostFailedError(f"swarmd on {self.name} exited:\n{self.tail()}")
             return False
 
         wait_for(f"the API of {self.name}", look, seconds=ANSWER_SECONDS_MAX, pause=PAUSE_SECONDS)
@@ -282,7 +282,7 @@ class Host:
                 daemon.send(signal.SIGTERM)
                 daemon.send(signal.SIGCONT)
                 if not daemon.ends_within(STOP_SECONDS_MAX):
-                    raise HostFailedError(f"swarmd of {self.name} does not stop:\n{self.tail()}")
+                    raise HostFailedError(f"swarmd on {self.name} did not stop:\n{self.tail()}")
 
     def kill_daemon(self) -> None:
         """Kills swarmd with SIGKILL; containers keep running."""
@@ -325,7 +325,7 @@ class Host:
         """Kills processes until several scans in a row find none."""
         clean = itertools.count(1)
         wait_for(
-            f"all of {self.name} to end",
+            f"all processes on {self.name} to exit",
             lambda: self._kill_once() and next(clean) >= EMPTY_SCANS_MIN,
             seconds=KILL_SECONDS_MAX,
         )
@@ -373,7 +373,7 @@ class Host:
     def traces(self) -> list[str]:
         """Everything that exists of the host; empty after ``erase``."""
         left = [f"mount {path}" for path in self.mounts()]
-        left += [f"control group {path}" for path in self.cgroups()]
+        left += [f"cgroup {path}" for path in self.cgroups()]
         left += [f"process {pid}: {line}" for pid, line in self.processes()]
         if self.namespace.exists():
             left.append(f"network namespace {self.name}")

@@ -50,8 +50,8 @@ def need_root() -> None:
     """
     if os.geteuid() != 0:
         raise ForbiddenError(
-            "a lab needs root: it makes network namespaces, mounts and control groups",
-            hint="try it with sudo",
+            "a lab needs root: it creates network namespaces, mounts and cgroups",
+            hint="run the command with sudo",
         )
 
 
@@ -65,7 +65,7 @@ def need_programs() -> None:
     if missing:
         packages = " ".join(sorted(set(missing.values())))
         raise SystemFailureError(
-            f"a lab needs programs that are missing here: {', '.join(missing)}",
+            f"a lab needs programs that are not installed: {', '.join(missing)}",
             hint=f"apt-get install {packages}",
         )
 
@@ -120,21 +120,21 @@ class Lab(Cluster[Host]):
         except KeyError:
             there = ", ".join(self.hosts)
             raise NotFoundError(
-                f"lab {self.plan.name!r} has no host {name!r}", hint=f"its hosts are {there}"
+                f"lab {self.plan.name!r} has no host {name!r}", hint=f"available hosts: {there}"
             ) from None
 
     # -------------------------------------------------------------------------------- up, down
 
     def create_all(self, tell: ProgressCallback, spec: object = None) -> None:
         """Creates the hosts, a swarm of all of them, and the images on each; returns when all nodes are Ready."""
-        tell(f"making the switch and {len(self.hosts)} hosts on {self.plan.network}")
+        tell(f"creating the switch and {len(self.hosts)} hosts on {self.plan.network}")
         files = images.archive()
         self.make()
         programs.compile_swarmd(self.records.state(self.plan.name) / "compiled")
         tell(f"starting swarmd on {' '.join(self.hosts)}")
         self._tell = tell
         self.start()
-        tell("all hosts answer: importing images, initializing the swarm")
+        tell("all hosts are up: importing images, initializing the swarm")
         acts: list[Callable[[], object]] = [
             lambda: self.form(self.plan.manager_names, self.plan.worker_names, spec)
         ]
@@ -165,7 +165,7 @@ class Lab(Cluster[Host]):
         if self.switch.is_there():
             left.append(f"network namespace {self.switch.namespace}")
         if left:
-            raise SystemFailureError(f"something of the lab is left: {'; '.join(left)}")
+            raise SystemFailureError(f"the lab was not completely removed: {'; '.join(left)}")
 
     # -------------------------------------------------------------------------------- operations
 
@@ -182,7 +182,7 @@ class Lab(Cluster[Host]):
         """
         if not self.switch.is_there():
             raise UnavailableError(
-                f"all of lab {self.plan.name!r} is off", hint="swarmctl lab start boots its hosts"
+                f"lab {self.plan.name!r} is powered off", hint="swarmctl lab start boots its hosts"
             )
 
     def boot(self, names: Sequence[str]) -> None:
@@ -212,7 +212,7 @@ class Lab(Cluster[Host]):
         chosen = self.choose(names or self._up())
         for name, host in chosen.items():
             if host.power() is not Power.RUNNING:
-                raise UnavailableError(f"{name} is {host.power()}: it can load no images")
+                raise UnavailableError(f"cannot load images: {name} is {host.power()}")
         self.to_each(list(chosen), lambda host: images.load(host.engine, path))
 
     def _up(self) -> list[str]:
@@ -264,7 +264,7 @@ def up(records: Records, wanted: Plan, tell: ProgressCallback, spec: object = No
             records.complete(plan)
         except BaseException:
             with signals_ignored():
-                tell("removing the lab again")
+                tell("removing the incomplete lab")
                 lab.remove_all()
                 records.remove(plan.name)
             raise

@@ -85,11 +85,11 @@ def check(plan: Plan) -> None:
     """
     check_name(plan.name)
     if _LIKE_A_HOST.fullmatch(plan.name):
-        raise InvalidInputError(f"invalid lab name {plan.name!r}: it ends like a host's")
+        raise InvalidInputError(f"invalid lab name {plan.name!r}: it must not end like a host name")
     if plan.managers < 1 or plan.workers < 0:
-        raise InvalidInputError("a lab has at least one manager")
+        raise InvalidInputError("a lab needs at least one manager")
     if len(plan.hosts) > HOSTS_MAX:
-        raise InvalidInputError(f"a lab has at most {HOSTS_MAX} hosts, not {len(plan.hosts)}")
+        raise InvalidInputError(f"a lab can have at most {HOSTS_MAX} hosts, not {len(plan.hosts)}")
 
 
 def check_name(name: str) -> None:
@@ -100,8 +100,8 @@ def check_name(name: str) -> None:
     """
     if not _NAME.fullmatch(name):
         raise InvalidInputError(
-            f"invalid lab name {name!r}: letters, digits, '_', '.' and '-', "
-            f"at most {NAME_CHARACTERS_MAX}, a letter or digit first"
+            f"invalid lab name {name!r}: use at most {NAME_CHARACTERS_MAX} letters, digits, "
+            "'_', '.' and '-', starting with a letter or digit"
         )
 
 
@@ -114,7 +114,7 @@ def free_network(taken: Sequence[str]) -> str:
     for network in NETWORKS.subnets(new_prefix=NETWORK_PREFIX):
         if str(network) not in taken:
             return str(network)
-    raise ConflictError("there are too many labs: no network is free")
+    raise ConflictError("too many labs: no free subnet is left")
 
 
 class Records:
@@ -155,8 +155,8 @@ class Records:
             return Plan(**{key: value for key, value in raw.items() if key in known})
         except FileNotFoundError:
             there = ", ".join(self.names())
-            hint = f"there are: {there}" if there else "there is none; swarmctl lab up makes one"
-            raise NotFoundError(f"there is no lab {name!r}", hint=hint) from None
+            hint = f"available labs: {there}" if there else "create one with swarmctl lab up"
+            raise NotFoundError(f"lab {name!r} not found", hint=hint) from None
         except (OSError, ValueError, TypeError, AttributeError) as error:
             path = self.state(name) / _RECORD
             raise SystemFailureError(f"cannot read {path}: {error}") from error
@@ -189,7 +189,7 @@ class Records:
         try:
             descriptor = os.open(directory, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
         except FileNotFoundError:
-            raise NotFoundError(f"{what} is gone") from None
+            raise NotFoundError(f"{what} no longer exists") from None
         try:
             if not _lock(descriptor, kind):
                 self._on_wait(f"another command is changing {what}: waiting for it")
@@ -198,7 +198,7 @@ class Records:
                 except TooLateError:
                     raise ConflictError(f"another command is changing {what}") from None
             if not _is_named(descriptor, directory):
-                raise NotFoundError(f"{what} is gone")
+                raise NotFoundError(f"{what} no longer exists")
             kept_open.add(descriptor)
             yield
         finally:
@@ -231,14 +231,14 @@ class Records:
         if self.state(wanted.name).exists():
             is_complete = self.read(wanted.name).is_complete
             raise ConflictError(
-                f"there is a lab {wanted.name!r} already"
+                f"lab {wanted.name!r} already exists"
                 + ("" if is_complete else ", but it is incomplete: its creation was interrupted"),
-                hint=f"swarmctl lab down --name {wanted.name} removes it; --name makes another one",
+                hint=f"remove it with swarmctl lab down --name {wanted.name}, or choose another --name",
             )
         for name in wanted.namespaces:
             if (_NAMESPACES / name).exists():
                 raise ConflictError(
-                    f"there is a network namespace {name!r} already, which is not of this lab",
+                    f"network namespace {name!r} already exists and does not belong to this lab",
                     hint="choose another name with --name",
                 )
 

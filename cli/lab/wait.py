@@ -31,6 +31,8 @@ def wait_for(
     end = watch.read() + seconds
     while not (seen := look()):
         if watch.read() >= end:
-            raise TooLateError(f"waited {seconds:g} s for {what}; last seen: {seen!r}")
+            raise TooLateError(
+                f"timed out after {seconds:g} s waiting for {what}; last seen: {seen!r}"
+            )
         watch.sleep(pause)
     return seen

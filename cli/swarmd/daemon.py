@@ -147,7 +147,7 @@ class Daemon:
 
 
 def _exit_now() -> None:
-    log.critical("shutdown timed out: swarmd exits at once")
+    log.critical("shutdown timed out: exiting immediately")
     logging.shutdown()
     os._exit(STOP_LATE_STATUS)
 

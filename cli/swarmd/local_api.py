@@ -24,7 +24,7 @@ class LocalApi:
             UnavailableError: the API is not served.
         """
         if self.server is None:
-            raise UnavailableError("the API of this node is not served yet")
+            raise UnavailableError("the API of this node is not ready yet")
         ours, theirs = socket.socketpair()
         for end in (ours, theirs):
             end.setblocking(False)  # noqa: FBT003 - the signature is Python's

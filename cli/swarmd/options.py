@@ -173,7 +173,7 @@ def load(flags: Mapping[str, Any], path: Path, *, required: bool) -> Options:
 def _parser() -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser(
         prog="swarmd",
-        description="The swarmd daemon: one on each host of a cluster.",
+        description="The swarmd daemon. Run one on each host of a cluster.",
         allow_abbrev=False,
     )
     add = parser.add_argument
@@ -182,19 +182,19 @@ def _parser() -> argparse.ArgumentParser:
         "--config-file",
         type=Path,
         metavar="FILE",
-        help=f"settings in YAML (default {DEFAULT_CONFIG_FILE})",
+        help=f"YAML configuration file (default {DEFAULT_CONFIG_FILE})",
     )
     add(
         "--data-root",
         type=Path,
         metavar="DIR",
-        help="directory of persistent state (default /var/lib/swarmd)",
+        help="root directory of persistent state (default /var/lib/swarmd)",
     )
     add(
         "--exec-root",
         type=Path,
         metavar="DIR",
-        help="directory of runtime state (default /run/swarmd)",
+        help="root directory of runtime state (default /run/swarmd)",
     )
     add(
         "-H", "--host", action="append", metavar="ADDRESS",
@@ -219,7 +219,7 @@ def _parser() -> argparse.ArgumentParser:
     add(
         "--cgroup-parent",
         metavar="PATH",
-        help="parent cgroup of containers (default /swarmd)",
+        help="parent cgroup for all containers (default /swarmd)",
     )
     add(
         "--userns-remap",
@@ -235,7 +235,7 @@ def _parser() -> argparse.ArgumentParser:
         "-b",
         "--bridge",
         metavar="NAME",
-        help="bridge of the default network (default swarmd0)",
+        help="bridge for the default network (default swarmd0)",
     )
     add(
         "--ip-forward-no-drop",
@@ -276,18 +276,20 @@ def _parser() -> argparse.ArgumentParser:
     add(
         "--build-cache-size",
         metavar="SIZE",
-        help=f"size of the build cache, as 20GB or a share of the disk (default {DEFAULT_SIZE.replace('%', '%%')})",
+        help="maximum size of the build cache, such as 20GB or a percentage of the disk (default "
+        f"{DEFAULT_SIZE.replace('%', '%%')})",
     )
     add(
         "--share-port",
         type=int,
         metavar="PORT",
-        help=f"TCP port for other nodes to get images from this one (default {SHARE_PORT}; 0 for none)",
+        help=f"TCP port for sharing images with other nodes (default {SHARE_PORT}; 0 to disable)",
     )
     add(
         "--share-rate",
         metavar="RATE",
-        help=f"limit in bytes per second for images that other nodes get (default {DEFAULT_RATE}; 0 for none)",
+        help="rate limit in bytes per second for sharing images with other nodes (default "
+        f"{DEFAULT_RATE}; 0 for no limit)",
     )
     add_flags(parser)
     return parser
@@ -312,7 +314,7 @@ def _read_file(path: Path, *, required: bool) -> dict[str, Any]:
     try:
         raw = yaml.safe_load(text) or {}
     except yaml.YAMLError as error:
-        raise InvalidInputError(f"configuration file {path} is not YAML: {error}") from None
+        raise InvalidInputError(f"configuration file {path} is not valid YAML: {error}") from None
     if not isinstance(raw, dict):
         raise InvalidInputError(f"configuration file {path} must be a map of settings")
     proxies = raw.pop("proxies", None)
@@ -338,7 +340,7 @@ def _checked(raw: Options) -> Options:
     level = _level(raw.log_level)
     if level not in LEVELS:
         raise InvalidInputError(
-            f"invalid log-level {raw.log_level!r}", hint=f"one of {', '.join(LEVELS)}"
+            f"invalid log-level {raw.log_level!r}", hint=f"use one of {', '.join(LEVELS)}"
         )
     for name in _SWITCHES:
         if not isinstance(getattr(raw, name), bool):
@@ -349,11 +351,12 @@ def _checked(raw: Options) -> Options:
         or ".." in raw.cgroup_parent.split("/")
     ):
         raise InvalidInputError(
-            f"invalid cgroup-parent {raw.cgroup_parent!r}", hint="an absolute path, as /swarmd"
+            f"invalid cgroup-parent {raw.cgroup_parent!r}",
+            hint="use an absolute path, such as /swarmd",
         )
     if not is_interface_name(raw.bridge):
         raise InvalidInputError(
-            f"invalid bridge {raw.bridge!r}", hint="an interface name, at most 15 characters"
+            f"invalid bridge {raw.bridge!r}", hint="use an interface name of at most 15 characters"
         )
     cache_size(raw.build_cache_size, 0)  # refuses what is no size
     bytes_per_second(str(raw.share_rate))
@@ -437,7 +440,7 @@ def _check_tls(options: Options) -> None:
     tcp = [host for host in options.host if host.startswith("tcp://")]
     if tcp and not options.tlsverify:
         raise InvalidInputError(
-            f"{tcp[0]} would give root on this host to whoever reaches it",
+            f"{tcp[0]} would give root access to this host to anyone who can connect",
             hint="add --tlsverify with --tlscacert, --tlscert and --tlskey",
         )
     if options.tlsverify:
@@ -470,7 +473,9 @@ def _listener(address: str) -> str:
     host, colon, port = rest.rpartition(":")
     if scheme == "tcp" and colon and host and 0 < (digits(port) or 0) < 65536:  # noqa: PLR2004 - a TCP port
         return address
-    raise InvalidInputError(f"invalid host {address!r}", hint="unix:///path or tcp://address:port")
+    raise InvalidInputError(
+        f"invalid host {address!r}", hint="use unix:///path or tcp://address:port"
+    )
 
 
 def _pool(text: str) -> AddressPool:
@@ -483,7 +488,8 @@ def _pool(text: str) -> AddressPool:
         ) from None
     if not base.prefixlen <= size <= base.max_prefixlen - 2:
         raise InvalidInputError(
-            f"invalid default-address-pool {text!r}", hint="size must lie within base"
+            f"invalid default-address-pool {text!r}",
+            hint="size must be a prefix length that fits within base",
         )
     return AddressPool(base=str(base), size=size)
 

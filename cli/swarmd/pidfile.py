@@ -56,7 +56,7 @@ class PidFile:
                 return file
             file.close()
         raise ConflictError(
-            f"cannot lock {self._path}: other swarmds keep starting and stopping there"
+            f"cannot lock {self._path}: other swarmd processes keep starting and stopping in that directory"
         )
 
     def _is_named(self, file: IO[str]) -> bool:

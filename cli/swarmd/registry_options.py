@@ -40,22 +40,26 @@ def add_flags(parser: argparse.ArgumentParser) -> None:
     )  # fmt: skip
     add(
         "--registry-config-path", action="append", metavar="DIR",
-        help="certificates and hosts.toml of registries; may be given several times "
-        f"(default {', '.join(map(str, CONFIG_PATH))})",
+        help="directory with registry certificates and hosts.toml files; repeatable (default "
+        f"{', '.join(map(str, CONFIG_PATH))})",
     )  # fmt: skip
     for name, default, what in (
-        ("downloads", MAX_CONCURRENT_DOWNLOADS, "layers that are pulled at the same time"),
-        ("uploads", MAX_CONCURRENT_UPLOADS, "layers that are pushed at the same time"),
+        ("downloads", MAX_CONCURRENT_DOWNLOADS, "maximum number of concurrent layer downloads"),
+        ("uploads", MAX_CONCURRENT_UPLOADS, "maximum number of concurrent layer uploads"),
     ):
         add(f"--max-concurrent-{name}", metavar="N", help=f"{what} (default {default})")
     add(
         "--max-download-attempts",
         metavar="N",
-        help=f"tries for each layer (default {MAX_DOWNLOAD_ATTEMPTS})",
+        help=f"maximum download attempts for each layer (default {MAX_DOWNLOAD_ATTEMPTS})",
     )
-    add("--http-proxy", metavar="URL", help="proxy for registries that speak HTTP")
-    add("--https-proxy", metavar="URL", help="proxy for other registries")
-    add("--no-proxy", metavar="HOSTS", help="registries that are asked without proxy, with commas")
+    add("--http-proxy", metavar="URL", help="proxy for HTTP registries")
+    add("--https-proxy", metavar="URL", help="proxy for HTTPS registries")
+    add(
+        "--no-proxy",
+        metavar="HOSTS",
+        help="comma-separated list of registries that bypass the proxy",
+    )
 
 
 def check_mirror(text: str) -> str:
@@ -69,7 +73,7 @@ def check_mirror(text: str) -> str:
     except ValueError:
         raise InvalidInputError(
             f"invalid registry-mirror {_without_user(text)!r}",
-            hint="an address without user and query, as https://mirror.example",
+            hint="use a URL without credentials or a query, such as https://mirror.example",
         ) from None
     return text
 
@@ -83,7 +87,7 @@ def check_insecure(text: str) -> str:
     if not _HOST.fullmatch(text) and not is_network(text):
         raise InvalidInputError(
             f"invalid insecure-registry {_without_user(text)!r}",
-            hint="a host without http://, as registry.example:5000, or addresses, as 10.1.0.0/16",
+            hint="use a host without http://, such as registry.example:5000, or a subnet, such as 10.1.0.0/16",
         )
     return text
 
@@ -96,7 +100,9 @@ def check_count(name: str, value: object, maximum: int) -> int:
     """
     number = digits(value) if isinstance(value, str) else value
     if type(number) is not int or not 1 <= number <= maximum:
-        raise InvalidInputError(f"invalid {name} {value!r}", hint=f"a number from 1 to {maximum}")
+        raise InvalidInputError(
+            f"invalid {name} {value!r}", hint=f"use a number from 1 to {maximum}"
+        )
     return number
 
 
@@ -123,7 +129,9 @@ def split_proxies(raw: object) -> dict[str, Any]:
         InvalidInputError: it is no map, or has other keys.
     """
     if not isinstance(raw, Mapping) or not set(raw) <= set(PROXIES):
-        raise InvalidInputError("invalid proxies", hint=f"a map of {', '.join(PROXIES)}")
+        raise InvalidInputError(
+            "invalid proxies", hint=f"use a map with the keys {', '.join(PROXIES)}"
+        )
     return {str(key).replace("-", "_"): value for key, value in raw.items()}
 
 

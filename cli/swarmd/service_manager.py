@@ -52,7 +52,10 @@ def unix_sockets(
         os.set_inheritable(descriptor, False)  # noqa: FBT003 - the signature is Python's
         one = socket.socket(fileno=descriptor)
         if one.family != socket.AF_UNIX or one.type != socket.SOCK_STREAM:
-            log.warning("a socket of the service manager is not used", extra={"socket": one})
+            log.warning(
+                "ignoring a socket from the service manager: not a Unix stream socket",
+                extra={"socket": one},
+            )
             one.close()
             continue
         found[Path(one.getsockname())] = one

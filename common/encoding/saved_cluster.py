@@ -92,9 +92,9 @@ class SavedCluster:
             yield part
         expected = self._digest.digest()
         if self._read(_DIGEST_BYTES) != expected:
-            raise SavedClusterError("the saved cluster is damaged: its digest is another")
+            raise SavedClusterError("the saved cluster is damaged: checksum mismatch")
         if self._file.read(1):
-            raise SavedClusterError("the saved cluster is damaged: something follows its end")
+            raise SavedClusterError("the saved cluster is damaged: unexpected trailing data")
 
     def check(self) -> None:
         """Reads to the end.
@@ -109,12 +109,12 @@ class SavedCluster:
         start = self._read(_LENGTH_BYTES)
         length = int.from_bytes(start, "big")
         if len(start) < _LENGTH_BYTES:
-            raise SavedClusterError("the saved cluster is incomplete: its end is missing")
+            raise SavedClusterError("the saved cluster is incomplete: unexpected end of file")
         if length > PART_BYTES_MAX:
-            raise SavedClusterError("the saved cluster is damaged: a length in it cannot be")
+            raise SavedClusterError("the saved cluster is damaged: invalid length field")
         data = self._read(length)
         if len(data) < length:
-            raise SavedClusterError("the saved cluster is incomplete: its end is missing")
+            raise SavedClusterError("the saved cluster is incomplete: unexpected end of file")
         return data
 
     def _read(self, count: int) -> bytes:
@@ -126,9 +126,9 @@ class SavedCluster:
 
 def _check_format(start: bytes) -> None:
     if start[: len(_MAGIC)] != _MAGIC or len(start) == len(_MAGIC):
-        raise SavedClusterError("this is no saved cluster")
+        raise SavedClusterError("the file is not a saved cluster")
     if start[-1] != FORMAT:
         raise SavedClusterError(
-            f"the saved cluster is of format {start[-1]}, and this version ({VERSION}) reads format {FORMAT}",
+            f"the saved cluster has format {start[-1]}, but this version ({VERSION}) reads format {FORMAT}",
             hint="use the version that wrote it",
         )

@@ -89,7 +89,7 @@ def requested_version(request: web.Request) -> tuple[int, ...]:
 def _check_url(request: web.Request) -> None:
     """Refuses a null character, which no name or path has; ``read_json`` refuses it in a body."""
     if "%00" in request.raw_path:
-        raise InvalidInputError("invalid request: its URL has a null character")
+        raise InvalidInputError("invalid request: the URL contains a null character")
 
 
 def _check_version(request: web.Request) -> None:

@@ -24,7 +24,8 @@ def detach_sequence(text: str) -> bytes:
             keys.append(key)
         else:
             raise InvalidInputError(
-                f"Invalid escape keys ({text}) provided", hint="as in ctrl-p,ctrl-q"
+                f"Invalid escape keys ({text}) provided",
+                hint="use a sequence such as ctrl-p,ctrl-q",
             )
     return b"".join(keys)
 

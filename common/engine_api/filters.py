@@ -49,7 +49,7 @@ class Filters:
             if given not in known:
                 raise InvalidInputError(
                     f"invalid filter '{name}={given[:_QUOTED_MAX]}'",
-                    hint=f"one of {', '.join(sorted(known))}",
+                    hint=f"use one of {', '.join(sorted(known))}",
                 )
 
     def accepts_labels(self, labels: Mapping[str, str], name: str = "label") -> bool:
@@ -95,7 +95,7 @@ def parse_filters(text: str | None, allowed: frozenset[str]) -> Filters:
     for name in raw:
         if name not in allowed:
             raise InvalidInputError(
-                f"invalid filter '{name}'", hint=f"one of {', '.join(sorted(allowed))}"
+                f"invalid filter '{name}'", hint=f"use one of {', '.join(sorted(allowed))}"
             )
     values = {name: _values(name, value) for name, value in raw.items()}
     for name, given in values.items():
@@ -111,7 +111,9 @@ def _values(name: str, value: object) -> frozenset[str]:
         return frozenset(item or "" for item in value)
     if isinstance(value, dict) and all(isinstance(keep, bool | None) for keep in value.values()):
         return frozenset(value)
-    raise InvalidInputError(f"invalid filters: {name} must be a list of strings or a map to true")
+    raise InvalidInputError(
+        f"invalid filters: {name} must be a list of strings or a map with true values"
+    )
 
 
 def name_filter(wanted: Filters) -> Callable[[str], bool]:

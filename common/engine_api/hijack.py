@@ -120,7 +120,7 @@ class Hijacked(asyncio.BufferedProtocol):
                 self._has_head = self._is_head_under_way = True
             await self._writable.wait()
         if self.is_gone:
-            raise ConnectionResetError("the client is gone")
+            raise ConnectionResetError("the client disconnected")
 
     async def _until_head_taken(self) -> None:
         self._is_head_under_way = False
@@ -309,7 +309,7 @@ def take_over(request: web.Request, head: bytes = b"") -> Hijacked:
     """
     transport = request.transport
     if transport is None or transport.is_closing():
-        raise UnavailableError("the client is gone")
+        raise UnavailableError("the client disconnected")
     connection = Hijacked(transport)
     connection.begin(head)
     return connection

@@ -238,7 +238,8 @@ def moment_ns(request: web.Request, name: str) -> int | None:
         return _unix_ns(text) if _UNIX_TIME.fullmatch(text) else ns_of_rfc3339(text)
     except (ValueError, OverflowError):
         raise InvalidInputError(
-            f"invalid value {text!r} for parameter {name}", hint="a Unix time or RFC 3339"
+            f"invalid value {text!r} for parameter {name}",
+            hint="use a Unix timestamp or an RFC 3339 time",
         ) from None
 
 
@@ -262,7 +263,8 @@ def moment_of(text: str, *, now: float) -> float:
         return from_rfc3339(text)
     except (ValueError, OverflowError):
         raise InvalidInputError(
-            f"invalid time {text!r}", hint="a Unix time, RFC 3339, or a duration such as 24h"
+            f"invalid time {text!r}",
+            hint="use a Unix timestamp, an RFC 3339 time, or a duration such as 24h",
         ) from None
 
 

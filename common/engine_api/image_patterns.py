@@ -25,7 +25,7 @@ def name_selector(
     if len(patterns) > PATTERNS_MAX or sum(map(len, patterns)) > CHARACTERS_MAX:
         raise InvalidInputError(
             "invalid filter 'reference': too long",
-            hint=f"at most {PATTERNS_MAX} patterns with {CHARACTERS_MAX} characters in all",
+            hint=f"use at most {PATTERNS_MAX} patterns with {CHARACTERS_MAX} characters in total",
         )
     compiled = [_compiled(pattern) for pattern in patterns]
 

@@ -52,4 +52,4 @@ def from_json(value: Any) -> NetworkReport:  # noqa: ANN401 - as it came
             ],
         )
     except (AttributeError, KeyError, TypeError) as error:
-        raise ValueError("it is no report of networks") from error
+        raise ValueError("not a valid network report") from error

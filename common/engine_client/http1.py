@@ -56,7 +56,7 @@ def send(
         head["Transfer-Encoding"] = "chunked"
     lines = [f"{method} {target} HTTP/1.1", *(f"{name}: {value}" for name, value in head.items())]
     if any("\r" in line or "\n" in line for line in lines):
-        raise ValueError("a header must be one line")
+        raise ValueError("a header must not contain line breaks")
     start = "\r\n".join([*lines, "\r\n"]).encode("utf-8", "surrogateescape")
     if body is None or isinstance(body, bytes):
         sock.sendall(start + (body or b""))
@@ -102,13 +102,13 @@ class Response:
         version, _, rest = self._line().partition(" ")
         code, _, reason = rest.partition(" ")
         if not version.startswith("HTTP/1.") or not code.isdecimal():
-            raise ProtocolError(f"{version} {rest}".strip() or "it sent an empty line")
+            raise ProtocolError(f"{version} {rest}".strip() or "unexpected empty line")
         headers: dict[str, str] = {}
         taken = 0
         while line := self._line():
             taken += len(line)
             if taken > HEAD_BYTES_MAX:
-                raise ProtocolError("its headers are too long")
+                raise ProtocolError("the response headers are too long")
             name, _, value = line.partition(":")
             headers[name.strip()] = value.strip()
         return int(code), reason.strip(), headers
@@ -128,7 +128,7 @@ class Response:
             self._buffer, self._taken = self._socket.recv(RECEIVE_BYTES), 0
         data = self._take(limit if self._left is None else min(limit, self._left))
         if not data and self._left is not None:
-            raise ProtocolError("it ended too early")
+            raise ProtocolError("unexpected end of response")
         if self._left is not None:
             self._left -= len(data)
             if self._is_chunked and not self._left:
@@ -140,7 +140,7 @@ class Response:
         try:
             self._left = int(size, 16)
         except ValueError:
-            raise ProtocolError(f"{size[:20]!r} is not the size of a chunk") from None
+            raise ProtocolError(f"invalid chunk size {size[:20]!r}") from None
         if not self._left:
             self._is_over = True
 
@@ -148,10 +148,12 @@ class Response:
         while (end := self._buffer.find(b"\n", self._taken)) < 0:
             rest = self.rest()
             if len(rest) > HEAD_BYTES_MAX:
-                raise ProtocolError("a line is too long")
+                raise ProtocolError("a response line is too long")
             data = self._socket.recv(RECEIVE_BYTES)
             if not data:
-                raise ProtocolError("it ended too early" if rest else "it sent no response")
+                raise ProtocolError(
+                    "unexpected end of response" if rest else "no response received"
+                )
             self._buffer = rest + data
         return self._take(end + 1 - self._taken).rstrip(b"\r\n").decode("utf-8", "replace")
 

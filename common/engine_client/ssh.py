@@ -27,9 +27,9 @@ def ssh_command(address: str) -> Sequence[str]:
     if parts.scheme != "ssh" or not parts.hostname:
         raise ValueError("use ssh://[user@]host[:port][/path/of/socket]")
     if parts.password is not None:
-        raise ValueError("an SSH address takes no password: use a key")
+        raise ValueError("an SSH address must not contain a password: use a key")
     if parts.query or parts.fragment:
-        raise ValueError("an SSH address ends with its path")
+        raise ValueError("an SSH address must not have a query or fragment")
     command = ["ssh", "-o", f"ConnectTimeout={CONNECT_SECONDS}", "-T"]
     if parts.username:
         command += ["-l", parts.username]
@@ -72,7 +72,7 @@ class SshProcess:
         except OSError as error:
             ours.close()
             said.close()
-            raise OSError(error.errno, f"ssh cannot be run: {error.strerror}") from error
+            raise OSError(error.errno, f"cannot run ssh: {error.strerror}") from error
         finally:
             theirs.close()
         self._watcher = Thread(target=self._watch, args=(process, said), daemon=True)

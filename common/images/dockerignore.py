@@ -129,7 +129,9 @@ class _Rule:
         is_exception = text.startswith("!")
         name = text[is_exception:].strip()
         if not name:
-            raise InvalidInputError(f"invalid pattern in .dockerignore: {text!r} excepts nothing")
+            raise InvalidInputError(
+                f"invalid pattern in .dockerignore: {text!r} is an empty exception"
+            )
         if len(name) > PATTERN_CHARACTERS_MAX:
             raise InvalidInputError(
                 f"a pattern in .dockerignore is longer than {PATTERN_CHARACTERS_MAX} characters"
@@ -183,7 +185,7 @@ def _expression(pattern: str) -> str:
         else:
             chunks[-1].append(token)
     if glued > _GLUED_MAX:
-        raise ValueError("too many ** beside other characters")
+        raise ValueError("too many ** wildcards next to other characters")
     if len(chunks) > 1 and not chunks[-1]:
         return _joined(chunks[:-1]) + ".*"
     return _joined(chunks)
@@ -224,7 +226,7 @@ def _character(token: str) -> str:
     if token == "?":  # noqa: S105 - a wildcard
         return "[^/]"
     if token == "[":  # noqa: S105 - a class without its end
-        raise ValueError("a bracket has no end")
+        raise ValueError("missing closing bracket")
     if token.startswith("[") and len(token) > 1:
         inner = re.sub(
             r"\\?(.)", lambda one: one[1] if one[0] in "-^" else re.escape(one[1]), token[1:-1]

@@ -94,17 +94,19 @@ def parse_manifest(data: bytes, media_type: str = "") -> ImageManifest | ImageIn
             hint="push the image again with a current docker or skopeo",
         )
     if declared in MANIFEST_TYPES and inside and inside != declared:
-        raise InvalidInputError(f"invalid manifest: it is sent as {declared} and says {inside!r}")
+        raise InvalidInputError(
+            f"invalid manifest: served as {declared}, but its media type is {inside!r}"
+        )
     kind = inside or (declared if declared in MANIFEST_TYPES else "")
     if kind in INDEX_TYPES or (not kind and "manifests" in raw):
         if "config" in raw or "layers" in raw:
-            raise InvalidInputError("invalid manifest: an index with layers")
+            raise InvalidInputError("invalid manifest: an index must not have layers")
         listed = _descriptors(raw, "manifests", DESCRIPTORS_MAX)
         return ImageIndex(media_type=kind or OCI_INDEX, manifests=listed)
     if kind and kind not in MANIFEST_TYPES:
         raise InvalidInputError(f"unsupported manifest media type: {str(kind)[:100]!r}")
     if "manifests" in raw:
-        raise InvalidInputError("invalid manifest: an image with manifests")
+        raise InvalidInputError("invalid manifest: an image manifest must not list manifests")
     return ImageManifest(
         media_type=kind or OCI_MANIFEST,
         config=_descriptor(raw.get("config"), "config"),
@@ -172,11 +174,11 @@ def _descriptors(raw: Mapping[str, Any], key: str, count_max: int) -> tuple[Desc
 
 def _descriptor(raw: object, where: str) -> Descriptor:
     if not isinstance(raw, dict):
-        raise InvalidInputError(f"invalid manifest: {where} is no descriptor")
+        raise InvalidInputError(f"invalid manifest: {where} is not a descriptor")
     digest, size = raw.get("digest"), raw.get("size")
     if not isinstance(digest, str) or not is_digest(digest):
         raise InvalidInputError(
-            f"invalid manifest: {where} has the digest {str(digest)[:100]!r}, not a sha256 one"
+            f"invalid manifest: {where} has the digest {str(digest)[:100]!r}, which is not a sha256 digest"
         )
     if type(size) is not int or size < 0:
         raise InvalidInputError(f"invalid manifest: {where} has no size")
@@ -227,7 +229,7 @@ def parse_platform(text: str, own: Platform) -> Platform:
         InvalidInputError: it is none.
     """
     parts = text.strip().lower().split("/")
-    hint = "as linux/amd64 or linux/arm/v7"
+    hint = "use a platform such as linux/amd64 or linux/arm/v7"
     if not _PLATFORM_PART.fullmatch(parts[0]):
         raise InvalidInputError(
             f"{text!r}: invalid platform: {parts[0]!r} is an invalid OS component", hint=hint

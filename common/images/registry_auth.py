@@ -63,7 +63,9 @@ def decode_credentials(header: str) -> Credentials:
     try:
         raw = json.loads(base64.urlsafe_b64decode(text + "=" * (-len(text) % 4)))
     except (ValueError, binascii.Error, RecursionError):
-        raise InvalidInputError(f"invalid {AUTH_HEADER}: not base64 of a JSON object") from None
+        raise InvalidInputError(
+            f"invalid {AUTH_HEADER}: not a base64-encoded JSON object"
+        ) from None
     return credentials_of(raw)
 
 
@@ -84,7 +86,7 @@ def credentials_of(raw: object) -> Credentials:
     if not fields["username"] and not fields["password"] and isinstance(given.get("auth"), str):
         fields["username"], fields["password"] = split_basic(str(given["auth"]))
     if not (fields["registry_token"].isascii() and fields["registry_token"].isprintable()):
-        raise InvalidInputError("invalid credentials: the token is none that a header can hold")
+        raise InvalidInputError("invalid credentials: the token is not a valid HTTP header value")
     return Credentials(**fields)
 
 

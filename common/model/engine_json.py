@@ -88,7 +88,7 @@ def ns_of_rfc3339(text: str) -> int:
     digits = tail[: len(tail) - len(tail.lstrip("0123456789"))] if dot else ""
     whole = datetime.fromisoformat(head + tail[len(digits) :])
     if whole.tzinfo is None:
-        raise ValueError(f"{text!r} names no time zone")
+        raise ValueError(f"{text!r} has no time zone")
     return round(whole.timestamp()) * NANOSECONDS + int(digits[:9].ljust(9, "0"))
 
 
@@ -235,7 +235,7 @@ def _in_range(raw: float, where: str) -> float:
 def _text(raw: str, where: str) -> str:
     """Refuses what no file name, program or system call takes."""
     if "\0" in raw:
-        raise InvalidInputError(f"invalid value for {where}: it has a null character")
+        raise InvalidInputError(f"invalid value for {where}: it contains a null character")
     if not _is_text(raw):
         raise InvalidInputError(f"invalid value for {where}: not valid Unicode text")
     return raw
@@ -300,7 +300,8 @@ def _enum_parser(kind: type[Enum]) -> _Parse:
         )  # docker's client sends "VIP" as it was typed
         if found is None:
             raise InvalidInputError(
-                f"invalid value for {where}: {raw!r}", hint=f"one of {', '.join(map(str, known))}"
+                f"invalid value for {where}: {raw!r}",
+                hint=f"use one of {', '.join(map(str, known))}",
             )
         return found
 

@@ -74,13 +74,13 @@ def ignored_options(driver: str, options: Mapping[str, str]) -> Sequence[str]:
             continue
         if option.startswith(_RESERVED) and option not in _WITHOUT_EFFECT:
             raise NotImplementedHereError(
-                f"option {option} with {value!r} of driver {driver} is not available",
-                hint=f"known are {', '.join(sorted(known))}",
+                f"option {option} with value {value!r} is not supported by driver {driver}",
+                hint=f"supported options: {', '.join(sorted(known))}",
             )
         meant = difflib.get_close_matches(option[:_COMPARED_MAX], known, n=1, cutoff=_LIKENESS_MIN)
         if meant and option not in _WITHOUT_EFFECT:
             raise InvalidInputError(
-                f"unknown option {option} of driver {driver}", hint=f"is {meant[0]} meant?"
+                f"unknown option {option} for driver {driver}", hint=f"did you mean {meant[0]}?"
             )
         ignored.append(option)
     return ignored
@@ -98,7 +98,7 @@ def requested_vnis(options: Mapping[str, str]) -> list[int]:
     vnis = [digits(part) or 0 for part in text[:_COMPARED_MAX].split(",")]
     if len(text) > _COMPARED_MAX or not all(0 < vni <= VNI_MAX for vni in vnis):
         raise InvalidInputError(
-            f"invalid value for '{VNI_OPTION}': {text}", hint=f"a number from 1 to {VNI_MAX}"
+            f"invalid value for '{VNI_OPTION}': {text}", hint=f"use a number from 1 to {VNI_MAX}"
         )
     return vnis
 

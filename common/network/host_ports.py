@@ -46,7 +46,9 @@ def ports_at(text: str) -> tuple[HostPort, ...]:
     """
     found = tuple(_port_at(item.strip()) for item in text.split(",") if item.strip())
     if len(found) > PORTS_MAX:
-        raise ValueError(f"a service publishes at most {PORTS_MAX} ports in this way")
+        raise ValueError(
+            f"a service can publish at most {PORTS_MAX} ports on specific host addresses"
+        )
     for place, port in enumerate(found):
         for other in found[:place]:
             is_same = (other.protocol, other.published_port) == (port.protocol, port.published_port)
@@ -69,7 +71,7 @@ def _port_at(item: str) -> HostPort:
     except ValueError as error:
         raise ValueError(f"invalid port {item!r}: {error}") from None
     if not 1 <= (numbers[0] or 0) <= _PORT_MAX or (numbers[1] or 0) > _PORT_MAX:
-        raise ValueError(f"invalid port {item!r}: ports go from 1 to {_PORT_MAX}")
+        raise ValueError(f"invalid port {item!r}: ports must be from 1 to {_PORT_MAX}")
     return HostPort(
         protocol=kind,
         target_port=numbers[0] or 0,

@@ -167,11 +167,11 @@ def _requested_key(request: bytes) -> ec.EllipticCurvePublicKey:
         key = asked.public_key()
         is_proven = asked.is_signature_valid
     except (ValueError, UnsupportedAlgorithm, InvalidSignature):
-        raise InvalidInputError("not a certificate request in PEM") from None
+        raise InvalidInputError("not a PEM-encoded certificate request") from None
     if not isinstance(key, ec.EllipticCurvePublicKey) or not isinstance(key.curve, ec.SECP256R1):
         raise InvalidInputError("the certificate request is not for an ECDSA P-256 key")
     if not is_proven:
-        raise InvalidInputError("the certificate request is not signed by its own key")
+        raise InvalidInputError("the certificate request has an invalid signature")
     return key
 
 
@@ -180,9 +180,9 @@ def _open_root(root: Root) -> tuple[x509.Certificate, AuthorityPrivateKey]:
     try:
         key = serialization.load_pem_private_key(root.key, password=None)
     except (ValueError, TypeError, UnsupportedAlgorithm) as error:
-        raise SystemFailureError("the cluster's root cannot be read") from error
+        raise SystemFailureError("cannot read the cluster's root CA") from error
     if not isinstance(key, ec.EllipticCurvePrivateKey | rsa.RSAPrivateKey):
-        raise SystemFailureError("the cluster's root has a key that is neither ECDSA nor RSA")
+        raise SystemFailureError("the cluster's root CA key must be ECDSA or RSA")
     return certificate, key
 
 
@@ -195,7 +195,7 @@ def _open_certificate(pem: bytes) -> x509.Certificate:
 
 def _authority_key(key: object) -> ec.EllipticCurvePublicKey | rsa.RSAPublicKey:
     if not isinstance(key, ec.EllipticCurvePublicKey | rsa.RSAPublicKey):
-        raise SystemFailureError("the cluster's root has a key that is neither ECDSA nor RSA")
+        raise SystemFailureError("the cluster's root CA key must be ECDSA or RSA")
     return key
 
 
@@ -207,7 +207,9 @@ def _identifier_in(certificate: x509.Certificate) -> x509.SubjectKeyIdentifier:
     try:
         return certificate.extensions.get_extension_for_class(x509.SubjectKeyIdentifier).value
     except x509.ExtensionNotFound:
-        raise SystemFailureError("the cluster's root has no subject key identifier") from None
+        raise SystemFailureError(
+            "the cluster's root certificate has no subject key identifier"
+        ) from None
 
 
 def _certificate(

@@ -30,7 +30,7 @@ def facts_of(certificate: bytes, trust: bytes) -> CertificateFacts:
         node_id = _named(leaf, NameOID.COMMON_NAME)
         cluster_id = _named(leaf, NameOID.ORGANIZATION_NAME)
     except (KeyError, UnauthorizedError) as error:
-        raise SystemFailureError("the certificate is not a node's") from error
+        raise SystemFailureError("not a node certificate") from error
     return CertificateFacts(
         node_id=node_id,
         role=role,
@@ -95,11 +95,11 @@ def _issuer_of(leaf: x509.Certificate, others: Sequence[x509.Certificate]) -> x5
         except (ValueError, TypeError, InvalidSignature, UnsupportedAlgorithm):
             continue
         return other
-    raise SystemFailureError("the node's certificate is of none of the roots that it trusts")
+    raise SystemFailureError("the node's certificate was not issued by a trusted root CA")
 
 
 def _named(certificate: x509.Certificate, kind: x509.ObjectIdentifier) -> str:
     found = certificate.subject.get_attributes_for_oid(kind)
     if len(found) != 1 or not isinstance(found[0].value, str) or not found[0].value:
-        raise UnauthorizedError("the certificate is not a node's")
+        raise UnauthorizedError("not a node certificate")
     return found[0].value

@@ -30,14 +30,16 @@ def read_root(certificate: str, key: str, now: float) -> Root:
     """
     root, signs = _read_certificate(certificate), _read_key(key)
     if root.public_key() != signs.public_key():
-        raise InvalidInputError("the CA certificate is not that of the CA key")
+        raise InvalidInputError("the CA certificate does not match the CA key")
     for why, is_wrong in _FAULTS.items():
         if is_wrong(root):
             raise InvalidInputError(f"the CA certificate {why}")
     if root.not_valid_before_utc.timestamp() > now:
         raise InvalidInputError("the CA certificate is not valid yet")
     if root.not_valid_after_utc.timestamp() < now + ROOT_SECONDS_MIN:
-        raise InvalidInputError("the CA certificate expires too soon: within a year")
+        raise InvalidInputError(
+            "the CA certificate expires too soon: it must be valid for at least a year"
+        )
     return Root(
         certificate=root.public_bytes(serialization.Encoding.PEM),
         key=signs.private_bytes(
@@ -54,7 +56,7 @@ def _read_certificate(text: str) -> x509.Certificate:
     try:
         found = x509.load_pem_x509_certificates(text.encode())
     except ValueError:
-        raise InvalidInputError("the CA certificate is not one in PEM") from None
+        raise InvalidInputError("the CA certificate is not a PEM-encoded certificate") from None
     if len(found) != 1:
         raise InvalidInputError("the CA certificate cannot contain multiple certificates")
     try:
@@ -75,18 +77,18 @@ def _read_key(text: str) -> AuthorityPrivateKey:
             "the CA key is encrypted", hint='decrypt it first: "openssl pkey -in …"'
         ) from None
     except (ValueError, UnsupportedAlgorithm):
-        raise InvalidInputError("the CA key is not a private key in PEM") from None
+        raise InvalidInputError("the CA key is not a PEM-encoded private key") from None
     if isinstance(key, ec.EllipticCurvePrivateKey):
         if not isinstance(key.curve, ec.SECP256R1 | ec.SECP384R1 | ec.SECP521R1):
-            raise InvalidInputError("the CA key is on another curve than P-256, P-384 or P-521")
+            raise InvalidInputError("the CA key must use curve P-256, P-384 or P-521")
         return key
     if isinstance(key, rsa.RSAPrivateKey):
         if not RSA_BITS_MIN <= key.key_size <= RSA_BITS_MAX:
             raise InvalidInputError(
-                f"the CA key has {key.key_size} bits: {RSA_BITS_MIN} to {RSA_BITS_MAX} are taken"
+                f"the CA key has {key.key_size} bits: it must have {RSA_BITS_MIN} to {RSA_BITS_MAX}"
             )
         return key
-    raise InvalidInputError("the CA key is neither ECDSA nor RSA")
+    raise InvalidInputError("the CA key must be ECDSA or RSA")
 
 
 def _is_not_self_signed(root: x509.Certificate) -> bool:
@@ -120,13 +122,13 @@ def _extension(root: x509.Certificate, kind: type[E]) -> x509.Extension[E] | Non
 
 
 _FAULTS: Final[Mapping[str, Callable[[x509.Certificate], bool]]] = {
-    "is not self-signed: only a root can be the swarm's": _is_not_self_signed,
+    "is not self-signed: the swarm needs a root CA": _is_not_self_signed,
     "has no subject": lambda root: not list(root.subject),
-    "is not that of an authority: it needs critical basic constraints with CA:TRUE": _is_no_authority,
-    "allows no authority below it (path length 0), as the next change of the root needs": _is_last,
-    "does not allow to sign certificates: it needs a key usage with keyCertSign": _may_not_sign,
+    "is not a certificate authority: it needs critical basic constraints with CA:TRUE": _is_no_authority,
+    "does not allow intermediate CAs (path length 0), which the next root rotation needs": _is_last,
+    "cannot sign certificates: it needs a key usage with keyCertSign": _may_not_sign,
     "has no subject key identifier": lambda root: _extension(root, SubjectKeyIdentifier) is None,
-    "has critical extensions beside basic constraints and key usage": lambda root: any(
+    "has critical extensions other than basic constraints and key usage": lambda root: any(
         one.critical and one.oid not in _KNOWN_CRITICAL for one in root.extensions
     ),
 }

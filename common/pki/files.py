@@ -172,7 +172,7 @@ class NodeFiles:
 
 def _read(path: Path) -> bytes:
     if path.stat().st_size > PEM_BYTES_MAX:
-        raise SystemFailureError(f"{path} is damaged: it has more than {PEM_BYTES_MAX} bytes")
+        raise SystemFailureError(f"{path} is damaged: it is larger than {PEM_BYTES_MAX} bytes")
     return path.read_bytes()
 
 
@@ -198,7 +198,7 @@ def _decrypted(key: bytes, lock: Lock | None) -> bytes:
     try:
         opened = serialization.load_pem_private_key(key, lock.passphrase if lock else None)
     except (ValueError, TypeError) as error:
-        raise SystemFailureError("the node's key is encrypted with another key") from error
+        raise SystemFailureError("the node's key is encrypted with a different key") from error
     return opened.private_bytes(
         serialization.Encoding.PEM,
         serialization.PrivateFormat.PKCS8,

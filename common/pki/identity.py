@@ -58,10 +58,10 @@ def identity_in(certificate: Mapping[str, Any]) -> PeerIdentity:
     for part in certificate.get("subject", ()):
         for kind, value in part:
             if kind in named:
-                raise UnauthorizedError(f"the certificate says {kind} more than once")
+                raise UnauthorizedError(f"the certificate contains {kind} more than once")
             named[kind] = value
     role = ROLE_OF_UNIT.get(named.get(_UNIT, ""))
     node_id, cluster_id = named.get(_NODE_ID, ""), named.get(_CLUSTER_ID, "")
     if role is None or not node_id or not cluster_id:
-        raise UnauthorizedError("the certificate is not a node's")
+        raise UnauthorizedError("not a node certificate")
     return PeerIdentity(node_id=node_id, role=role, cluster_id=cluster_id)

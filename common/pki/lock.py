@@ -36,7 +36,7 @@ class Lock:
 
     def __init__(self, key: bytes) -> None:
         if len(key) != KEY_BYTES:
-            raise ValueError(f"a key has {KEY_BYTES} bytes, not {len(key)}")
+            raise ValueError(f"a key must be {KEY_BYTES} bytes, not {len(key)}")
         self._key = key
 
     @classmethod

@@ -22,7 +22,7 @@ SECRET_BITS: Final = 128
 TOKEN_CHARACTERS_MAX: Final = 128
 """Longer input is rejected at once; a token has 85 characters."""
 _ALPHABET: Final = "0123456789abcdefghijklmnopqrstuvwxyz"
-_HINT: Final = 'ask a manager for it: "swarmctl swarm join-token worker"'
+_HINT: Final = 'get the token on a manager with "swarmctl swarm join-token worker"'
 _DIGITS: Final = re.compile(r"[0-9a-z]+")
 
 
@@ -71,12 +71,12 @@ def parse_token(text: str) -> JoinToken:
         )
     if parts[1:2] != [VERSION]:
         raise InvalidInputError(
-            f"invalid join token: only version {VERSION} is known",
+            f"invalid join token: only version {VERSION} is supported",
             hint="it comes from a newer cluster, or from one in FIPS mode",
         )
     if len(parts) != 4:  # noqa: PLR2004 - prefix, version, digest, secret
         raise InvalidInputError(
-            "invalid join token: it does not have four parts between dashes", hint=_HINT
+            "invalid join token: expected four parts separated by dashes", hint=_HINT
         )
     _, _, digest, secret = parts
     _check_digits("digest", digest, DIGEST_DIGITS)
@@ -93,11 +93,11 @@ def _check_digits(name: str, text: str, digits: int) -> None:
     if len(text) != digits:
         raise InvalidInputError(
             f"invalid join token: its {name} has {len(text)} characters, not {digits}",
-            hint="was it copied whole?",
+            hint="check that the whole token was copied",
         )
     if not _DIGITS.fullmatch(text):
         raise InvalidInputError(
-            f"invalid join token: its {name} has characters that are neither digits nor small letters",
+            f"invalid join token: its {name} may contain only digits and lowercase letters",
             hint=_HINT,
         )
 

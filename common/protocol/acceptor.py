@@ -100,7 +100,7 @@ class Acceptor:
         self._pending.discard(connection)
         if self._count_open() >= self._bounds.connections_max:
             most = self._bounds.connections_max
-            self._log.warning("too many connections: one was closed", extra={"most": most})
+            self._log.warning("too many connections: closed one", extra={"most": most})
             connection.close()
             return
         if host and self._handshakes[host] >= self._bounds.handshakes_per_address_max:
@@ -110,7 +110,7 @@ class Acceptor:
         try:
             await self._handshake(connection, context)
         except OSError as error:
-            self._log.info("a TLS handshake failed", extra={"reason": error, "client": host})
+            self._log.info("TLS handshake failed", extra={"reason": error, "client": host})
             connection.close()
         finally:
             self._handshakes[host] -= 1

@@ -15,7 +15,7 @@ class ChannelClosedError(UnavailableError):
     """The peer has closed the channel."""
 
     def __init__(self) -> None:
-        super().__init__("the session was closed by the other side")
+        super().__init__("the session was closed by the peer")
 
 
 class Channel(Protocol):

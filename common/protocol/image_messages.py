@@ -41,11 +41,11 @@ NAMES_PER_IMAGE_MAX = 50
 """A message with more could be longer than an agent may send."""
 MANIFEST_BYTES_MAX = 1024 * 1024
 """Of a manifest that is sent in these messages; images with a larger one come from their registry."""
-IS_NOWHERE = "no node of the swarm has it, either: check the name, or load it on any node"
+IS_NOWHERE = "no other node in the swarm has it: check the name, or load it on any node"
 """The hint of an error of a registry, where managers know of no node with the image."""
 ONLY_ON_WORKERS = "only workers have it: load it on a manager, or create a service"
 """The hint where a user of a manager names an image that a worker could say to be anything."""
-NOT_FOR_WORKERS = "other nodes have it: do this on a manager, or create a service"
+NOT_FOR_WORKERS = "other nodes have it: run this command on a manager, or create a service"
 """The same, where a user of a worker names an image that other nodes have."""
 REQUESTS_AT_ONCE_MAX = 256
 """Requests of one node that may be without an answer."""

@@ -78,7 +78,7 @@ class FrameSplitter:
                 length = int.from_bytes(view[start : start + LENGTH_BYTES], "big")
                 if length > self._frame_bytes_max:
                     raise FrameTooLargeError(
-                        f"a frame of {length} bytes, over {self._frame_bytes_max}"
+                        f"frame too large: {length} bytes, over the limit of {self._frame_bytes_max}"
                     )
                 end = start + LENGTH_BYTES + length
                 if end > size:
@@ -290,7 +290,7 @@ class FramedStream(asyncio.BufferedProtocol):
 
     @override
     def eof_received(self) -> None:
-        self._why = self._why or "the other side has closed the stream"
+        self._why = self._why or "the peer closed the stream"
 
     @override
     def connection_lost(self, exc: Exception | None) -> None:
@@ -299,7 +299,7 @@ class FramedStream(asyncio.BufferedProtocol):
             self._tick.cancel()
         self._out.clear()
         self._out_bytes = 0
-        reason = self._why or (str(exc) if exc else "the other side has closed the stream")
+        reason = self._why or (str(exc) if exc else "the peer closed the stream")
         if not self._ended.done():
             self._ended.set_result(reason)
         for ended in self._on_end:
@@ -360,7 +360,7 @@ class FramedStream(asyncio.BufferedProtocol):
             self.abort("keepalive timeout")
             return
         if self._stuck_ticks >= TICKS_PER_SILENCE * STUCK_SILENCES:
-            self.abort("the other side does not read")
+            self.abort("the peer is not reading")
             return
         if not self._spoke and not self._is_full and self._transport is not None:
             self._transport.write(ALIVE)

@@ -39,7 +39,7 @@ class BadMessageError(ChannelClosedError):
 
     def __init__(self, why: str) -> None:
         super().__init__()
-        self.message = f"invalid message from the other side of the session: {why}"
+        self.message = f"invalid message from the session's peer: {why}"
 
 
 class TlsChannel:
@@ -66,7 +66,8 @@ class TlsChannel:
         frame = encode(message)
         if len(frame) > self._sends_bytes_max:
             raise TooLargeError(
-                f"a {type(message).__name__} of {len(frame)} bytes, over {self._sends_bytes_max}"
+                f"{type(message).__name__} message too large: {len(frame)} bytes, over the "
+                f"limit of {self._sends_bytes_max}"
             )
         while True:
             if self._has_ended or self._is_closed:

@@ -112,9 +112,9 @@ async def dial(
                 transport.abort()
                 raise
     except TimeoutError:
-        raise UnavailableError(f"{target.address} does not answer in time") from None
+        raise UnavailableError(f"{target.address} did not respond in time") from None
     except UnicodeError:  # of the name's encoding: an address is what another node says
-        raise UnavailableError(f"{target.address} cannot be the name of a host") from None
+        raise UnavailableError(f"{target.address} is not a valid host name") from None
 
 
 def _request(target: StreamTarget, host: str, port: int) -> bytes:
@@ -171,7 +171,7 @@ class _Dialling(asyncio.Protocol):
             text = rest[:REFUSAL_BYTES_MAX].decode("utf-8", "replace").strip()
             self._fail(UpgradeRefusedError(status, text))
         else:
-            self._fail(exc or UnavailableError("the server has closed the connection"))
+            self._fail(exc or UnavailableError("the server closed the connection"))
 
     def _switch(self, rest: bytes) -> None:
         if self._transport is None:
@@ -218,10 +218,10 @@ def accept(request: web.Request, protocol: str, bounds: StreamBounds) -> FramedS
     if "upgrade" not in wanted or request.headers.get("Upgrade", "") != protocol:
         raise InvalidInputError(f"this path requires an upgrade to {protocol}")
     if request.can_read_body:
-        raise InvalidInputError("a request for a stream has no body")
+        raise InvalidInputError("a stream request must not have a body")
     transport = request.transport
     if transport is None or transport.is_closing():
-        raise UnavailableError("the client is gone")
+        raise UnavailableError("the client disconnected")
     stream = FramedStream(bounds, before=transport.get_protocol())
     transport.write(
         f"HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: {protocol}\r\n\r\n".encode()
@@ -236,7 +236,7 @@ async def serve(stream: FramedStream) -> web.StreamResponse:
     try:
         await stream.until_ended()
     finally:
-        stream.abort("the listener stops")
+        stream.abort("the listener is shutting down")
     return HijackedResponse()
 
 

@@ -48,9 +48,9 @@ def dependencies(labels: Mapping[str, str]) -> tuple[Dependency, ...]:
     text = labels.get(LABEL, "")
     found = tuple(_parsed(item.strip()) for item in text.split(",")) if text.strip() else ()
     if len(found) > DEPENDENCIES_MAX:
-        raise ValueError(f"a service depends on at most {DEPENDENCIES_MAX} others")
+        raise ValueError(f"a service can depend on at most {DEPENDENCIES_MAX} others")
     if len({one.service for one in found}) < len(found):
-        raise ValueError(f"{text!r} names a service twice")
+        raise ValueError(f"{text!r} lists a service twice")
     return found
 
 
@@ -70,7 +70,9 @@ def _parsed(item: str) -> Dependency:
     others = [word for word in words if word not in conditions]
     if not service or len(conditions) > 1 or not set(others) <= {_RESTART, _OPTIONAL}:
         known = ", ".join((*Condition, _RESTART, _OPTIONAL))
-        raise ValueError(f"invalid dependency {item!r}: use SERVICE:WORD:… with the words {known}")
+        raise ValueError(
+            f"invalid dependency {item!r}: use SERVICE:OPTION:… with the options {known}"
+        )
     return Dependency(
         service=service,
         condition=Condition(conditions[0]) if conditions else Condition.STARTED,

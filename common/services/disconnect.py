@@ -57,8 +57,8 @@ def check_replace(labels: Mapping[str, str]) -> None:
     """
     if REPLACE_LABEL in labels and STOP_AFTER_LABEL in labels:
         raise InvalidInputError(
-            f"{REPLACE_LABEL} and {STOP_AFTER_LABEL} exclude each other",
-            hint=f"a task with {STOP_AFTER_LABEL} is replaced once it has surely stopped",
+            f"{REPLACE_LABEL} and {STOP_AFTER_LABEL} are mutually exclusive",
+            hint=f"a task with {STOP_AFTER_LABEL} is replaced once it is certain to have stopped",
         )
 
 

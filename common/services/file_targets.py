@@ -23,13 +23,13 @@ def target_path(kind: str, name: str) -> str:
         FileTargetError: it names no file, or leaves its directory.
     """
     if len(name) > TARGET_CHARACTERS_MAX:
-        raise FileTargetError(f"a target has at most {TARGET_CHARACTERS_MAX} characters")
+        raise FileTargetError(f"a target can have at most {TARGET_CHARACTERS_MAX} characters")
     if "\0" in name or name.endswith("/"):
-        raise FileTargetError(f"the target {name!r} is no file's name")
+        raise FileTargetError(f"the target {name!r} is not a valid file name")
     parts = name.split("/")
     if ".." in parts:
         raise FileTargetError(f"the target {name!r} must not contain '..'")
     path = posixpath.normpath(posixpath.join(_DIRECTORIES[kind], name))
     if path.strip("/") == "" or path == SECRETS_DIRECTORY:
-        raise FileTargetError(f"the target {name!r} is no file's name")
+        raise FileTargetError(f"the target {name!r} is not a valid file name")
     return "/" + path.lstrip("/")

@@ -25,9 +25,9 @@ def generic_resources(texts: Iterable[str]) -> tuple[GenericResource, ...]:
     for text in texts:
         resource, kind, is_named = _read(text)
         if resource in found or kinds.get(kind, is_named) != is_named:
-            raise ValueError(f"{text!r}: {kind} is given twice, or both as a number and by names")
+            raise ValueError(f"{text!r}: {kind} is specified twice, or both as a count and by name")
         if kind in kinds and not is_named:
-            raise ValueError(f"{text!r}: the number of {kind} is given twice")
+            raise ValueError(f"{text!r}: the count of {kind} is specified twice")
         kinds[kind] = is_named
         found[resource] = None
     if len(found) > GENERIC_RESOURCES_MAX:

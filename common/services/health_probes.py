@@ -43,7 +43,7 @@ def target_of(test: Sequence[str]) -> ProbeTarget:
     if match is None or not 0 < int(match[1]) <= _PORT_MAX or (kind == TCP and match[2]):
         example = "8080/healthz" if kind == HTTP else "5432"
         raise InvalidInputError(
-            f"invalid healthcheck {' '.join(test)!r}", hint=f"such as {kind} {example}"
+            f"invalid healthcheck {' '.join(test)!r}", hint=f"for example: {kind} {example}"
         )
     return ProbeTarget(port=int(match[1]), path=(match[2] or "/") if kind == HTTP else None)
 
@@ -56,7 +56,7 @@ def asked_by_labels(labels: Mapping[str, str]) -> tuple[str, ...]:
     """
     asked = [(kind, labels[label]) for label, kind in _LABELS.items() if label in labels]
     if len(asked) > 1:
-        raise InvalidInputError(f"{HTTP_LABEL} and {TCP_LABEL} exclude each other")
+        raise InvalidInputError(f"{HTTP_LABEL} and {TCP_LABEL} are mutually exclusive")
     for test in asked:
         target_of(test)
     return asked[0] if asked else ()

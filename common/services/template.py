@@ -245,7 +245,7 @@ def _value(placeholder: _Placeholder, facts: Facts, functions: Functions) -> str
         raise _TemplateError("unsupported placeholder", position, hint)
     if found is None or function not in ("", _INDEX, *functions):
         calls = ", ".join(f'{name} "NAME"' for name in (_INDEX, *functions))
-        hint = f"supported are fields, strings and {calls}; conditions, loops, variables and pipelines are not"
+        hint = f"only fields, strings and {calls} are supported; conditions, loops, variables and pipelines are not"
         raise _TemplateError("unsupported placeholder", position, hint)
     operand = _operand(found["operand"], facts, position)
     if not function:
@@ -254,7 +254,7 @@ def _value(placeholder: _Placeholder, facts: Facts, functions: Functions) -> str
         return facts.service_labels.get(operand, "")
     value = functions[function](operand)
     if value is None:
-        hint = f"add the {function} to the service, and name it by its target"
+        hint = f"add the {function} to the service, and refer to it by its target"
         raise _TemplateError(f"{function} target not found", position, hint)
     return value
 
@@ -272,7 +272,7 @@ def _operand(text: str, facts: Facts, position: int) -> str:
     if text.startswith(_LABELS) and text.removeprefix(_LABELS).isidentifier():
         return facts.service_labels.get(text.removeprefix(_LABELS), "")
     if text not in _FIELDS:
-        hint = f"known are {', '.join(_FIELDS)} and {_LABELS}NAME"
+        hint = f"available placeholders: {', '.join(_FIELDS)} and {_LABELS}NAME"
         raise _TemplateError("unknown placeholder", position, hint)
     return _FIELDS[text](facts)
 

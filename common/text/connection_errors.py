@@ -13,11 +13,11 @@ def reason_of(error: BaseException) -> str:
         case aiohttp.ClientConnectorCertificateError():
             text = reason_of(error.certificate_error)
         case ssl.SSLCertVerificationError(verify_message=reason):
-            text = f"its certificate does not count: {reason}"
+            text = f"certificate verification failed: {reason}"
         case TimeoutError():
             text = "no answer"
         case aiohttp.InvalidURL():
-            text = "the address is not valid"
+            text = "invalid address"
         case OSError(errno=int(number)) if number > 0 and not isinstance(error, ssl.SSLError):
             text = os.strerror(number)
         case OSError(strerror=str(reason)):

@@ -69,7 +69,7 @@ def nanoseconds(text: str) -> int:
     parts = re.findall(_PART, text[:_CHARACTERS_MAX], re.ASCII)
     if not parts or "".join(number + unit for number, unit in parts) != text.removeprefix("+"):
         raise ValueError(
-            f"invalid duration {text!r}: use a number with ns, us, ms, s, m or h, as 1m30s"
+            f"invalid duration {text!r}: use a number with ns, us, ms, s, m or h, such as 1m30s"
         )
     return round(sum(float(number) * _UNITS[unit] for number, unit in parts))
 

@@ -37,4 +37,4 @@ def unused_name(rng: random.Random, is_taken: Callable[[str], bool]) -> str:
             name = f"{name}{rng.randrange(10**6)}"
         if not is_taken(name):
             return name
-    raise ConflictError("no free name was found", hint="give the service a name")
+    raise ConflictError("could not generate an unused name", hint="give the service a name")

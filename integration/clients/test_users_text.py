@@ -66,7 +66,7 @@ REFUSED = {
         {"HostConfig": {"PortBindings": {"80/tcp": [{"HostIp": "2001:db8::1%x } ; drop"}]}}},
         "invalid IP address",
     ),
-    "a null character": ({"Env": ["A=\0"]}, "it has a null character"),
+    "a null character": ({"Env": ["A=\0"]}, "it contains a null character"),
 }
 
 

@@ -228,7 +228,7 @@ def test_rollback_and_uninstall(root: Path) -> None:
     """Last in this file: it takes away what the other tests look at."""
     refused = _install("rollback", "--root", str(root))
     assert refused.returncode == 1  # the release before is an empty directory: nothing to put back
-    assert "no release to go back to" in refused.stderr
+    assert "no previous release to roll back to" in refused.stderr
     assert (root / "opt/swarmd/current").readlink() != Path("releases/0.0.3-20220101000000")
     done = _install("uninstall", "--root", str(root))
     assert done.returncode == 0, done.stderr

@@ -113,7 +113,7 @@ class TestLab:
 
     def test_names_are_checked(self) -> None:
         assert "already" in lab("up", check=False).stderr
-        assert "its hosts are m1, w1" in lab("kill", "m1", "w9", check=False).stderr
+        assert "available hosts: m1, w1" in lab("kill", "m1", "w9", check=False).stderr
         assert listed("State") == {"m1": "running", "w1": "running"}, "nothing befell the other"
 
     def test_a_command_is_the_hosts_own(self) -> None:

@@ -38,7 +38,7 @@ def test_down_ends_containers_whose_swarmd_and_files_are_gone(host: PretendHost)
     host.run("sh", "-c", "kill -9 $(cat /run/swarmd/swarmd.pid); sleep 0.2")
     for name in ("/var/lib/swarmd", "/run/swarmd"):
         host.run("sh", "-c", f"rm -rf {name} 2>/dev/null", check=False)  # mounts stay
-    assert "ending what is left" in host.run(QUICKSTART, "down").stdout
+    assert "removing leftovers" in host.run(QUICKSTART, "down").stdout
     # The record of the host's settings went with the files.
     assert {line for line in host.picture() ^ before if not line.startswith("sysctl")} == set()
     assert "nothing to undo" in host.run(QUICKSTART, "down").stdout
@@ -54,7 +54,7 @@ def test_uninstall_is_refused_while_containers_run_unless_forced(
     host.run(BIN / "swarmctl", "run", "-d", "--restart", "always", "--name", "byhand", "hello:1")
     refused = host.run(INSTALL, "uninstall", *purge, check=False)
     assert refused.returncode == 1
-    assert "containers run on this host: byhand. Stop them" in refused.stderr
+    assert "containers are running on this host: byhand. Stop them" in refused.stderr
     assert host.run(BIN / "swarmctl", "ps", "-q").stdout
     host.run(INSTALL, "uninstall", "--force", *purge)
     assert host.picture() ^ before == set()
@@ -73,7 +73,7 @@ def test_a_second_uninstall_ends_what_is_left(host: PretendHost, tools: str) -> 
     container = host.run(BIN / "swarmctl", "run", "-d", "hello:1").stdout[:12]
     host.run("sh", "-c", "kill -9 $(cat /run/swarmd/swarmd.pid); sleep 0.2")
     refused = host.run(*install, "uninstall", check=False)
-    assert f"containers run on this host: {container}" in refused.stderr
+    assert f"containers are running on this host: {container}" in refused.stderr
     host.run(*install, "uninstall", "--force")
     assert host.picture() ^ before == set()
     assert "is not installed" in host.run(*install, "uninstall", check=False).stderr
@@ -85,7 +85,7 @@ def test_quickstart_leaves_an_installed_swarmd_alone(host: PretendHost) -> None:
     for words in ("up", "down"):
         refused = host.run(QUICKSTART, words, check=False)
         assert refused.returncode == 1
-        assert "installed on this host by install.sh, and nothing was changed" in refused.stderr
+        assert "installed on this host by install.sh; nothing was changed" in refused.stderr
     host.run(BIN / "swarmctl", "version")
     host.run(INSTALL, "uninstall")
     for words in ("up", "down"):

@@ -75,13 +75,13 @@ def test_up_twice_use_and_down_leaves_the_host_as_it_was(clean_host: None) -> No
     assert "3/3 running" in first
     assert {f"replica {number}" for number in (1, 2, 3)} <= set(_replicas(first))
     second = quickstart().stdout
-    assert "swarmd runs already" in second
+    assert "swarmd is already running" in second
     assert "3/3 running" in second
     assert "Hello from version 1" in run("curl", "-s", "-m", "5", "localhost:8080").stdout
     swarmctl = REPOSITORY / ".venv/bin/swarmctl"
     environment = {"PATH": os.environ["PATH"]}
     assert "hello" in run(swarmctl, "service", "ls", env=environment).stdout
-    assert "everything is gone" in quickstart("down").stdout
+    assert "removed everything" in quickstart("down").stdout
     after = picture()
     for what, was in before.items():
         assert after[what] == was, f"{what} changed"

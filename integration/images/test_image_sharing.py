@@ -273,7 +273,10 @@ def test_managers_run_create_pull_and_build_on_what_only_a_worker_has(
 def test_workers_do_not_and_say_what_to_do(cluster: Cluster) -> None:
     refused = cluster["w2"].docker("run", "one:1", check=False)
     assert refused.returncode == 125
-    assert "(other nodes have it: do this on a manager, or create a service)" in refused.stderr
+    assert (
+        "(other nodes have it: run this command on a manager, or create a service)"
+        in refused.stderr
+    )
 
 
 def test_hosts_give_an_image_of_a_registry_to_those_whom_it_lets_have_it(

@@ -175,7 +175,7 @@ def test_a_join_that_is_refused_leaves_nothing() -> None:
         secret = good.rpartition("-")[2]
         wrong = good.replace(secret, secret[::-1])
         assert "A valid join token is necessary to join this cluster" in join(wrong)
-        assert "the join token is not of the swarm at" in join(token(m3))
+        assert "the join token does not belong to the swarm at" in join(token(m3))
         assert "invalid join token" in join("SWMTKN-1-nonsense")
         assert "could not reach any manager" in join(good, m2.address)
         assert set(nodes(m1)) == {"m1"}

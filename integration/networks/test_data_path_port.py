@@ -7,7 +7,7 @@ def test_init_says_that_the_port_is_taken_and_goes_on_with_another(bare_host: Ho
     _make_vxlan(bare_host)
     refused = bare_host.ctl("swarm", "init", "--advertise-addr", bare_host.address, check=False)
     assert refused.returncode == 1
-    assert "UDP port 4789, which networks between hosts are to use, is in use" in refused.stderr
+    assert "UDP port 4789, needed for overlay networks, is already in use" in refused.stderr
     assert "--data-path-port 4790" in refused.stderr
     bare_host.ctl(
         "swarm", "init", "--advertise-addr", bare_host.address, "--data-path-port", "4790"

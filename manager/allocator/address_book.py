@@ -170,7 +170,7 @@ def _pick(
                 return given
         subnets = ", ".join(str(pool.subnet) for pool in pools)
         raise NoAddressError(
-            f"no address is free on network {network.spec.name} ({subnets})", network.id
+            f"no free address on network {network.spec.name} ({subnets})", network.id
         )
     for pool in pools:
         if wanted_address in pool.subnet:
@@ -181,7 +181,7 @@ def _pick(
             except TakenError as error:
                 raise NoAddressError(f"{error} ({network.spec.name})", network.id) from error
     raise NoAddressError(
-        f"address {wanted_address} is in no subnet of network {network.spec.name}", network.id
+        f"address {wanted_address} is not in any subnet of network {network.spec.name}", network.id
     )
 
 

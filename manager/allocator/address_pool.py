@@ -71,9 +71,13 @@ class AddressPool:
         """
         number = int(address)
         if address not in self.subnet or not self._is_of_a_host(number):
-            raise TakenError(f"address {address} is none that subnet {self.subnet} gives to anyone")
+            raise TakenError(
+                f"address {address} is not an assignable address of subnet {self.subnet}"
+            )
         if number in self._reserved:
-            raise TakenError(f"address {address} is the gateway's or kept free on its network")
+            raise TakenError(
+                f"address {address} is reserved on its network, as the gateway or an auxiliary address"
+            )
         if number in self._taken:
             raise TakenError(f"address {address} is already in use on its network")
         self.hold(address)

@@ -188,13 +188,13 @@ class NetworkLoop:
         if further is None:
             if network.id not in self._blocked:
                 log.warning(
-                    "network %s runs out of addresses, and the default address pools are full",
+                    "network %s is running out of addresses, and the default address pools are exhausted",
                     network.spec.name,
                 )
             self._blocked[network.id] = None
             return Verdict()
         self._blocked.pop(network.id, None)
-        log.info("network %s gets a further subnet: %s", network.spec.name, further.subnet)
+        log.info("adding a subnet to network %s: %s", network.spec.name, further.subnet)
         extended = replace(network, subnets=(*network.subnets, further))
         self._note_network(extended)
         return Verdict(changes=(Update(object=extended),))
@@ -210,7 +210,7 @@ def _removed_with_tasks(state: State) -> dict[str, Sequence[tuple[Subnet, str]]]
             subnets = found.setdefault(attachment.network_id, {})
             for address in attachment.addresses:
                 subnet = ipaddress.ip_interface(address).network
-                subnets[subnet] = f"{subnet} of a network that is gone and still has tasks"
+                subnets[subnet] = f"{subnet} of a removed network that still has tasks"
     return {network_id: tuple(subnets.items()) for network_id, subnets in found.items()}
 
 
@@ -273,7 +273,7 @@ def allocate_vni(network_id: str, taken: Collection[int]) -> int:
         VniError: there are none.
     """
     if len(taken) >= _VNI_COUNT:
-        raise VniError("no VXLAN network identifier is free")
+        raise VniError("no free VXLAN network identifier")
     vni = vni_of(network_id)
     while vni in taken:
         vni = VNI_MIN + (vni + 1 - VNI_MIN) % _VNI_COUNT

@@ -64,7 +64,7 @@ class NodeNumberLoop:
         number = self._number_of(state, key)
         if number is None:
             self._waiting[key] = None
-            log.error("no node number is free for node %s: %d are in use", key, len(self._holders))
+            log.error("no free node number for node %s: %d are in use", key, len(self._holders))
             return Verdict()
         self._holders[number], self._numbers[key] = key, number
         return Verdict(changes=(Update(object=replace(node, number=number)),))

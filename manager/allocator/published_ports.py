@@ -81,7 +81,7 @@ class _DynamicPorts:
                 self._own.add(port_key)
                 return replace(port, published_port=number)
         raise PortsError(
-            f"no {port.protocol} port is free between {DYNAMIC_PORT_MIN} and {DYNAMIC_PORT_MAX}"
+            f"no free {port.protocol} port between {DYNAMIC_PORT_MIN} and {DYNAMIC_PORT_MAX}"
         )
 
 

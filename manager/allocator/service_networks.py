@@ -8,7 +8,7 @@ from common.model.network import Network
 from common.model.service import Service, ServiceSpec
 from common.model.task import NetworkAttachmentConfig
 
-NO_INGRESS = "there is no ingress network, through which ports are published on every node"
+NO_INGRESS = "no ingress network exists: one is required to publish ports on every node"
 _HOST = "host"
 _NO_ENDPOINT = EndpointSpec()
 

@@ -118,12 +118,12 @@ def check_ipam(spec: NetworkSpec) -> None:
     if not spec.ipv4_enabled and not spec.ipv6_enabled:
         raise SubnetsError("IPv4 or IPv6 must be enabled")
     if len(spec.ipam.configs) > SUBNETS_PER_NETWORK_MAX:
-        raise SubnetsError(f"a network has at most {SUBNETS_PER_NETWORK_MAX} subnets")
+        raise SubnetsError(f"a network can have at most {SUBNETS_PER_NETWORK_MAX} subnets")
     subnets: list[Subnet] = []
     for config in spec.ipam.configs:
         if not config.subnet:
             if config.gateway or config.ip_range or config.auxiliary_addresses:
-                raise SubnetsError("a gateway, a range and auxiliary addresses need a subnet")
+                raise SubnetsError("a gateway, IP range or auxiliary address requires a subnet")
             continue
         subnet = _check_config(config)
         _check_family(spec, subnet)
@@ -150,7 +150,7 @@ def _check_config(config: IpamConfig) -> Subnet:
     if subnet.max_prefixlen - subnet.prefixlen < 2:  # noqa: PLR2004 - its own address, a gateway, a task
         raise SubnetsError(f"subnet {subnet} is too small for a network")
     if subnet.is_loopback or subnet.is_multicast:
-        raise SubnetsError(f"subnet {subnet} has no addresses that a container can have")
+        raise SubnetsError(f"subnet {subnet} has no addresses that can be assigned to containers")
     if config.ip_range:
         _check_range(config.ip_range, subnet)
     named = [("gateway", config.gateway)]
@@ -169,7 +169,7 @@ def _check_range(text: str, subnet: Subnet) -> None:
     except ValueError as error:
         raise SubnetsError(f"invalid range {text}: {error}") from error
     if part.version != subnet.version or not part.subnet_of(subnet):  # type: ignore[arg-type]  # both have the same IP version here
-        raise SubnetsError(f"range {text} is no part of subnet {subnet}")
+        raise SubnetsError(f"range {text} is not within subnet {subnet}")
 
 
 def _check_address(what: str, text: str, subnet: Subnet) -> None:
@@ -184,7 +184,7 @@ def _check_address(what: str, text: str, subnet: Subnet) -> None:
 def _check_family(spec: NetworkSpec, subnet: Subnet) -> None:
     is_enabled = spec.ipv4_enabled if subnet.version == IPV4 else spec.ipv6_enabled
     if not is_enabled:
-        raise SubnetsError(f"subnet {subnet} needs IPv{subnet.version} enabled")
+        raise SubnetsError(f"subnet {subnet} requires IPv{subnet.version} to be enabled")
 
 
 def _of_family(pools: Pools, version: int) -> list[Subnet]:
@@ -200,8 +200,8 @@ def _from_pools(pools: Sequence[Subnet], version: int, size: int, taken: Taken) 
         subnet = taken.first_free(pool, max(size, pool.prefixlen))
         if subnet is not None:
             return _complete(IpamConfig(), subnet)
-    known = ", ".join(map(str, pools)) or "none is there"
-    raise SubnetsError(f"no IPv{version} subnet is free in the default address pools ({known})")
+    known = ", ".join(map(str, pools)) or "none configured"
+    raise SubnetsError(f"no free IPv{version} subnet in the default address pools ({known})")
 
 
 def _complete(config: IpamConfig, subnet: Subnet) -> IpamConfig:

@@ -166,7 +166,7 @@ async def tell_swarm_events(store: Store, events: EventLog) -> Never:
             try:
                 committed = await anext(watch)
             except WatchLaggedError:
-                log.warning("events of the swarm were dropped: too many changes at once")
+                log.warning("swarm events were dropped: too many changes at once")
                 continue
             for changed in committed.changed:
                 for kind, action, actor_id, attributes in events_of(changed):

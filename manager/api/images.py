@@ -68,8 +68,8 @@ async def _listed(request: web.Request, manager: RunningManager, known: SwarmIma
             named += len(holders)
         if len(shown) > IMAGES_MAX or named > NAMES_MAX:
             raise InvalidInputError(
-                "the nodes have too many images for one list",
-                hint="name some of them: --filter 'reference=web:*'",
+                "too many images to list",
+                hint="narrow the list with a filter, such as --filter 'reference=web:*'",
             )
         if names_max is None or len(patterns) > 1 or place % TURN_ITEMS == 0:
             await asyncio.sleep(0)

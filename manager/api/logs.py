@@ -81,7 +81,7 @@ def _run_of(request: web.Request, service: Service, state: State) -> Run | None:
     if run.task_id and run.task_id not in state.tasks:
         raise NotFoundError(
             f"the logs of run {number} of service {name} have been removed",
-            hint="`swarmctl swarm update --task-history-limit N` keeps those of N runs",
+            hint="`swarmctl swarm update --task-history-limit N` keeps the logs of N runs",
         )
     return run
 

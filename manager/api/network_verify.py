@@ -74,7 +74,7 @@ class NetworkVerify:
             try:
                 report = await self._ask(manager, node.id)
             except SwarmdError as error:
-                problems = [("", f"the node cannot be queried: {error}")]
+                problems = [("", f"cannot query the node: {error}")]
             else:
                 expected = records.digests(node.id)
                 problems = [*report.differences, *differences(expected, report.digests)]
@@ -106,7 +106,7 @@ class NetworkVerify:
                 finally:
                     stream.close()
         except TimeoutError:
-            raise UnavailableError("it does not answer") from None
+            raise UnavailableError("no response") from None
 
 
 def differences(expected: Mapping[str, str], known: Mapping[str, str]) -> Iterator[tuple[str, str]]:
@@ -117,13 +117,13 @@ def differences(expected: Mapping[str, str], known: Mapping[str, str]) -> Iterat
     for key in wrong[:PROBLEMS_MAX]:
         network = key.split("/")[1] if not key.startswith("node/") else ""
         if key not in known:
-            yield network, f"it was not told of {key}"
+            yield network, f"record {key} is missing on the node"
         elif key not in expected:
-            yield network, f"it knows {key}, which is no longer so"
+            yield network, f"record {key} is on the node but no longer in the store"
         else:
-            yield network, f"it knows {key} otherwise than the store has it"
+            yield network, f"record {key} on the node differs from the store"
     if len(wrong) > PROBLEMS_MAX:
-        yield "", f"{len(wrong) - PROBLEMS_MAX} more records are not as in the store"
+        yield "", f"{len(wrong) - PROBLEMS_MAX} more records differ from the store"
 
 
 async def _read(stream: ByteStream) -> bytes:
@@ -139,7 +139,9 @@ def _report(answer: bytes) -> NetworkReport:
     head, _, body = answer.partition(b"\r\n\r\n")
     status = head.split(b"\r\n", 1)[0].split(b" ")
     if len(status) < 2 or status[1] != b"200":  # noqa: PLR2004 - version and code
-        raise UnavailableError(f"it answers {b' '.join(status[1:]).decode(errors='replace')!r}")
+        raise UnavailableError(
+            f"unexpected status {b' '.join(status[1:]).decode(errors='replace')!r}"
+        )
     try:
         return from_json(json.loads(body))
     except ValueError as error:

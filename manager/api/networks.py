@@ -118,8 +118,8 @@ class Networks:
             return json_response({"Id": new_id, "Warning": warning}, status=201)
         if self._node.manager is None:
             raise ForbiddenError(
-                "This node is not a swarm manager: only a manager can create networks of the swarm",
-                hint='"swarmctl swarm init" makes this node a manager',
+                "This node is not a swarm manager: only a manager can create swarm-scoped networks",
+                hint='run "swarmctl swarm init" to make this node a manager',
             )
         store = manager_of(self._node).store
         await store.up_to_date()
@@ -259,7 +259,7 @@ def _request_and_warning(raw: object) -> tuple[WireNetwork, str]:
         ignored.append(f"all but the first id of {VNI_OPTION}")
     if wire.is_of_the_cluster and wire.ipam is not None and wire.ipam.options:
         ignored.append("IPAM.Options")
-    return wire, f"without effect: {', '.join(ignored)}" if ignored else ""
+    return wire, f"ignored options: {', '.join(ignored)}" if ignored else ""
 
 
 def _check_vni(state: State, spec: NetworkSpec) -> None:

@@ -145,7 +145,7 @@ async def _copy_to_node(client: Hijacked, stream: ByteStream) -> Never:
         if not client.is_gone:
             await stream.end()
     await client.until_gone()
-    raise ConnectionResetError("the client is gone")
+    raise ConnectionResetError("the client disconnected")
 
 
 async def _copy_to_client(stream: ByteStream, client: Hijacked) -> None:

@@ -70,7 +70,7 @@ class OneOffs:
         deployed = manager.store.state.service_named(request.match_info["id"])
         spec = parse_service_spec(raw, deployed.spec if deployed else None)
         if spec.name != request.match_info["id"]:
-            raise InvalidInputError("the name in Spec must be the one in the path")
+            raise InvalidInputError("the name in Spec must match the name in the path")
         spec, warnings = await with_registry_facts(spec, request, self._engine, deployed)
         if deployed is None:
             image, about_image = await self._images.for_create(spec, manager)

@@ -107,7 +107,7 @@ def split_action(spec: ServiceSpec, service: Service) -> Action | None:
     if difference(service.spec, replace(spec, labels=labels)) is not Difference.NONE:
         raise InvalidInputError(
             f"{UPDATE_ACTION.name} cannot be combined with other changes",
-            hint="send it in an update of its own",
+            hint="send it in a separate update",
         )
     return action
 
@@ -187,5 +187,5 @@ def require_feature(state: State, what: str, feature: str = ROLLOUTS) -> None:
     if not is_enabled(state.cluster(), feature):
         raise ConflictError(
             f"{what} needs the feature {feature}, which this swarm has not enabled yet",
-            hint="upgrade swarmd on all managers; `swarmctl status` names them",
+            hint="upgrade swarmd on all managers; `swarmctl status` lists them",
         )

@@ -44,7 +44,7 @@ def _check_dependencies(state: State, spec: ServiceSpec) -> None:
     needed = [one.service for one in known_dependencies(spec.labels)]
     names = circle(spec.name, needed, state.service_named)
     if names:
-        raise InvalidInputError(f"services depend on each other: {' → '.join(names)}")
+        raise InvalidInputError(f"dependency cycle between services: {' → '.join(names)}")
 
 
 def _check_lease(state: State, spec: ServiceSpec) -> None:
@@ -55,6 +55,6 @@ def _check_lease(state: State, spec: ServiceSpec) -> None:
     shortest = LEASE_PERIODS_MIN * cluster.spec.dispatcher.heartbeat_period_seconds
     if lease < shortest:
         raise InvalidInputError(
-            f"{STOP_AFTER_LABEL} must not be shorter than {LEASE_PERIODS_MIN} heartbeats "
-            f"of a node ({shortest:g}s)"
+            f"{STOP_AFTER_LABEL} must not be shorter than {LEASE_PERIODS_MIN} node heartbeat "
+            f"periods ({shortest:g}s)"
         )

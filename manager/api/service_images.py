@@ -113,7 +113,7 @@ class ImagePinning:
             async with asyncio.timeout(CREATE_SECONDS_MAX):
                 return await self._engine.resolve_image(image, auth)
         except TimeoutError:
-            reason = f"no answer within {CREATE_SECONDS_MAX:g} seconds"
+            reason = f"no response within {CREATE_SECONDS_MAX:g} seconds"
         except UnavailableError as error:
             reason = error.message
         return ImageLookup(warning=unresolved_warning(image, reason))
@@ -154,8 +154,9 @@ def moved_tag_warnings(service: Service, state: State) -> list[str]:
         return []
     image, name = image_of(service.spec), service.spec.name
     warning = (
-        f"{image} now refers to another image than the one that service {name} runs. An update of only replicas, "
-        f"labels, placement or update settings does not deploy it: run `service update --image {image} {name}`"
+        f"{image} now refers to a different image than the one that service {name} runs. An "
+        "update of only replicas, labels, placement or update settings does not deploy it: run "
+        f"`service update --image {image} {name}`"
     )
     return [warning]
 

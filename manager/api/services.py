@@ -155,7 +155,7 @@ class Services:
             except OutcomeUnknownError:
                 raise
             except SwarmdError as error:
-                log.debug("a service is checked again", extra={"reason": error})
+                log.debug("validating the service again", extra={"reason": error})
         await store.up_to_date()
         return await self._commit(store, spec, with_newest_tag(image, spec, store.state))
 
@@ -352,7 +352,7 @@ async def _until_allocated(store: Store, service_id: str) -> Sequence[str]:
     service = store.state.services.get(service_id)
     if service is None or not service.endpoint.err:
         return ()
-    return (f"service {service.spec.name} waits: {service.endpoint.err}",)
+    return (f"service {service.spec.name} is pending: {service.endpoint.err}",)
 
 
 def _is_rollback(query: Mapping[str, str]) -> bool:

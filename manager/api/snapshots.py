@@ -121,7 +121,9 @@ def _checked(file: IO[bytes]) -> SavedState:
     state = unpack_snapshot(saved.parts()).state
     cluster = state.cluster()
     if cluster is None or (cluster.id, state.index) != (saved.head.cluster_id, saved.head.index):
-        raise SavedClusterError("the saved cluster is damaged: its head tells of another")
+        raise SavedClusterError(
+            "the saved cluster is damaged: its header does not match its contents"
+        )
     if reason := downgrade_refusal(cluster.features):
         raise InvalidInputError(reason)
     return SavedState(

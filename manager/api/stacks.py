@@ -92,7 +92,7 @@ class Stacks:
         to = integer(request, "to", default=0)
         check_stack_name(draft.stack)
         if not _ID.fullmatch(draft.id):
-            raise InvalidInputError("the id of a release must be 16 to 64 letters and digits")
+            raise InvalidInputError("a release ID must be 16 to 64 letters and digits")
 
         def decide(state: State) -> list[Change]:
             known = state.releases.get(draft.id)

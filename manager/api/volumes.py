@@ -55,7 +55,7 @@ class Volumes:
         state = state_of(self._node)
         copies = _selected(state, request.query.get("name", ""), request.query.get("node", ""))
         if len(copies) > LISTED_MAX:
-            raise InvalidInputError("there are too many volumes for one list", hint="name a node")
+            raise InvalidInputError("too many volumes to list", hint="name a node")
         shown: list[Json] = []
         for start in range(0, len(copies), RENDERED_AT_ONCE):
             if start:
@@ -143,7 +143,7 @@ async def _body(request: web.Request, state: State) -> _Request:
     if not tracks_volumes(state):
         raise ConflictError(
             "the swarm does not track volumes until every manager runs swarmd 0.2.0 or later",
-            hint="`swarmctl status` names the nodes to upgrade",
+            hint="`swarmctl status` lists the nodes to upgrade",
         )
     return body
 

@@ -81,10 +81,13 @@ class Renewals:
             raise ForbiddenError(f"node {caller.node_id} is not part of this swarm")
         if not self._limits.take(caller.node_id, self._clock.monotonic(), nodes):
             raise UnavailableError(
-                f"node {caller.node_id} requests certificates too often", hint="try again later"
+                f"node {caller.node_id} is requesting certificates too often",
+                hint="try again later",
             )
         if self._renewing >= RENEWALS_MAX:
-            raise UnavailableError("too many nodes renew at once", hint="try again")
+            raise UnavailableError(
+                "too many nodes are renewing certificates at once", hint="try again"
+            )
         self._renewing += 1
         try:
             await self._store.up_to_date()
@@ -114,5 +117,5 @@ class Renewals:
             sign_certificate, cluster, request, subject, self._clock.now()
         )
         trust = await asyncio.to_thread(trust_of, cluster.root_ca)
-        log.info("a certificate was renewed", extra={"node": node.id, "role": role.value})
+        log.info("renewed a certificate", extra={"node": node.id, "role": role.value})
         return Renewed(certificate=certificate.decode(), trust=trust.decode(), role=role)

@@ -24,7 +24,7 @@ def check_ca_config(requested: CaConfig) -> None:
     if requested.signing_ca_cert and not requested.signing_ca_key:
         raise NotImplementedHereError(
             f"{EXTERNAL}: a CA certificate without its key requires one",
-            hint="provide the key, too",
+            hint="provide the key as well",
         )
 
 

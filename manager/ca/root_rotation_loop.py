@@ -104,7 +104,7 @@ class RootRotationLoop:
             await epoch_store.propose([Update(object=replace(cluster, root_ca=root))])
         except StaleVersionError:
             return  # the change triggers another check
-        log.info("the root CA rotation is complete: the former root CA is no longer trusted")
+        log.info("root CA rotation is complete: the previous root CA is no longer trusted")
 
     def _root(self) -> RootCa | None:
         cluster = self._store.state.cluster()

@@ -131,12 +131,10 @@ class CaServer:
         try:
             role = role_of_token(requested.token, cluster.root_ca)
         except ForbiddenError:
-            log.warning(
-                "a join request with an invalid token was refused", extra={"client": caller}
-            )
+            log.warning("rejected a join request with an invalid token", extra={"client": caller})
             raise
         if self._issuing >= ISSUES_MAX or not self._limit.take(self._clock.monotonic()):
-            raise UnavailableError("too many nodes join at once", hint="try again")
+            raise UnavailableError("too many nodes are joining at once", hint="try again")
         self._issuing += 1
         try:
             return await self._issue(requested, cluster, role)
@@ -153,7 +151,7 @@ class CaServer:
         certificate = await asyncio.to_thread(
             sign_certificate, cluster, requested.request.encode(), subject, self._clock.now()
         )
-        log.info("a certificate was issued", extra={"node": node_id, "role": role.value})
+        log.info("issued a certificate", extra={"node": node_id, "role": role.value})
         return Issued(
             node_id=node_id,
             cluster_id=cluster.id,
@@ -188,9 +186,9 @@ class CaServer:
                 await self._store.up_to_date()  # another manager handled the same request
         node = self._store.state.nodes.get(node_id)
         if node is None:
-            raise UnavailableError("the node was removed meanwhile")
+            raise UnavailableError("the node was removed during the request")
         if node.spec.role is not role:
-            raise ForbiddenError(f"node {node_id} is a {node.spec.role} already")
+            raise ForbiddenError(f"node {node_id} is already a {node.spec.role}")
 
 
 def _new_node(node_id: str, role: Role, requested: CertificateRequest) -> Node:

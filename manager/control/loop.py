@@ -118,7 +118,7 @@ async def _listen(watch: Watch, runners: Sequence["_Runner[Any]"], clock: Clock)
         try:
             commits = await watch.take()
         except WatchLaggedError:
-            log.warning("the control loops missed changes and reconcile everything")
+            log.warning("the control loops missed changes: reconciling all objects")
             await _mark_all(runners)
             continue
         ends = clock.monotonic() + TURN_SECONDS
@@ -218,7 +218,7 @@ class _Runner(Generic[Key]):
         try:
             verdict = self._loop.reconcile(self._store.state, key, now, self._new_id)
         except Exception:  # an error for one key must not stop the others
-            log.exception("%s cannot decide about %s", self._loop.name, key)
+            log.exception("%s failed to reconcile %s", self._loop.name, key)
             self._back_off(key)
             return Verdict()
         at = verdict.look_again_at
@@ -235,7 +235,7 @@ class _Runner(Generic[Key]):
             self._isolated.update(batch.keys)
             self._queue.mark(batch.keys)
         except SwarmdError as error:
-            log.warning("%s tries again: %s", self._loop.name, error)
+            log.warning("%s will retry: %s", self._loop.name, error)
             for key in batch.keys:
                 self._back_off(key)
             self._isolated.update(batch.keys)

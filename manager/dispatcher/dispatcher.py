@@ -54,7 +54,7 @@ TURN_SECONDS: Final = 0.02
 """How long committed changes are processed before the event loop's other tasks run."""
 DESCRIPTION_BYTES_MAX: Final = 256 * 1024
 """The maximum size of a node description."""
-LEADER_CHANGED: Final = "the manager that leads has changed: ask again"
+LEADER_CHANGED: Final = "the leader has changed: try again"
 _log = logging.getLogger(__name__)
 
 
@@ -259,7 +259,7 @@ class Dispatcher:
             return
         refusal = await self._refusal(register, node_id)
         if refusal is not None:
-            _log.info("node %s is refused: %s", register.node_id, refusal.reason)
+            _log.info("rejected node %s: %s", register.node_id, refusal.reason)
             await channel.send(refusal)
             return
         session = Session(register, self._new_id(), channel, self, self._clock)
@@ -299,7 +299,7 @@ class Dispatcher:
             try:
                 message = await channel.receive()
             except ChannelClosedError:
-                _log.info("a channel ended before its agent registered")
+                _log.info("a connection closed before its agent registered")
             alarm.cancel()
         return message if isinstance(message, Register) else None
 
@@ -310,14 +310,14 @@ class Dispatcher:
     async def _refusal(self, register: Register, node_id: str) -> SessionRefused | None:
         """The reason to refuse an agent. An unknown node is refused for good only after leadership is confirmed."""
         if node_id not in ("", register.node_id):
-            return SessionRefused(reason=f"the certificate is that of node {node_id}")
+            return SessionRefused(reason=f"the certificate belongs to node {node_id}")
         if self._leads and register.node_id not in self._store.state.nodes:
             try:
                 await self._store.up_to_date()
             except UnavailableError as error:
                 return SessionRefused(reason=error.message)
         if not self._leads:
-            return SessionRefused(reason="this manager does not lead")
+            return SessionRefused(reason="this manager is not the leader")
         if register.node_id not in self._store.state.nodes:
             reason = f"node {register.node_id} is not part of this swarm"
             return SessionRefused(reason=reason, is_final=True)
@@ -326,9 +326,9 @@ class Dispatcher:
     def _excess(self, register: Register) -> SessionRefused | None:
         """The reason to refuse an agent that exceeds a limit."""
         if len(encode(register.description)) > DESCRIPTION_BYTES_MAX:
-            return SessionRefused(reason="the description of the node is too large")
+            return SessionRefused(reason="the node description is too large")
         if not self._registrations.admit(register.node_id, self._clock.monotonic()):
-            return SessionRefused(reason="the node opens too many sessions: it must wait")
+            return SessionRefused(reason="the node is opening too many sessions: try again later")
         return None
 
     # -------------------------------------------------------------------------------- for sessions
@@ -401,7 +401,7 @@ class Dispatcher:
     async def redescribe(self, session: Session, description: NodeDescription) -> None:
         """Returns once the description is committed."""
         if len(encode(description)) > DESCRIPTION_BYTES_MAX:
-            raise ProtocolError("the description of the node is too large")
+            raise ProtocolError("the node description is too large")
         await self._writer.write([registration(session.node_id, description, "")])
 
     # ---------------------------------------------------------------------------------------- logs

@@ -97,7 +97,7 @@ class EndpointDrain:
             late = self._table.overdue(self._clock.monotonic())
             if late:
                 _log.info(
-                    "%d tasks are stopped although some nodes have not confirmed that they drained them",
+                    "stopping %d tasks although some nodes have not confirmed that they drained them",
                     len(late),
                 )
             self._free_all(late)

@@ -55,7 +55,7 @@ class LeadershipCheck:
             NotLeaderError: this manager does not lead.
         """
         if not self._runs:
-            raise NotLeaderError("this manager does not lead")
+            raise NotLeaderError("this manager is not the leader")
         sure: asyncio.Future[None] = asyncio.get_running_loop().create_future()
 
         def settle() -> None:
@@ -78,7 +78,7 @@ class LeadershipCheck:
             self._runs = False
             for sure in self._waiters:
                 if not sure.done():
-                    sure.set_exception(NotLeaderError("this manager does not lead any more"))
+                    sure.set_exception(NotLeaderError("this manager is no longer the leader"))
 
     async def _ask_others(self) -> Never:
         while True:

@@ -83,7 +83,7 @@ class Liveness:
                 [node_state(node_id, NodeState.DISCONNECTED, MESSAGE_DISCONNECTED)]
             )
         except SwarmdError as error:
-            _log.info("node %s is not marked as disconnected: %s", node_id, error)
+            _log.info("cannot mark node %s as disconnected: %s", node_id, error)
 
     def forget(self, node_id: str) -> None:
         """Drops a removed node."""
@@ -108,7 +108,7 @@ class Liveness:
             else:
                 self._heartbeats.expect(node.id, now + 2 * self._grace_seconds)
                 found.append(node_state(node.id, NodeState.UNKNOWN, MESSAGE_UNKNOWN))
-        await self._write(found, "nodes are not marked as unknown")
+        await self._write(found, "cannot mark nodes as unknown")
 
     async def run(self) -> Never:
         """Checks heartbeat deadlines until it is cancelled."""
@@ -146,7 +146,7 @@ class Liveness:
         """Marks nodes as down after missed heartbeats."""
         updates = [update for one in node_ids for update in self._expire(one)]
         if not await self._write(
-            updates, f"{len(node_ids)} silent nodes are not marked as down yet"
+            updates, f"cannot mark {len(node_ids)} unresponsive nodes as down yet"
         ):
             again_at = self._clock.monotonic() + WRITE_AGAIN_SECONDS
             for node_id in node_ids:
@@ -172,7 +172,9 @@ class Liveness:
             and node.status.state is NodeState.DOWN
         ]
         updates = [update for one in gone for update in orphans(one, state.tasks_of_node(one), now)]
-        if not await self._write(updates, f"tasks of {len(gone)} nodes are not given up yet"):
+        if not await self._write(
+            updates, f"cannot mark the tasks of {len(gone)} nodes as orphaned yet"
+        ):
             again_at = self._clock.monotonic() + WRITE_AGAIN_SECONDS
             for node_id in gone:
                 self._down.expect(node_id, again_at)

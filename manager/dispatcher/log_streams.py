@@ -86,7 +86,7 @@ class LogStreams:
             UnavailableError: too many are being read already.
         """
         if len(self._streams) >= LOG_STREAMS_MAX:
-            raise UnavailableError(f"too many logs of node {self._node_id} are being read")
+            raise UnavailableError(f"too many log streams are open on node {self._node_id}")
         stream = self._streams[request.request_id] = LogStream(request.request_id, self._post)
         self._touch(request.task_ids)
         self._post(request)

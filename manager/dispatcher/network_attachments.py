@@ -52,7 +52,7 @@ def attachment_task(
     places = sum(1 for task in state.tasks_of_node(node_id) if is_attachment(task))
     if places >= ATTACHMENTS_PER_NODE_MAX:
         raise UnavailableError(
-            f"this node has {ATTACHMENTS_PER_NODE_MAX} containers on the cluster's networks already"
+            f"this node already has {ATTACHMENTS_PER_NODE_MAX} containers attached to swarm networks"
         )
     spec = TaskSpec(
         runtime=ATTACHMENT,
@@ -69,7 +69,7 @@ def _refuse_unless_address(text: str) -> None:
     try:
         ip_address(text)
     except ValueError:
-        raise InvalidInputError(f"{text!r} is no address") from None
+        raise InvalidInputError(f"{text!r} is not a valid address") from None
 
 
 def is_attachment(task: Task) -> bool:

@@ -365,7 +365,7 @@ class Session:
             case VolumeInventory() | MoveReports():
                 self._handle_volume_report(message)
             case _:
-                raise ProtocolError(f"an agent sent a {type(message).__name__} out of place")
+                raise ProtocolError(f"an agent sent an unexpected {type(message).__name__}")
 
     def _count_unasked(self) -> None:
         if self._unasked.reserve(1, self._clock.monotonic()) > 0:
@@ -397,7 +397,7 @@ class Session:
     def _handle_heartbeat(self) -> None:
         self._count_unasked()
         if self._heartbeat_waits:
-            raise ProtocolError("a second heartbeat came before the first was answered")
+            raise ProtocolError("a second heartbeat arrived before the first was answered")
         self._heartbeat_waits = True
         self._owner.when_leading(self._answer_heartbeat)
 
@@ -408,9 +408,9 @@ class Session:
 
     def _handle_report(self, report: Report) -> None:
         if self._report is not None:
-            raise ProtocolError("a second report came before the first was acknowledged")
+            raise ProtocolError("a second report arrived before the first was acknowledged")
         if len(report.reports) > REPORTS_PER_MESSAGE_MAX:
-            raise ProtocolError(f"a report holds at most {REPORTS_PER_MESSAGE_MAX} statuses")
+            raise ProtocolError(f"a report can contain at most {REPORTS_PER_MESSAGE_MAX} statuses")
         self._report = report
         self._has_writes.set()
 
@@ -432,7 +432,7 @@ class Session:
 
     def _handle_image_request(self, message: ImageRequest) -> None:
         if self._image_requests.reserve(1, self._clock.monotonic()) > 0:
-            raise ProtocolError("an agent sent too many messages about images")
+            raise ProtocolError("an agent sent too many image messages")
         try:
             self._owner.images.handle(self, message)
         except InvalidInputError as error:
@@ -509,8 +509,8 @@ class Session:
         """
         if self._protocol < PROTOCOL_OF_DIAL_BACK:
             raise UnavailableError(
-                f"node {self.node_id} runs an older release that does not support this",
-                hint="upgrade its swarmd",
+                f"node {self.node_id} runs an older release that does not support this operation",
+                hint="upgrade swarmd on that node",
             )
         self._post(DialBack(request_id=request_id))
 

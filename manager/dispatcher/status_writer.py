@@ -71,7 +71,7 @@ class StatusWriter:
             SwarmdError: what the store refused it with.
         """
         if not self._runs:
-            raise NotLeaderError("this manager does not lead")
+            raise NotLeaderError("this manager is not the leader")
         if not updates:
             return
         write = _Write(len(updates))
@@ -92,7 +92,7 @@ class StatusWriter:
         finally:
             self._runs = False
             for _, write in (*batch, *self._waiting):
-                write.fail(NotLeaderError("this manager does not lead any more"))
+                write.fail(NotLeaderError("this manager is no longer the leader"))
             self._waiting.clear()
 
     def _next_batch(self) -> list[tuple[StatusUpdate, _Write]]:

@@ -36,7 +36,7 @@ CALLS_MAX: Final = 512
 """Concurrent tunnels of one manager."""
 CALLS_PER_NODE_MAX: Final = 24
 """Below ``manager.cluster_listener.CONNECTIONS_PER_NODE_MAX``: the node's session needs a connection, too."""
-TOO_MANY: Final = "too many requests are being handed on to node {}"
+TOO_MANY: Final = "too many requests are being forwarded to node {}"
 
 
 class AgentDialer(Protocol):

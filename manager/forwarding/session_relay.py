@@ -64,14 +64,14 @@ class SessionRelay:
             UnavailableError: the leader cannot be reached from here, either, or refuses, or too much is passed on.
         """
         if self._count >= RELAYS_MAX:
-            raise UnavailableError("too many sessions are relayed by this manager")
+            raise UnavailableError("this manager is relaying too many sessions")
         self._count += 1
         try:
             outbound = await self._open(caller, leader, relayed)
             try:
                 inbound = accept(request, relayed.protocol, relayed.manager_end)
             except SwarmdError:
-                outbound.abort("the agent is gone")
+                outbound.abort("the agent disconnected")
                 raise
             join(inbound, outbound)
             try:

@@ -47,7 +47,9 @@ class VolumeRelay:
             raise ForbiddenError(f"node {node_id} is not the target of an active move {move_id}")
         source_id = move.source_id
         if self._streams[source_id] >= STREAMS_PER_SOURCE_MAX:
-            raise UnavailableError(f"too many volume streams of node {source_id} are relayed")
+            raise UnavailableError(
+                f"too many volume streams from node {source_id} are being relayed"
+            )
         one = Counter((source_id,))
 
         def release(_why: str = "") -> None:

@@ -40,11 +40,11 @@ def job_problems(service: Service, status: JobStatus, state: State) -> Iterator[
             yield problem("run-failed", f"failed on node {_host(task, state)}", task.status.err)
         return
     if status.skipped_runs:
-        skipped = f"scheduled runs skipped because it has not ended: {status.skipped_runs}"
+        skipped = f"scheduled runs skipped while it is still running: {status.skipped_runs}"
         yield problem("runs-skipped", f"run {run.number} is late", skipped)
     before = status.runs[-2] if len(status.runs) > 1 else None
     if before and before.outcome is Outcome.SUPERSEDED and run.cause is RunCause.SCHEDULE:
-        reason = "it had not ended at the next time of the schedule"
+        reason = "it was still running at the next scheduled time"
         yield problem("run-replaced", f"run {before.number} was replaced", reason)
     tasks = [task for task in state.tasks_of_service(service.id) if is_of_run(task, run)]
     wanted = [task for task in tasks if is_wanted(task)]

@@ -63,9 +63,9 @@ def quorum_problems(
     reachable = sum(one.reachability is Reachability.REACHABLE for one in managers.values())
     if not has_quorum:
         kind = "no-quorum"
-        reason = "no leader: the swarm accepts no changes, and this list may be out of date"
+        reason = "no leader: the swarm cannot accept changes, and this list may be out of date"
     elif reachable < len(managers) and reachable <= len(managers) // 2 + 1:
-        kind, reason = "quorum-at-risk", "if one more is lost, the swarm accepts no changes"
+        kind, reason = "quorum-at-risk", "if one more is lost, the swarm cannot accept changes"
     else:
         return
     yield Problem(

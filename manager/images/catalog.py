@@ -109,7 +109,7 @@ def check_size(told: HeldImages) -> None:
     images = len(told.images) + len(told.removed_images)
     keys_bytes = len(told.layers) + len(told.removed_layers)
     if images > IMAGES_PER_MESSAGE_MAX or keys_bytes > LAYERS_PER_MESSAGE_MAX * LAYER_KEY_BYTES:
-        raise InvalidInputError("a message about images is too long")
+        raise InvalidInputError("an image message is too long")
 
 
 def _noted(image: HeldImage) -> HeldImage:

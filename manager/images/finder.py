@@ -112,7 +112,7 @@ class ImageFinder:
         resolved, found = await self._patiently(name, look_up, ends_at)
         if request.manifest and request.manifest != found.digest:
             if request.manifest not in found.manifests:
-                raise ForbiddenError(f"{request.manifest} is no manifest of {image}")
+                raise ForbiddenError(f"{request.manifest} is not a manifest of {image}")
             found = await self._resolver.manifest(resolved, request.manifest, registry_auth)
         if request.task_id and found.blobs:
             grant = Grant(blobs=found.blobs, is_local=resolved.is_local)
@@ -207,7 +207,7 @@ class ImageFinder:
             if not self._is_manager(node_id):
                 is_known = parse_reference(request.image).key in self._catalog
                 raise NotForWorkersError(
-                    "only managers may ask for an image by its name",
+                    "only managers may request an image by name",
                     hint=NOT_FOR_WORKERS if is_known else None,
                 )
             return request.image, request.registry_auth, None
@@ -215,7 +215,9 @@ class ImageFinder:
             return request.task_id, "", None
         task = state.tasks.get(request.task_id)
         if task is None or not needs_image(state, node_id, task.id):
-            raise ForbiddenError(f"task {request.task_id} is not one of this node, or has ended")
+            raise ForbiddenError(
+                f"task {request.task_id} is not assigned to this node, or has ended"
+            )
         container = task.spec.container_spec
         if container is None:
             raise UnavailableError(f"task {task.id} has no image")
@@ -253,7 +255,7 @@ class ImageFinder:
                     await self._learn(node_id, task.id)
                 except SwarmdError as error:  # the images of other tasks may be found
                     _log.info(
-                        "the image of a task is not known: %s", error, extra={"task": task.id}
+                        "cannot determine the image of a task: %s", error, extra={"task": task.id}
                     )
 
     async def _learn(self, node_id: str, task_id: str) -> None:

@@ -94,7 +94,7 @@ class ImageKeeping:
             try:
                 keep(await self.look())
             except Exception:  # noqa: BLE001 - the leader's other work goes on without further copies
-                _log.exception("it cannot be decided which nodes keep images")
+                _log.exception("cannot decide which nodes should keep image copies")
 
     def note_needed(self, digest: str) -> None:
         """A service or a tag has this digest now: a new one is copied without waiting for the next round."""

@@ -35,7 +35,7 @@ def read_manifest(digest: str, body: bytes) -> Manifest:
         InvalidInputError: it has another digest, or is neither.
     """
     if len(body) > MANIFEST_BYTES_MAX or digest_of(body) != digest:
-        raise InvalidInputError(f"what came is not {digest}")
+        raise InvalidInputError(f"the received manifest does not match digest {digest}")
     parsed = parse_manifest(body)
     if isinstance(parsed, ImageIndex):
         listed = frozenset(one.digest for one in parsed.manifests)

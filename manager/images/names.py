@@ -63,7 +63,7 @@ def image_named(name: Reference, found: Iterable[NamedImage]) -> HeldImage | Non
         raise ConflictError(
             f"{name.familiar} is image {_short(first)} on node {first.node},"
             f" but {_short(second)} on node {second.node}",
-            hint="load or tag the image that is meant on a manager, or give it a tag of its own",
+            hint="load or tag the intended image on a manager, or give it a unique tag",
         )
     return next(iter(images.values())).held if images else None
 

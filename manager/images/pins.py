@@ -79,4 +79,4 @@ class LatePins:
                 continue  # the service has changed meanwhile
             except UnavailableError:
                 await self._clock.sleep(PAUSE_SECONDS)
-        raise UnavailableError(f"the image of service {task.service_name} cannot be recorded")
+        raise UnavailableError(f"cannot record the image of service {task.service_name}")

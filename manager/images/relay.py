@@ -48,7 +48,7 @@ class WantedBlob:
             InvalidInputError: one is malformed.
         """
         if not node_id or not is_digest(digest) or not (offset.isascii() and offset.isdigit()):
-            raise InvalidInputError("a request for a blob names a node, a digest and an offset")
+            raise InvalidInputError("a blob request must specify a node, a digest and an offset")
         return cls(node_id=node_id, digest=digest, offset=min(int(offset[:16]), _OFFSET_MAX))
 
 
@@ -70,7 +70,9 @@ class BlobRelay:
         """
         images = self._images()
         if not images.grants.allows(reader, wanted.digest):
-            raise ForbiddenError(f"node {reader} needs no image with {wanted.digest}")
+            raise ForbiddenError(
+                f"node {reader} does not need an image that contains {wanted.digest}"
+            )
         release = await self._take_place(reader)
         try:
             stream = await self._dial_backs.open(
@@ -98,7 +100,7 @@ class BlobRelay:
                     own.release()
                     raise
         except TimeoutError:
-            raise UnavailableError("the managers pass on too many images already") from None
+            raise UnavailableError("the managers are already relaying too many images") from None
 
         def release() -> None:
             self._places.release()

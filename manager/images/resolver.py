@@ -44,7 +44,7 @@ Raises ``NotFoundError`` if the registry has no such image, and another ``Swarmd
 
 async def ask_no_registry(name: Reference, _registry_auth: str) -> tuple[str, bytes]:
     """For a manager without a registry client: nodes ask registries themselves."""
-    raise UnavailableError(f"the managers do not ask for {name.familiar}")
+    raise UnavailableError(f"the managers do not query the registry for {name.familiar}")
 
 
 AskNode = Callable[[str, str], Awaitable[bytes]]
@@ -182,7 +182,7 @@ class ImageResolver:
         """
         key = f"{name} {seconds} {hash(registry_auth)}"
         silence = UnavailableError(
-            f"the registry of {name.familiar} did not answer within {seconds:g} seconds"
+            f"the registry for {name.familiar} did not respond within {seconds:g} seconds"
         )
         if self._silent.get(key, -inf) > self._clock.monotonic():
             raise silence
@@ -292,7 +292,9 @@ class ImageResolver:
         if not any(one.is_manager and one.held.manifest == held.manifest for one in found):
             async with self._key_locks.one(held.manifest):
                 if await self._shown_for(str(name), held.manifest) is None:
-                    raise NotFoundError(f"no node that has {name.familiar} gives its manifest")
+                    raise NotFoundError(
+                        f"none of the nodes that have {name.familiar} returned its manifest"
+                    )
         resolved = Resolved(
             name=name.with_digest(held.manifest), is_local=not is_in_registry(name, held)
         )
@@ -341,7 +343,7 @@ class ImageResolver:
                     return read_manifest(digest, await self._ask_node(node_id, digest))
             except (TimeoutError, SwarmdError) as error:
                 _log.info(
-                    "a node does not give a manifest",
+                    "a node did not return a manifest",
                     extra={"node": node_id, "reason": str(error) or "no answer"},
                 )
         return None
@@ -375,8 +377,8 @@ class ImageResolver:
 def cache_warning(name: Reference, reason: str, digest: str) -> str:
     """The warning for a tag that its registry has not confirmed."""
     return (
-        f"image {name.familiar} could not be checked at its registry: {reason}."
-        f" Using a cached image: {digest}"
+        f"image {name.familiar} could not be checked against its registry: {reason}. Using a "
+        f"cached image: {digest}"
     )
 
 

@@ -250,7 +250,7 @@ class ImageSharing:
                 )
         except SwarmdError as error:
             _log.info(
-                "a request about images has no answer",
+                "cannot answer an image request",
                 extra={"node": session.node_id, "reason": str(error)},
             )
             if isinstance(request, FindImage):
@@ -262,7 +262,7 @@ class ImageSharing:
                     is_missing=isinstance(error, UnauthorizedError),
                 )
         except Exception:  # noqa: BLE001 - one request must not end the leader's work
-            _log.exception("an image cannot be found", extra={"node": session.node_id})
+            _log.exception("cannot find an image", extra={"node": session.node_id})
         finally:
             self._under_way[session] -= 1
             if not self._under_way[session]:
@@ -336,12 +336,12 @@ class ImageSharing:
     ) -> BlobFound | None:
         """The nodes that have a blob; None: there may be one soon, unless this ``is_last`` look."""
         if len(request.avoid) > AVOIDED_MAX:
-            raise InvalidInputError("a request for a blob is too long")
+            raise InvalidInputError("a blob request is too long")
         grant = self.grants.find(node_id, request.task_id, request.digest)
         if grant is None:
             return BlobFound(
                 request_id=request.request_id,
-                error=f"{request.digest} belongs to no image that this node needs",
+                error=f"{request.digest} is not part of an image that this node needs",
             )
         layer = layer_key(request.digest)
         may_fetch = not grant.is_local and (is_last or self._take_over.is_over(node_id))
@@ -366,7 +366,7 @@ class ImageSharing:
         while True:
             await self._clock.sleep(LOOK_AGAIN_SECONDS)
             if not self._is_open(session):
-                raise UnavailableError("the node is not connected any more")
+                raise UnavailableError("the node is no longer connected")
             is_last = self._clock.monotonic() >= ends_at
             found = self._find_blob(session.node_id, request, is_last=is_last)
             if found is not None:

@@ -36,13 +36,13 @@ def check_changes(changes: Collection[TagChange]) -> None:
         InvalidInputError: it is too long, or has an invalid name or digest.
     """
     if len(changes) > TAG_CHANGES_PER_MESSAGE_MAX:
-        raise InvalidInputError("a message about tags is too long")
+        raise InvalidInputError("a tag message is too long")
     for change in changes:
         name = parse_reference(change.name)
         if name.digest or name.key != change.name:
-            raise InvalidInputError("a message about tags has an invalid name")
+            raise InvalidInputError("a tag message has an invalid name")
         if change.digest and not is_digest(change.digest):
-            raise InvalidInputError("a message about tags has an invalid digest")
+            raise InvalidInputError("a tag message has an invalid digest")
 
 
 def tag_writes(tags: Tags, node: Node, changes: Collection[TagChange], now: float) -> list[Change]:

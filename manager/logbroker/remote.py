@@ -94,7 +94,7 @@ class _Connection:
             UnavailableError: too much is read already.
         """
         if len(self._streams) >= READS_MAX:
-            raise UnavailableError("too many logs are being read by this manager")
+            raise UnavailableError("too many log streams are open on this manager")
         stream = LogStream(request.request_id, self._post)
         self._streams[request.request_id] = stream
         self._post(request)
@@ -117,7 +117,7 @@ class _Connection:
         try:
             await run_isolated(self._serve(channel))
         except* (SwarmdError, OSError) as errors:
-            _log.info("the log connection to the leader has ended: %s", first_error(errors))
+            _log.info("the log connection to the leader ended: %s", first_error(errors))
         finally:
             channel.close()
             self._end(NotLeaderError(LEADER_CHANGED))
@@ -154,7 +154,9 @@ class _Connection:
                         fault = UnavailableError(error) if error else None
                         self._streams.pop(request_id).end(fault)
                 case message:
-                    raise UnavailableError(f"the leader has sent a {type(message).__name__}")
+                    raise UnavailableError(
+                        f"the leader sent an unexpected {type(message).__name__}"
+                    )
 
     def _post(self, message: FromManager) -> None:
         self._outbox.append(message)

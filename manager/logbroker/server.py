@@ -83,7 +83,9 @@ async def answer(channel: Channel, logs: BatchReader) -> Never:
                     case LogCancel(request_id=request_id):
                         answers.cancel(request_id)
                     case message:
-                        raise UnavailableError(f"a reader has sent a {type(message).__name__}")
+                        raise UnavailableError(
+                            f"a log reader sent an unexpected {type(message).__name__}"
+                        )
     finally:
         channel.close()
     raise AssertionError("a channel ends with an error")
@@ -98,7 +100,7 @@ class _Answers:
 
     def begin(self, request: LogRequest) -> None:
         if len(self._given) >= ANSWERS_MAX:
-            end = LogEnd(request_id=request.request_id, error="too many logs are being read")
+            end = LogEnd(request_id=request.request_id, error="too many log streams are open")
             self._group.create_task(self._channel.send(end))
             return
         self.cancel(request.request_id)

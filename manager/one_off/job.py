@@ -78,7 +78,7 @@ def one_off_job(
         ConflictError: the service's volumes cannot be used now.
     """
     if is_one_off(service):
-        raise InvalidInputError(f"service {service.spec.name} is a one-off command itself")
+        raise InvalidInputError(f"service {service.spec.name} is itself a one-off command")
     revision = serving_revision(state, service)
     source = replace(service, spec=spec_of(service, revision))
     model = _model_task(state, source, command.slot)

@@ -15,7 +15,7 @@ from manager.store.changes import Change
 from manager.store.verdict import Verdict, soonest
 
 LEASE_EXPIRED = (
-    "stopped by its node, which has been without a manager for longer than the task may be"
+    "stopped by its node, which had no contact with a manager for longer than the task allows"
 )
 
 

@@ -143,7 +143,7 @@ class TaskReaperLoop:
 class AttachmentTaskLoop:
     """Deletes the attachment tasks of standalone containers that are gone; its key is a task id."""
 
-    name = "places on networks"
+    name = "network attachments"
     kinds = (Node, Task)
     settle_seconds = HISTORY_SETTLE_SECONDS
 

@@ -203,7 +203,7 @@ class _Rollout:
         waits = [(deadline_of(trial.newest, trial.slot, view), trial) for trial in self._coming]
         stalls = misplaced or ("" if is_allocated(self._service) else self._service.endpoint.err)
         if self._is_canary_phase and self._waiting and not canaries_of(self._trials, view):
-            stalls = stalls or "no task runs that a canary could start beside"
+            stalls = stalls or "no running task to start a canary alongside"
         deadlines: list[tuple[float, Trial | None]] = [*waits]
         if stalls:
             arrivals = filter(None, (trial.monitored_from for trial in self._trials))

@@ -57,7 +57,7 @@ def deployed(before: Service, after: Service, now: float, *, retries: bool = Fal
         and not _completions(after)
         and _completions(before)
     ):
-        after = ended(after, now, None, "scaled to 0 before it had completed")
+        after = ended(after, now, None, "scaled to 0 before it completed")
         return _without_run(after) if kind is Kind.SCHEDULED else after
     if kind is Kind.SCHEDULED:
         return _without_run(after)

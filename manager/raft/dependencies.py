@@ -25,7 +25,7 @@ FailStop = Callable[[str, BaseException], None]
 
 def stop_process(reason: str, error: BaseException) -> None:
     """Exits the process at once, before anything else is acknowledged. Containers keep running."""
-    _log.critical("stopping at once: %s", reason, exc_info=error)
+    _log.critical("stopping immediately: %s", reason, exc_info=error)
     logging.shutdown()
     os._exit(EXIT_STATUS)
 

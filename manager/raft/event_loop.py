@@ -102,17 +102,15 @@ class RaftLoop:
         """
         member = self.member
         if self.is_over or not member.leads or self.leadership.is_handed_over:
-            raise NotLeaderError("this manager does not lead the swarm")
+            raise NotLeaderError("this manager is not the leader")
         if len(self.waiting) >= PROPOSALS_MAX:
-            raise UnavailableError("too many changes are under way", hint="try again")
+            raise UnavailableError("too many changes are in progress", hint="try again")
         if member.journal.bytes >= self._deps.settings.log_bytes_max:
             raise UnavailableError(
-                "the log is full until the next snapshot is done", hint="try again"
+                "the Raft log is full until the next snapshot completes", hint="try again"
             )
         if index_max is not None and member.journal.last_index >= index_max:
-            raise UnavailableError(
-                "the change cannot be proposed again: the log has moved on too far"
-            )
+            raise UnavailableError("cannot retry the change: the Raft log has advanced too far")
         outcome = self.waiting.for_outcome(member.add(command))
         self.wake()
         return outcome
@@ -142,7 +140,7 @@ class RaftLoop:
                 self.snapshot_creation.create_if_due()
             self._arm()
         except Exception as error:  # noqa: BLE001 - whatever it is, the guarantees no longer hold
-            self.fail("the replicated log broke", error)
+            self.fail("the Raft log failed", error)
 
     def _lead(self) -> None:
         now = self._deps.clock.monotonic()
@@ -184,7 +182,7 @@ class RaftLoop:
             return
         self._writes = True
         journal.note_commit()
-        self._journal_worker.do("the journal cannot be written", journal.write, self._written)
+        self._journal_worker.do("cannot write the write-ahead log", journal.write, self._written)
 
     def _written(self, written: Written | None) -> None:
         self._writes = False
@@ -214,7 +212,7 @@ class RaftLoop:
             if self.receiver.take(sender, message):
                 self.wake()
         except Exception as error:  # noqa: BLE001 - whatever it is, the guarantees no longer hold
-            self.fail("the replicated log broke", error)
+            self.fail("the Raft log failed", error)
 
     def _link_changed(self, peer: str) -> None:
         if self.is_over:

@@ -38,7 +38,9 @@ class Follower:
         if term == member.term and (
             member.leads or (member.leader not in (None, sender) and member.role is Role.FOLLOWER)
         ):
-            raise SafetyViolationError(f"{sender} and {member.leader} both lead in term {term}")
+            raise SafetyViolationError(
+                f"{sender} and {member.leader} are both leaders in term {term}"
+            )
         if term > member.term or member.leader != sender:
             member.follow(sender, term)
         if self._term != term:

@@ -114,7 +114,7 @@ class Forwarding:
 
     async def _ask(self, leader: str, number: int, message: Message, seconds: float) -> Any:  # noqa: ANN401
         if len(self._requests) >= REQUESTS_MAX:
-            raise UnavailableError("too many changes are under way", hint="try again")
+            raise UnavailableError("too many changes are in progress", hint="try again")
         if not self._deps.links.send(leader, message):
             raise NotLeaderError("the leader cannot be reached")
         answer: asyncio.Future[Any] = asyncio.get_running_loop().create_future()
@@ -124,20 +124,20 @@ class Forwarding:
             async with asyncio.timeout(seconds):
                 return await answer
         except TimeoutError:
-            raise OutcomeUnknownError("the leader did not answer in time") from None
+            raise OutcomeUnknownError("the leader did not respond in time") from None
         finally:
             del self._requests[number]
 
     def _link_changed(self, peer: str) -> None:
         if not self._deps.links.is_connected(peer):
             gone = [request for request in self._requests.values() if request.leader == peer]
-            _give_up(gone, "the link to the leader broke before it answered")
+            _give_up(gone, "the connection to the leader was lost before it responded")
 
     def _leader_changed(self) -> None:
         """Fails pending requests: a former leader may stay silent although its link is up."""
         now = self._raft.member.leader
         past = [one for one in self._requests.values() if one.is_for_leader and one.leader != now]
-        _give_up(past, "the leader changed before it answered")
+        _give_up(past, "the leader changed before it responded")
 
     def _answered(self, sender: str, number: int, message: Message) -> None:
         request = self._requests.get(number)

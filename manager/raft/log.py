@@ -97,7 +97,7 @@ def check_size(entry: bytes) -> None:
     """Refuses an entry that is too large."""
     if len(entry) > ENTRY_BYTES_MAX:
         raise TooLargeError(
-            f"a change of {len(entry)} bytes is more than the store takes at once ({ENTRY_BYTES_MAX})"
+            f"a change of {len(entry)} bytes exceeds the store's size limit ({ENTRY_BYTES_MAX})"
         )
 
 

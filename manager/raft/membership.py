@@ -148,8 +148,8 @@ def check_addition(configuration: Configuration, peer: Peer, *, may_return: bool
     for member in configuration.members:
         if member.node_id == peer.node_id and member.member_id != peer.member_id:
             raise ConflictError(
-                f"node {peer.node_id} is a manager already, as {member.member_id}",
-                hint="remove that one first",
+                f"node {peer.node_id} is already a manager, as {member.member_id}",
+                hint="remove that manager first",
             )
 
 
@@ -163,7 +163,7 @@ def check_removal(configuration: Configuration, member_id: str) -> None:
     if configuration.peer(member_id) is None:
         raise NotFoundError(f"manager {member_id} not found")
     if len(configuration.members) == 1:
-        raise ConflictError("the last manager of a swarm cannot be removed from it")
+        raise ConflictError("cannot remove the last manager of a swarm")
 
 
 def pack_configuration(configuration: Configuration) -> bytes:

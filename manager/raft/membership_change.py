@@ -82,12 +82,13 @@ class Membership:
             check_removal(configuration, member_id)
             if member_id == self._deps.me.member_id:
                 await self._transfer(None)
-                raise NotLeaderError("leadership was transferred before this manager is removed")
+                raise NotLeaderError(
+                    "leadership was transferred so that this manager can be removed"
+                )
             left = configuration.ids - {member_id}
             if not force and not is_majority(self._replication.reachable(), left):
                 raise ConflictError(
-                    f"manager {member_id} cannot be removed: "
-                    "the remaining managers would lose the quorum",
+                    f"manager {member_id} cannot be removed: the remaining managers would lose quorum",
                     hint="start the other managers, or use --force",
                 )
             peer = configuration.peer(member_id)
@@ -114,10 +115,10 @@ class Membership:
     @contextmanager
     def _one_change(self) -> Iterator[None]:
         if not self._raft.leadership.leads.is_set():
-            raise NotLeaderError("this manager does not lead the swarm")
+            raise NotLeaderError("this manager is not the leader")
         if self._is_changing:
             raise ConflictError(
-                "another change of the managers is under way", hint="try again in a moment"
+                "another manager is being added or removed", hint="try again in a moment"
             )
         self._is_changing = True
         try:
@@ -132,7 +133,7 @@ class Membership:
             own_term_committed=member.commit >= member.first_of_term,
         ):
             raise ConflictError(
-                "another change of the managers is under way", hint="try again in a moment"
+                "another manager is being added or removed", hint="try again in a moment"
             )
         await self._raft.propose(change_command(change))
 
@@ -149,8 +150,8 @@ class Membership:
                 best, first_heard, started = progress.match, progress.heard_at, clock.monotonic()
             if clock.monotonic() - started > SILENCE_SECONDS_MAX:
                 raise UnavailableError(
-                    f"the new manager does not answer at {peer.address}",
-                    hint="can the managers reach that address?",
+                    f"the new manager is not responding at {peer.address}",
+                    hint="check that the other managers can reach that address",
                 )
             await clock.sleep(POLL_SECONDS)
 

@@ -175,7 +175,7 @@ class ReplicatedLog:
             await self._until_applied(raft, applied.index)
         except UnavailableError as error:
             raise OutcomeUnknownError(
-                "the change was committed, but this manager has lost contact with the log"
+                "the change was committed, but this manager lost contact with the Raft log"
             ) from error
         return applied
 

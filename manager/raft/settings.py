@@ -45,6 +45,8 @@ class RaftSettings:
     def __post_init__(self) -> None:
         """Refuses inconsistent settings."""
         if not 3 * self.heartbeat_seconds <= self.election_seconds_min < self.election_seconds_max:
-            raise ValueError("an election must wait for at least three heartbeats")
+            raise ValueError("the election timeout must be at least three heartbeats")
         if self.kept_bytes >= self.log_bytes_max:
-            raise ValueError("what is kept of the log must be less than what it may hold")
+            raise ValueError(
+                "the part of the log kept after a snapshot must be smaller than the log's limit"
+            )

@@ -26,7 +26,9 @@ from manager.raft.storage.wal import WriteAheadLog
 socket.inet_ntop = _socket.inet_ntop
 """On import PySyncObj 0.3.17 replaces this function by one for Windows, on every system; this restores it."""
 if VERSION != "0.3.17":
-    raise ImportError(f"swarmd overrides private names of PySyncObj 0.3.17, and this is {VERSION}")
+    raise ImportError(
+        f"swarmd overrides private names of PySyncObj 0.3.17, but {VERSION} is installed"
+    )
 
 _Message = dict[str, Any]
 """A message of PySyncObj. They are built here from checked fields, and never cross the network."""
@@ -240,7 +242,7 @@ class Member(SyncObj):
         """
         if not self.deps.rules.may_cut(index=index, commit=self.commit):
             raise SafetyViolationError(
-                f"a leader contradicts entry {index}, but all up to {self.commit} are committed"
+                f"a leader sent a conflicting entry {index}, but all entries up to {self.commit} are committed"
             )
         self.journal.cut_from(index)
         if self.configurations.latest_index >= index:

@@ -40,7 +40,7 @@ async def run_scheduler(store: Store, clock: Clock) -> Never:
         try:
             await run_isolated(_follow(store, clock))
         except* UnavailableError as errors:
-            log.warning("the scheduler is restarted: %s", errors.exceptions[0])
+            log.warning("restarting the scheduler: %s", errors.exceptions[0])
         await clock.sleep(RETRY_SECONDS)
 
 
@@ -133,7 +133,7 @@ async def _propose_decisions(
         try:
             await store.propose(changes)
         except (ConflictError, NotFoundError) as refusal:
-            log.debug("%d assignments are decided again: %s", len(entry), refusal)
+            log.debug("rescheduling %d assignments: %s", len(entry), refusal)
             for decision in entry:
                 scheduler.refused(decision, store.state.tasks.get(decision.task.id))
             refused.update(decision.task.id for decision in entry if decision.claims)
@@ -171,4 +171,4 @@ async def _propose_explanations(store: Store, changes: Sequence[ExplainTask]) ->
     try:
         await store.propose(current)
     except (ConflictError, NotFoundError) as refusal:
-        log.debug("%d tasks are explained later: %s", len(current), refusal)
+        log.debug("postponing the status update of %d pending tasks: %s", len(current), refusal)

@@ -146,7 +146,7 @@ def rollback_target(name: str, history: History, services: Collection[Service], 
         InvalidInputError: there is none.
     """
     good = ", ".join(str(one.number) for one in history if is_good(one) and one.members)
-    hint = f"`--to` takes one of its good releases: {good}" if good else None
+    hint = f"`--to` accepts one of its successful releases: {good}" if good else None
     if to:
         found = numbered(history, to)
         if found is None or not is_good(found):

@@ -19,7 +19,7 @@ LEASE_SECONDS: Final = 30.0
 EMPTY_STACK_SECONDS: Final = 60.0
 """How long the last release of a stack without services is kept, so that its client can read the outcome."""
 _ABANDONED: Final = Finding(
-    Outcome.FAILED, "the client stopped responding before it had submitted all services"
+    Outcome.FAILED, "the client stopped responding before it submitted all services"
 )
 
 

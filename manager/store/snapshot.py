@@ -170,13 +170,13 @@ def _unpack(blobs: Iterator[bytes]) -> Contents:
         kind = KINDS.get(table)
         if kind is None:
             raise SnapshotUnreadableError(
-                f"the snapshot holds a table {table} that is not known here",
+                f"the snapshot contains an unknown table {table}",
                 hint=f"it was written by swarmd {head.written_by}",
             )
         _fill(state, kind, _rows(blobs, table, count), share)
     answered = _answered(blobs, head.answers)
     if next(blobs, None) is not None:
-        raise SnapshotUnreadableError("the snapshot is damaged: something follows its end")
+        raise SnapshotUnreadableError("the snapshot is damaged: unexpected trailing data")
     state.index, state.epoch = head.index, head.epoch
     return Contents(state=state, answered=answered)
 
@@ -184,7 +184,7 @@ def _unpack(blobs: Iterator[bytes]) -> Contents:
 def _head(blobs: Iterator[bytes]) -> SnapshotHead:
     head = decode(SnapshotHead, _next(blobs))
     if head.index < 0 or head.answers < 0 or min(head.objects.values(), default=0) < 0:
-        raise SnapshotUnreadableError("the snapshot is damaged: its head counts below zero")
+        raise SnapshotUnreadableError("the snapshot is damaged: its header has a negative count")
     return head
 
 
@@ -194,7 +194,7 @@ def _rows(blobs: Iterator[bytes], table: str, count: int) -> Iterator[Sequence[b
         count -= len(found.rows)
         if found.table != table or count < 0 or not found.rows:
             raise SnapshotUnreadableError(
-                f"the snapshot is damaged: it does not hold as many of table {table} as it says"
+                f"the snapshot is damaged: the size of table {table} does not match the header"
             )
         yield found.rows
 
@@ -210,7 +210,9 @@ def _fill(
         for row in rows:
             item = share.of(decode(kind, row))
             if item.id in known or _is_named_twice(state, item):
-                raise SnapshotUnreadableError(f"the snapshot is damaged: {item.id} is in it twice")
+                raise SnapshotUnreadableError(
+                    f"the snapshot is damaged: duplicate object {item.id}"
+                )
             known.add(item.id)
             state.put(item.version, (Changed(None, item),))
 
@@ -236,10 +238,10 @@ def _answered(blobs: Iterator[bytes], count: int) -> dict[bytes, bytes]:
         before = len(answered)
         answered.update(zip(found.requests, found.answers, strict=False))
         if len(found.answers) != len(found.requests) or len(answered) == before:
-            raise SnapshotUnreadableError("the snapshot is damaged: requests without answers")
+            raise SnapshotUnreadableError("the snapshot is damaged: requests without responses")
     if len(answered) != count:
         raise SnapshotUnreadableError(
-            "the snapshot is damaged: it holds more requests than it says"
+            "the snapshot is damaged: it contains more requests than its header lists"
         )
     return answered
 
@@ -247,7 +249,7 @@ def _answered(blobs: Iterator[bytes], count: int) -> dict[bytes, bytes]:
 def _next(blobs: Iterator[bytes]) -> bytes:
     blob = next(blobs, None)
     if blob is None:
-        raise SnapshotUnreadableError("the snapshot is incomplete: its end is missing")
+        raise SnapshotUnreadableError("the snapshot is incomplete: unexpected end of file")
     return blob
 
 
@@ -257,19 +259,19 @@ def _read_blobs(parts: Iterable[bytes]) -> Iterator[bytes]:
     while start := stream.take(_LENGTH_BYTES):
         length = int.from_bytes(start, "big")
         if len(start) < _LENGTH_BYTES or length > BLOB_BYTES_MAX:
-            raise SnapshotUnreadableError("the snapshot is damaged: a length in it cannot be")
+            raise SnapshotUnreadableError("the snapshot is damaged: invalid length field")
         blob = stream.take(length)
         if len(blob) < length:
-            raise SnapshotUnreadableError("the snapshot is incomplete: its end is missing")
+            raise SnapshotUnreadableError("the snapshot is incomplete: unexpected end of file")
         yield _unzip(blob)
 
 
 def _check_format(start: bytes) -> None:
     if start[: len(_MAGIC)] != _MAGIC or len(start) == len(_MAGIC):
-        raise SnapshotUnreadableError("this is no snapshot of swarmd's state")
+        raise SnapshotUnreadableError("not a snapshot of swarmd's state")
     if start[-1] != FORMAT:
         raise SnapshotUnreadableError(
-            f"the snapshot is of format {start[-1]}, and this swarmd ({VERSION}) reads format {FORMAT}",
+            f"the snapshot has format {start[-1]}, but this swarmd ({VERSION}) reads format {FORMAT}",
             hint="use the version of swarmd that wrote it",
         )
 
@@ -281,7 +283,7 @@ def _unzip(blob: bytes) -> bytes:
     except zlib.error as error:
         raise SnapshotUnreadableError(f"the snapshot is damaged: {error}") from error
     if not unzipper.eof or unzipper.unused_data:
-        raise SnapshotUnreadableError("the snapshot is damaged: a blob in it is not whole")
+        raise SnapshotUnreadableError("the snapshot is damaged: a blob is incomplete")
     return content
 
 

@@ -98,7 +98,7 @@ class Store:
             return self.state.index
         if len(changes) > MAX_CHANGES_PER_ENTRY:
             raise TooLargeError(
-                f"{len(changes)} changes at once; at most {MAX_CHANGES_PER_ENTRY} are taken"
+                f"{len(changes)} changes at once; at most {MAX_CHANGES_PER_ENTRY} are allowed"
             )
         epoch = self._epoch or (self.state.epoch if only_this_epoch else 0)
         entry = Entry(at=self._clock.now(), changes=tuple(changes), epoch=epoch)

@@ -162,7 +162,7 @@ def obstacle_to_move(
     if source is not None and why_not_ready(source):
         return f"node {node_name(source)} is {source.status.state.value}"
     if any(copy.move_id for copy in group.copies):
-        return "another move of it is in progress"
+        return "it is already being moved"
     if why := source_obstacle(state, group):
         return why
     why = (

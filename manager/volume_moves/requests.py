@@ -140,7 +140,7 @@ def _choose(state: State, name: str, node: Node, now: float) -> tuple[list[Chang
         if other != copy:
             changes.append(Update(object=other))
         if other.stale and not copy.stale:
-            warnings.append(f"the copy of volume {name} on {host_of(state, copy)} is stale now")
+            warnings.append(f"the copy of volume {name} on {host_of(state, copy)} is now stale")
     new = chosen or VolumeCopy(
         id=copy_id(name, node.id), name=name, node_id=node.id, node_name=host
     )
@@ -160,14 +160,14 @@ def _check_usable(state: State, name: str, node: Node, *, may_be_empty: bool) ->
     if chosen is None and not may_be_empty:
         raise NotFoundError(
             f"node {host} has no volume {name}",
-            hint=f"`swarmctl volume move {name} {host}` brings the data there; --empty starts without it",
+            hint=f"`swarmctl volume move {name} {host}` moves the data there; --empty starts without it",
         )
     if chosen is not None and (is_missing(chosen) or has_options(chosen)):
         raise ConflictError(f"the content of volume {name} is not on node {host}")
     if chosen is not None and may_be_empty and chosen.facts is not None and has_data(chosen):
         raise ConflictError(
             f"volume {name} on node {host} is not empty",
-            hint=f"leave out --empty, or remove it first with `swarmctl volume rm --node {host} {name}`",
+            hint=f"omit --empty, or remove it first with `swarmctl volume rm --node {host} {name}`",
         )
 
 

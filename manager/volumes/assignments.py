@@ -46,7 +46,9 @@ def stale_text(stale: Staleness) -> str:
         case StaleReason.MOVED:
             return f"it was moved to {stale.successor}"
         case StaleReason.ABANDONED:
-            return f"its node was given up, and its service started without it on {stale.successor}"
+            return (
+                f"its node was abandoned, and its service started without it on {stale.successor}"
+            )
         case StaleReason.REPLACED:
             return f"the copy on {stale.successor} was chosen instead"
         case StaleReason.INHERITED:

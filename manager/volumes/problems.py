@@ -100,7 +100,10 @@ def _problem(state: State, copy: VolumeCopy) -> tuple[str, str, str] | None:
     node = state.nodes.get(copy.node_id)
     is_down = node is not None and node.status.state is NodeState.DOWN
     if is_down and copy.users and same_directory(state, copy) is not None:
-        reason = f"its host has joined as a new node: `swarmctl node rm {copy.node_id}` gives that one the volume"
+        reason = (
+            f"its host has joined as a new node: `swarmctl node rm {copy.node_id}` transfers the "
+            "volume to the new node"
+        )
         return "volume-rejoined", f"waits for {host_of(state, copy)}", reason
     if copy.blocked:
         return "volume-blocked", f"cannot leave {host_of(state, copy)}", copy.blocked

@@ -207,7 +207,7 @@ async def test_a_mistake_in_one_session_ends_no_other(caplog: pytest.LogCaptureF
     _, theirs = local_channel()
     caller = Caller(peer=identity("node-w", Role.WORKER), address="")
     await routes._serve_agent(theirs, caller, "node-w", "")
-    assert "a session has failed" in caplog.messages
+    assert "session failed" in caplog.messages
 
 
 # ------------------------------------------------------------------------------- blobs for other nodes

@@ -46,7 +46,7 @@ def _given_address(given: str, own: Mapping[str, Sequence[str]]) -> str:
         wanted = ipaddress.ip_address(host)
     except ValueError:
         raise InvalidInputError(
-            f"invalid advertise address {given!r}: neither an IP address nor an interface of this machine"
+            f"invalid advertise address {given!r}: not an IP address or an interface of this machine"
         ) from None
     if wanted.is_unspecified:
         raise InvalidInputError(
@@ -73,7 +73,7 @@ def listening(given: str, own: Mapping[str, Sequence[str]]) -> tuple[str, int]:
         return str(ipaddress.ip_address(host)), port
     except ValueError:
         raise InvalidInputError(
-            f"invalid listen address {given!r}: neither an IP address nor an interface of this machine"
+            f"invalid listen address {given!r}: not an IP address or an interface of this machine"
         ) from None
 
 

@@ -110,7 +110,7 @@ class CertificateRenewal:
         if self._clock.now() < self.facts.not_after:
             return ""
         day = datetime.datetime.fromtimestamp(self.facts.not_after, datetime.UTC)
-        return f"this node's certificate ran out on {day:%Y-%m-%d at %H:%M:%S} UTC"
+        return f"this node's certificate expired on {day:%Y-%m-%d at %H:%M:%S} UTC"
 
     # ------------------------------------------------------------------------ renewal
 
@@ -132,7 +132,9 @@ class CertificateRenewal:
         if self._differs_from_wanted() or self._is_due():
             await self._renew()
             if self._differs_from_wanted():
-                raise UnavailableError("the manager that signed it does not know of the change yet")
+                raise UnavailableError(
+                    "the manager that signed the certificate has not seen the change yet"
+                )
         wanted = self._wanted
         if wanted is not None and wanted.trust and wanted.trust != self._root:
             self._take_roots(wanted.trust)
@@ -160,7 +162,7 @@ class CertificateRenewal:
         renewed = await self._request_renewal(request)
         facts = facts_of(renewed.certificate, renewed.trust)
         if (facts.node_id, facts.cluster_id) != (self.facts.node_id, self.facts.cluster_id):
-            raise SystemFailureError("the manager returned a certificate of another node")
+            raise SystemFailureError("the manager returned a certificate for another node")
         if public_key_in(renewed.certificate) != requested_key(request):
             raise SystemFailureError("the manager returned a certificate for another key")
         self._tls.files.write(
@@ -216,7 +218,7 @@ async def renew_at_managers(
             )
         except (ValueError, KeyError, TypeError) as error:
             raise UnavailableError(
-                "unexpected response from a manager: does it run another version?"
+                "unexpected response from a manager: is it running a different version?"
             ) from error
 
     return await ask_any(managers, ask_one)

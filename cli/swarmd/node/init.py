@@ -168,7 +168,7 @@ async def restore(lifecycle: Lifecycle, request: InitRequest, saved: SavedState)
     """Implements ``SwarmNode.restore``; the caller holds ``lifecycle.change_lock``."""
     lifecycle.refuse_in_a_swarm()
     if not saved.root.key:
-        raise InvalidInputError("the backup does not contain a whole swarm")
+        raise InvalidInputError("the backup does not contain a complete swarm")
     node_id = id_source(lifecycle.deps.rng)()
     membership = await new_membership(lifecycle.deps, request, saved.cluster_id, node_id)
 
@@ -237,11 +237,11 @@ async def _force_new_cluster(lifecycle: Lifecycle, before: Membership, request: 
     """Restarts this manager as the only one, with the state in its Raft log."""
     if not before.member_id:
         raise UnavailableError(
-            "This node is not a swarm manager: only a manager has the state of a swarm"
+            "This node is not a swarm manager: only managers store the swarm state"
         )
     after = replace(await with_new_address(lifecycle.deps, before, request), is_joining=False)
     await lifecycle.stop()
-    lifecycle.failure = "forcing a new cluster has failed; start swarmd again"
+    lifecycle.failure = "failed to force a new cluster; restart swarmd"
     running = await lifecycle.start(after, ReplicatedLog.force_new_cluster)
     if request.spec != ClusterSpec():
         log.warning("the requested Spec has no effect: a forced cluster keeps its settings")

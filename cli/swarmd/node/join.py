@@ -130,7 +130,8 @@ async def request_identity(
         root = await ask(manager, "/ca/root", unverified_context(), seconds_max=ASK_SECONDS_MAX)
         if not token.is_for(root):
             raise InvalidInputError(
-                f"remote CA does not match fingerprint: the join token is not of the swarm at {manager}"
+                "remote CA does not match fingerprint: the join token does not belong to the "
+                f"swarm at {manager}"
             )
         return root
 
@@ -163,7 +164,7 @@ async def request_identity(
         )
     except (ValueError, KeyError, TypeError) as error:
         raise UnavailableError(
-            "unexpected response from a manager: does it run another version?"
+            "unexpected response from a manager: is it running a different version?"
         ) from error
 
 

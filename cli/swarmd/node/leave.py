@@ -37,8 +37,8 @@ async def leave_managers(
     except (SwarmdError, TimeoutError) as error:
         reason = str(error) or "timeout"
         if not force:
-            raise UnavailableError(f"cannot leave the other managers: {reason}") from error
-        log.warning("leaving without telling the other managers", extra={"reason": reason})
+            raise UnavailableError(f"cannot leave the Raft group: {reason}") from error
+        log.warning("leaving without notifying the other managers", extra={"reason": reason})
 
 
 async def _demote(manager: Manager, node_id: str) -> None:

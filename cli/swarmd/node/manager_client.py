@@ -68,7 +68,7 @@ async def ask(
             answer = await response.content.read(ANSWER_BYTES_MAX)
             status = response.status
     except TimeoutError:
-        raise UnavailableError(f"manager {address} did not answer in time") from None
+        raise UnavailableError(f"manager {address} did not respond in time") from None
     except aiohttp.ClientConnectorCertificateError as error:
         raise UnavailableError(
             f"{address} is not a manager of this swarm: {reason_of(error)}"
@@ -80,7 +80,7 @@ async def ask(
     fields = fields_of(answer)
     if status == MISDIRECTED:
         raise MisdirectedError(fields.get("leader", ""))
-    message = fields.get("message", "") or f"manager {address} answers with status {status}"
+    message = fields.get("message", "") or f"manager {address} returned status {status}"
     if status in _TRY_AGAIN:
         raise UnavailableError(message)
     raise RefusedError(status, message)

@@ -154,7 +154,7 @@ class ManagerConnection(Generic[C]):
             OSError: the same.
         """
         if not managers:
-            raise UnavailableError("no manager of the swarm is known")
+            raise UnavailableError("no manager address is known")
         return await self._first(
             [partial(self._connect_via, address) for address in self._shuffled(managers)]
         )

@@ -58,7 +58,7 @@ from worker.node import WorkerNode
 
 Start = Callable[[ReplicatedLog], Awaitable[None]]
 
-LEAVE = "leave the swarm to let this node join anew"
+LEAVE = "leave the swarm, then join it again"
 
 log = logging.getLogger("swarmd.node")
 
@@ -357,9 +357,7 @@ class Member:
 
 
 def _no_local_stream() -> ByteStream:
-    raise UnavailableError(
-        "this manager became the leader: it reaches its own node without a tunnel"
-    )
+    raise UnavailableError("this manager became the leader and needs no tunnel to its own node")
 
 
 def _single(error: Exception) -> Exception:

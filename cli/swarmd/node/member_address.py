@@ -58,8 +58,8 @@ def refuse_taken_port(port: int) -> None:
             if error.errno != errno.EADDRINUSE:
                 raise
             raise ConflictError(
-                f"UDP port {port}, which networks between hosts are to use, is in use on this host, "
-                "perhaps by Docker's own swarm",
+                f"UDP port {port}, needed for overlay networks, is already in use on this "
+                "host, possibly by Docker Swarm",
                 hint=f"choose another port: --data-path-port {port + 1}",
             ) from None
 

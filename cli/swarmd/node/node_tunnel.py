@@ -35,7 +35,9 @@ class NodeTunnel:
     def on_dial_back(self, call: DialBack) -> None:
         """Queues a manager's request for a tunnel. Beyond ``CALLS_MAX`` it is dropped, and times out there."""
         if self._count >= CALLS_MAX:
-            _log.warning("a manager's request for a tunnel was dropped: %d are open", self._count)
+            _log.warning(
+                "dropped a tunnel request from a manager: %d tunnels are already open", self._count
+            )
             return
         self._count += 1
         self._calls.append(call.request_id)

@@ -65,7 +65,7 @@ class PeerLinks:
             await listener.__aenter__()
         except SystemFailureError as error:
             log.warning(
-                "other nodes get images and volumes from this one only through the managers: %s",
+                "cannot serve images and volumes directly; other nodes will get them through the managers: %s",
                 error,
             )
             yield
@@ -100,7 +100,7 @@ class PeerLinks:
         """Queues a request of a manager. Beyond ``SENT_MAX`` of its kind it is dropped, and times out there."""
         kind = type(message)
         if self._counts[kind] >= SENT_MAX:
-            log.warning("a %s request was dropped: %d are in progress", kind.__name__, SENT_MAX)
+            log.warning("dropped a %s request: %d are already in progress", kind.__name__, SENT_MAX)
             return
         self._counts[kind] += 1
         self._requests.append(message)
@@ -124,9 +124,9 @@ class PeerLinks:
             else:
                 await self._worker.volume_sync.serve_relayed(stream, wanted.move_id)
         except (SwarmdError, OSError) as error:
-            log.info("a blob or volume cannot be sent through a manager: %s", error)
+            log.info("cannot send a blob or volume through a manager: %s", error)
         except Exception:  # one request must not end the agent
-            log.exception("a blob or volume was not sent through a manager")
+            log.exception("failed to send a blob or volume through a manager")
         finally:
             self._counts[type(wanted)] -= 1
 

@@ -99,7 +99,7 @@ def _on_joined(lifecycle: Lifecycle, running: Running, managers: Sequence[str]) 
         lifecycle.paths.membership.write(member.membership)
     except SystemFailureError as error:
         # After a restart it asks to be added again, which changes nothing.
-        log.warning("cannot store that this node has joined", extra={"reason": error})
+        log.warning("cannot record that this node has joined", extra={"reason": error})
     if not running.joined.done():
         running.joined.set_result(None)
 
@@ -128,7 +128,7 @@ async def _become_worker(lifecycle: Lifecycle, member: Member) -> None:
         if not managers:
             managers = before.managers
         log.warning(
-            "this manager was demoted: it continues as a worker",
+            "this manager was demoted and is now a worker",
             extra={"node": before.node_id, "managers": " ".join(managers)},
         )
         await lifecycle.pause()

@@ -123,7 +123,7 @@ class MembershipFile:
             ) from error
         if not membership.cluster_id:
             raise SystemFailureError(
-                f"{self._path} was written by a swarmd without certificates",
+                f"{self._path} was written by a version of swarmd without certificate support",
                 hint=f"remove {self._path} and initialize the swarm again",
             )
         return membership

@@ -100,8 +100,8 @@ def _first_spec(body: Mapping[str, Any]) -> ClusterSpec:
     spec = parse_cluster_spec(member(body, "Spec") or {}, ClusterSpec())
     if spec.ca_config.signing_ca_cert:
         raise NotImplementedHereError(
-            "making a swarm with a certificate authority that is brought along: not implemented",
-            hint='make the swarm, then give it to "swarmctl swarm ca --rotate"',
+            "initializing a swarm with a custom root CA is not implemented",
+            hint='initialize the swarm, then install the CA with "swarmctl swarm ca --rotate"',
         )
     if _boolean(body, "AutoLockManagers"):  # Docker's client sets it in both places
         return replace(spec, encryption_config=EncryptionConfig(auto_lock_managers=True))
@@ -120,7 +120,7 @@ def parse_join_request(raw: Any) -> JoinRequest:  # noqa: ANN401
     if not texts:
         raise InvalidInputError("at least 1 RemoteAddr is required to join")
     if len(texts) > REMOTE_ADDRS_MAX:
-        raise InvalidInputError(f"at most {REMOTE_ADDRS_MAX} RemoteAddrs are taken")
+        raise InvalidInputError(f"at most {REMOTE_ADDRS_MAX} RemoteAddrs are allowed")
     token = _text(body, "JoinToken")
     if not token or len(token) > TOKEN_MAX_CHARACTERS:
         raise InvalidInputError("invalid join token")

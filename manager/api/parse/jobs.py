@@ -40,7 +40,7 @@ def _check_schedule(spec: ServiceSpec) -> None:
         raise InvalidInputError(f"{SCHEDULE.name} applies only to jobs", hint=_USE_JOB_MODE)
     if is_labelled_migration(spec.labels):
         raise InvalidInputError(
-            f"{SCHEDULE.name} and {MIGRATION.name} exclude each other",
+            f"{SCHEDULE.name} and {MIGRATION.name} are mutually exclusive",
             hint="other services cannot wait for the completion of a scheduled job",
         )
     try:

@@ -60,17 +60,17 @@ def _check_whole(wire: WireNetwork) -> None:
         )
     if wire.driver not in (OVERLAY, MACVLAN_DRIVER):
         raise NotImplementedHereError(
-            f"networks of the cluster with the driver {wire.driver or 'bridge'} are not available",
-            hint="use the driver overlay or macvlan",
+            f"swarm-scoped networks with the {wire.driver or 'bridge'} driver are not supported",
+            hint="use the overlay or macvlan driver",
         )
     if wire.scope not in ("", "swarm"):
-        raise InvalidInputError("overlay networks have the scope swarm")
+        raise InvalidInputError("overlay networks must have swarm scope")
     if _config_from(wire):
         _check_configured(wire)
     if wire.enable_ipv4 is False:
-        raise NotImplementedHereError("networks of the cluster without IPv4 are not available")
+        raise NotImplementedHereError("swarm-scoped networks without IPv4 are not supported")
     if wire.ingress and wire.driver != OVERLAY:
-        raise InvalidInputError("an ingress network has the driver overlay")
+        raise InvalidInputError("an ingress network must use the overlay driver")
     if wire.ingress and (wire.attachable or wire.internal):
         raise InvalidInputError("an ingress network cannot be attachable or internal")
     _check_options(wire)
@@ -84,8 +84,8 @@ def _check_configured(wire: WireNetwork) -> None:
     """With ``--config-from`` each node has its own subnets and options."""
     if wire.driver == OVERLAY:
         raise NotImplementedHereError(
-            "overlay networks after a configuration of nodes are not available",
-            hint="say subnets and options with the network itself",
+            "overlay networks cannot use a configuration network (--config-from)",
+            hint="specify subnets and options on the network itself",
         )
     subnets = [config.subnet for config in wire.ipam.config if config.subnet] if wire.ipam else []
     if wire.options or wire.enable_ipv6 or subnets:
@@ -97,7 +97,9 @@ def _check_configured(wire: WireNetwork) -> None:
 def _check_options(wire: WireNetwork) -> None:
     mtu = wire.options.get(MTU_OPTION, str(MTU_MIN))
     if not mtu.isdecimal() or not MTU_MIN <= int(mtu) <= MTU_MAX:
-        raise InvalidInputError(f"{MTU_OPTION}: {mtu!r} is no MTU from {MTU_MIN} to {MTU_MAX}")
+        raise InvalidInputError(
+            f"{MTU_OPTION}: invalid MTU {mtu!r}: must be from {MTU_MIN} to {MTU_MAX}"
+        )
     parse_values(wire.options, Target.NETWORK)
 
 
@@ -109,12 +111,12 @@ def _check_subnets(configs: tuple[IpamConfig, ...], *, has_ipv6: bool) -> None:
         if not config.subnet:
             if config.ip_range or config.gateway or config.auxiliary_addresses:
                 raise InvalidInputError(
-                    "an address range, gateway or auxiliary address needs its subnet"
+                    "an address range, gateway or auxiliary address requires a subnet"
                 )
             continue
         subnet = _network("subnet", config.subnet)
         if subnet.version == 6 and not has_ipv6:  # noqa: PLR2004
-            raise InvalidInputError(f"subnet {subnet} is of IPv6, which is not enabled")
+            raise InvalidInputError(f"subnet {subnet} is an IPv6 subnet, but IPv6 is not enabled")
         for other in seen:
             if other.version == subnet.version and other.overlaps(subnet):
                 raise InvalidInputError(f"subnets {other} and {subnet} overlap")

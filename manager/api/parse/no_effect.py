@@ -42,7 +42,9 @@ def of_swarm(spec: ClusterSpec) -> list[str]:
         if value != defaults.get(key)
     ]
     if driver is not None and driver.name and driver.name not in LOG_DRIVERS:
-        found.append(("TaskDefaults.LogDriver", f"the log drivers are {', '.join(LOG_DRIVERS)}"))
+        found.append(
+            ("TaskDefaults.LogDriver", f"the supported log drivers are {', '.join(LOG_DRIVERS)}")
+        )
     return _worded(found)
 
 
@@ -61,7 +63,7 @@ def _worded(found: list[_Finding]) -> list[str]:
 def _of_template(template: TaskSpec) -> Iterator[_Finding]:
     resources = template.resources
     if resources and resources.swap_bytes is not None and not resources.limits.memory_bytes:
-        yield "Resources.SwapBytes", "it needs a memory limit"
+        yield "Resources.SwapBytes", "it requires a memory limit"
     for preference in template.placement.preferences if template.placement else ():
         key = preference.spread.spread_descriptor if preference.spread else ""
         if attribute(_ANY_NODE, key) is None:
@@ -77,22 +79,22 @@ def _of_networks(spec: ServiceSpec) -> Iterator[_Finding]:
             yield "Networks.Aliases", f"network {network.target} has no service discovery"
         for option in network.driver_opts:
             if network.target in NODE_NETWORKS or option not in ENDPOINT_OPTIONS:
-                yield f"Networks.DriverOpts {option!r}", "the network's driver does not have it"
+                yield f"Networks.DriverOpts {option!r}", "the network's driver does not support it"
 
 
 def _of_container(container: ContainerSpec, raw: Any) -> Iterator[_Finding]:  # noqa: ANN401
     seccomp = container.privileges.seccomp if container.privileges else None
     if seccomp is not None and seccomp.profile and seccomp.mode != "custom":
-        yield "Seccomp.Profile", "it needs the mode custom"
+        yield "Seccomp.Profile", "it requires custom mode"
     if not (container.mounts or container.configs):
         return
     for mount in container.mounts:
         yield from _of_mount(mount)
     sent = member(raw, "TaskTemplate", "ContainerSpec")
     if any(member(mount, "ImageOptions", "Subpath") for mount in member(sent, "Mounts") or ()):
-        yield "Mounts.ImageOptions", "it is for mounts of type image"
+        yield "Mounts.ImageOptions", "it applies only to mounts of type image"
     if any(member(config, "Runtime") is not None for config in member(sent, "Configs") or ()):
-        yield "Configs.Runtime", "it is for credential specs on Windows"
+        yield "Configs.Runtime", "it applies only to credential specs on Windows"
 
 
 def _of_mount(mount: Mount) -> Iterator[_Finding]:
@@ -104,7 +106,7 @@ def _of_mount(mount: Mount) -> Iterator[_Finding]:
         (MountType.TMPFS, "TmpfsOptions", mount.tmpfs_options),
     ):
         if mount.type is not kind and options is not None and options != type(options)():
-            yield f"Mounts.{field}", f"it is for mounts of type {kind}"
+            yield f"Mounts.{field}", f"it applies only to mounts of type {kind}"
     bind = mount.bind_options
     if bind is not None and not mount.read_only:
         if bind.read_only_non_recursive:

@@ -85,7 +85,7 @@ def _path(kind: str, file: FileTarget) -> str:
 def _check_file(kind: str, name: str, file: FileTarget) -> None:
     for word, value in (("UID", file.uid), ("GID", file.gid)):
         if not _NUMBER.fullmatch(value) or int(value) > ID_MAX:
-            raise InvalidInputError(f"{kind} '{name}': invalid {word} {value!r}: it is a number")
+            raise InvalidInputError(f"{kind} '{name}': invalid {word} {value!r}: must be a number")
     if not 0 <= file.mode <= MODE_MAX:
         raise InvalidInputError(f"{kind} '{name}': invalid mode {file.mode}")
 
@@ -110,7 +110,7 @@ def check_named_exist(state: State, spec: ContainerSpec | None) -> None:
     size += sum(len(state.configs[item.config_id].spec.data) for item in spec.configs)
     if size > FILES_BYTES_MAX:
         raise InvalidInputError(
-            f"ContainerSpec: secrets and configs of {size} bytes, more than {FILES_BYTES_MAX}"
+            f"ContainerSpec: secrets and configs total {size} bytes, more than the limit of {FILES_BYTES_MAX}"
         )
 
 
@@ -173,9 +173,11 @@ def _resolved(
 def _check_together(attachments: Iterable[NetworkAttachmentConfig]) -> None:
     targets = [attachment.target for attachment in attachments]
     if len(targets) > NETWORKS_MAX:
-        raise InvalidInputError(f"more than {NETWORKS_MAX} networks of one service")
+        raise InvalidInputError(
+            f"a service cannot be attached to more than {NETWORKS_MAX} networks"
+        )
     if len(set(targets)) < len(targets):
-        raise InvalidInputError("a service names the same network more than once")
+        raise InvalidInputError("a service cannot be attached to the same network more than once")
     local = sorted(NODE_NETWORKS.intersection(targets))
     if local and len(targets) > 1:
-        raise InvalidInputError(f"the network {local[0]} cannot be joined beside another one")
+        raise InvalidInputError(f"network {local[0]} cannot be combined with other networks")

@@ -127,7 +127,7 @@ def _check(spec: ServiceSpec) -> None:
 def _check_canaries(labels: Mapping[str, str]) -> None:
     if canary_count(labels) and STOP_AFTER_LABEL in labels:
         raise InvalidInputError(
-            f"{CANARY.name} and {STOP_AFTER_LABEL} exclude each other",
+            f"{CANARY.name} and {STOP_AFTER_LABEL} are mutually exclusive",
             hint="a canary is a second copy of a task",
         )
 
@@ -236,6 +236,8 @@ def _check_client_address(port: PortConfig, spec: ServiceSpec) -> None:
             f"client-address: {error}", hint='use "preserve" or "proxy-protocol"'
         ) from None
     if port.publish_mode is PublishMode.HOST and port.client_address is not ClientAddress.HIDDEN:
-        raise InvalidInputError("a port of mode host has no client-address to say: it is kept")
+        raise InvalidInputError(
+            "client-address does not apply to host-mode ports: they always preserve the client's address"
+        )
     if wanted is ClientAddress.PROXY_PROTOCOL and port.protocol is not Protocol.TCP:
-        raise InvalidInputError("the PROXY protocol is for TCP ports alone")
+        raise InvalidInputError("the PROXY protocol is supported only on TCP ports")

@@ -119,7 +119,7 @@ def check_container_spec(spec: ContainerSpec) -> None:
 def _check_apparmor(mode: str) -> None:
     if mode not in APPARMOR_MODES:
         raise InvalidInputError(
-            f"ContainerSpec: invalid AppArmor mode {mode!r}", hint="default or disabled"
+            f"ContainerSpec: invalid AppArmor mode {mode!r}", hint="use default or disabled"
         )
 
 
@@ -187,7 +187,7 @@ def _check_volume_name(name: str) -> None:
         raise InvalidInputError(
             f'"{name}" includes invalid characters for a local volume name, '
             'only "[a-zA-Z0-9][a-zA-Z0-9_.-]" are allowed',
-            hint="for a directory of the host use an absolute path and type bind",
+            hint="to mount a host directory, use type bind and an absolute path",
         )
 
 

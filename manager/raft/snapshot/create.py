@@ -81,9 +81,7 @@ class SnapshotCreation:
                     writer.add(part)
                 return writer.finish()
 
-        self._io_thread.do(
-            "a snapshot cannot be written", write, lambda meta: self._made(meta, waiting)
-        )
+        self._io_thread.do("cannot write a snapshot", write, lambda meta: self._made(meta, waiting))
 
     def _made(self, meta: SnapshotMeta, waiting: "list[asyncio.Future[SnapshotMeta]]") -> None:
         self._is_under_way = False

@@ -112,7 +112,7 @@ class SnapshotReceiver:
             install.writes = True
             data = install.queue.popleft()
             self._io_thread.do(
-                "a snapshot cannot be written",
+                "cannot write a snapshot",
                 lambda: self._write(install, data),
                 lambda _none: self._wrote(install),
             )
@@ -122,7 +122,7 @@ class SnapshotReceiver:
                 return
             install.is_restoring = True
             self._io_thread.do(
-                "a snapshot cannot be taken over",
+                "cannot install a snapshot",
                 lambda: self._finish(install),
                 lambda swap: self._finished(install, swap),
                 self._failed,
@@ -163,7 +163,7 @@ class SnapshotReceiver:
 
     def _failed(self, error: BaseException) -> None:
         if not isinstance(error, SnapshotDamagedError):
-            self._io_thread.broke("a snapshot cannot be taken over", error)
+            self._io_thread.broke("cannot install a snapshot", error)
             return
         _log.error("received a damaged snapshot: requesting it again", extra={"reason": str(error)})
         self._install = None
@@ -176,6 +176,4 @@ class SnapshotReceiver:
 
     def _throw_away(self, install: _Install) -> None:
         if install.writer is not None:
-            self._io_thread.do(
-                "a snapshot cannot be removed", install.writer.abort, lambda _none: None
-            )
+            self._io_thread.do("cannot remove a snapshot", install.writer.abort, lambda _none: None)

@@ -104,7 +104,7 @@ class SnapshotSender:
         feed.reads = True
         number = feed.next
         self._io_thread.do(
-            "a snapshot cannot be read",
+            "cannot read a snapshot",
             lambda: self._read(feed, number),
             lambda data: self._send(peer, feed, number, data),
             lambda error: self._cannot_read(peer, feed, error),
@@ -112,7 +112,7 @@ class SnapshotSender:
 
     def _cannot_read(self, peer: str, feed: _Feed, error: BaseException) -> None:
         if not isinstance(error, SnapshotGoneError):
-            self._io_thread.broke("a snapshot cannot be read", error)
+            self._io_thread.broke("cannot read a snapshot", error)
         elif self._feeds.get(peer) is feed:
             del self._feeds[peer]  # replaced by a newer snapshot before it was opened
 
@@ -143,4 +143,4 @@ class SnapshotSender:
     def _close(self, feed: _Feed) -> None:
         if feed.reader is not None:
             reader, feed.reader = feed.reader, None
-            self._io_thread.do("a snapshot cannot be closed", reader.close, lambda _none: None)
+            self._io_thread.do("cannot close a snapshot", reader.close, lambda _none: None)

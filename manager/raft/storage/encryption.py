@@ -72,7 +72,7 @@ class Seal:
     ) -> None:
         for one in (key, *older):
             if len(one) != KEY_BYTES:
-                raise ValueError(f"a key has {KEY_BYTES} bytes, not {len(one)}")
+                raise ValueError(f"a key must be {KEY_BYTES} bytes, not {len(one)}")
         self._keys, self._random_bytes = (key, *older), random_bytes
         self._used = {key}
 

@@ -102,7 +102,9 @@ class KeyFile:
                 if not self.keeps_all and keys[0] == used[0] and len(used) < len(keys):
                     self.replace_keys(used)
             except SystemFailureError as error:  # they are harmless: the next start tries again
-                _log.warning("former keys of the log are kept", extra={"reason": error})
+                _log.warning(
+                    "cannot remove the previous keys of the Raft log", extra={"reason": error}
+                )
 
     def begin(self, lock: Lock | None) -> None:
         """Creates the first key, encrypted if there is an unlock key. The file must not exist.
@@ -137,7 +139,7 @@ class KeyFile:
         with self._turn:
             found = self._read()
             if found is None:
-                raise self._gone() or SystemFailureError(f"the key {self._path} is gone")
+                raise self._gone() or SystemFailureError(f"the key {self._path} is missing")
             is_sealed, body = found
             if not is_sealed:
                 return self._unpacked(body)
@@ -147,7 +149,7 @@ class KeyFile:
                 return self._unpacked(self._lock.open(body))
             except WrongKeyError:
                 raise self._damaged(
-                    "it was encrypted with another unlock key after the start"
+                    "it was encrypted with a different unlock key after swarmd started"
                 ) from None
 
     def load_or_create(self) -> tuple[bytes, ...]:
@@ -186,7 +188,7 @@ class KeyFile:
             SystemFailureError: the disk fails; the file is unchanged.
         """
         if not 0 < len(keys) <= KEYS_MAX:
-            raise ValueError(f"a log has 1 to {KEYS_MAX} keys, not {len(keys)}")
+            raise ValueError(f"a log must have 1 to {KEYS_MAX} keys, not {len(keys)}")
         with self._turn:
             self._write(keys, self._lock)
             if self._seal is not None:
@@ -233,7 +235,7 @@ class KeyFile:
         if not packed.startswith(_MAGIC):
             raise self._damaged(f"it has {len(packed)} bytes, not {KEY_BYTES}")
         if packed != _checked(packed[:-_CHECKSUM_BYTES]):
-            raise self._damaged("it does not fit its checksum")
+            raise self._damaged("checksum mismatch")
         kind_end = len(_MAGIC) + 1
         return packed[len(_MAGIC) : kind_end] == _SEALED, packed[kind_end:-_CHECKSUM_BYTES]
 
@@ -258,8 +260,8 @@ class KeyFile:
         if not sealed:
             return None
         return SystemFailureError(
-            f"the key {self._path} is gone, and without it {sealed[0]} cannot be read",
-            hint="restore the key, or remove this manager from the swarm and let it join anew",
+            f"the key {self._path} is missing, and {sealed[0]} cannot be read without it",
+            hint="restore the key, or remove this manager from the swarm and join it again",
         )
 
 

@@ -144,7 +144,7 @@ class SnapshotReader:
             digest.add(part)
             yield part
         if digest.value() != self.meta.digest:
-            raise self._damage(_HEADER_BYTES, "its parts do not fit its digest")
+            raise self._damage(_HEADER_BYTES, "its parts do not match its digest")
 
     def close(self) -> None:
         """Closes the file."""
@@ -157,21 +157,21 @@ class SnapshotReader:
             SnapshotDamagedError: it is of another entry.
         """
         if self.meta.index != index:
-            raise self._damage(0, f"it is of entry {self.meta.index}")
+            raise self._damage(0, f"it is a snapshot of entry {self.meta.index}")
 
     def _damage(self, offset: int, what: str) -> SnapshotDamagedError:
         """The error for damage at an offset."""
         return SnapshotDamagedError(
             f"{self._file.name} is damaged at byte {offset}: {what}",
-            hint="restore the file, or remove this manager from the swarm and let it join anew",
+            hint="restore the file, or remove this manager from the swarm and join it again",
         )
 
     def _read_header(self, seal: Seal) -> tuple[Position, Cipher]:
         packed = self._file.read(0, _HEADER_BYTES)
         if not packed.startswith(_MAGIC):
-            raise self._damage(0, "it is no snapshot of this version of swarmd")
+            raise self._damage(0, "it is not a snapshot for this version of swarmd")
         if len(packed) < _HEADER_BYTES or packed != with_checksum(packed[:-_CHECKSUM_BYTES]):
-            raise self._damage(0, "its header does not fit its checksum")
+            raise self._damage(0, "header checksum mismatch")
         start = packed[: _HEADER.size]
         _, index, term, salt = _HEADER.unpack(start)
         cipher = seal.opening(salt, start, packed[_HEADER.size : -_CHECKSUM_BYTES])
@@ -186,17 +186,17 @@ class SnapshotReader:
         (length,) = _LENGTH.unpack_from(end) if len(end) == _END_BYTES else (0,)
         fits = length_and_checksum == with_checksum(end[: _LENGTH.size])
         if not fits or not end.endswith(_END_MAGIC) or not length <= _TRAILER_BYTES_MAX:
-            raise self._damage(place, "it ends too soon")
+            raise self._damage(place, "unexpected end of file")
         start = place - length
         if start < _HEADER_BYTES:
-            raise self._damage(place, "it ends too soon")
+            raise self._damage(place, "unexpected end of file")
         return self._open_sealed(_TRAILER_NUMBER, self._file.read(start, length), start)
 
     def _open_sealed(self, number: int, sealed: bytes, offset: int) -> bytes:
         try:
             return self._cipher.open(number, sealed)
         except SealBrokenError as error:
-            raise self._damage(offset, "what stands there is not what was written") from error
+            raise self._damage(offset, "the data differs from what was written") from error
 
 
 def pack_snapshot_header(position: Position, seal: Seal) -> tuple[bytes, Cipher]:

@@ -83,9 +83,11 @@ class Snapshots:
             OSError: the disk fails.
         """
         if index < self.position.index:
-            raise ValueError(f"a snapshot of entry {index}, and there is one of {self.position}")
+            raise ValueError(
+                f"the snapshot of entry {index} is older than the existing one at {self.position}"
+            )
         if len(configuration) > CONFIGURATION_BYTES_MAX:
-            raise TooLargeError(f"a configuration of {len(configuration)} bytes")
+            raise TooLargeError(f"the configuration is too large: {len(configuration)} bytes")
         self._begun += 1
         return SnapshotWriter(self, Position(index, term), configuration, self._begun)
 
@@ -101,10 +103,12 @@ class Snapshots:
             try:
                 reader = self._open(meta.index)
             except FileNotFoundError as error:
-                raise SnapshotGoneError(f"the snapshot of entry {meta.index} is gone") from error
+                raise SnapshotGoneError(
+                    f"the snapshot of entry {meta.index} no longer exists"
+                ) from error
         if reader.meta != meta:
             reader.close()
-            raise SnapshotGoneError(f"the snapshot of entry {meta.index} is another one by now")
+            raise SnapshotGoneError(f"the snapshot of entry {meta.index} has been replaced")
         return reader
 
     def _open(self, index: int) -> "SnapshotReader":
@@ -175,7 +179,7 @@ class SnapshotWriter:
             OSError: the disk fails.
         """
         if len(part) > SNAPSHOT_PART_BYTES_MAX or self.parts >= PARTS_MAX:
-            raise TooLargeError(f"part {self.parts} of a snapshot, of {len(part)} bytes")
+            raise TooLargeError(f"snapshot too large at part {self.parts} ({len(part)} bytes)")
         self._write(self._cipher.seal(self.parts, part))
         self._lengths.append(len(part))
         self._bytes += len(part)
@@ -201,7 +205,7 @@ class SnapshotWriter:
         if digest is not None and digest != meta.digest:
             self.abort()
             raise SnapshotDamagedError(
-                f"the snapshot of entry {meta.index} that was received is not the one that was sent"
+                f"the received snapshot of entry {meta.index} does not match the one that was sent"
             )
         self._write(pack_snapshot_end(meta, self._lengths, self._cipher))
         self._sync()

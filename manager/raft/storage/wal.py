@@ -157,7 +157,7 @@ class WriteAheadLog:
     def add(self, command: bytes, index: int, term: int) -> None:
         """Appends an entry."""
         if index != self.last_index + 1:
-            raise ValueError(f"entry {index} after entry {self.last_index}")
+            raise ValueError(f"entry {index} cannot follow entry {self.last_index}")
         self.entries.append((command, index, term))
         self.bytes += len(command)
         self._enqueue(pack_entry(index, term, command))
@@ -165,7 +165,9 @@ class WriteAheadLog:
     def cut_from(self, index: int) -> None:
         """Truncates the log at ``index``. On disk the next entry replaces the former ones."""
         if index <= self.before.index:
-            raise ValueError(f"the log cannot be cut at {index}: it begins with {self.first_index}")
+            raise ValueError(
+                f"the log cannot be truncated at {index}: it begins with {self.first_index}"
+            )
         place = index - self.before.index - 1
         self.bytes -= sum(len(command) for command, _, _ in self.entries[place:])
         del self.entries[place:]
@@ -294,7 +296,7 @@ def _read(segments: Segments, place: str, snapshot: Position) -> Replay:
         if snapshot.index:
             raise JournalDamagedError(
                 f"{place} has a snapshot, but no log",
-                hint="restore it, or remove this manager from the swarm and let it join anew",
+                hint="restore the log, or remove this manager from the swarm and join it again",
             )
         replay.take(Begins(NOWHERE), place)
     for found in all_found:

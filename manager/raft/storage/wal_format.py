@@ -52,7 +52,7 @@ _POSITION = struct.Struct("<cQQ")
 _ENTRY = struct.Struct("<cQQI")
 _HARD_STATE = struct.Struct("<cQQH")
 _BEGINS, _FOLLOWS, _IS_ENTRY, _IS_HARD_STATE = b"B", b"F", b"E", b"H"
-_RESTORE = "restore the file, or remove this manager from the swarm and let it join anew"
+_RESTORE = "restore the file, or remove this manager from the swarm and join it again"
 
 
 class JournalDamagedError(SystemFailureError):
@@ -168,7 +168,7 @@ def unpack_header(data: bytes, name: str, seal: Seal) -> tuple[Header, Cipher]:
     start = packed[: _HEADER.size]
     if len(packed) < HEADER_BYTES or packed != with_checksum(packed[: -_CHECKSUM.size]):
         raise JournalDamagedError(
-            f"{name} is damaged at byte 0: its header does not fit its checksum", hint=_RESTORE
+            f"{name} is damaged at byte 0: header checksum mismatch", hint=_RESTORE
         )
     _, number, bytes_before, salt = _HEADER.unpack(start)
     cipher = seal.opening(salt, start, packed[_HEADER.size : -_CHECKSUM.size])
@@ -180,7 +180,7 @@ def unpack_header(data: bytes, name: str, seal: Seal) -> tuple[Header, Cipher]:
 def wrong_key(name: str) -> JournalDamagedError:
     """The error for a file with an unknown key."""
     return JournalDamagedError(
-        f"{name} is encrypted with another key than this manager's",
+        f"{name} is not encrypted with this manager's key",
         hint="restore the key that was used to write it",
     )
 
@@ -204,7 +204,7 @@ class SegmentReader:
                 opened = self._cipher.open(self.batches, memoryview(self._data)[start:end])
             except SealBrokenError as error:
                 raise self._damage(
-                    "a record was not written there: it does not open with this manager's key"
+                    "a record is misplaced or altered: it cannot be decrypted with this manager's key"
                 ) from error
             yield list(self._items(opened))
             self.end = end
@@ -217,9 +217,7 @@ class SegmentReader:
             JournalDamagedError: they do not.
         """
         if self.end != size:
-            raise self._damage(
-                "what stands there does not fit its checksum, and another file follows"
-            )
+            raise self._damage("checksum mismatch, and another file follows")
 
     def torn_bytes(self) -> int:
         """The number of bytes after the last batch that an interrupted write left and that may be cut off.
@@ -232,7 +230,7 @@ class SegmentReader:
             return 0
         self._refuse_good_batch_behind()
         if not self._looks_interrupted(len(tail)):
-            raise self._damage("what stands there does not fit its checksum")
+            raise self._damage("checksum mismatch")
         return len(tail)
 
     def _body(self, offset: int) -> tuple[int, int] | None:
@@ -283,10 +281,7 @@ class SegmentReader:
         place = self._data.find(self._cipher.mark, self.end + 1)
         while place >= 0:
             if self._body(place) is not None:
-                raise self._damage(
-                    "what stands there does not fit its checksum, "
-                    f"but good records follow from byte {place}"
-                )
+                raise self._damage(f"checksum mismatch, but valid records follow from byte {place}")
             place = self._data.find(self._cipher.mark, place + 1)
 
     def _items(self, opened: bytes) -> Iterator[Item]:
@@ -307,7 +302,7 @@ class SegmentReader:
                 yield Begins(position) if kind == _BEGINS else Follows(position)
             else:
                 raise JournalDamagedError(
-                    f"{self._name} holds something unknown in the record at byte {self.end}",
+                    f"{self._name} contains an unknown item in the record at byte {self.end}",
                     hint="it was written by a newer version of swarmd",
                 )
 

@@ -57,14 +57,14 @@ class Replay:
         """
         if self.before.index > snapshot.index:
             raise JournalDamagedError(
-                f"the log begins behind entry {self.before.index}, "
+                f"the log begins after entry {self.before.index}, "
                 + (
                     f"but the snapshot ends with entry {snapshot.index}"
                     if snapshot.index
-                    else "but there is no snapshot of what was before"
+                    else "but there is no snapshot of the earlier entries"
                 ),
-                hint="a snapshot or a part of the log is missing: restore it, or remove this manager from the swarm "
-                "and let it join anew",
+                hint="a snapshot or a part of the log is missing: restore it, or remove this "
+                "manager from the swarm and join it again",
             )
         if self.end.index < snapshot.index or self._term_of(snapshot.index) != snapshot.term:
             self.before = snapshot
@@ -78,7 +78,7 @@ class Replay:
     def _take_entry(self, item: EntryItem, name: str) -> None:
         if item.index > self.end.index + 1 or not self.is_begun:
             raise JournalDamagedError(
-                f"{name} holds entry {item.index} after entry {self.end.index}"
+                f"{name} contains entry {item.index} after entry {self.end.index}"
             )
         if item.index <= self.before.index:
             # The log was truncated there. Only a snapshot that contains this entry has the former ones.
@@ -98,8 +98,8 @@ class Replay:
             return
         if position.index > self.end.index or self._term_of(position.index) != position.term:
             raise JournalDamagedError(
-                f"{name} goes on behind entry {position.index} of term {position.term}, "
-                f"which is not in the log before it"
+                f"{name} continues after entry {position.index} of term {position.term}, which "
+                "is not in the preceding log"
             )
         del self.entries[position.index - self.before.index :]
 
@@ -114,6 +114,6 @@ class Replay:
         commit = max(self.state.commit, snapshot.index)
         if commit > self.end.index:
             raise JournalDamagedError(
-                f"the log ends with entry {self.end.index}, but says that entry {commit} was committed"
+                f"the log ends with entry {self.end.index}, but entry {commit} is recorded as committed"
             )
         self.state = HardState(self.state.term, commit, self.state.vote)

@@ -174,7 +174,9 @@ class Segments:
         finally:
             file.close()
         if header.number != number:
-            raise JournalDamagedError(f"{file.name} is segment {header.number} under another name")
+            raise JournalDamagedError(
+                f"{file.name} contains segment {header.number}, which does not match its name"
+            )
         return header, cipher
 
     def _go_on_behind(self, last: Header, reader: SegmentReader) -> None:

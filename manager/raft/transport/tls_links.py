@@ -134,7 +134,7 @@ class TlsLinks:
             return False
         frame = pack(message)
         if len(frame) > FRAME_BYTES_MAX:
-            raise ValueError(f"a {type(message).__name__} of {len(frame)} bytes cannot be sent")
+            raise ValueError(f"cannot send a {type(message).__name__} of {len(frame)} bytes")
         return link.current.send(frame)
 
     def is_connected(self, member_id: str) -> bool:
@@ -208,7 +208,7 @@ class TlsLinks:
                 raise ForbiddenError(f"node {peer.node_id} is no longer a manager of this cluster")
             unlisted = {other for other in self._links if other not in nodes} - {sender}
             if len(unlisted) >= UNLISTED_MAX:
-                raise UnavailableError("too many members that are not listed are connected")
+                raise UnavailableError("too many unlisted members are connected")
         elif nodes[sender] != peer.node_id:
             raise ForbiddenError(f"member {sender} is not on node {peer.node_id}")
 
@@ -239,13 +239,13 @@ class TlsLinks:
             try:
                 stream = await self._dial(member_id, address)
             except UpgradeRefusedError as error:
-                self._warn(member_id, "a manager refuses a link", error.message)
+                self._warn(member_id, "a manager refused the connection", error.message)
                 if error.status == _GONE and self._receive is not None:
                     self._receive(member_id, Removed(member_id=self._me.member_id))
                 if error.status < 500:  # noqa: PLR2004 - a server's fault may pass
                     wait = REFUSED_AGAIN_SECONDS
             except (SwarmdError, OSError, ValueError) as error:
-                self._warn(member_id, "a manager cannot be reached", reason_of(error))
+                self._warn(member_id, "cannot reach a manager", reason_of(error))
             else:
                 self._adopt(member_id, stream, is_dialled=True)
                 continue
@@ -266,7 +266,7 @@ class TlsLinks:
             raise ForbiddenError("the peer is not a manager of this cluster")
         nodes = {member.member_id: member.node_id for member in self._status().members}
         if nodes.get(member_id, peer.node_id) != peer.node_id:
-            raise ForbiddenError(f"node {peer.node_id} responded, which is not the member's node")
+            raise ForbiddenError(f"node {peer.node_id} responded instead of the member's node")
 
     # ------------------------------------------------------------------------------------ connections
 
@@ -301,7 +301,7 @@ class TlsLinks:
             return
         link.current = next(iter(link.streams.values()), None)
         if link.current is None:
-            log.info("a link has ended", extra={"member": member_id, "reason": why})
+            log.info("a connection to a manager ended", extra={"member": member_id, "reason": why})
             link.lost.set()
             del self._links[member_id]
         self._notify(member_id)
@@ -319,7 +319,7 @@ class TlsLinks:
         try:
             message = unpack(frame)
         except CodecError as error:
-            self._warn(member_id, "a manager sent what is no message", str(error))
+            self._warn(member_id, "a manager sent an invalid message", str(error))
             stream.abort("received an invalid message")
             return
         self._receive(member_id, message)
@@ -338,11 +338,11 @@ class TlsLinks:
 
 def _told_if_broken(dialling: asyncio.Task[None]) -> None:
     if not dialling.cancelled() and (error := dialling.exception()) is not None:
-        log.critical("dialling other managers has failed", exc_info=error)
+        log.critical("failed to connect to other managers", exc_info=error)
 
 
 def _member_id(request: web.Request, header: str) -> str:
     member_id = request.headers.get(header, "")
     if not _MEMBER_ID.fullmatch(member_id):
-        raise InvalidInputError(f"{header} is not the id of a member")
+        raise InvalidInputError(f"{header} is not a valid member id")
     return member_id

@@ -109,7 +109,7 @@ def test_a_namespace_of_somebody_else_is_not_taken(
 
 
 def test_one_that_is_not_there_is_told_with_those_that_are(records: Records) -> None:
-    with pytest.raises(NotFoundError, match="lab up makes one"):
+    with pytest.raises(NotFoundError, match="create one with swarmctl lab up"):
         records.read("x")
     with records.new(WANTED):
         pass

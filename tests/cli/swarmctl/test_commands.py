@@ -529,7 +529,7 @@ def test_snapshot_save_writes_a_whole_file_for_its_owner_only(
     assert run("swarm", "snapshot", "save", str(file)) == (
         1,
         "",
-        "Error: the saved cluster is damaged: its digest is another\n",
+        "Error: the saved cluster is damaged: checksum mismatch\n",
     )
     assert (file.read_bytes(), sorted(tmp_path.iterdir())) == (SAVED, before)
 
@@ -547,7 +547,7 @@ def test_snapshot_inspect_needs_no_swarmd(run: Run, tmp_path: Path) -> None:
     assert run("swarm", "snapshot", "inspect", str(file)) == (
         1,
         "",
-        "Error: the saved cluster is damaged: its digest is another\n",
+        "Error: the saved cluster is damaged: checksum mismatch\n",
     )
 
 

@@ -46,9 +46,9 @@ def test_the_path_is_the_socket_on_the_other_host() -> None:
 
 WRONG = {
     "no host": ("ssh://", r"use ssh://\[user@\]host"),
-    "a password": ("ssh://me:secret@host", "takes no password"),
+    "a password": ("ssh://me:secret@host", "must not contain a password"),
     "a port that is none": ("ssh://host:x", "invalid host"),
-    "a query": ("ssh://host/a?b", "ends with its path"),
+    "a query": ("ssh://host/a?b", "must not have a query or fragment"),
 }
 
 

@@ -123,7 +123,7 @@ REFUSED = {
     "an unknown key names the nearest": ("data-rot: /x", "did you mean 'data-root'?"),
     "an unknown key without a value": ("data-rot:", "did you mean 'data-root'?"),
     "not a map": ("- a", "must be a map"),
-    "not YAML": ("a: [", "is not YAML"),
+    "not YAML": ("a: [", "is not valid YAML"),
     "a relative directory": ("data-root: x", "absolute"),
     "an unknown level": ("log-level: loud", "one of debug"),
     "tcp without TLS": ("host: tcp://0.0.0.0:2376", "--tlsverify"),

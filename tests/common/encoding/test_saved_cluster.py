@@ -42,17 +42,17 @@ def test_a_missing_end_is_noticed(length: int) -> None:
 
 
 OTHERS: dict[str, tuple[bytes, str]] = {
-    "another file": (b"PK" * 50, "this is no saved cluster"),
+    "another file": (b"PK" * 50, "the file is not a saved cluster"),
     "another format": (
         WHOLE[:21] + b"\x09" + WHOLE[22:],
         (
-            f"the saved cluster is of format 9, and this version ({VERSION}) reads format {FORMAT} "
+            f"the saved cluster has format 9, but this version ({VERSION}) reads format {FORMAT} "
             "(use the version that wrote it)"
         ),
     ),
     "a length that cannot be": (
         WHOLE[:22] + b"\xff" * 60,
-        "the saved cluster is damaged: a length in it cannot be",
+        "the saved cluster is damaged: invalid length field",
     ),
     "a head that is none": (
         WHOLE[:22] + b"\x00\x00\x00\x01\x05",
@@ -60,7 +60,7 @@ OTHERS: dict[str, tuple[bytes, str]] = {
     ),
     "more behind its end": (
         WHOLE + b"x",
-        "the saved cluster is damaged: something follows its end",
+        "the saved cluster is damaged: unexpected trailing data",
     ),
 }
 

@@ -90,7 +90,7 @@ JSON = {"Content-Type": "application/json"}
 async def test_refuses_a_null_character_in_a_url(client: Client) -> None:
     answer = await client.get("/query/flag?x=a%00b")
     assert answer.status == 400
-    assert await answer.json() == {"message": "invalid request: its URL has a null character"}
+    assert await answer.json() == {"message": "invalid request: the URL contains a null character"}
 
 
 LARGE = "x" * 1024 * 1024

@@ -106,7 +106,7 @@ def test_sends_requests(method: str, data: bytes | list[bytes] | None, expected:
 
 
 def test_a_header_cannot_bring_another_one() -> None:
-    with pytest.raises(ValueError, match="one line"):
+    with pytest.raises(ValueError, match="line breaks"):
         send(Line(), "GET", "/x", {"X-Swarmd-Node": "a\r\nX-Other: b"}, None)
 
 

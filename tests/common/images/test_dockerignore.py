@@ -76,8 +76,8 @@ def test_what_is_left(name):
 
 FAULTS = {
     "!": "invalid pattern in .dockerignore: '!' excepts nothing",
-    "a[b": "invalid pattern in .dockerignore: 'a[b': a bracket has no end",
-    "a**b**c**d": "invalid pattern in .dockerignore: 'a**b**c**d': too many ** beside other characters",
+    "a[b": "invalid pattern in .dockerignore: 'a[b': missing closing bracket",
+    "a**b**c**d": "invalid pattern in .dockerignore: 'a**b**c**d': too many ** wildcards next to other characters",
     "a" * 5000: "a pattern in .dockerignore is longer than 4096 characters",
 }
 

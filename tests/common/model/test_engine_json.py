@@ -292,7 +292,7 @@ REFUSED: dict[str, tuple[Any, Any, str]] = {
     "a number beyond any": (Replicated, {"Replicas": json.loads("1e400")}, "out of range"),
     "a ratio beyond any": (UpdateConfig, {"MaxFailureRatio": json.loads("1e400")}, "out of range"),
     "a ratio of many digits": (UpdateConfig, {"MaxFailureRatio": 10**400}, "out of range"),
-    "a null character": (NodeSpec, {"Name": "a\0b"}, "NodeSpec.Name: it has a null character"),
+    "a null character": (NodeSpec, {"Name": "a\0b"}, "NodeSpec.Name: it contains a null character"),
     "a null character in a label": (NodeSpec, {"Labels": {"a\0": "b"}}, "a null character"),
     "a fraction": (Replicated, {"Replicas": 1.5}, "expected an integer, found float"),
     "true for a number": (Replicated, {"Replicas": True}, "expected an integer, found bool"),

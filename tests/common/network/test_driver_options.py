@@ -24,7 +24,7 @@ REFUSED: dict[str, tuple[str, dict[str, str], type[SwarmdError], str]] = {
         "bridge",
         {f"{BRIDGE}gateway_mode_ipv4": "isolated"},
         NotImplementedHereError,
-        "gateway_mode_ipv4 with 'isolated' of driver bridge is not available",
+        "gateway_mode_ipv4 with value 'isolated' is not supported by driver bridge",
     ),
     "what only another driver heeds": (
         "overlay",

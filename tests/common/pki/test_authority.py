@@ -106,10 +106,10 @@ def _anothers_request() -> bytes:
 
 
 REFUSED = {
-    "no request": (lambda: b"hello", "not a certificate request"),
-    "a certificate": (lambda: root_of().certificate, "not a certificate request"),
+    "no request": (lambda: b"hello", "not a PEM-encoded certificate request"),
+    "a certificate": (lambda: root_of().certificate, "not a PEM-encoded certificate request"),
     "an RSA key": (_rsa_request, "not for an ECDSA P-256 key"),
-    "a key that did not sign it": (_anothers_request, "not signed by its own key"),
+    "a key that did not sign it": (_anothers_request, "invalid signature"),
     "too much": (lambda: b"x" * 5000, "too large"),
 }
 

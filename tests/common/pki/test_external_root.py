@@ -135,22 +135,22 @@ def test_taken_and_believed_before_and_after_it_is_the_root(case: str, tmp_path:
 
 CERTIFICATE, KEY = made()
 REFUSED: dict[str, tuple[Callable[[], tuple[str, str]], str]] = {
-    "nothing": (lambda: ("", KEY), "not one in PEM"),
-    "no certificate": (lambda: ("hello", KEY), "not one in PEM"),
+    "nothing": (lambda: ("", KEY), "not a PEM-encoded certificate"),
+    "no certificate": (lambda: ("hello", KEY), "not a PEM-encoded certificate"),
     "a huge one": (lambda: ("x" * (PEM_CHARACTERS_MAX + 1), KEY), "longer than"),
     "two": (lambda: (CERTIFICATE * 2, KEY), "multiple certificates"),
-    "no key": (lambda: (CERTIFICATE, "hello"), "not a private key"),
+    "no key": (lambda: (CERTIFICATE, "hello"), "not a PEM-encoded private key"),
     "a huge key": (lambda: (CERTIFICATE, "x" * (PEM_CHARACTERS_MAX + 1)), "longer than"),
     "an encrypted key": (lambda: (CERTIFICATE, pem_of(P256, b"word")), "encrypted"),
-    "another key": (lambda: (CERTIFICATE, pem_of(RSA)), "not that of the CA key"),
+    "another key": (lambda: (CERTIFICATE, pem_of(RSA)), "does not match the CA key"),
     "a short RSA key": (
         lambda: made(key=rsa.generate_private_key(65537, 1024)),
         "1024 bits",
     ),
-    "another curve": (lambda: made(key=ec.generate_private_key(ec.SECP256K1())), "another curve"),
+    "another curve": (lambda: made(key=ec.generate_private_key(ec.SECP256K1())), "must use curve"),
     "another kind of key": (
         lambda: made(key=ed25519.Ed25519PrivateKey.generate()),
-        "neither ECDSA nor RSA",
+        "must be ECDSA or RSA",
     ),
     "one that another has signed": (lambda: made(issuer="above", signer=RSA), "not self-signed"),
     "one whose signature is another's": (lambda: made(signer=RSA), "not self-signed"),

@@ -57,12 +57,12 @@ WRONG = {
     "another word": (f"TOKEN-1-{DIGEST}-{SECRET}", "does not begin with SWMTKN-1-"),
     "an endless word": ("SWMTKN-1-" + "x" * 100_000, "does not begin with SWMTKN-1-"),
     "a newer version": (f"SWMTKN-2-1-{DIGEST}-{SECRET}", "only version 1 is known"),
-    "a part too few": (f"SWMTKN-1-{DIGEST}", "does not have four parts"),
-    "a part too many": (f"SWMTKN-1-{DIGEST}-{SECRET}-", "does not have four parts"),
+    "a part too few": (f"SWMTKN-1-{DIGEST}", "expected four parts"),
+    "a part too many": (f"SWMTKN-1-{DIGEST}-{SECRET}-", "expected four parts"),
     "a cut digest": (f"SWMTKN-1-{DIGEST[1:]}-{SECRET}", "its digest has 49 characters, not 50"),
     "a cut secret": (f"SWMTKN-1-{DIGEST}-{SECRET[1:]}", "its secret has 24 characters, not 25"),
-    "capital letters": (f"SWMTKN-1-{DIGEST}-{'A' * 25}", "its secret has characters that are"),
-    "other digits": (f"SWMTKN-1-{DIGEST}-{'²' * 25}", "its secret has characters that are"),
+    "capital letters": (f"SWMTKN-1-{DIGEST}-{'A' * 25}", "its secret may contain only"),
+    "other digits": (f"SWMTKN-1-{DIGEST}-{'²' * 25}", "its secret may contain only"),
 }
 
 

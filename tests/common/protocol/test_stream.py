@@ -163,7 +163,7 @@ async def test_too_large_a_frame_ends_the_stream_at_once(end: End) -> None:
     end.comes(framed(b"fine") + length_prefix(b"x" * 1001))
     assert end.transport.ended == "aborted"
     end.stream.connection_lost(None)
-    assert end.ended == ["a frame of 1001 bytes, over 1000"]
+    assert end.ended == ["frame too large: 1001 bytes, over the limit of 1000"]
 
 
 async def test_nothing_is_given_after_the_end(end: End) -> None:

@@ -148,10 +148,10 @@ async def answered(answer: bytes, client: ssl.SSLContext, server: ssl.SSLContext
 
 
 NO_ANSWERS = {
-    "nothing": (b"", "has closed the connection"),
+    "nothing": (b"", "closed the connection"),
     "not HTTP": (b"hello\r\n\r\n", "is not HTTP"),
     "an old HTTP": (b"HTTP/1.0 200 OK\r\n\r\n", "is not HTTP"),
-    "half a head": (b"HTTP/1.1 101 Switching", "has closed the connection"),
+    "half a head": (b"HTTP/1.1 101 Switching", "closed the connection"),
     "an endless head": (b"HTTP/1.1 101 S\r\n" + b"X: y\r\n" * 4000, "headers are too long"),
 }
 
@@ -185,5 +185,5 @@ def test_refuses_what_is_no_address(text: str) -> None:
 async def test_an_address_that_no_host_can_have_is_one_that_cannot_be_reached(host: str) -> None:
     door = StreamTarget(address=f"{host}:2377", path="/", protocol=PROTOCOL)
     context = ssl.create_default_context()
-    with pytest.raises(UnavailableError, match="cannot be the name of a host"):
+    with pytest.raises(UnavailableError, match="is not a valid host name"):
         await dial(door, context, BOUNDS, lambda _: None)

@@ -20,7 +20,7 @@ REFUSED = {
     ":healthy": "invalid dependency ':healthy'",
     "db,": "invalid dependency ''",
     "db:started:healthy": "invalid dependency 'db:started:healthy'",
-    "db,db:healthy": "names a service twice",
+    "db,db:healthy": "lists a service twice",
     ",".join(f"s{number}" for number in range(65)): "at most 64",
 }
 NAMES = st.from_regex(r"[a-z][a-z0-9_-]{0,9}", fullmatch=True)

@@ -39,7 +39,7 @@ def test_a_task_surely_runs_no_more_after_lease_grace_and_slack() -> None:
 @pytest.mark.parametrize(
     ("labels", "error"),
     [
-        ({REPLACE_LABEL: "true", STOP_AFTER_LABEL: "30s"}, "exclude each other"),
+        ({REPLACE_LABEL: "true", STOP_AFTER_LABEL: "30s"}, "mutually exclusive"),
     ],
 )
 def test_refuses_what_it_cannot_do_about_replacing(labels: dict[str, str], error: str) -> None:

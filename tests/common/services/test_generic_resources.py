@@ -33,9 +33,9 @@ BAD = {
     "none of it": (("SSD=0",), "must be from 1"),
     "less than none": (("SSD=-1",), "must be from 1"),
     "more than can be": ((f"SSD={2**63}",), "must be from 1"),
-    "a number twice": (("SSD=1", "SSD=2"), "given twice"),
-    "a name twice": (("GPU=a", "GPU=a"), "given twice"),
-    "a number and a name": (("GPU=a", "GPU=1"), "both as a number and by names"),
+    "a number twice": (("SSD=1", "SSD=2"), "specified twice"),
+    "a name twice": (("GPU=a", "GPU=a"), "specified twice"),
+    "a number and a name": (("GPU=a", "GPU=1"), "both as a count and by name"),
     "too many": (tuple(f"GPU=u{n}" for n in range(GENERIC_RESOURCES_MAX + 1)), "more than"),
 }
 

@@ -65,7 +65,7 @@ def test_labels(name: str) -> None:
 
 REFUSED = {
     "a label that there is not": ({"swarmd.health.htpp": "80"}, "unknown label swarmd.health.htpp"),
-    "two": ({"swarmd.health.http": "80", "swarmd.health.tcp": "80"}, "exclude each other"),
+    "two": ({"swarmd.health.http": "80", "swarmd.health.tcp": "80"}, "mutually exclusive"),
     "no port": ({"swarmd.health.tcp": "web"}, "invalid healthcheck 'TCP web'"),
 }
 

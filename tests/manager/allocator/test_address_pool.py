@@ -48,9 +48,9 @@ def test_begins_after_the_highest_that_is_taken() -> None:
 
 
 CANNOT = {
-    "10.9.0.1": "address 10.9.0.1 is the gateway's or kept free on its network",
-    "10.9.0.7": "address 10.9.0.7 is none that subnet 10.9.0.0/29 gives to anyone",
-    "10.9.1.1": "address 10.9.1.1 is none that subnet 10.9.0.0/29 gives to anyone",
+    "10.9.0.1": "address 10.9.0.1 is reserved on its network, as the gateway or an auxiliary address",
+    "10.9.0.7": "address 10.9.0.7 is not an assignable address of subnet 10.9.0.0/29",
+    "10.9.1.1": "address 10.9.1.1 is not an assignable address of subnet 10.9.0.0/29",
     "10.9.0.2": "address 10.9.0.2 is already in use on its network",
 }
 

@@ -163,7 +163,7 @@ def full(tasks: int) -> tuple[State, AllocatorLoop]:
     return state, loop
 
 
-FULL = "no address is free on network net (10.9.0.0/29)"
+FULL = "no free address on network net (10.9.0.0/29)"
 
 
 def test_without_space_the_tasks_that_wait_say_so() -> None:
@@ -272,7 +272,7 @@ def test_containers_that_are_nobodys_tasks_get_what_they_ask_for_or_the_reason()
     assert [state.tasks[one].status.err for one in "bde"] == [
         "address 10.9.0.77 is already in use on its network (net)",
         "network gone not found",
-        "address 10.1.1.1 is in no subnet of network net",
+        "address 10.1.1.1 is not in any subnet of network net",
     ]
     had = state.tasks["a"]
     applied(state, [Delete(table="task", id="a")])

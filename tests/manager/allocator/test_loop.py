@@ -68,7 +68,7 @@ def test_a_service_without_tasks_says_that_no_address_is_free_until_one_is() -> 
     for name in ("a", "b"):
         applied(state, considered(loop, state, name))
     service = state.services["b"]
-    assert service.endpoint.err == "no address is free on network ingress (10.0.0.0/30)"
+    assert service.endpoint.err == "no free address on network ingress (10.0.0.0/30)"
     assert considered(loop, state, "b") == ()
     assert list(loop.touched(state, Changed(wanting("b", port=81), service))) == ["b"]
     told = Changed(replace(service, endpoint=replace(service.endpoint, err="")), service)

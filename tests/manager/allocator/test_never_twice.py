@@ -292,7 +292,7 @@ class Play:
                 continue
             hosts = set(map(str, ipaddress.ip_network(network.subnets[0].subnet).hosts()))
             free = hosts - {network.subnets[0].gateway} - {a for n, a in taken if n == network.id}
-            err = f"no address is free on network {network.spec.name} "
+            err = f"no free address on network {network.spec.name} "
             for task in self.state.tasks.values():
                 is_lost = task.service_id and task.service_id not in self.state.services
                 waits = task.status.state == S.NEW and not is_lost

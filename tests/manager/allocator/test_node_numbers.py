@@ -57,7 +57,7 @@ def test_without_a_number_a_node_waits_until_another_is_gone(
     loop = NodeNumberLoop()
     assert list(loop.keys(state)) == ["new"]
     look(loop, state, "new")
-    assert "no node number is free for node new" in caplog.text
+    assert "no free node number for node new" in caplog.text
     gone = state.nodes["n1"]
     applied(state, [Delete(table="node", id="n1")])
     assert list(loop.touched(state, Changed(gone, None))) == ["new"]

@@ -79,7 +79,7 @@ def test_a_port_that_another_service_only_asks_for_goes_to_who_comes_first() -> 
 
 def test_when_no_dynamic_port_is_left_it_says_so() -> None:
     requested = {(TCP, number) for number in range(DYNAMIC_PORT_MIN, DYNAMIC_PORT_MAX + 1)}
-    with pytest.raises(PortsError, match="no tcp port is free between 30000 and 32767"):
+    with pytest.raises(PortsError, match="no free tcp port between 30000 and 32767"):
         allocate_ports(service(ports=[port()]), Others(requested=requested))
 
 

@@ -61,14 +61,14 @@ def test_what_is_not_there_yet() -> None:
     with pytest.raises(NetworkMissingError, match=r"^network new has no subnet yet$") as caught:
         networks_of_spec(spec("net", "new"), KNOWN, None)
     assert caught.value.network_id == "new"
-    with pytest.raises(NetworkMissingError, match=r"^there is no ingress network"):
+    with pytest.raises(NetworkMissingError, match=r"^no ingress network exists"):
         networks_of_spec(spec(ports=[PUBLISHED]), {"net": network()}, None)
 
 
 def test_until_a_cluster_has_its_first_ingress_network_ports_are_published_without() -> None:
     published = spec("bridge", ports=[PUBLISHED])
     assert networks_of_spec(published, KNOWN, None, awaits_ingress=True) == ()
-    with pytest.raises(NetworkMissingError, match=r"^there is no ingress network"):
+    with pytest.raises(NetworkMissingError, match=r"^no ingress network exists"):
         networks_of_spec(spec("net", ports=[PUBLISHED]), KNOWN, None, awaits_ingress=True)
 
 

@@ -78,15 +78,15 @@ CANNOT: dict[str, tuple[NetworkSpec, str]] = {
     ),
     "of loopback": (
         asking(IpamConfig(subnet="127.1.0.0/24")),
-        "subnet 127.1.0.0/24 has no addresses that a container can have",
+        "subnet 127.1.0.0/24 has no addresses that can be assigned to containers",
     ),
     "of multicast": (
         asking(IpamConfig(subnet="224.1.0.0/24")),
-        "subnet 224.1.0.0/24 has no addresses that a container can have",
+        "subnet 224.1.0.0/24 has no addresses that can be assigned to containers",
     ),
     "a gateway without a subnet": (
         asking(IpamConfig(gateway="10.1.0.1")),
-        "a gateway, a range and auxiliary addresses need a subnet",
+        "a gateway, IP range or auxiliary address requires a subnet",
     ),
     "a gateway elsewhere": (
         asking(IpamConfig(subnet="10.1.0.0/24", gateway="10.2.0.1")),
@@ -98,14 +98,14 @@ CANNOT: dict[str, tuple[NetworkSpec, str]] = {
     ),
     "a range elsewhere": (
         asking(IpamConfig(subnet="10.1.0.0/24", ip_range="10.2.0.0/25")),
-        "range 10.2.0.0/25 is no part of subnet 10.1.0.0/24",
+        "range 10.2.0.0/25 is not within subnet 10.1.0.0/24",
     ),
     "IPv6 unasked": (asking(IpamConfig(subnet="fd00::/64")), "subnet fd00::/64 needs IPv6 enabled"),
     "twice the same": (
         asking(IpamConfig(subnet="10.1.0.0/24"), IpamConfig(subnet="10.1.0.0/16")),
         "subnet 10.1.0.0/16 overlaps with 10.1.0.0/24 of the same network",
     ),
-    "too many": (asking(*[IpamConfig()] * 33), "a network has at most 32 subnets"),
+    "too many": (asking(*[IpamConfig()] * 33), "a network can have at most 32 subnets"),
 }
 
 
@@ -119,7 +119,7 @@ def test_what_cannot_be(case: str) -> None:
 
 def test_full_pools_are_named() -> None:
     pools = replace(POOLS, pools=("10.1.0.0/24",))
-    with pytest.raises(SubnetsError, match=r"no IPv4 subnet is free .* \(10\.1\.0\.0/24\)$"):
+    with pytest.raises(SubnetsError, match=r"no free IPv4 subnet .* \(10\.1\.0\.0/24\)$"):
         given_for(asking(), "10.1.0.0/24", pools=pools)
 
 

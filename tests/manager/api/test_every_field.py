@@ -254,7 +254,7 @@ async def test_outcome(swarm: ApiSwarm, kind: str, outcome: str, fields: Json) -
 
     assert (status in (400, 403, 501)) if outcome == REFUSED else (status in (200, 201)), answer
     if outcome != REFUSED:
-        assert bool(re.search("no effect|without effect", str(answer))) == (outcome == WARNS), (
+        assert bool(re.search("no effect|ignored options", str(answer))) == (outcome == WARNS), (
             answer
         )
     if outcome == EFFECT:

@@ -134,7 +134,7 @@ async def test_a_list_that_is_too_long_is_refused(
     await _tell(swarm, {"w1": [held(one, f"{HUB}/app:1") for one in (ID, OTHER_ID, THIRD_ID)]})
     status, message = await swarm.call("GET", "/swarmd/images")
     assert status == 400
-    assert message.startswith("the nodes have too many images for one list")
+    assert message.startswith("too many images to list")
 
 
 async def test_another_manager_passes_the_question_on_to_the_leader(swarm: ApiSwarm) -> None:

@@ -177,7 +177,7 @@ async def test_tasks_of_a_job_are_to_complete_and_count_from_zero(swarm):
         ({"Labels": {table.SCHEDULE.name: "0 25 * * *"}}, "bad hour"),
         ({"Labels": {**NIGHTLY, table.SCHEDULE_TIMEZONE.name: "Mars"}}, 'unknown time zone "Mars"'),
         ({"Labels": {**NIGHTLY, table.SCHEDULE_OVERLAP.name: "allow"}}, "forbid"),
-        ({"Labels": {**NIGHTLY, **MIGRATION}}, "exclude each other"),
+        ({"Labels": {**NIGHTLY, **MIGRATION}}, "mutually exclusive"),
         ({"Labels": {table.SCHEDULE_SUSPEND.name: "true"}}, "needs swarmd.schedule"),
         ({"Mode": None, "Labels": NIGHTLY}, "swarmd.schedule applies only to jobs"),
         ({"Mode": None, "Labels": {table.JOB_TIMEOUT.name: "1m"}}, "only to jobs and migrations"),

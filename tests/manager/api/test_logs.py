@@ -127,7 +127,7 @@ async def test_following_goes_on_when_another_manager_leads(swarm: ApiSwarm) -> 
     await swarm.add(FIRST)
     logs = swarm.manager.logs
     logs.lines = [_line(FIRST, b"one\n")]
-    logs.fault = NotLeaderError("the manager that leads has changed")
+    logs.fault = NotLeaderError("the leader has changed")
     answer = await swarm.client.get("/services/web/logs?stdout=1&follow=1&tail=3")
     assert await answer.content.readexactly(12) == frame(STDOUT, b"one\n")
     await settle()

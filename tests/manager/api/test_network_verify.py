@@ -25,14 +25,14 @@ Json = dict[str, Any]
 DIFFERENCES = {
     "nothing": ({"node/a": "1"}, {"node/a": "1"}, []),
     "one that did not come": (
-        {"endpoint/net/t": "1"}, {}, [("net", "it was not told of endpoint/net/t")],
+        {"endpoint/net/t": "1"}, {}, [("net", "record endpoint/net/t is missing on the node")],
     ),
     "one that stayed": (
-        {}, {"network/net": "1"}, [("net", "it knows network/net, which is no longer so")],
+        {}, {"network/net": "1"}, [("net", "record network/net is on the node but no longer in the store")],
     ),
     "one that is old": (
         {"node/a": "2"}, {"node/a": "1"},
-        [("", "it knows node/a otherwise than the store has it")],
+        [("", "record node/a on the node differs from the store")],
     ),
 }  # fmt: skip
 
@@ -45,7 +45,7 @@ def test_records_are_compared(stored: Json, told: Json, expected: list[tuple[str
 def test_of_many_differences_some_are_told_and_all_are_counted() -> None:
     told = list(differences({f"node/{number}": "" for number in range(1000)}, {}))
     assert len(told) == PROBLEMS_MAX + 1
-    assert told[-1] == ("", f"{1000 - PROBLEMS_MAX} more records are not as in the store")
+    assert told[-1] == ("", f"{1000 - PROBLEMS_MAX} more records differ from the store")
 
 
 def test_a_report_travels() -> None:
@@ -58,7 +58,7 @@ def test_a_report_travels() -> None:
         {"Digests": {}, "Differences": [1]},
     ]
     for other in others:
-        with pytest.raises(ValueError, match="no report"):
+        with pytest.raises(ValueError, match="not a valid network report"):
             from_json(other)
 
 
@@ -123,7 +123,7 @@ class Answering:
 REFUSALS = {
     "an older one": (b"HTTP/1.1 404 Not Found\r\n\r\n", "it answers '404 Not Found'"),
     "no JSON": (b"HTTP/1.1 200 OK\r\n\r\n<", "unexpected response"),
-    "nothing": (b"", "it answers ''"),
+    "nothing": (b"", "unexpected status ''"),
 }
 
 

@@ -116,7 +116,7 @@ REFUSED: dict[str, tuple[Json, int, str]] = {
     "a range without its subnet": (
         {"IPAM": {"Config": [{"IPRange": "10.0.0.0/25"}]}},
         400,
-        "an address range, gateway or auxiliary address needs its subnet",
+        "an address range, gateway or auxiliary address requires a subnet",
     ),
     "overlapping subnets": (
         {"IPAM": {"Config": [{"Subnet": "10.0.0.0/24"}, {"Subnet": "10.0.0.0/16"}]}},
@@ -126,7 +126,7 @@ REFUSED: dict[str, tuple[Json, int, str]] = {
     "IPv6 that is not enabled": (
         {"IPAM": {"Config": [{"Subnet": "fd00::/64"}]}},
         400,
-        "subnet fd00::/64 is of IPv6, which is not enabled",
+        "subnet fd00::/64 is an IPv6 subnet, but IPv6 is not enabled",
     ),
     "another IPAM driver": ({"IPAM": {"Driver": "x"}}, 404, "could not find IPAM driver x"),
     "a config-only network": (
@@ -137,7 +137,7 @@ REFUSED: dict[str, tuple[Json, int, str]] = {
     "an overlay after a configuration": (
         {"ConfigFrom": {"Network": "here"}},
         501,
-        "overlay networks after a configuration of nodes are not available",
+        "overlay networks cannot use a configuration network (--config-from)",
     ),
     "a configuration beside another's": (
         {
@@ -152,7 +152,7 @@ REFUSED: dict[str, tuple[Json, int, str]] = {
     "another driver of the cluster": (
         {"Driver": "bridge", "Scope": "swarm"},
         501,
-        "networks of the cluster with the driver bridge are not available",
+        "swarm-scoped networks with the bridge driver are not supported",
     ),
 }
 
@@ -180,7 +180,7 @@ async def test_keeps_options_that_are_the_users_own_and_says_so(
     swarm: ApiSwarm, driver: str
 ) -> None:
     status, answer = await create(swarm, Driver=driver, Options={"com.example.team": "a"})
-    assert (status, answer["Warning"]) == (201, "without effect: com.example.team")
+    assert (status, answer["Warning"]) == (201, "ignored options: com.example.team")
 
 
 async def test_an_option_may_ask_for_ipv6(swarm: ApiSwarm) -> None:

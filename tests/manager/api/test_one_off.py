@@ -91,7 +91,7 @@ async def test_the_leader_removes_the_job_of_a_silent_client(swarm: ApiSwarm) ->
         (RUN, {"Args": "ls"}, (400, "Args")),
         (RUN, {"Args": ["a\0b"]}, (400, "Args")),
         (RUN, {"Slot": -1}, (400, "has no slot -1")),
-        (RUN, {"Spec": service_body("other")}, (400, "the one in the path")),
+        (RUN, {"Spec": service_body("other")}, (400, "the name in the path")),
         (f"{RUN}/start", {}, (400, "is not a one-off command")),
     ],
 )

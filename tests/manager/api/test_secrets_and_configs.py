@@ -227,7 +227,7 @@ MALFORMED: dict[str, tuple[Any, str]] = {
     ),
     "a directory": (
         lambda noun: file(noun, Name="a/"),
-        "malformed file {} reference: the target 'a/' is no file's name",
+        "malformed file {} reference: the target 'a/' is not a valid file name",
     ),
     "a way out": (
         lambda noun: file(noun, Name="../../etc/shadow"),
@@ -235,9 +235,9 @@ MALFORMED: dict[str, tuple[Any, str]] = {
     ),
     "an owner by name": (
         lambda noun: file(noun, UID="www-data"),
-        "{} 'key': invalid UID 'www-data': it is a number",
+        "{} 'key': invalid UID 'www-data': must be a number",
     ),
-    "no owner": (lambda noun: file(noun, GID=""), "{} 'key': invalid GID '': it is a number"),
+    "no owner": (lambda noun: file(noun, GID=""), "{} 'key': invalid GID '': must be a number"),
     "a mode that is none": (lambda noun: file(noun, Mode=-1), "{} 'key': invalid mode -1"),
 }
 
@@ -290,7 +290,7 @@ async def test_refuses_more_bytes_than_a_container_can_have(swarm: ApiSwarm) -> 
     ]
     assert await _create(swarm, using("config", *references)) == (
         400,
-        "ContainerSpec: secrets and configs of 5000000 bytes, more than 4194304",
+        "ContainerSpec: secrets and configs total 5000000 bytes, more than the limit of 4194304",
     )
 
 

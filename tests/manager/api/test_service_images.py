@@ -93,7 +93,7 @@ async def test_new_credentials_are_taken_with_defaults_sent_back(swarm: ApiSwarm
 
 
 REFUSED = {
-    "what is no base64": ("%%%", "", "invalid X-Registry-Auth: not base64 of a JSON object"),
+    "what is no base64": ("%%%", "", "invalid X-Registry-Auth: not a base64-encoded JSON object"),
     "credentials of a spec that never was": (
         "", "&registryAuthFrom=previous-spec", "service does not have a previous spec",
     ),
@@ -251,7 +251,7 @@ async def test_a_create_does_not_wait_long_for_a_silent_registry(
     pinning.engine.resolve_image = lambda _image, _auth: asyncio.Event().wait()
     status, answer = await create(pinning)
     assert status == 201
-    assert "no answer within" in answer["Warnings"][0]
+    assert "no response within" in answer["Warnings"][0]
 
 
 async def test_the_leader_reads_a_tag_of_the_swarm_from_the_store(pinning: ApiSwarm) -> None:
@@ -273,5 +273,5 @@ async def test_an_update_that_keeps_the_image_warns_of_a_tag_that_has_moved(
     await create(pinning)
     await pinning.add(ImageTag(id=IMAGE, digest=OTHER_DIGEST, is_from_manager=True))
     _, answer = await update(pinning, Labels={"sha": "abc"})
-    assert f"{IMAGE} now refers to another image" in answer["Warnings"][0]
+    assert f"{IMAGE} now refers to a different image" in answer["Warnings"][0]
     assert pinning.service().revisions[-1].image.digest == DIGEST

@@ -381,7 +381,7 @@ async def test_refuses_services_that_depend_on_each_other(swarm: ApiSwarm) -> No
     await swarm.create(name="db", Labels={"swarmd.depends-on": "web:healthy"})
     body = service_body("web", Labels={"swarmd.depends-on": "db"})
     answer = await swarm.call("POST", "/services/create", json=body)
-    assert answer == (400, "services depend on each other: web → db → web")
+    assert answer == (400, "dependency cycle between services: web → db → web")
 
 
 async def test_an_update_restarts_what_asked_for_it(swarm: ApiSwarm) -> None:
@@ -399,7 +399,7 @@ async def test_the_answer_warns_when_no_address_is_free(
     swarm: ApiSwarm, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(services, "ALLOCATION_WAIT_SECONDS", 60.0)
-    reason = "no address is free on network ingress (10.0.0.0/24)"
+    reason = "no free address on network ingress (10.0.0.0/24)"
 
     async def allocate() -> None:
         """As the allocator does with a service that it has nothing for."""

@@ -87,32 +87,32 @@ async def test_a_swarm_with_a_feature_of_a_later_release_is_not_restored(outside
 
 WHOLE = saved_cluster()
 BAD: dict[str, tuple[bytes, str]] = {
-    "nothing": (b"", "this is no saved cluster"),
-    "something else": (b"#!/bin/sh\n" * 9, "this is no saved cluster"),
-    "half of it": (WHOLE[:-40], "the saved cluster is incomplete: its end is missing"),
+    "nothing": (b"", "the file is not a saved cluster"),
+    "something else": (b"#!/bin/sh\n" * 9, "the file is not a saved cluster"),
+    "half of it": (WHOLE[:-40], "the saved cluster is incomplete: unexpected end of file"),
     "another digest": (
         WHOLE[:-1] + bytes([WHOLE[-1] ^ 1]),
-        "the saved cluster is damaged: its digest is another",
+        "the saved cluster is damaged: checksum mismatch",
     ),
     "more behind its end": (
         WHOLE + b"x",
-        "the saved cluster is damaged: something follows its end",
+        "the saved cluster is damaged: unexpected trailing data",
     ),
     "a state that is none": (
         saved_cluster(parts=[b"nothing"]),
-        "this is no snapshot of swarmd's state",
+        "not a snapshot of swarmd's state",
     ),
     "a head of another cluster": (
         saved_cluster("new"),
-        "the saved cluster is damaged: its head tells of another",
+        "the saved cluster is damaged: its header does not match its contents",
     ),
     "a head of another moment": (
         saved_cluster(index=2),
-        "the saved cluster is damaged: its head tells of another",
+        "the saved cluster is damaged: its header does not match its contents",
     ),
     "no cluster": (
         saved_cluster(parts=parts_of(Node(id="n"))),
-        "the saved cluster is damaged: its head tells of another",
+        "the saved cluster is damaged: its header does not match its contents",
     ),
 }
 

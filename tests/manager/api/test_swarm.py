@@ -181,7 +181,7 @@ async def test_a_root_that_cannot_be_one_changes_nothing(swarm: ApiSwarm) -> Non
     path = f"/swarm/update?version={version}"
     assert await swarm.call("POST", path, json={"CAConfig": pem}) == (
         400,
-        "the CA certificate is not that of the CA key",
+        "the CA certificate does not match the CA key",
     )
     assert not (await swarm.get("/swarm"))["RootRotationInProgress"]
 

@@ -155,7 +155,7 @@ async def test_a_decision_that_fails_holds_up_no_other_and_is_tried_again(
         await store.propose([create("a"), create("b")])
         await clock.advance(1)
         assert [key for key, _ in probe.looks] == ["a", "b", "a"]
-    assert "probe cannot decide about a" in caplog.text
+    assert "probe failed to reconcile a" in caplog.text
 
 
 async def test_a_decision_that_never_rests_does_not_eat_the_processor() -> None:
@@ -179,7 +179,7 @@ async def test_after_it_missed_changes_it_looks_at_everything(
         await store.propose([Create(object=node("n1"))])
         await clock.advance(0)
         assert [key for key, _ in probe.looks] == ["a", "b"]
-    assert "reconcile everything" in caplog.text
+    assert "reconciling all objects" in caplog.text
 
 
 async def test_changes_gather_for_a_loop_that_may_wait() -> None:

@@ -219,7 +219,7 @@ async def test_a_node_that_the_next_leader_let_in_is_not_sent_away_for_good(
 async def test_a_node_with_the_certificate_of_another_is_refused(world: World) -> None:
     async with world.leading():
         agent = await world.knock("n1", certificate="n2")
-        assert await agent.hear() == [SessionRefused(reason="the certificate is that of node n2")]
+        assert await agent.hear() == [SessionRefused(reason="the certificate belongs to node n2")]
         agent = await world.knock("n1", certificate="n1")
         assert isinstance((await agent.hear())[0], SessionOpened)
         agent.channel.close()
@@ -245,7 +245,7 @@ async def test_a_silent_node_is_marked_as_down_once_the_log_takes_it(
 async def test_a_manager_that_does_not_lead_refuses(world: World) -> None:
     async with asyncio.TaskGroup() as world.group:
         agent = await world.knock("n1")
-        assert await agent.hear() == [SessionRefused(reason="this manager does not lead")]
+        assert await agent.hear() == [SessionRefused(reason="this manager is not the leader")]
 
 
 async def test_who_does_not_say_who_it_is_is_sent_away(world: World) -> None:
@@ -627,7 +627,7 @@ async def test_a_node_that_had_gone_before_the_leader_changed_is_down_after_the_
 # ------------------------------------------------------------------------- agents out of order
 
 
-TOO_MANY = SessionRefused(reason="the node opens too many sessions: it must wait")
+TOO_MANY = SessionRefused(reason="the node is opening too many sessions: try again later")
 
 
 async def test_a_node_opens_three_sessions_within_eight_seconds_and_no_more(world: World) -> None:
@@ -728,7 +728,7 @@ async def test_a_description_without_end_is_refused(world: World) -> None:
         world.group.create_task(world.dispatcher.serve(manager, "10.0.0.7", "n1"))
         huge = NodeDescription(hostname="x" * (DESCRIPTION_BYTES_MAX + 1))
         await channel.send(Register(node_id="n1", description=huge))
-        refusal = SessionRefused(reason="the description of the node is too large")
+        refusal = SessionRefused(reason="the node description is too large")
         assert await Agent(channel).hear() == [refusal]
 
 
@@ -833,7 +833,7 @@ COMMITTED: dict[str, list[list[Change]]] = {
         [on(waiting("t3", "n1"), "made", "10.0.2.3/24")],
     ],
     "of who waited for an address after who had it": [
-        [Update(object=waiting("t4", "n2", "no address is free"))],
+        [Update(object=waiting("t4", "n2", "no free address"))],
         *HAND_OVER,
     ],
     "of the same when their node has changed": [

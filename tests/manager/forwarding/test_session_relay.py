@@ -158,7 +158,7 @@ async def test_the_end_of_either_side_is_that_of_the_other(world: World) -> None
         await one.receive()
         world.leader.dispatcher.channels[0].close()
         async with asyncio.timeout(30):
-            with pytest.raises(Exception, match="closed by the other side"):
+            with pytest.raises(Exception, match="closed by the peer"):
                 await one.receive()
 
 

@@ -100,7 +100,7 @@ NODES: dict[str, tuple[list[Any], str, list[str]]] = {
     "a manager of three is lost": (
         [],
         "-++",
-        [" | quorum-at-risk | 2/3 managers | if one more is lost, the swarm accepts no changes"],
+        [" | quorum-at-risk | 2/3 managers | if one more is lost, the swarm cannot accept changes"],
     ),
     "a drained node still runs a task": (
         [node("n1", availability=DRAIN), WEB, task(1, RUNNING), task(1, SHUTDOWN, age=200)],

@@ -70,7 +70,7 @@ def test_the_image_that_a_name_means(found: list[NamedImage], meant: HeldImage |
 def test_a_name_that_nodes_use_for_different_images_means_none(found: list[NamedImage]) -> None:
     with pytest.raises(ConflictError, match=r"app:1 is image \w{12} on node m?w?\d, but") as error:
         image_named(APP, found)
-    assert "give it a tag of its own" in (error.value.hint or "")
+    assert "give it a unique tag" in (error.value.hint or "")
 
 
 def test_an_image_without_layers_that_others_could_get_does_not_count() -> None:

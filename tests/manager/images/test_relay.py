@@ -71,7 +71,7 @@ async def test_the_node_that_has_the_blob_sends_it_from_where_it_is_wanted(leade
 
 
 async def test_a_node_that_needs_no_image_with_it_gets_nothing(leader: Leader) -> None:
-    with pytest.raises(ForbiddenError, match="node w3 needs no image with sha256"):
+    with pytest.raises(ForbiddenError, match="node w3 does not need an image that contains sha256"):
         await leader.relay.open("w3", WANTED)
     assert not leader.sent
 
@@ -93,7 +93,7 @@ async def test_one_too_many_waits_until_another_is_through(leader: Leader) -> No
 async def test_but_not_for_ever(leader: Leader, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("manager.images.relay.PLACE_SECONDS_MAX", 0.01)
     await _take_all(leader)
-    with pytest.raises(UnavailableError, match="pass on too many images already"):
+    with pytest.raises(UnavailableError, match="already relaying too many images"):
         await leader.relay.open("w4", WANTED)
 
 
@@ -103,7 +103,7 @@ async def test_one_reader_does_not_take_all_places(
     monkeypatch.setattr("manager.images.relay.PLACE_SECONDS_MAX", 0.05)
     for _ in range(RELAYED_PER_READER_MAX):
         await leader.relay.open("w2", WANTED)
-    with pytest.raises(UnavailableError, match="pass on too many images already"):
+    with pytest.raises(UnavailableError, match="already relaying too many images"):
         await leader.relay.open("w2", WANTED)
     await leader.relay.open("w4", WANTED)
     leader.streams[0].abort("it is through")
@@ -141,5 +141,5 @@ def test_the_headers_of_a_request() -> None:
     ],
 )
 def test_a_malformed_request_is_refused(node: str, digest: str, offset: str) -> None:
-    with pytest.raises(InvalidInputError, match="names a node, a digest and an offset"):
+    with pytest.raises(InvalidInputError, match="must specify a node, a digest and an offset"):
         WantedBlob.parse(node, digest, offset)

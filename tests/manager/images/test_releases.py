@@ -260,7 +260,7 @@ def test_it_does_not_say_that_no_node_has_an_image_until_all_have_reported() -> 
         assert found.hint == "node w1 has not reported its images yet"
         swarm.connect("w1")
         began = swarm.leader.clock.monotonic()
-        assert "no node of the swarm has it" in (await swarm.find_for_task("m1")).error
+        assert "no other node in the swarm has it" in (await swarm.find_for_task("m1")).error
         assert swarm.leader.clock.monotonic() == began
 
     Swarm(*with_tasks(service(image="app:1"))).run(test)

@@ -121,7 +121,7 @@ def test_where_the_registry_is_away_what_nodes_have_is_used() -> None:
         found = await world.resolve("reg.test/web:1")
         assert (found.name.digest, found.is_local) == (digest_of(BODY), False)
         assert found.is_cached
-        assert "did not answer within 15 seconds. Using a cached image" in found.warning
+        assert "did not respond within 15 seconds. Using a cached image" in found.warning
         assert asyncio.get_running_loop().time() < 1_001.0 + REGISTRY_SECONDS_MAX
 
     virtually(run)
@@ -183,7 +183,9 @@ def test_no_worker_gets_an_image_by_calling_it_by_another_name() -> None:
         world.add("m1", secret, body=BODY)
         world.add("w1", replace(made("app:1"), manifest=secret.manifest))
         assert (await world.resolve(f"reg.test/secret@{secret.manifest}")).name.digest
-        with pytest.raises(NotFoundError, match="no node that has app:1 gives its manifest"):
+        with pytest.raises(
+            NotFoundError, match="none of the nodes that have app:1 returned its manifest"
+        ):
             await world.resolve("app:1")
 
     virtually(run)
@@ -213,7 +215,7 @@ def test_an_image_that_is_nowhere() -> None:
     async def run() -> None:
         with pytest.raises(NotFoundError, match="manifest unknown"):
             await World().resolve("reg.test/web:1")
-        with pytest.raises(UnavailableError, match="did not answer within 15 seconds"):
+        with pytest.raises(UnavailableError, match="did not respond within 15 seconds"):
             await World(registry_seconds=SLOW).resolve("reg.test/web:1")
 
     virtually(run)

@@ -103,7 +103,7 @@ def test_a_node_with_several_platforms_gets_the_manifest_that_it_chooses() -> No
         assert (await find(agent, manifest=digest_of(BODY))).body == BODY
         assert not (await blob(agent)).error
         refused = await find(agent, manifest=digest_of(APP_BODY))
-        assert "is no manifest of reg.test/web:1" in refused.error
+        assert "is not a manifest of reg.test/web:1" in refused.error
 
     virtually(leader_of(WEB, preparing("w1")), run)
 
@@ -116,7 +116,7 @@ def test_a_node_gets_images_of_its_own_tasks_only_and_while_they_are_to_run() ->
         agent = leader.connect("w1")
         for task_id in ("web.w2", "over", "none", ""):
             request = FindImage(request_id="r", task_id=task_id)
-            assert "is not one of this node" in (await agent.ask(request, ImageFound)).error
+            assert "is not assigned to this node" in (await agent.ask(request, ImageFound)).error
         by_name = FindImage(request_id="r", image="reg.test/secret:1")
         assert await agent.ask(by_name, ImageFound) == ImageFound(request_id="r")
         assert not leader.asked
@@ -138,8 +138,8 @@ def test_a_blob_is_given_only_to_nodes_that_need_it() -> None:
         await find(reader)
         assert not await may("w2", APP_LAYER)
         assert not await may("m1", L1)
-        assert "belongs to no image" in (await blob(reader, APP_LAYER)).error
-        assert "belongs to no image" in (await blob(giver)).error
+        assert "is not part of an image" in (await blob(reader, APP_LAYER)).error
+        assert "is not part of an image" in (await blob(giver)).error
         leader.state.put(101, [Changed(leader.state.nodes["w2"], None)])
         assert not await may("w2", L1)
         leader.sharing.close(reader)

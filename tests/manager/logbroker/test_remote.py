@@ -200,10 +200,10 @@ async def test_so_many_and_no_more(monkeypatch: pytest.MonkeyPatch) -> None:
         monkeypatch.setattr(server, "ANSWERS_MAX", 1)
         one = world.logs.read(["a"], FOLLOW)
         await anext(one)
-        with pytest.raises(UnavailableError, match="too many logs are being read"):
+        with pytest.raises(UnavailableError, match="too many log streams are open"):
             await world.read("b")
         monkeypatch.setattr(module, "READS_MAX", 1)
-        with pytest.raises(UnavailableError, match="by this manager"):
+        with pytest.raises(UnavailableError, match="on this manager"):
             await world.read("b")
         await one.aclose()
 

@@ -68,7 +68,7 @@ def test_it_runs_once_when_its_client_has_attached() -> None:
     assert job.job_status is not None
     assert (job.spec.name, policy.condition) == ("web-run-456789", RestartCondition.NONE)
     assert job.job_status.one_off == OneOff(service_id="web", is_attached=False)
-    with pytest.raises(InvalidInputError, match="is a one-off command itself"):
+    with pytest.raises(InvalidInputError, match="is itself a one-off command"):
         job_of(job)
 
 

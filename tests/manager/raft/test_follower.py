@@ -123,7 +123,7 @@ def test_a_round_is_answered_at_once() -> None:
 def test_what_contradicts_something_committed_stops_the_manager() -> None:
     case = Case((1, 1), (3, 1), (2,), (), 0, commit=5)
     lone, follower = follower_for(case)
-    with pytest.raises(SafetyViolationError, match="contradicts entry 4"):
+    with pytest.raises(SafetyViolationError, match="conflicting entry 4"):
         hear(follower, append(case))
     assert lone.terms(4) == [1, 1]
 
@@ -131,7 +131,7 @@ def test_what_contradicts_something_committed_stops_the_manager() -> None:
 def test_two_leaders_in_one_term_stop_the_manager() -> None:
     _, follower = follower_for(CASES["more"])
     hear(follower, append(CASES["more"]), "b")
-    with pytest.raises(SafetyViolationError, match="both lead in term 3"):
+    with pytest.raises(SafetyViolationError, match="both leaders in term 3"):
         hear(follower, append(CASES["more"]), "c")
 
 

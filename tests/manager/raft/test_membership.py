@@ -91,7 +91,7 @@ def test_a_removed_id_and_a_second_member_of_one_node_are_refused() -> None:
     second = Peer(member_id="x", node_id=A.node_id, address="a:2")
     with pytest.raises(ConflictError, match="was removed"):
         check_addition(of(A), B, may_return=False)
-    with pytest.raises(ConflictError, match="is a manager already, as a"):
+    with pytest.raises(ConflictError, match="is already a manager, as a"):
         check_addition(of(A), second, may_return=True)
     check_addition(of(A), B, may_return=True)
     check_addition(of(A), peer("a", "elsewhere:1"), may_return=True)

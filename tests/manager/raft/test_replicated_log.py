@@ -237,7 +237,7 @@ async def test_a_full_disk_stops_the_manager_and_acknowledges_nothing(
         patch.setattr(DiskFile, "write", full)
         with pytest.raises(OutcomeUnknownError):
             await log.propose(b"x", request(1))
-    assert [reason for reason, _ in world.failures] == ["the journal cannot be written"]
+    assert [reason for reason, _ in world.failures] == ["cannot write the write-ahead log"]
     assert world.machine.applied == []
     assert log.is_leader is False
     await log.stop()

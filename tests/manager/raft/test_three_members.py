@@ -122,7 +122,7 @@ async def test_what_was_asked_of_a_leader_that_fell_silent_is_asked_of_the_next(
     silent = leader.peer.member_id
     cluster.network.loses = lambda sender, to, _: silent in (sender, to)  # the links still stand
     read = asyncio.ensure_future(follower.log.up_to_date())
-    with pytest.raises(OutcomeUnknownError, match="the leader changed before it answered"):
+    with pytest.raises(OutcomeUnknownError, match="the leader changed before it responded"):
         await follower.log.propose(b"1", bytes(16))
     await asyncio.wait_for(read, WAIT_SECONDS)
     await follower.log.propose(b"1", bytes(16))
@@ -185,7 +185,7 @@ async def test_no_removal_below_a_reachable_majority_without_force(three: RaftCl
     (third,) = (m for m in three.members.values() if m not in (leader, follower))
     three.network.cut_off(third.peer.member_id)
     await three.until(lambda: third.peer.member_id not in leader.log.status().reachable)
-    with pytest.raises(ConflictError, match="would lose the quorum"):
+    with pytest.raises(ConflictError, match="would lose quorum"):
         await leader.log.remove(follower.peer.member_id)
     await leader.log.remove(third.peer.member_id)
     with pytest.raises(NotFoundError):

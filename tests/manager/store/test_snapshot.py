@@ -231,31 +231,31 @@ def rows(*objects: StoredObject) -> Rows:
 
 TWICE = (WEB, replace(WEB, id="s2", spec=ServiceSpec(name="Web")))
 UNREADABLE: dict[str, tuple[bytes, str]] = {
-    "nothing": (b"", "this is no snapshot of swarmd's state"),
-    "another file": (b"PK\x03\x04" * 9, "this is no snapshot of swarmd's state"),
+    "nothing": (b"", "not a snapshot of swarmd's state"),
+    "another file": (b"PK\x03\x04" * 9, "not a snapshot of swarmd's state"),
     "another format": (
         stream(head(), format_=7),
         (
-            f"the snapshot is of format 7, and this swarmd ({VERSION}) reads format {FORMAT} "
+            f"the snapshot has format 7, but this swarmd ({VERSION}) reads format {FORMAT} "
             "(use the version of swarmd that wrote it)"
         ),
     ),
-    "no head": (stream(), "the snapshot is incomplete: its end is missing"),
+    "no head": (stream(), "the snapshot is incomplete: unexpected end of file"),
     "a table that is not known": (
         stream(head(dream=1)),
-        "the snapshot holds a table dream that is not known here (it was written by swarmd 9.9)",
+        "the snapshot contains an unknown table dream (it was written by swarmd 9.9)",
     ),
     "fewer objects than it says": (
         stream(head(node=2), rows(Node(id="n"))),
-        "the snapshot is incomplete: its end is missing",
+        "the snapshot is incomplete: unexpected end of file",
     ),
     "more objects than it says": (
         stream(head(node=1), rows(Node(id="n"), Node(id="m"))),
-        "the snapshot is damaged: it does not hold as many of table node as it says",
+        "the snapshot is damaged: the size of table node does not match the header",
     ),
     "another table in its place": (
         stream(head(task=1), rows(Node(id="n"))),
-        "the snapshot is damaged: it does not hold as many of table task as it says",
+        "the snapshot is damaged: the size of table task does not match the header",
     ),
     "an object of another class": (
         stream(head(task=1), Rows(table="task", rows=(encode(Node(id="n")),))),
@@ -263,39 +263,39 @@ UNREADABLE: dict[str, tuple[bytes, str]] = {
     ),
     "an object twice": (
         stream(head(node=2), rows(Node(id="n"), Node(id="n"))),
-        "the snapshot is damaged: n is in it twice",
+        "the snapshot is damaged: duplicate object n",
     ),
     "a name twice": (
         stream(head(service=2), rows(*TWICE)),
-        "the snapshot is damaged: s2 is in it twice",
+        "the snapshot is damaged: duplicate object s2",
     ),
     "fewer than none": (
         stream(head(node=-1)),
-        "the snapshot is damaged: its head counts below zero",
+        "the snapshot is damaged: its header has a negative count",
     ),
     "requests without answers": (
         stream(head(answers=2), Answers(requests=(b"1", b"2"), answers=(b"",))),
-        "the snapshot is damaged: requests without answers",
+        "the snapshot is damaged: requests without responses",
     ),
     "no end to its requests": (
         stream(head(answers=2), *[Answers(requests=(b"1",), answers=(b"",))] * 3),
-        "the snapshot is damaged: requests without answers",
+        "the snapshot is damaged: requests without responses",
     ),
     "something behind its end": (
         stream(head(), b"more"),
-        "the snapshot is damaged: something follows its end",
+        "the snapshot is damaged: unexpected trailing data",
     ),
     "a length that cannot be": (
         stream(head())[:14] + b"\xff" * 9,
-        "the snapshot is damaged: a length in it cannot be",
+        "the snapshot is damaged: invalid length field",
     ),
     "a blob that grows out of all bounds": (
         stream(bytes(BLOB_BYTES_MAX + 1)),
-        "the snapshot is damaged: a blob in it is not whole",
+        "the snapshot is damaged: a blob is incomplete",
     ),
     "a blob cut short": (
         stream(head())[:-1],
-        "the snapshot is incomplete: its end is missing",
+        "the snapshot is incomplete: unexpected end of file",
     ),
     "no zlib": (
         MAGIC + bytes([FORMAT]) + b"\x00\x00\x00\x04abcd",

@@ -282,7 +282,7 @@ class Mutant:
         return Mutation(self.rules, self.machine, self.syncs, self.syncs_names)
 
 
-_LOST = "applied entry .* after entry|a leader contradicts entry"
+_LOST = "applied entry .* after entry|a leader sent a conflicting entry"
 
 MUTANTS = (
     # durability
@@ -316,7 +316,7 @@ MUTANTS = (
         patch=compacts_before_the_snapshot_is_durable,
         profile="power",
         seeds=100,
-        says="there is no snapshot|the snapshot ends with|the log begins behind",
+        says="there is no snapshot|the snapshot ends with|the log begins after",
     ),
     Mutant(
         name="the log is never let go of",
@@ -401,7 +401,7 @@ MUTANTS = (
         name="cuts without a conflict",
         rules=CutsWithoutConflict(),
         scenario="an_old_message_comes_again",
-        says="a leader contradicts entry",
+        says="a leader sent a conflicting entry",
     ),
     Mutant(
         name="cuts what is committed",

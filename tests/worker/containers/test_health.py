@@ -188,5 +188,5 @@ def test_a_label_beside_a_command_is_refused() -> None:
     spec = ContainerSpec(command=("serve",), labels=LABEL, healthcheck=CMD)
     config = ContainerConfig(name="web", spec=spec)
 
-    with pytest.raises(InvalidInputError, match="exclude each other"):
+    with pytest.raises(InvalidInputError, match="mutually exclusive"):
         container_of(config, ResolvedImage(id="i", layers=()), container_id="c" * 64, now=1.0)

@@ -213,7 +213,7 @@ async def test_a_certificate_for_another_key_is_not_kept(world: World) -> None:
 async def test_one_that_has_run_out_says_so(world: World) -> None:
     assert world.renewal.failure() == ""
     world.clock._now = NOW + LIFE + 1
-    assert world.renewal.failure().startswith("this node's certificate ran out on 20")
+    assert world.renewal.failure().startswith("this node's certificate expired on 20")
 
 
 async def test_a_manager_makes_its_certificate_anew_once_a_clock_that_was_ahead_is_right(

@@ -61,7 +61,7 @@ class Network:
         self.dialled.append(f"via {address}" if PASS_ON in headers else address)
         if address in self.mute and PASS_ON not in headers:
             await self.clock.sleep(5.0)
-            raise UnavailableError(f"{address} does not answer in time")
+            raise UnavailableError(f"{address} did not respond in time")
         if address in self.leads or (address in self.passes and PASS_ON in headers):
             ours, theirs = local_channel()
             self.opened.append(theirs)
@@ -111,7 +111,7 @@ async def test_a_worker_tries_all_managers_it_knows() -> None:
     with pytest.raises(OSError, match="refused"):
         await network.line.connect_from_worker(("a", "b", "c"))
     assert sorted(network.dialled) == ["a", "b", "c"]
-    with pytest.raises(UnavailableError, match="no manager of the swarm is known"):
+    with pytest.raises(UnavailableError, match="no manager address is known"):
         await network.line.connect_from_worker(())
 
 
@@ -171,7 +171,7 @@ async def test_who_gives_up_leaves_no_channel_behind() -> None:
 OPENED = SessionOpened(session_id="s", heartbeat_period_seconds=5.0, managers=("a", "b"))
 TAKEN = HeartbeatTaken(heartbeat_period_seconds=5.0, managers=("c",))
 UNTOLD = HeartbeatTaken(heartbeat_period_seconds=5.0)
-NOT_NOW = SessionRefused(reason="this manager does not lead")
+NOT_NOW = SessionRefused(reason="this manager is not the leader")
 TOLD = NodeTold(role=Role.MANAGER, trust=b"roots", issuer=b"key")
 NEVER = SessionRefused(reason="not part of this swarm", is_final=True)
 

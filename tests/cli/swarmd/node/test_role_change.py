@@ -267,7 +267,7 @@ async def test_a_promoted_node_that_is_refused_is_a_worker_and_tries_again_with_
 async def test_a_promoted_node_goes_on_asking_where_a_manager_does_not_know_of_it_yet(
     lifecycle: FakeLiving, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    answer(monkeypatch, RefusedError(403, "node n1 is no manager of this swarm"))
+    answer(monkeypatch, RefusedError(403, "node n1 is not a manager of this swarm"))
     await lifecycle.begin(PROMOTED)
     await lifecycle.clock.advance(60.0)
     assert await lifecycle.turned() == PROMOTED

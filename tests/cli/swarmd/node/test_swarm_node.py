@@ -170,7 +170,7 @@ async def test_a_worker_whose_certificate_ran_out_says_so_as_long_as_that_is_so(
         assert worker.trust.trust_root == root_of().certificate.decode()
         clock._now = NOW + 7201.0
         assert node.local_state() is LocalState.ERROR
-        assert "ran out on" in node.local_error()
+        assert "expired on" in node.local_error()
         assert "leave the swarm" in node.local_error()
         clock._now = NOW
         assert (node.local_state(), node.local_error()) == (LocalState.ACTIVE, "")

@@ -27,7 +27,7 @@ def test_no_new_key_is_made_beside_what_is_sealed_with_the_old_one(
     tmp_path: Path, name: str
 ) -> None:
     (tmp_path / name).touch()
-    with pytest.raises(SystemFailureError, match=rf"key is gone, and without it {name}"):
+    with pytest.raises(SystemFailureError, match=rf"key is missing, and without it {name}"):
         load_or_create_key(tmp_path / "key")
     assert not (tmp_path / "key").exists()
 
@@ -128,10 +128,10 @@ def test_damage_is_told_from_a_wrong_key(tmp_path: Path) -> None:
     whole = path.read_bytes()
     for at in range(8, len(whole)):
         path.write_bytes(whole[:at] + bytes([whole[at] ^ 1]) + whole[at + 1 :])
-        with pytest.raises(SystemFailureError, match="does not fit its checksum"):
+        with pytest.raises(SystemFailureError, match="checksum mismatch"):
             KeyFile(path).unlock(ONE)
     path.write_bytes(whole[:-1])
-    with pytest.raises(SystemFailureError, match="does not fit its checksum"):
+    with pytest.raises(SystemFailureError, match="checksum mismatch"):
         KeyFile(path).is_sealed()
 
 
@@ -145,7 +145,7 @@ def test_what_a_crash_has_left_in_clear_is_taken_away(tmp_path: Path) -> None:
 
 
 def test_a_key_that_is_gone_is_not_made_anew_by_reading(tmp_path: Path) -> None:
-    with pytest.raises(SystemFailureError, match="key is gone"):
+    with pytest.raises(SystemFailureError, match="key is missing"):
         KeyFile(tmp_path / "key").load()
     assert not KeyFile(tmp_path / "key").is_sealed()
 

@@ -115,7 +115,7 @@ def test_a_newer_one_takes_the_place_of_the_older(disk: Disk) -> None:
     assert snapshots.latest == new
     assert list(reader) == PARTS  # who reads may go on
     reader.close()
-    with pytest.raises(SnapshotGoneError, match="the snapshot of entry 5 is gone"):
+    with pytest.raises(SnapshotGoneError, match="the snapshot of entry 5 no longer exists"):
         snapshots.open(old)
 
 
@@ -125,7 +125,7 @@ def test_one_that_was_overtaken_is_dropped(disk: Disk) -> None:
     received = written(snapshots, 7)
     assert own.finish() == received
     assert (disk.names(), snapshots.latest) == ([NAME], received)
-    with pytest.raises(ValueError, match="a snapshot of entry 5, and there is one of"):
+    with pytest.raises(ValueError, match="the snapshot of entry 5 is older than"):
         snapshots.create(5, 2, b"")
 
 
@@ -133,7 +133,7 @@ def test_another_one_of_the_same_entry(disk: Disk) -> None:
     snapshots = loaded(disk)
     first = written(snapshots)
     second = written(snapshots, parts=[b"other"])
-    with pytest.raises(SnapshotGoneError, match="another one by now"):
+    with pytest.raises(SnapshotGoneError, match="has been replaced"):
         snapshots.open(first)
     assert loaded(disk).latest == second
 
@@ -149,7 +149,7 @@ def test_older_ones_that_are_still_there_are_removed_at_the_start(disk: Disk) ->
 
 def test_one_received_must_be_the_one_that_was_sent(disk: Disk) -> None:
     snapshots = loaded(disk)
-    with pytest.raises(SnapshotDamagedError, match="is not the one that was sent"):
+    with pytest.raises(SnapshotDamagedError, match="does not match the one that was sent"):
         snapshots.create(7, 2, b"").finish(b"other digest")
     assert (disk.names(), snapshots.latest) == ([], None)
     digest = written(loaded(Disk(random.Random(1)))).digest
@@ -161,14 +161,14 @@ def test_one_received_must_be_the_one_that_was_sent(disk: Disk) -> None:
 
 def test_everything_is_bounded(disk: Disk, monkeypatch: pytest.MonkeyPatch) -> None:
     snapshots = loaded(disk)
-    with pytest.raises(TooLargeError, match="a configuration of"):
+    with pytest.raises(TooLargeError, match="the configuration is too large"):
         snapshots.create(7, 2, bytes(1024 * 1024 + 1))
     with snapshots.create(7, 2, b"") as writer:
         writer.add(bytes(SNAPSHOT_PART_BYTES_MAX))
-        with pytest.raises(TooLargeError, match="part 1 of a snapshot"):
+        with pytest.raises(TooLargeError, match="snapshot too large at part 1"):
             writer.add(bytes(SNAPSHOT_PART_BYTES_MAX + 1))
         monkeypatch.setattr("manager.raft.storage.snapshots.PARTS_MAX", 1)
-        with pytest.raises(TooLargeError, match="part 1 of a snapshot"):
+        with pytest.raises(TooLargeError, match="snapshot too large at part 1"):
             writer.add(b"")
 
 
@@ -214,8 +214,8 @@ def test_any_missing_end_is_refused(disk: Disk) -> None:
 
 
 OTHER_DAMAGE: dict[str, tuple[Callable[[bytes], bytes], str]] = {
-    "empty": (lambda _: b"", "it is no snapshot of this version of swarmd"),
-    "something is added": (lambda whole: whole + b"x", "it ends too soon"),
+    "empty": (lambda _: b"", "it is not a snapshot for this version of swarmd"),
+    "something is added": (lambda whole: whole + b"x", "unexpected end of file"),
     "something is added inside": (
         lambda whole: whole[:60] + b"x" + whole[60:],
         "its parts do not add up to its size",
@@ -234,7 +234,9 @@ def test_other_damage(disk: Disk, damage: Callable[[bytes], bytes], message: str
 def test_a_snapshot_under_the_name_of_another_is_refused(disk: Disk) -> None:
     written(loaded(disk))
     disk.put("snapshot-0000000000000009", disk.content(NAME))
-    with pytest.raises(SnapshotDamagedError, match="0009 is damaged at byte 0: it is of entry 7"):
+    with pytest.raises(
+        SnapshotDamagedError, match="0009 is damaged at byte 0: it is a snapshot of entry 7"
+    ):
         loaded(disk)
 
 
@@ -248,7 +250,7 @@ def test_a_damaged_newest_one_is_not_passed_over(disk: Disk) -> None:
 
 def test_another_key_is_told(disk: Disk) -> None:
     written(loaded(disk))
-    with pytest.raises(JournalDamagedError, match="encrypted with another key than this manager's"):
+    with pytest.raises(JournalDamagedError, match="not encrypted with this manager's key"):
         loaded(disk, Seal(b"K" * 32))
 
 

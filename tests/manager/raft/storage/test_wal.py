@@ -96,7 +96,7 @@ def test_a_write_is_one_write_and_one_sync(disk: Disk) -> None:
 
 def test_an_entry_must_follow_the_last(disk: Disk) -> None:
     journal = filled(opened(disk), 1, 5)
-    with pytest.raises(ValueError, match="entry 7 after entry 5"):
+    with pytest.raises(ValueError, match="entry 7 cannot follow entry 5"):
         journal.add(b"b", 7, 1)
 
 
@@ -277,11 +277,11 @@ def flipped(disk: Disk, name: str, place: int) -> None:
 DAMAGE: dict[str, tuple[Callable[[Disk], object], str]] = {
     "a bit in the last segment, with records behind it": (
         lambda disk: flipped(disk, segment_name(3), 150),
-        r"/raft/log-0{15}3 is damaged at byte \d+: .* good records follow from byte \d+",
+        r"/raft/log-0{15}3 is damaged at byte \d+: .* valid records follow from byte \d+",
     ),
     "a bit in the last record of all": (
         lambda disk: flipped(disk, segment_name(3), -1),
-        r"/raft/log-0{15}3 is damaged at byte \d+: what stands there does not fit its checksum",
+        r"/raft/log-0{15}3 is damaged at byte \d+: checksum mismatch",
     ),
     "a bit at the end of an earlier segment": (
         lambda disk: flipped(disk, segment_name(2), -1),
@@ -297,19 +297,19 @@ DAMAGE: dict[str, tuple[Callable[[Disk], object], str]] = {
     ),
     "a bit in a header": (
         lambda disk: flipped(disk, segment_name(2), 20),
-        r"/raft/log-0{15}2 is damaged at byte 0: its header does not fit its checksum",
+        r"/raft/log-0{15}2 is damaged at byte 0: header checksum mismatch",
     ),
     "a missing segment in the middle": (
         lambda disk: disk.take_away(segment_name(2)),
-        "the log begins behind entry 4, but there is no snapshot of what was before",
+        "the log begins after entry 4, but there is no snapshot of the earlier entries",
     ),
     "a missing first segment": (
         lambda disk: disk.take_away(segment_name(1)),
-        "the log begins behind entry 2, but there is no snapshot of what was before",
+        "the log begins after entry 2, but there is no snapshot of the earlier entries",
     ),
     "a segment under another's name": (
         lambda disk: disk.put(segment_name(4), disk.content(segment_name(3))),
-        "/raft/log-0{15}4 is segment 3 under another name",
+        "/raft/log-0{15}4 contains segment 3, which does not match its name",
     ),
 }
 
@@ -328,7 +328,7 @@ def test_damage_is_refused_and_nothing_is_changed(
 
 def test_another_key_is_told(disk: Disk) -> None:
     opened(disk)
-    with pytest.raises(JournalDamagedError, match="encrypted with another key than this manager's"):
+    with pytest.raises(JournalDamagedError, match="not encrypted with this manager's key"):
         WriteAheadLog.open(disk.directory(), Seal(b"K" * 32))
 
 

@@ -125,13 +125,13 @@ def test_a_flipped_bit_in_the_last_batch_is_no_torn_write(padding: bytes) -> Non
 
 
 def test_a_batch_in_another_place_is_refused() -> None:
-    with pytest.raises(JournalDamagedError, match="does not open with this manager's key"):
+    with pytest.raises(JournalDamagedError, match="cannot be decrypted with this manager's key"):
         read(HEADER + ONE + ONE)
 
 
 def test_more_than_a_batch_can_hold_is_no_torn_write(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("manager.raft.storage.wal_format._BODY_BYTES_POSSIBLE", 3000)
-    with pytest.raises(JournalDamagedError, match="does not fit its checksum"):
+    with pytest.raises(JournalDamagedError, match="checksum mismatch"):
         read(HEADER + ONE + bytes(600) + b"x" * 3000)
 
 
@@ -164,7 +164,7 @@ def test_a_file_without_a_whole_header_is_refused() -> None:
 
 
 def test_another_key_is_told_from_damage() -> None:
-    with pytest.raises(JournalDamagedError, match="encrypted with another key"):
+    with pytest.raises(JournalDamagedError, match="not encrypted with this manager's key"):
         unpack_header(HEADER, "log", Seal(b"K" * 32))
 
 
@@ -177,5 +177,7 @@ def test_a_command_cannot_pass_for_a_batch() -> None:
 
 
 def test_an_item_of_a_newer_version_is_refused() -> None:
-    with pytest.raises(JournalDamagedError, match=f"unknown in the record at byte {HEADER_BYTES}"):
+    with pytest.raises(
+        JournalDamagedError, match=f"unknown item in the record at byte {HEADER_BYTES}"
+    ):
         read(HEADER + pack_batch([b"?"], 0, CIPHER))

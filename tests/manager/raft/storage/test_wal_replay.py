@@ -79,16 +79,19 @@ def test_reads(items: list[Item], before: Position, found: list[LogEntry]) -> No
 CONTRADICTIONS: dict[str, tuple[list[Item], str]] = {
     "a gap": (
         [Begins(NOWHERE), *entries(1, 1), *entries(3, 3)],
-        "log-1 holds entry 3 after entry 1",
+        "log-1 contains entry 3 after entry 1",
     ),
-    "entries of which nobody says where they belong": (entries(1, 1), "log-1 holds entry 1 after"),
+    "entries of which nobody says where they belong": (
+        entries(1, 1),
+        "log-1 contains entry 1 after",
+    ),
     "a segment behind the end of the one before": (
         [Begins(NOWHERE), *entries(1, 3), Follows(Position(4, 1))],
-        "goes on behind entry 4 of term 1, which is not in the log",
+        "continues after entry 4 of term 1, which is not in the preceding log",
     ),
     "a segment behind something else": (
         [Begins(NOWHERE), *entries(1, 3), Follows(Position(3, 2))],
-        "goes on behind entry 3 of term 2, which is not in the log",
+        "continues after entry 3 of term 2, which is not in the preceding log",
     ),
 }
 
@@ -144,17 +147,17 @@ def test_in_accord_with(
 
 
 def test_a_missing_snapshot_is_refused() -> None:
-    with pytest.raises(JournalDamagedError, match="behind entry 4, but there is no snapshot"):
+    with pytest.raises(JournalDamagedError, match="after entry 4, but there is no snapshot"):
         replayed(*LOG).over(NOWHERE)
 
 
 def test_a_gap_behind_the_snapshot_is_refused() -> None:
     with pytest.raises(
-        JournalDamagedError, match="behind entry 4, but the snapshot ends with entry 3"
+        JournalDamagedError, match="after entry 4, but the snapshot ends with entry 3"
     ):
         replayed(*LOG).over(Position(3, 1))
 
 
 def test_a_log_that_ends_before_what_was_committed_is_refused() -> None:
-    with pytest.raises(JournalDamagedError, match="ends with entry 9, but says that entry 12"):
+    with pytest.raises(JournalDamagedError, match="ends with entry 9, but entry 12 is recorded"):
         replayed(*LOG, HardState(3, 12, "me")).over(Position(7, 2))

@@ -299,7 +299,7 @@ async def test_a_member_that_is_not_listed_yet_is_heard_but_not_too_many(tmp_pat
         context = client_of(tmp_path, MANAGER)
         for number in range(module.UNLISTED_MAX):
             await dialled(one, context, f"{number:016x}")
-        with pytest.raises(UpgradeRefusedError, match="not listed") as told:
+        with pytest.raises(UpgradeRefusedError, match="unlisted") as told:
             await dialled(one, context, B)
         assert told.value.status == 503
         one.members = LISTED
@@ -415,7 +415,7 @@ async def test_what_is_no_message_ends_the_link_and_is_told_once(
         await one.until(lambda: not one.links.is_connected(B))
     assert one.heard == []
     assert bombs == []
-    assert caplog.text.count("a manager sent what is no message") == 1
+    assert caplog.text.count("a manager sent an invalid message") == 1
 
 
 async def test_too_large_a_frame_ends_the_link(tmp_path: Path) -> None:

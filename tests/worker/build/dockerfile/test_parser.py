@@ -114,7 +114,7 @@ FAULTS = {
     "SHELL bash": "on line 2: SHELL requires the arguments to be in JSON form",
     "HEALTHCHECK curl": 'on line 2: Unknown type "curl" in HEALTHCHECK (try CMD)',
     "HEALTHCHECK --interval=5 CMD a": "on line 2: --interval: invalid duration '5': "
-    "use a number with ns, us, ms, s, m or h, as 1m30s",
+    "use a number with ns, us, ms, s, m or h, such as 1m30s",
     "HEALTHCHECK CMD": "on line 2: Missing command after HEALTHCHECK CMD",
     "ONBUILD FROM a": "on line 2: FROM isn't allowed as an ONBUILD trigger",
     "ONBUILD ONBUILD RUN a": "on line 2: Chaining ONBUILD via `ONBUILD ONBUILD` isn't allowed",

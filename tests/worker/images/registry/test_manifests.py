@@ -110,7 +110,7 @@ REFUSED = {
     "that calls itself otherwise than its header": (
         answer(Content_Type=DOCKER_MANIFEST),
         InvalidInputError,
-        "it is sent as",
+        "served as",
     ),
     "of the old schema 1, with what to do": (answer(SCHEMA_1), InvalidInputError, "push the image"),
     "that is no JSON": (answer(b"<html>welcome</html>"), InvalidInputError, "not JSON"),
