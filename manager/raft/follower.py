@@ -17,8 +17,8 @@ class Follower:
 
     def __init__(self, member: Member, elections: Elections) -> None:
         self._member, self._deps, self._elections = member, member.deps, elections
-        self._term, self._leader = 0, ""
-        """The term of the following fields, and its leader."""
+        self._term = 0
+        """The term of the following fields."""
         self._match = 0
         """The log matches the leader's up to this index."""
         self._acknowledged = 0
@@ -45,12 +45,11 @@ class Follower:
             member.follow(sender, term)
         if self._term != term:
             self._term, self._match, self._acknowledged, self.round = term, 0, 0, 0
-        self._leader = sender
         self._elections.leader_heard()
         return True
 
-    def on_append(self, append: Append) -> None:
-        """Handles AppendEntries or a heartbeat."""
+    def on_append(self, sender: str, append: Append) -> None:
+        """Handles AppendEntries or a heartbeat from the leader that ``accept_leader`` has accepted."""
         grown = append.round > self.round
         self.round = max(self.round, append.round)
         first = append.previous_index + 1
@@ -60,7 +59,7 @@ class Follower:
         verified = append.previous_index + len(append.entries)
         previous, new = self._without_known(append)
         matches, index = self._member.append_entries(
-            self._leader, previous, new, min(append.commit, verified)
+            sender, previous, new, min(append.commit, verified)
         )
         if not matches:
             self._answer(match=self._before_term(index, previous.index), rejected=first)

@@ -73,7 +73,7 @@ class Receiver:
             self._follower.accept_leader(sender, append.term)
             and not self._snapshot_receiver.is_restoring
         ):
-            self._follower.on_append(append)
+            self._follower.on_append(sender, append)
         return bool(append.entries) or (member.term, member.leader, member.commit) != before
 
     def _on_appended(self, sender: str, answer: Appended) -> bool:

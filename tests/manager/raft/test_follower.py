@@ -77,7 +77,7 @@ def append(case: Case, term: int = 3, group: int = 0) -> Append:
 
 def hear(follower: Follower, message: Append, sender: str = "b") -> None:
     if follower.accept_leader(sender, message.term):
-        follower.on_append(message)
+        follower.on_append(sender, message)
 
 
 @pytest.mark.parametrize("case", CASES.values(), ids=CASES.keys())
