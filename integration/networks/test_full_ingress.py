@@ -17,13 +17,13 @@ REPLICAS = 12
 
 @pytest.fixture
 def cluster() -> Iterator[Cluster]:
-    """A manager with small networks and, if git's history has it, a worker of the former release."""
+    """A manager with small networks and a worker of the former release."""
+    former_release.require()
     with (
         tempfile.TemporaryDirectory(prefix="swarmd-former-") as place,
         lab(f"swarmd-i{os.getpid()}", hosts=("m1", "w1")) as made,
     ):
-        if not former_release.why_missing():
-            made["w1"].release = former_release.unpack(Path(place))
+        made["w1"].release = former_release.unpack(Path(place))
         made.start()
         manager = made["m1"]
         manager.ctl(

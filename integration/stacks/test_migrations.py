@@ -162,8 +162,7 @@ services:
 @pytest.fixture
 def old_host() -> Iterator[Host]:
     """A one-node swarm of the previous release."""
-    if reason := former_release.why_missing(PREVIOUS):
-        pytest.skip(f"the previous release is not in git's history here: {reason}")
+    former_release.require(PREVIOUS)
     with (
         tempfile.TemporaryDirectory(prefix="swarmd-former-") as place,
         lab(f"swarmd-k{os.getpid()}", ("m1",)) as cluster,

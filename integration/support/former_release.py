@@ -5,6 +5,7 @@ import venv
 from pathlib import Path
 
 import aiohttp
+import pytest
 
 from integration.support.host import REPOSITORY, Host, Release
 from integration.support.links import run
@@ -16,13 +17,17 @@ PREVIOUS = "58baf7b91d75cdf72b54d5c9e4d1d66eda4c50c6"
 PROGRAMS = ("common", "manager", "worker", "cli")
 
 
-def why_missing(commit: str = FIRST) -> str:
-    """Why git cannot give it, as in a shallow clone; "" when it can."""
+def require(commit: str = FIRST) -> None:
+    """Skips the test if git does not have the release, as in a shallow clone. In CI that skip is a failure."""
     try:
         looked = _git("cat-file", "-e", f"{commit}^{{commit}}")
     except FileNotFoundError:
-        return "git is not installed"
-    return "" if looked.returncode == 0 else looked.stderr.strip() or "git does not have it"
+        pytest.skip("this test runs an earlier release from the git history: install git")
+    if looked.returncode != 0:
+        pytest.skip(
+            f"release {commit[:7]} is not in this clone: fetch the history with `git fetch --unshallow`, "
+            f"or use a full clone ({looked.stderr.strip()})"
+        )
 
 
 def unpack(directory: Path, commit: str = FIRST) -> Release:

@@ -18,9 +18,7 @@ TOO_OLD = "cannot be a manager: its swarmd is too old for features that this swa
 
 @pytest.fixture(scope="module")
 def previous() -> Iterator[Release]:
-    reason = former_release.why_missing(PREVIOUS)
-    if reason:
-        pytest.skip(f"the previous release is not in git's history here: {reason}")
+    former_release.require(PREVIOUS)
     with tempfile.TemporaryDirectory(prefix="swarmd-former-") as place:
         yield former_release.unpack(Path(place), PREVIOUS)
 

@@ -49,9 +49,7 @@ asyncio.run(lead(*sys.argv[1:]))
 
 @pytest.fixture
 def former() -> Iterator[Path]:
-    reason = former_release.why_missing()
-    if reason:
-        pytest.skip(f"the former release is not in git's history here: {reason}")
+    former_release.require()
     with tempfile.TemporaryDirectory(prefix="sd-") as place:
         yield former_release.unpack(Path(place)).source
 

@@ -25,9 +25,7 @@ LOGGED_IN = {"auths": {"https://index.docker.io/v1/": {"auth": "dXNlcjpwYXNzd29y
 
 @pytest.fixture(scope="module")
 def former() -> Iterator[Release]:
-    reason = former_release.why_missing()
-    if reason:
-        pytest.skip(f"the former release is not in git's history here: {reason}")
+    former_release.require()
     with tempfile.TemporaryDirectory(prefix="swarmd-former-") as place:
         yield former_release.unpack(Path(place))
 

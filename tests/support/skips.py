@@ -14,8 +14,6 @@ ALLOWED = (
     # test.sh does not install these shells.
     "there is no fish",
     "there is no zsh",
-    # A shallow clone, or an archive of the source.
-    "is not in git's history here",
 )
 NEWER_CLIENTS = (
     "there is no buildx",
