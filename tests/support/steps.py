@@ -2,7 +2,8 @@
 
 import gc
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from types import FrameType
 
 
@@ -11,6 +12,14 @@ def steps(work: Callable[[], object]) -> int:
 
     What a function in C walks by itself, such as ``list``, is not seen.
     """
+    with counting_steps() as counted:
+        work()
+    return counted()
+
+
+@contextmanager
+def counting_steps() -> Iterator[Callable[[], int]]:
+    """Like ``steps``, for the calls in a block, which may await. Yields a function that returns the count."""
     count = 0
 
     def trace(frame: FrameType, event: str, _: object) -> object:
@@ -23,9 +32,8 @@ def steps(work: Callable[[], object]) -> int:
     gc.disable()  # a collection would run the finalizers of other tests' objects, which would be counted
     sys.settrace(trace)  # type: ignore[arg-type]
     try:
-        work()
+        yield lambda: count
     finally:
         sys.settrace(before)
         if was_collecting:
             gc.enable()
-    return count

@@ -1,6 +1,6 @@
 """What a ``.dockerignore`` leaves out."""
 
-import time
+from dataclasses import replace
 
 import pytest
 from hypothesis import given
@@ -8,6 +8,7 @@ from hypothesis import strategies as st
 
 from common.errors import InvalidInputError
 from common.images.dockerignore import IgnoreRules, parse_dockerignore
+from tests.support.regex_steps import CountedPattern, RegexSteps
 
 FILES = (
     "README.md",
@@ -75,7 +76,7 @@ def test_what_is_left(name):
 
 
 FAULTS = {
-    "!": "invalid pattern in .dockerignore: '!' excepts nothing",
+    "!": "invalid pattern in .dockerignore: '!' is an empty exception",
     "a[b": "invalid pattern in .dockerignore: 'a[b': missing closing bracket",
     "a**b**c**d": "invalid pattern in .dockerignore: 'a**b**c**d': too many ** wildcards next to other characters",
     "a" * 5000: "a pattern in .dockerignore is longer than 4096 characters",
@@ -109,13 +110,16 @@ def test_exceptions_for_files_that_clients_list_and_do_not_open():
     assert IgnoreRules(["a", "!a/b"]).exceptions_to_open(["a", "a/b"]) == []
 
 
-@pytest.mark.usefixtures("without_gc")
-def test_patterns_that_fit_in_many_ways_take_no_time():
-    rules = IgnoreRules(["**/a/" * 30 + "b", "*a" * 60 + "b", "**/*a*a*a*a*a*/" * 10 + "b"])
-    start = time.process_time()
-    assert not rules.ignores("a/" * 1000 + "c")
-    assert not rules.ignores("/".join(["a" * 200] * 10))
-    assert time.process_time() - start < 1
+@pytest.mark.parametrize("pattern", ["**/a/" * 10 + "b", "*a" * 20 + "b", "**/*a*a*a*/" * 4 + "b"])
+@pytest.mark.parametrize("path", ["a/" * 100 + "c", "/".join(["a" * 40] * 5)], ids=["deep", "long"])
+def test_matching_costs_no_more_than_the_pattern_length_times_the_path_length(pattern, path):
+    steps = RegexSteps(limit=len(pattern) * len(path))
+    rules = IgnoreRules([pattern])
+    rules._rules = [
+        replace(rule, at_or_below=CountedPattern(rule.at_or_below, steps)) for rule in rules._rules
+    ]
+    assert not rules.ignores(path)
+    assert steps.count > 0
 
 
 NAMES = st.lists(st.sampled_from(["a", "b", "ab", "ba.c"]), min_size=1, max_size=4).map("/".join)

@@ -1,4 +1,3 @@
-import time
 from dataclasses import replace
 
 import pytest
@@ -7,6 +6,7 @@ from hypothesis import strategies as st
 
 from common.errors import InvalidInputError
 from common.model.container_spec import ContainerSpec, Driver, Mount, VolumeOptions
+from common.services import template
 from common.services.service_volumes import volumes_of_service
 from common.services.template import (
     EXPANDED_CHARS_MAX,
@@ -16,6 +16,7 @@ from common.services.template import (
     expand,
     expand_spec,
 )
+from tests.support.regex_steps import RegexSteps
 from tests.support.volume_builders import mounting
 
 FACTS = Facts(
@@ -100,12 +101,15 @@ def test_the_number_of_placeholders_is_bounded() -> None:
 
 @pytest.mark.parametrize("unit", [b"{{", b" ", b'"', b'"\\', b"`", b"/*", b"/**/", b" -", b"a "])
 @pytest.mark.parametrize("end", [b"", b"x}}"])
-@pytest.mark.usefixtures("without_gc")
-def test_a_large_malformed_template_is_refused_quickly(unit: bytes, end: bytes) -> None:
-    started = time.process_time()
+def test_a_malformed_template_is_refused_in_linear_time(
+    unit: bytes, end: bytes, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    data = b"{{" + unit * (1000 // len(unit)) + end
+    steps = RegexSteps(limit=20 * len(data))
+    steps.watch(template, monkeypatch)
     with pytest.raises(InvalidInputError):
-        check_file(b"{{" + unit * (1_000_000 // len(unit)) + end, is_secret=False)
-    assert time.process_time() - started < 1
+        check_file(data, is_secret=False)
+    assert steps.count > 0
 
 
 def test_a_value_is_not_expanded_again() -> None:

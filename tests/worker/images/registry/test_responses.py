@@ -1,11 +1,11 @@
 """What is read out of a registry's answers: words, headers, challenges."""
 
-import time
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from tests.support.regex_steps import RegexSteps
+from worker.images.registry import responses
 from worker.images.registry.challenge import (
     Challenge,
     choose,
@@ -55,13 +55,27 @@ def test_whatever_comes_is_told_in_one_bounded_printable_line(body: bytes, statu
     assert words.isprintable()
 
 
-@pytest.mark.parametrize("part", [b"<script", b"http://", b"<", b"Bearer ", b"http://a@"])
-@pytest.mark.usefixtures("without_gc")
-def test_a_text_made_to_be_slow_to_read_is_not(part: bytes) -> None:
-    began = time.process_time()
-    refusal(403, part * (65_536 // len(part)))
-    next_page(part.decode() * 4000)
-    assert time.process_time() - began < 0.5
+SLOW_PARTS = ["<script", "http://", "<", "Bearer ", "http://a@"]
+
+
+@pytest.mark.parametrize("part", SLOW_PARTS)
+def test_the_work_on_an_error_body_is_bounded(part: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Some of the patterns are quadratic, so they must see only the start of the body."""
+    read = 128
+    monkeypatch.setattr(responses, "READ_CHARACTERS_MAX", read)
+    steps = RegexSteps(limit=read**2)
+    steps.watch(responses, monkeypatch)
+    refusal(403, part.encode() * 65_536)
+    assert steps.count > 0
+
+
+@pytest.mark.parametrize("part", SLOW_PARTS)
+def test_a_link_header_is_read_in_linear_time(part: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    link = part * 200
+    steps = RegexSteps(limit=10 * len(link))
+    steps.watch(responses, monkeypatch)
+    assert next_page(link) == ""
+    assert steps.count > 0
 
 
 @given(st.text(alphabet="abc", min_size=1), st.text())
