@@ -209,7 +209,7 @@ async def test_a_certificate_that_has_run_out_since_the_connection_was_made_coun
         "127.0.0.1:0", lambda: context, CLUSTER_ID, ROUTES, clock=clock
     ) as listener:
         status, text = await ask(listener, client_of(tmp_path, MANAGER), "POST", "/dispatch")
-    assert (status, "has expired" in text) == (401, True)
+    assert (status, "certificate expired" in text) == (401, True)
 
 
 async def test_another_certificate_is_shown_from_then_on(tmp_path: Path) -> None:

@@ -24,5 +24,7 @@ def test_gives_what_there_is_to_see() -> None:
 
 
 def test_says_what_did_not_come_about() -> None:
-    with pytest.raises(TooLateError, match="waited 5 s for all to be Ready; last seen: 0"):
+    with pytest.raises(
+        TooLateError, match="timed out after 5 s waiting for all to be Ready; last seen: 0"
+    ):
         wait_for("all to be Ready", lambda: 0, seconds=5, stopwatch=Still())

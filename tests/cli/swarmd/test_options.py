@@ -117,7 +117,7 @@ REFUSED = {
     "uploads that are no number": ("max-concurrent-uploads: many", "from 1 to 100"),
     "uploads after a blank": ("max-concurrent-uploads: ' 7'", "from 1 to 100"),
     "a port in digits of another script": ("host: tcp://10.0.0.1:\uff12\uff13", "unix:///path"),
-    "proxies that are no map": ("proxies: http://p.test", "a map of http-proxy"),
+    "proxies that are no map": ("proxies: http://p.test", "a map with the keys http-proxy"),
     "a proxy of another kind": ("proxies: {http-proxy: 'socks5://p.test'}", "as http://proxy"),
     "a relative path for registries": ("registry-config-path: certs.d", "absolute path"),
     "an unknown key names the nearest": ("data-rot: /x", "did you mean 'data-root'?"),

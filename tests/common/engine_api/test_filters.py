@@ -14,7 +14,7 @@ READABLE = {
 UNREADABLE = {
     "not JSON": ("{", "invalid filters: not JSON"),
     "not an object": ("[]", "invalid filters: expected an object"),
-    "an unknown name": ('{"nmae": ["a"]}', "invalid filter 'nmae' (one of label, name)"),
+    "an unknown name": ('{"nmae": ["a"]}', "invalid filter 'nmae' (use one of label, name)"),
     "a bare value": ('{"name": "a"}', "invalid filters: name must be a list of strings or a map"),
     "a list of numbers": ('{"name": [1]}', "invalid filters: name must be"),
 }

@@ -30,13 +30,13 @@ REFUSED: dict[str, tuple[str, dict[str, str], type[SwarmdError], str]] = {
         "overlay",
         {f"{BRIDGE}enable_icc": "false"},
         NotImplementedHereError,
-        "enable_icc with 'false' of driver overlay",
+        "enable_icc with value 'false' is not supported by driver overlay",
     ),
     "a misspelt one": (
         "overlay",
         {"encrpyted": ""},
         InvalidInputError,
-        "unknown option encrpyted of driver overlay (is encrypted meant?)",
+        "unknown option encrpyted for driver overlay (did you mean encrypted?)",
     ),
 }
 

@@ -77,7 +77,7 @@ def test_a_damaged_root_is_refused(tmp_path: Path) -> None:
 def test_a_file_of_any_size_is_not_read(tmp_path: Path) -> None:
     files = kept(tmp_path, ONE)
     (tmp_path / "swarm-root-ca.crt").write_bytes(b"x" * 100_000)
-    with pytest.raises(SystemFailureError, match="more than"):
+    with pytest.raises(SystemFailureError, match="larger than"):
         files.open()
 
 

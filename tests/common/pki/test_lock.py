@@ -68,5 +68,5 @@ def test_two_new_keys_differ() -> None:
 
 
 def test_a_key_of_another_length_is_no_key() -> None:
-    with pytest.raises(ValueError, match="a key has 32 bytes, not 3"):
+    with pytest.raises(ValueError, match="a key must be 32 bytes, not 3"):
         Lock(b"abc")

@@ -56,7 +56,7 @@ WRONG = {
     "nothing": ("", "does not begin with SWMTKN-1-"),
     "another word": (f"TOKEN-1-{DIGEST}-{SECRET}", "does not begin with SWMTKN-1-"),
     "an endless word": ("SWMTKN-1-" + "x" * 100_000, "does not begin with SWMTKN-1-"),
-    "a newer version": (f"SWMTKN-2-1-{DIGEST}-{SECRET}", "only version 1 is known"),
+    "a newer version": (f"SWMTKN-2-1-{DIGEST}-{SECRET}", "only version 1 is supported"),
     "a part too few": (f"SWMTKN-1-{DIGEST}", "expected four parts"),
     "a part too many": (f"SWMTKN-1-{DIGEST}-{SECRET}-", "expected four parts"),
     "a cut digest": (f"SWMTKN-1-{DIGEST[1:]}-{SECRET}", "its digest has 49 characters, not 50"),

@@ -219,7 +219,7 @@ async def test_what_is_no_message_of_an_agent_ends_the_channel(
 
 async def test_too_large_a_message_is_not_sent_and_the_channel_goes_on() -> None:
     manager, agent, _ = channels()
-    with pytest.raises(TooLargeError, match="a LogEnd of"):
+    with pytest.raises(TooLargeError, match="LogEnd message too large"):
         await agent.send(LogEnd(request_id="x" * FROM_AGENT_BYTES_MAX))
     await agent.send(Heartbeat())
     assert await manager.receive() == Heartbeat()

@@ -100,7 +100,10 @@ CANNOT: dict[str, tuple[NetworkSpec, str]] = {
         asking(IpamConfig(subnet="10.1.0.0/24", ip_range="10.2.0.0/25")),
         "range 10.2.0.0/25 is not within subnet 10.1.0.0/24",
     ),
-    "IPv6 unasked": (asking(IpamConfig(subnet="fd00::/64")), "subnet fd00::/64 needs IPv6 enabled"),
+    "IPv6 unasked": (
+        asking(IpamConfig(subnet="fd00::/64")),
+        "subnet fd00::/64 requires IPv6 to be enabled",
+    ),
     "twice the same": (
         asking(IpamConfig(subnet="10.1.0.0/24"), IpamConfig(subnet="10.1.0.0/16")),
         "subnet 10.1.0.0/16 overlaps with 10.1.0.0/24 of the same network",

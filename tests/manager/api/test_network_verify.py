@@ -121,7 +121,7 @@ class Answering:
 
 
 REFUSALS = {
-    "an older one": (b"HTTP/1.1 404 Not Found\r\n\r\n", "it answers '404 Not Found'"),
+    "an older one": (b"HTTP/1.1 404 Not Found\r\n\r\n", "unexpected status '404 Not Found'"),
     "no JSON": (b"HTTP/1.1 200 OK\r\n\r\n<", "unexpected response"),
     "nothing": (b"", "unexpected status ''"),
 }

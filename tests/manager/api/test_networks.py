@@ -96,7 +96,7 @@ REFUSED: dict[str, tuple[Json, int, str]] = {
     "an MTU that is none": (
         {"Options": {"com.docker.network.driver.mtu": "x"}},
         400,
-        "com.docker.network.driver.mtu: 'x' is no MTU",
+        "com.docker.network.driver.mtu: invalid MTU 'x'",
     ),
     "an offload that is neither on nor off": (
         {"Options": {"swarmd.checksum-offload": "of"}},

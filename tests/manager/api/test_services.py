@@ -412,7 +412,7 @@ async def test_the_answer_warns_when_no_address_is_free(
                         await swarm.store.propose([Update(object=told)])
 
     allocator = asyncio.create_task(allocate())
-    warning = f"service web waits: {reason}"
+    warning = f"service web is pending: {reason}"
     status, body = await swarm.call("POST", "/services/create", json=service_body(port=80))
     assert (status, body["Warnings"]) == (201, [warning])
     assert (await swarm.get("/services/web"))["Endpoint"]["Err"] == reason

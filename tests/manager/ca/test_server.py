@@ -154,7 +154,7 @@ async def test_a_node_does_not_change_its_role_by_another_token(
     store: Store, server: CaServer
 ) -> None:
     await server.issue(requested(WORKERS), "")
-    with pytest.raises(ForbiddenError, match="is a worker already"):
+    with pytest.raises(ForbiddenError, match="is already a worker"):
         await server.issue(requested(MANAGERS), "")
 
 

@@ -40,7 +40,7 @@ def test_salts_come_from_where_one_says() -> None:
 
 
 def test_a_key_of_another_length_is_no_key() -> None:
-    with pytest.raises(ValueError, match="a key has 32 bytes, not 3"):
+    with pytest.raises(ValueError, match="a key must be 32 bytes, not 3"):
         Seal(b"abc")
 
 

@@ -27,7 +27,7 @@ def test_no_new_key_is_made_beside_what_is_sealed_with_the_old_one(
     tmp_path: Path, name: str
 ) -> None:
     (tmp_path / name).touch()
-    with pytest.raises(SystemFailureError, match=rf"key is missing, and without it {name}"):
+    with pytest.raises(SystemFailureError, match=rf"key is missing, and {name} cannot be read"):
         load_or_create_key(tmp_path / "key")
     assert not (tmp_path / "key").exists()
 

@@ -126,7 +126,7 @@ def test_a_write_that_ends_after_a_cut_does_not_make_the_new_entries_durable(dis
 def test_what_was_compacted_cannot_be_cut(disk: Disk) -> None:
     journal = filled(opened(disk), 1, 3)
     journal.compact(2)
-    with pytest.raises(ValueError, match="cannot be cut at 2: it begins with 3"):
+    with pytest.raises(ValueError, match="cannot be truncated at 2: it begins with 3"):
         journal.cut_from(2)
 
 

@@ -372,11 +372,11 @@ async def test_a_member_does_not_talk_to_another_node_in_the_place_of_its_peer(
     one, other = pair
     one.members = [Peer(member_id=B, node_id="node-x", address=other.address)]
     one.links.set_peers({B: other.address})
-    await until(lambda: "cannot be reached" in caplog.text)
+    await until(lambda: "cannot reach a manager" in caplog.text)
     await asyncio.sleep(0.05)
     assert not one.links.is_connected(B)
     assert not other.links.is_connected(A)
-    assert caplog.text.count("cannot be reached") == 1  # and not once per attempt
+    assert caplog.text.count("cannot reach a manager") == 1  # and not once per attempt
 
 
 # ----------------------------------------------------------------------------------- what is no message
