@@ -156,7 +156,7 @@ def test_broken_credentials_are_told_and_do_without(
     code, _, err = run("pull", "-q", "web")
     assert code == 0
     assert err.startswith(
-        "WARNING: No credentials are sent to docker.io: "
+        "WARNING: Continuing without credentials for docker.io: "
         "the credential helper docker-credential-nowhere is not installed"
     )
     assert not decode_credentials(api.sent("POST /images/create").headers["X-Registry-Auth"])
