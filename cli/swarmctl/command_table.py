@@ -1,9 +1,11 @@
 """The tree of commands. A command's module is imported only when the command is used."""
 
 import importlib
+import sys
 from collections.abc import Mapping, Sequence
 from typing import Final
 
+from cli.swarmctl.errors import CommandError
 from cli.swarmctl.flags.declaration import Command
 
 GROUPS: Final[Mapping[str, Mapping[str, str]]] = {
@@ -17,6 +19,7 @@ GROUPS: Final[Mapping[str, Mapping[str, str]]] = {
         "images.lists": "search",
         "images.login": "login logout",
     },
+    "access": {"access.commands": "create inspect ls port renew revoke whoami"},
     "builder": {"build.builder": "prune", "build.command": "build"},
     "compose": {"commands.compose": "setup build config down exec logs ps pull run up"},
     "config": {"commands.config": "create inspect ls rm"},
@@ -130,6 +133,7 @@ OVERVIEW: Final[Mapping[str, Mapping[str, str]]] = {
         "secret": "Manage Swarm secrets",
         "config": "Manage Swarm configs",
         "swarm": "Manage Swarm",
+        "access": "Manage credentials for the API port",
         "system": "Manage swarmd",
         "lab": "Manage a multi-host test cluster on this machine",
     },
@@ -153,6 +157,8 @@ def find(path: Sequence[str]) -> Command:
         group, _, last = name.rpartition(" ")
         return _load(_modules(group)[last], last)
     modules = _modules(name)
+    if name == "lab" and sys.platform != "linux":
+        raise CommandError("Error: swarmctl lab needs Linux")
     if "setup" in modules:
         found = _load(modules.pop("setup"), "setup")
     else:

@@ -1,6 +1,7 @@
 """From a project to what runs: what ``stack deploy``, ``stack plan`` and ``compose up`` have in common."""
 
 from dataclasses import dataclass, replace
+from functools import partial
 from typing import Final
 
 import click
@@ -25,7 +26,7 @@ from cli.swarmctl.compose.screen import Screen
 from cli.swarmctl.compose.service_spec import Placed
 from cli.swarmctl.compose.stack import Json, Stack, stack_of
 from cli.swarmctl.compose.watch import follow_rollback, stopped_services
-from cli.swarmctl.failover import Failover
+from cli.swarmctl.failover import Failover, on_one_manager
 from cli.swarmctl.output.job_text import job_kind
 from common.errors import SwarmdError
 from common.labels.table import MIGRATION
@@ -111,7 +112,8 @@ class Planner:
             project = replace(project, local_paths=frozenset())
         built: dict[str, str] = {}
         if any("build" in service for service in project.services.values()):
-            project, built = self._build(project)
+            build = partial(self._build, project)
+            project, built = build() if options.all_here else on_one_manager(client, build)
         is_here = options.all_here or bool(project.local_paths)
         has_migrations = bool(project.migrations)
         info = self.failover.call(lambda: client.get("/info")) if is_here or has_migrations else {}
@@ -152,6 +154,8 @@ class Planner:
             when = build.When.ALWAYS
         ids = build.build_images(client, project, names, when)
         self._built = {f"{project.name}_{name}": ids.get(name, "") for name in named}
+        for image_id in filter(None, self._built.values()) if client.endpoints else ():
+            self.cluster.built_image(image_id)  # no later step needs this manager
         return project, {name: ids.get(name, "") for name in local}
 
     def plan(self) -> tuple[Stack, Plan]:
