@@ -24,19 +24,19 @@ REFUSED: dict[str, tuple[str, dict[str, str], type[SwarmdError], str]] = {
         "bridge",
         {f"{BRIDGE}gateway_mode_ipv4": "isolated"},
         NotImplementedHereError,
-        "gateway_mode_ipv4 with 'isolated' of driver bridge is not available",
+        "gateway_mode_ipv4 with value 'isolated' is not supported by driver bridge",
     ),
     "what only another driver heeds": (
         "overlay",
         {f"{BRIDGE}enable_icc": "false"},
         NotImplementedHereError,
-        "enable_icc with 'false' of driver overlay",
+        "enable_icc with value 'false' is not supported by driver overlay",
     ),
     "a misspelt one": (
         "overlay",
         {"encrpyted": ""},
         InvalidInputError,
-        "unknown option encrpyted of driver overlay (is encrypted meant?)",
+        "unknown option encrpyted for driver overlay (did you mean encrypted?)",
     ),
 }
 
