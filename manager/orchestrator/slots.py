@@ -40,21 +40,21 @@ class Slot:
     def last_tried(self) -> Task | None:
         """The newest stopped task that was assigned to a node: its end decides about a restart.
 
-        A successor that never ran does not count if the task that it was to replace has outlasted it.
+        A successor that never ran does not count if the task that it was to replace has outlasted it. Release 0.1.0 did
+        not mark successors, so neither does a cancelled task that a completed one has outlasted.
         """
         stopped_at = {task.id: task.updated_at for task in self.past}
-        tried = (
-            task
-            for task in self.past
-            if was_assigned(task)
-            and (
-                task.replacement is None
-                or task.running_at
-                or task.status.state is TaskState.COMPLETE
-                or stopped_at.get(task.replacement.task_id, -1.0) < task.updated_at
-            )
-        )
-        return max(tried, key=age, default=None)
+        completed = (task for task in self.past if task.status.state is TaskState.COMPLETE)
+        completed_at = max((task.updated_at for task in completed), default=-1.0)
+
+        def counts(task: Task) -> bool:
+            if task.running_at or task.status.state is TaskState.COMPLETE:
+                return True
+            if task.replacement is None:
+                return ended_by_itself(task) or completed_at < task.updated_at
+            return stopped_at.get(task.replacement.task_id, -1.0) < task.updated_at
+
+        return max(filter(counts, filter(was_assigned, self.past)), key=age, default=None)
 
     @property
     def newest(self) -> Task | None:

@@ -24,6 +24,8 @@ FAILED, SHUTDOWN = TaskState.FAILED, TaskState.SHUTDOWN
 DOWN, DRAIN = NodeState.DOWN, Availability.DRAIN
 WEB, TWO, GLOBAL = service(1), service(2), service(None)
 
+ALL = ", ".join(SUPPORTED)
+
 
 def node(name: str, version: str = "1.9", **more: Any) -> Node:
     return builders.node(
@@ -82,15 +84,13 @@ NODES: dict[str, tuple[list[Any], str, list[str]]] = {
         "+",
         [
             "m1 | down | down",
-            "m1 | outdated | version 1.9 | upgrade this manager to enable the features: volumes, rollouts, jobs, access",
+            f"m1 | outdated | version 1.9 | upgrade this manager to enable the features: {ALL}",
         ],
     ),
     "a worker lacks a feature": (
         [Cluster(id="c", features=SUPPORTED), node("w1", features=())],
         "",
-        [
-            "w1 | outdated | version 1.9 | upgrade this node, which lacks the features: volumes, rollouts, jobs, access"
-        ],
+        [f"w1 | outdated | version 1.9 | upgrade this node, which lacks the features: {ALL}"],
     ),
     "a manager of five is lost": (
         [node("m1")],

@@ -2,10 +2,12 @@
 
 from collections import Counter
 from collections.abc import Callable
+from dataclasses import replace
 
 from hypothesis import given, settings
 
 from common.model.node import Node
+from common.model.policies import RestartCondition, RestartPolicy
 from common.model.service import Replicated, Service
 from common.model.task import Task, TaskState
 from manager.orchestrator import constraint_enforcer, global_services, replicated, task_reaper
@@ -16,6 +18,7 @@ from manager.orchestrator.task_reaper import HistoryView
 from manager.store.changes import Create, Update
 from manager.store.state import State
 from manager.store.verdict import NewId, Verdict
+from tests.support import builders
 from tests.support.builders import NOW, applied, numbered_ids, state_of
 from tests.support.clusters import clusters
 
@@ -134,6 +137,25 @@ def test_history_never_deletes_what_may_still_run(cluster: Cluster) -> None:
             its_node_is_gone = task.node_id not in state.nodes
             assert has_ended(task) or never_ran or its_node_is_gone
             assert task.desired_state > TaskState.RUNNING
+
+
+def test_a_completed_task_is_not_run_again_because_of_a_cancelled_successor() -> None:
+    policy = RestartPolicy(condition=RestartCondition.ON_FAILURE)
+    web = builders.service(replicas=1)
+    web = replace(
+        web,
+        spec=replace(
+            web.spec, task_template=replace(web.spec.task_template, restart_policy=policy)
+        ),
+    )
+    tasks = [
+        builders.task(1, TaskState.COMPLETE, of=web, name="old"),
+        builders.task(
+            1, TaskState.SHUTDOWN, of=web, name="successor", desired=TaskState.SHUTDOWN, at=NOW - 50
+        ),
+    ]
+    state = settled((web, tasks, [builders.node("n1")]), deciding(numbered_ids()))
+    assert set(state.tasks) == {"old", "successor"}
 
 
 @EXAMPLES
