@@ -14,7 +14,7 @@ from common.model.network import NODE_NETWORKS
 from common.model.task import SHORT_ID_LENGTH
 from common.network.etc_text import check_etc_text
 from common.services.health_probes import KINDS, asked_by_labels, check_labels, target_of
-from worker.containers.log_drivers import log_file_name, log_options_of
+from worker.containers.log_drivers import LogFacts, log_file_name, log_options_of
 from worker.containers.record import Container, ContainerConfig, ContainerFile
 from worker.containers.resources import disables_ipv6, joined, joins_of
 from worker.containers.restart_policy import check_policy
@@ -208,7 +208,7 @@ def check_spec(config: ContainerConfig) -> None:
         container_capabilities(spec.capability_add, spec.capability_drop)
     except UnknownCapabilityError as error:
         raise InvalidInputError(str(error)) from error
-    log_options_of(config.log_driver, path="")
+    log_options_of(config.log_driver, path="", facts=LogFacts() if config.task_id else None)
     _check_mounts(spec)
 
 

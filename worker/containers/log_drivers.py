@@ -4,10 +4,12 @@ How to add a driver: a table of its options here, a form in ``worker.runtime.sup
 ``worker.runtime.supervisor.journald``, and a reader in ``log_files`` or beside ``journal_reader``.
 """
 
+import logging
 import re
-from collections.abc import Callable, Mapping
+from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field
+from functools import lru_cache
 from typing import Final
 
 from common.errors import InvalidInputError, NotImplementedHereError
@@ -47,6 +49,7 @@ _OPTIONS: Final = {
     JOURNALD: _OF_ATTRIBUTES | _OF_DELIVERY,
     NONE: _OF_DELIVERY,
 }
+_log = logging.getLogger(__name__)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -90,6 +93,8 @@ def log_options_of(
     driver: Driver | None, *, path: str, facts: LogFacts | None = None
 ) -> LogOptions:
     """Validates driver and options: path, rotation, and attributes of each line.
+
+    With ``facts`` the options are stored ones, whose patterns may have Python's syntax, as in release 0.1.0.
 
     Raises:
         InvalidInputError: a driver or an option that there is not.
@@ -172,24 +177,39 @@ def _chosen(
     options: Mapping[str, str], option: str, values: Mapping[str, str], *, is_stored: bool
 ) -> dict[str, str]:
     names = {name.strip() for name in options.get(option, "").split(",")}
-    matches = _pattern(options, f"{option}-regex", is_stored=is_stored)
-    return {key: value for key, value in values.items() if key in names or matches(key)}
+    names.update(_matching(options, f"{option}-regex", values, is_stored=is_stored))
+    return {key: value for key, value in values.items() if key in names}
 
 
-def _pattern(options: Mapping[str, str], option: str, *, is_stored: bool) -> Callable[[str], bool]:
+def _matching(
+    options: Mapping[str, str], option: str, keys: Iterable[str], *, is_stored: bool
+) -> Iterable[str]:
     text = options.get(option, "")
     if not text:
-        return lambda _key: False
+        return ()
     if len(text) > PATTERN_CHARACTERS_MAX:
         raise InvalidInputError(f"{option} is longer than {PATTERN_CHARACTERS_MAX} characters")
     try:
-        return regex.matcher([text])
+        return filter(regex.matcher([text]), keys)
     except ValueError as error:
-        if is_stored:  # release 0.1.0 accepted Python's syntax, and its containers must still start
-            with suppress(re.error):
-                found = re.compile(text)
-                return lambda key: found.search(key) is not None
+        if is_stored:
+            with suppress(ValueError):
+                return _matching_in_python_syntax(option, text, tuple(keys))
         raise InvalidInputError(f"invalid value for {option}: {text}: {error}") from error
+
+
+@lru_cache(maxsize=16)  # the replicas of a service share the search and its warning
+def _matching_in_python_syntax(option: str, text: str, keys: tuple[str, ...]) -> tuple[str, ...]:
+    from common.text.python_regex import matching  # noqa: PLC0415 - rarely needed
+
+    found, is_complete = matching(text, keys)
+    if not is_complete:
+        _log.warning(
+            "%s %r is too slow: log lines may lack attributes; use RE2 syntax", option, text
+        )
+    elif keys:
+        _log.warning("%s %r uses Python syntax, which is deprecated; use RE2 syntax", option, text)
+    return tuple(found)
 
 
 def tag_of(template: str, facts: LogFacts) -> str:

@@ -1,11 +1,13 @@
 """Log drivers and their options."""
 
+from dataclasses import replace
 from typing import Any
 
 import pytest
 
 from common.errors import InvalidInputError, NotImplementedHereError
-from common.model.container_spec import Driver
+from common.model.container_spec import ContainerSpec, Driver
+from worker.containers.defaults import check_spec
 from worker.containers.log_drivers import (
     DRIVERS,
     JOURNAL_SOCKET,
@@ -13,6 +15,7 @@ from worker.containers.log_drivers import (
     log_file_name,
     log_options_of,
 )
+from worker.containers.record import ContainerConfig
 from worker.runtime.bundle import LogOptions
 
 FACTS = LogFacts(
@@ -138,3 +141,22 @@ def test_a_pattern_outside_of_re2_is_refused_at_create_but_a_stored_one_works() 
     with pytest.raises(InvalidInputError, match="invalid value for env-regex"):
         log_options_of(driver, path="")
     assert log_options_of(driver, path="/log", facts=FACTS).attributes == {"LANG": "C"}
+
+
+def test_a_task_with_a_pattern_in_python_syntax_is_created() -> None:
+    spec = ContainerSpec(image="web:1")
+    config = ContainerConfig(name="web", spec=spec, log_driver=of(env_regex="^(?!SECRET)"))
+    check_spec(replace(config, task_id="t1"))
+    with pytest.raises(InvalidInputError, match="invalid value for env-regex"):
+        check_spec(config)
+    with pytest.raises(InvalidInputError, match="invalid value for env-regex"):
+        check_spec(replace(config, task_id="t1", log_driver=of(env_regex="(")))
+
+
+def test_a_slow_stored_pattern_is_given_up_with_one_warning(
+    caplog: pytest.LogCaptureFixture,
+) -> None:
+    driver, facts = of(env_regex="(?=a)(a+)+$"), LogFacts(env={"aa": "1", "a" * 60 + "!": "2"})
+    for _ in range(2):
+        assert log_options_of(driver, path="/log", facts=facts).attributes == {"aa": "1"}
+    assert ["is too slow" in message for message in caplog.messages] == [True]
