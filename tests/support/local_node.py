@@ -101,6 +101,8 @@ class Node:
     registries: FakeRegistries
     builder: FakeBuilder
     routes: list[web.RouteDef]
+    filled: list[str]
+    """The targets of the volumes that were to be filled from an image."""
 
     async def get(self, path: str, status: int = 200, **query: str) -> Any:
         async with self.client.get(path, params=query) as answer:
@@ -133,9 +135,13 @@ async def local_node(tmp_path: Path) -> AsyncIterator[Node]:
     names = iter(f"{number:064x}" for number in range(1, 1000))
     content = ContentStore(str(root / "images"), flush=lambda _path: None)
     images = ImageStore(str(root / "images"), clock, events, content=content)
-    volumes = LocalVolumes(
-        str(root / "volumes"), clock, events, lambda: next(names), fill=lambda *_: False
-    )
+    filled: list[str] = []
+
+    def fill(layers: Sequence[str], target: str, _directory: str) -> bool:
+        filled.extend([target] if layers else [])
+        return False
+
+    volumes = LocalVolumes(str(root / "volumes"), clock, events, lambda: next(names), fill=fill)
     await images.open()
     await volumes.open()
     runtime = FakeRuntime(clock)
@@ -173,4 +179,5 @@ async def local_node(tmp_path: Path) -> AsyncIterator[Node]:
                 registries,
                 builder,
                 table,
+                filled,
             )

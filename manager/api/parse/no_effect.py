@@ -62,6 +62,9 @@ def _of_template(template: TaskSpec) -> Iterator[_Finding]:
     resources = template.resources
     if resources and resources.swap_bytes is not None and not resources.limits.memory_bytes:
         yield "Resources.SwapBytes", "it needs a memory limit"
+    for resource in resources.reservations.generic_resources if resources else ():
+        if resource.named_resource_spec is not None and resource.named_resource_spec.value:
+            yield "NamedResourceSpec.Value", "a task gets any free unit of that kind"
     for preference in template.placement.preferences if template.placement else ():
         key = preference.spread.spread_descriptor if preference.spread else ""
         if attribute(_ANY_NODE, key) is None:

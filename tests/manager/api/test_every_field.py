@@ -1,13 +1,10 @@
 """Each field of the swarm's specs takes effect, is warned about, or is refused.
 
-A field that takes effect is returned as it was sent, and code outside the API's parsers reads it. What that code does
-is the subject of its own tests.
+A field that takes effect is returned as it was sent. ``test_field_effects`` shows its effect.
 """
 
+import base64
 import re
-from collections.abc import Iterator
-from functools import cache
-from pathlib import Path
 from typing import Any
 
 import pytest
@@ -24,7 +21,6 @@ EFFECT, WARNS, REFUSED = "takes effect", "warns", "is refused"
 Row = tuple[str, Json]
 """An outcome, and the fields of one request by their paths."""
 SECOND = 10**9
-ROOT = Path(__file__).parents[3]
 
 
 def under(prefix: str, **fields: object) -> Json:
@@ -35,6 +31,7 @@ def under(prefix: str, **fields: object) -> Json:
 TASK, CONTAINER = "TaskTemplate", "TaskTemplate.ContainerSpec"
 MOUNT, PRIVILEGES = f"{CONTAINER}.Mounts[]", f"{CONTAINER}.Privileges"
 BIND = under(MOUNT, Type="bind", Source="/srv", Target="/data")
+PROFILE = base64.b64encode(b'{"defaultAction": "SCMP_ACT_ALLOW"}').decode()
 FILE = {"File_Name": "/f", "File_UID": "1", "File_GID": "2", "File_Mode": 0o400}
 CONFIG = under(f"{CONTAINER}.Configs[]", ConfigID="CONFIG", ConfigName="one", **FILE)
 UPDATE = {
@@ -63,12 +60,15 @@ SERVICE: list[Row] = [
      | under("EndpointSpec.Ports[]", TargetPort=53, PublishedPort=5353)),
     (EFFECT, under(TASK, ForceUpdate=1, Runtime="container")),
     (EFFECT, under(f"{TASK}.LogDriver", Name="local", Options={"max-file": "2"})),
+    (EFFECT, under(f"{TASK}.Resources", Limits_MemoryBytes=2**24, SwapBytes=2**24, MemorySwappiness=9)),
     (EFFECT, under(f"{TASK}.Networks[]", **ATTACHMENT)),
     (EFFECT, under(f"{TASK}.Resources.Limits", Pids=9, **AMOUNT)),
     (EFFECT, under(f"{TASK}.Resources.Reservations", **AMOUNT)),
     (EFFECT, under(f"{GENERIC}.DiscreteResourceSpec", Kind="gpu", Value=1)),
-    (EFFECT, under(f"{GENERIC}.NamedResourceSpec", Kind="gpu", Value="a")),
-    (EFFECT, under(f"{TASK}.RestartPolicy", Condition="none", Delay=1, MaxAttempts=2, Window=3)),
+    (EFFECT, under(f"{GENERIC}.NamedResourceSpec", Kind="gpu")),
+    (WARNS, under(f"{GENERIC}.NamedResourceSpec", Kind="gpu", Value="a")),
+    (EFFECT, under(f"{TASK}.RestartPolicy", Delay=SECOND, MaxAttempts=2, Window=SECOND)),
+    (EFFECT, under(f"{TASK}.RestartPolicy", Condition="none")),
     (EFFECT, under(f"{TASK}.Placement", Constraints=["node.role==worker"], MaxReplicas=1)),
     (EFFECT, under(f"{TASK}.Placement.Platforms[]", Architecture="arm64", OS="linux")),
     (EFFECT, {f"{TASK}.Placement.Preferences[].Spread.SpreadDescriptor": "node.labels.zone"}),
@@ -80,22 +80,26 @@ SERVICE: list[Row] = [
     (EFFECT, under(CONTAINER, CapabilityAdd=["CAP_SYS_NICE"], CapabilityDrop=["CAP_CHOWN"])),
     (EFFECT, under(f"{CONTAINER}.Ulimits[]", Name="nofile", Soft=10, Hard=20)),
     (EFFECT, under(f"{CONTAINER}.DNSConfig", Nameservers=["10.0.0.1"], Search=["a"], Options=["b"])),
-    (EFFECT, under(f"{CONTAINER}.HealthCheck", Test=["CMD", "a"], Interval=SECOND, Timeout=SECOND)
-     | under(f"{CONTAINER}.HealthCheck", Retries=1, StartPeriod=SECOND, StartInterval=SECOND)),
+    (EFFECT, under(f"{CONTAINER}.HealthCheck", Test=["CMD", "a"], Interval=5 * SECOND, Timeout=SECOND)
+     | under(f"{CONTAINER}.HealthCheck", Retries=1, StartPeriod=9 * SECOND, StartInterval=SECOND)),
     (EFFECT, under(f"{CONTAINER}.Secrets[]", SecretID="SECRET", SecretName="one", **FILE)),
     (EFFECT, CONFIG),
-    (EFFECT, under(PRIVILEGES, Seccomp_Mode="custom", Seccomp_Profile="e30=")),
+    (EFFECT, under(PRIVILEGES, Seccomp_Mode="custom", Seccomp_Profile=PROFILE)),
     (EFFECT, under(PRIVILEGES, AppArmor_Mode="disabled", NoNewPrivileges=True)),
     (EFFECT, under(PRIVILEGES, SELinuxContext_Disable=True)),
     (EFFECT, BIND | under(MOUNT, ReadOnly=True, BindOptions_ReadOnlyNonRecursive=True)),
     (EFFECT, BIND | under(MOUNT, ReadOnly=True, BindOptions_ReadOnlyForceRecursive=True)),
     (EFFECT, BIND | under(f"{MOUNT}.BindOptions", Propagation="rslave", NonRecursive=True)),
-    (EFFECT, BIND | under(f"{MOUNT}.BindOptions", CreateMountpoint=True)),
+    (EFFECT, BIND | under(MOUNT, Source="/srv/new", BindOptions_CreateMountpoint=True)),
     (EFFECT, under(MOUNT, Type="volume", Source="data", Target="/data")
-     | under(f"{MOUNT}.VolumeOptions", NoCopy=True, Labels={"a": "b"}, Subpath="in")
+     | under(f"{MOUNT}.VolumeOptions", NoCopy=True, Labels={"a": "b"})),
+    (EFFECT, under(MOUNT, Type="volume", Source="data", Target="/data", VolumeOptions_Subpath="in")),
+    (EFFECT, under(MOUNT, Type="volume", Source="data", Target="/data")
+     | under(f"{MOUNT}.VolumeOptions.DriverConfig", Name="local")),
+    (EFFECT, under(MOUNT, Type="volume", Source="data", Target="/data")
      | under(f"{MOUNT}.VolumeOptions.DriverConfig", Name="local", Options={"type": "tmpfs"})),
     (EFFECT, under(MOUNT, Type="tmpfs", Target="/data")
-     | under(f"{MOUNT}.TmpfsOptions", SizeBytes=2**20, Mode=0o700, Options=[["noexec"]])),
+     | under(f"{MOUNT}.TmpfsOptions", SizeBytes=2**20, Mode=0o700, Options=[["exec"]])),
     (WARNS, under("Networks[]", **ATTACHMENT) | {f"{TASK}.Networks[].Target": "host"}),
     (WARNS, under(f"{TASK}.Networks[]", Target="host", Aliases=["a"])),
     (WARNS, under(f"{TASK}.Networks[]", Target="NETWORK", DriverOpts={"a": "b"})),
@@ -144,8 +148,8 @@ NETWORK: list[Row] = [
     (EFFECT, {"EnableIPv4": True, "EnableIPv6": True, "Internal": True, "Attachable": True}),
     (EFFECT, {"Ingress": True, "Options": {VNI: "5000"}, "IPAM.Driver": "default"}),
     (EFFECT, {"Driver": "macvlan", "Scope": "swarm", "ConfigFrom.Network": "settings"}),
-    (EFFECT, under("IPAM.Config[]", Subnet="10.7.0.0/24", IPRange="10.7.0.0/25")
-     | under("IPAM.Config[]", Gateway="10.7.0.9", AuxiliaryAddresses={"a": "10.7.0.8"})),
+    (EFFECT, under("IPAM.Config[]", Subnet="10.7.0.0/24", IPRange="10.7.0.128/25")
+     | under("IPAM.Config[]", Gateway="10.7.0.9", AuxiliaryAddresses={"a": "10.7.0.129"})),
     (WARNS, {"Options": {"mine": "1"}}),
     (WARNS, {"Options": {VNI: "5000,5001"}}),
     (WARNS, {"IPAM.Options": {"a": "b"}}),
@@ -164,16 +168,6 @@ TABLES: dict[str, tuple[str, Json, list[Row]]] = {
     "configs": ("ConfigSpec", {"Name": "new", "Data": DATA}, CONFIGS),
     "networks": (NETWORK_REQUEST, {"Name": "new", "Driver": "overlay"}, NETWORK),
 }
-ALWAYS_TRUE = {"SELinuxContext", "Disable", "ReadOnlyForceRecursive"}
-"""No code reads these: no SELinux label is ever applied, and read-only binds are recursive by default."""
-ATTRIBUTES = {
-    "HealthCheck": "healthcheck",
-    "EnableIPv4": "ipv4_enabled",
-    "EnableIPv6": "ipv6_enabled",
-    "Config": "configs",
-    "Network": "config_from",
-}
-"""Names in the model that do not follow from those in JSON."""
 
 
 @pytest.mark.parametrize("kind", TABLES)
@@ -183,33 +177,7 @@ def test_the_table_has_every_field(kind: str) -> None:
     assert {re.sub(r"(\[\])+$", "", path) for path, _ in Types().fields(type_)} <= covered
 
 
-def _sources() -> Iterator[Path]:
-    for package in ("cli/swarmd", "common", "manager", "worker"):
-        for path in (ROOT / package).rglob("*.py"):
-            if not {"parse", "render"} & set(path.relative_to(ROOT).parts):
-                yield path
-
-
-@cache
-def _read_names() -> frozenset[str]:
-    text = "".join(path.read_text() for path in _sources())
-    names = {*re.findall(r"\.([a-z]\w*)", text), *re.findall(r"(?:case|\|) (\w+)\(", text)}
-    return frozenset(name.removesuffix("_seconds").replace("_", "").lower() for name in names)
-
-
-@pytest.mark.parametrize("kind", TABLES)
-def test_a_field_that_takes_effect_is_read(kind: str) -> None:
-    paths = [path for outcome, fields in TABLES[kind][2] if outcome == EFFECT for path in fields]
-    names = {name for path in paths for name in re.findall(r"\w+", path)} - ALWAYS_TRUE
-    unread = {
-        name
-        for name in names
-        if ATTRIBUTES.get(name, name).replace("_", "").lower() not in _read_names()
-    }
-    assert unread == set()
-
-
-async def _with_ids(swarm: ApiSwarm, fields: Json) -> Json:
+async def with_ids(swarm: ApiSwarm, fields: Json) -> Json:
     """Creates the objects that the fields name by a placeholder."""
     found = dict(fields)
     ids: dict[str, str] = {}
@@ -246,7 +214,7 @@ async def test_outcome(swarm: ApiSwarm, kind: str, outcome: str, fields: Json) -
     await enable(swarm, ROLLOUTS, JOBS)
     if kind == "swarm":
         await with_root(swarm)
-    body, fields = TABLES[kind][1], await _with_ids(swarm, fields)
+    body, fields = TABLES[kind][1], await with_ids(swarm, fields)
     for path, value in fields.items():
         body = with_field(body, path, value)
 
