@@ -6,6 +6,8 @@ them whenever their number has grown by a quarter, which blocks the event loop f
 
 import gc
 import resource
+from collections.abc import Iterator
+from contextlib import contextmanager
 
 INITIAL_NOFILE_LIMIT: tuple[int, int] = resource.getrlimit(resource.RLIMIT_NOFILE)
 """The soft and hard limits at the start of the process, which containers get."""
@@ -17,6 +19,9 @@ MIDDLE_THRESHOLD = 10
 OLD_THRESHOLD = 100
 """Collections of the middle generation before a full one; Python's default is 10. Full collections are still needed:
 long-lived connections leave reference cycles."""
+_NEVER = 2**31 - 1
+_postponed: list[int] = []
+"""For each active ``postponed_full_collections``, the threshold before the first of them."""
 
 
 def raise_open_files_limit() -> None:
@@ -40,3 +45,17 @@ def tune_garbage_collection() -> None:
     gc.collect()
     gc.freeze()
     gc.set_threshold(YOUNG_THRESHOLD, MIDDLE_THRESHOLD, OLD_THRESHOLD)
+
+
+@contextmanager
+def postponed_full_collections() -> Iterator[None]:
+    """For work with millions of temporary objects, which a full collection would traverse in one step."""
+    young, middle, old = gc.get_threshold()
+    _postponed.append(_postponed[0] if _postponed else old)
+    gc.set_threshold(young, middle, _NEVER)
+    try:
+        yield
+    finally:
+        old = _postponed.pop()
+        if not _postponed:
+            gc.set_threshold(young, middle, old)

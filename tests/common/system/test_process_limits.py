@@ -1,9 +1,10 @@
+import gc
 import resource
 from collections.abc import Mapping
 
 import pytest
 
-from common.system.process_limits import DESCRIPTORS_MAX, raised
+from common.system.process_limits import DESCRIPTORS_MAX, postponed_full_collections, raised
 
 ENDLESS = resource.RLIM_INFINITY
 CASES: Mapping[str, tuple[tuple[int, int], int]] = {
@@ -19,3 +20,12 @@ CASES: Mapping[str, tuple[tuple[int, int], int]] = {
 @pytest.mark.parametrize(("found", "expected"), CASES.values(), ids=CASES)
 def test_the_limit_to_take(found: tuple[int, int], expected: int) -> None:
     assert raised(*found) == expected
+
+
+def test_full_collections_resume_after_the_last_postponement() -> None:
+    before = gc.get_threshold()
+    with postponed_full_collections():
+        with postponed_full_collections():
+            assert gc.get_threshold()[:2] == before[:2]
+        assert gc.get_threshold()[2] > 1_000_000
+    assert gc.get_threshold() == before

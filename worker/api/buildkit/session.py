@@ -14,9 +14,9 @@ pieces, several at a time.
 import asyncio
 import os
 import stat
-from collections import deque
 from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Mapping, Sequence
-from contextlib import asynccontextmanager, contextmanager
+from contextlib import ExitStack, asynccontextmanager, contextmanager
+from itertools import islice
 from pathlib import Path
 from typing import Final, TypeVar
 from urllib.parse import quote
@@ -34,6 +34,7 @@ from common.errors import InvalidInputError, NotFoundError, TooLargeError, Unava
 from common.images.dockerignore import IgnoreRules
 from common.images.reference import DEFAULT_DOMAIN
 from common.images.registry_auth import Credentials
+from common.system.process_limits import postponed_full_collections
 from worker.api.buildkit import messages_pb2 as pb
 from worker.api.buildkit.connection import ClientChannel, Tunnel, Upgraded
 from worker.api.buildkit.listing import Listing, bounded_excludes, resolve, without_ignored
@@ -54,6 +55,8 @@ ASKED_MAX: Final = 256
 HELD_BYTES_MAX: Final = 8 * 1024 * 1024
 """Contents in memory before they are written."""
 HELD_FILES_MAX: Final = 2048
+LONG_LISTING_FILES: Final = 20_000
+"""A longer listing postpones full garbage collections, and is freed in parts of this size."""
 TOUCH_SECONDS: Final = 120.0
 """An agent may ask its owner for a touch of the key."""
 _HUB: Final = "registry-1.docker.io"
@@ -111,14 +114,19 @@ class Session:
             InvalidInputError: the client sends nonsense, or too much.
             UnavailableError: the client is gone.
         """
-        async with self._diff_copy(directory, paths, rules.patterns) as call:
-            listed = await _listed(call)
+        async with (
+            self._diff_copy(directory, paths, rules.patterns) as call,
+            _listing(call) as listed,
+        ):
             exceptions = await in_thread(rules.exceptions_to_open, (path for path, _ in listed))
             if not exceptions:
                 return await _receive(call, listed, tree, rules)
             await _end(call)
-        async with self._diff_copy(directory, paths, rules.patterns + exceptions) as call:
-            return await _receive(call, await _listed(call), tree, rules)
+        async with (
+            self._diff_copy(directory, paths, rules.patterns + exceptions) as call,
+            _listing(call) as listed,
+        ):
+            return await _receive(call, listed, tree, rules)
 
     async def read(self, directory: str, names: Sequence[str]) -> dict[str, bytes | None]:
         """Those of some small files that a directory of the client has; None for a name that leads to no file.
@@ -127,8 +135,8 @@ class Session:
             TooLargeError: one has more than ``TEXT_BYTES_MAX``.
             UnavailableError: the client is gone.
         """
-        async with self._diff_copy(directory, names, ()) as call:
-            entries = dict(await _listed(call))
+        async with self._diff_copy(directory, names, ()) as call, _listing(call) as listed:
+            entries = dict(listed)
             paths = {name: resolve(name, entries) for name in names}
             contents = {path: bytearray() for path in paths.values() if path}
             wanted = {number: path for number, path in enumerate(entries) if path in contents}
@@ -267,7 +275,8 @@ class _Transfer:
     """Asks for files, a window at a time, and gathers what comes."""
 
     def __init__(self, call: Call[pb.Packet, pb.Packet], wanted: Mapping[int, str]) -> None:
-        self._call, self._waiting = call, deque(wanted.items())
+        self._call, self._waiting = call, iter(wanted.items())
+        self._unasked = len(wanted)
         self._coming: dict[int, str] = {}
         self.received = 0
 
@@ -275,8 +284,8 @@ class _Transfer:
         """Contents by path, a few megabytes at a time. Each file comes at least once, an empty one with nothing."""
         held: dict[int, tuple[str, list[bytes]]] = {}
         held_bytes = 0
-        while self._waiting or self._coming:
-            if self._waiting and len(self._coming) <= ASKED_MAX // 2:
+        while self._unasked or self._coming:
+            if self._unasked and len(self._coming) <= ASKED_MAX // 2:
                 await self._ask()
             packet = await _packet(self._call)
             if packet.type != pb.Packet.DATA or packet.id not in self._coming:
@@ -295,8 +304,8 @@ class _Transfer:
     async def _ask(self) -> None:
         """Fills the window with one write: a frame for each request costs more than a small file does."""
         messages = []
-        while self._waiting and len(self._coming) < ASKED_MAX:
-            number, path = self._waiting.popleft()
+        for number, path in islice(self._waiting, ASKED_MAX - len(self._coming)):
+            self._unasked -= 1
             self._coming[number] = path
             data = pb.Packet(type=pb.Packet.REQUEST, id=number).SerializeToString()
             messages.append(len(data).to_bytes(_MESSAGE_HEADER_BYTES, "big") + data)
@@ -315,15 +324,25 @@ async def _packet(call: Call[pb.Packet, pb.Packet]) -> pb.Packet:
     return packet
 
 
-async def _listed(call: Call[pb.Packet, pb.Packet]) -> Listing:
+@asynccontextmanager
+async def _listing(call: Call[pb.Packet, pb.Packet]) -> AsyncIterator[Listing]:
+    """The files that the client lists, until the context ends."""
     found: list[tuple[str, FileEntry]] = []
-    while (packet := await _packet(call)).HasField("stat"):
-        if packet.type != pb.Packet.STAT or len(found) >= FILES_MAX:
-            raise InvalidInputError(f"the build context has more than {FILES_MAX} files")
-        found.append((os.fsdecode(packet.stat.path), _entry(packet.stat)))
-        if len(found) % ASKED_MAX == 0:
-            await asyncio.sleep(0)  # buffered packets are read without a wait
-    return found
+    with ExitStack() as stack:
+        try:
+            while (packet := await _packet(call)).HasField("stat"):
+                if packet.type != pb.Packet.STAT or len(found) >= FILES_MAX:
+                    raise InvalidInputError(f"the build context has more than {FILES_MAX} files")
+                found.append((os.fsdecode(packet.stat.path), _entry(packet.stat)))
+                if len(found) == LONG_LISTING_FILES:
+                    stack.enter_context(postponed_full_collections())
+                if len(found) % ASKED_MAX == 0:
+                    await asyncio.sleep(0)  # buffered packets are read without a wait
+            yield found
+        finally:
+            while len(found) > LONG_LISTING_FILES:
+                del found[-LONG_LISTING_FILES:]
+                await asyncio.sleep(0)
 
 
 async def _receive(

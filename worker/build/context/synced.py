@@ -48,7 +48,9 @@ class SyncedFiles:
     def __init__(self, root: Path) -> None:
         """``root`` is an empty directory."""
         self.root = root
-        self._here: dict[str, FileEntry] = {}
+        self._here: dict[str, int] = {}
+        """Modes by path. Only numbers are kept, which the garbage collector does not traverse."""
+        self._directory_times: dict[str, int] = {}
         self._wanted: dict[str, FileEntry] = {}
         """What the current transfer adds, and the directories that it adds to."""
 
@@ -63,12 +65,13 @@ class SyncedFiles:
         for path, entry in check_entries(listed).items():
             here = self._here.get(path)
             if here is not None:
-                if stat.S_IFMT(here.mode) != stat.S_IFMT(entry.mode):
+                if stat.S_IFMT(here) != stat.S_IFMT(entry.mode):
                     raise InvalidInputError(
                         f"{path[:200]!r} of the build context has changed during the build"
                     )
-                if stat.S_ISDIR(here.mode):
-                    self._wanted[path] = here
+                if stat.S_ISDIR(here):
+                    modified_ns = self._directory_times[path]
+                    self._wanted[path] = FileEntry(mode=here, modified_ns=modified_ns)
                 continue
             if len(self._here) + len(missing) >= FILES_MAX:
                 raise InvalidInputError(f"the build context has more than {FILES_MAX} files")
@@ -94,14 +97,14 @@ class SyncedFiles:
                     file.writelines(contents)
             finally:
                 os.close(parent)
-            self._here[path] = self._wanted[path]
+            self._here[path] = self._wanted[path].mode
 
     def finish(self) -> None:
         """Makes hard links, and sets modes and times."""
         for path, entry in self._wanted.items():
             if _is_hard_link(entry):
                 self._link(path, entry.target)
-                self._here[path] = entry
+                self._here[path] = entry.mode
         for path, entry in self._wanted.items():
             parent, name = self._parent(path)
             try:
@@ -111,6 +114,7 @@ class SyncedFiles:
                 os.utime(name, ns=times, dir_fd=parent, follow_symlinks=False)
             finally:
                 os.close(parent)
+        self._wanted = {}
 
     def _parent(self, path: str) -> tuple[int, str]:
         """The directory above a path, open, and the path's last name."""
@@ -126,11 +130,12 @@ class SyncedFiles:
         try:
             if stat.S_ISDIR(entry.mode):
                 os.mkdir(name, 0o700, dir_fd=parent)
+                self._directory_times[path] = entry.modified_ns
             else:
                 os.symlink(entry.target, name, dir_fd=parent)
         finally:
             os.close(parent)
-        self._here[path] = entry
+        self._here[path] = entry.mode
 
     def _link(self, path: str, target: str) -> None:
         parent, name = self._parent(path)

@@ -5,6 +5,7 @@ directory that is replaced by a symbolic link meanwhile is left out.
 """
 
 import errno
+import heapq
 import os
 import stat
 from collections.abc import Iterator
@@ -18,6 +19,8 @@ DEPTH_MAX = 1024
 """Directories below one another; deeper ones are an error."""
 NAMES_MAX = 1_000_000
 """Names in one directory; more are an error."""
+SORTED_AT_ONCE = 20_000
+"""A sort holds the interpreter lock, so it blocks the event loop from a thread, too."""
 HOP_BYTES_MAX = 3072
 """The kernel takes paths of 4,095 bytes: longer ones are walked in hops."""
 GONE = frozenset({errno.ENOENT, errno.ENOTDIR, errno.ELOOP, errno.EXDEV})
@@ -83,24 +86,31 @@ def walk(root: int, *, cross_mounts: bool = False) -> Iterator[tuple[bytes, int,
                 raise
             continue
         try:
-            with os.scandir(directory) as found:
-                entries = sorted(
-                    (os.fsencode(one.name), one.is_dir(follow_symlinks=False))
-                    for one in islice(found, NAMES_MAX + 1)
-                )
-            if len(entries) > NAMES_MAX:
+            names, directories = _entries(directory)
+            if len(names) > NAMES_MAX:
                 message = f"more than {NAMES_MAX} names in a directory"
                 raise TooLargeTreeError(errno.EFBIG, message, os.fsdecode(path))
-            names = [name for name, _ in entries]
             yield path, directory, names
-            kept = set(names)
-            waiting += [
-                path + b"/" + name if path else name
-                for name, is_directory in reversed(entries)
-                if is_directory and name in kept
-            ]
+            kept = [name for name in names if name in directories]
+            waiting += [path + b"/" + name if path else name for name in reversed(kept)]
         finally:
             os.close(directory)
+
+
+def _entries(directory: int) -> tuple[list[bytes], set[bytes]]:
+    """The sorted names of a directory, up to one more than ``NAMES_MAX``, and those of its subdirectories."""
+    names: list[bytes] = []
+    directories: set[bytes] = set()
+    with os.scandir(directory) as found:
+        for one in islice(found, NAMES_MAX + 1):
+            names.append(os.fsencode(one.name))
+            if one.is_dir(follow_symlinks=False):
+                directories.add(names[-1])
+    if len(names) <= SORTED_AT_ONCE:
+        return sorted(names), directories
+    starts = range(0, len(names), SORTED_AT_ONCE)
+    parts = [sorted(names[start : start + SORTED_AT_ONCE]) for start in starts]
+    return list(heapq.merge(*parts)), directories
 
 
 _DIRECTORY = os.O_PATH | os.O_DIRECTORY

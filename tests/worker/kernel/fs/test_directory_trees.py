@@ -140,3 +140,13 @@ def test_a_link_is_no_tree(tmp_path: Path) -> None:
 
     os.close(parent)
     assert (tmp_path / "kept").is_dir()
+
+
+def test_a_large_directory_is_sorted_in_parts(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(size, "SORTED_AT_ONCE", 3)
+    names = [b"%d" % number for number in range(20)]
+    for name in names:
+        (tmp_path / name.decode()).touch()
+    assert walked(tmp_path) == [(b"", sorted(names))]
