@@ -4,7 +4,8 @@ A dataclass is packed as an array of its fields in the order of their definition
 are only ever appended, with a default. A reader uses the default for a missing field, and ignores additional ones. A
 member of a closed union (``tagged``) is preceded by its class name. A class with ``__interned__`` is packed as nested
 bytes, so that equal specs decode to one shared object. ``__shared__`` names a field with a tuple that many messages
-have in common: it is packed once for all of them.
+have in common: it is packed once for all of them. Equal long maps of strings, and equal long tuples of a class with
+``__repeated__``, decode to one shared object: every task has the labels and ports of its service.
 """
 
 import dataclasses
@@ -32,6 +33,9 @@ SHARED_MAX = 32
 """Size of the cache of shared tuples."""
 SHARED_LENGTH_MIN = 8
 """Shorter tuples are not cached: packing them is faster than the lookup."""
+REPEATED_MAX = 8
+"""Size of the cache of decoded long maps and tuples."""
+REPEATED_LENGTH_MIN = 64
 
 
 class CodecError(SwarmdError):
@@ -63,12 +67,13 @@ class _Recent:
 _packed = _Recent(INTERNED_MAX)  # id of an interned object -> (the object, its bytes)
 _unpacked = _Recent(INTERNED_MAX)  # (class, bytes) -> the object
 _shared = _Recent(SHARED_MAX)  # id of a shared tuple -> (the tuple, its bytes)
+_repeated = _Recent(REPEATED_MAX)  # (decoder, bytes) -> the map or tuple
 
 
 def encode(value: Any) -> bytes:  # noqa: ANN401
     """Packs a model object, or a list or tuple of them."""
     name = getattr(type(value), "__shared__", "")
-    if name and len(getattr(value, name)) >= SHARED_LENGTH_MIN:
+    if name and len(getattr(value, name) or ()) >= SHARED_LENGTH_MIN:
         return _encode_sharing(value, getattr(value, name))
     packed: bytes = msgpack.packb(value, default=_fields_of, use_bin_type=True)
     return packed
@@ -234,9 +239,32 @@ def _float(raw: Any) -> float:  # noqa: ANN401
 def _container_decoder(origin: Any, args: tuple[Any, ...]) -> _Decode:  # noqa: ANN401
     if origin in (tuple, list, frozenset):
         item = decoder(args[0])
-        return lambda raw: origin(map(item, raw) if type(raw) is list else _sequence(raw))
+
+        def items(raw: Any) -> Any:  # noqa: ANN401
+            return origin(map(item, raw) if type(raw) is list else _sequence(raw))
+
+        is_repeated = origin is tuple and hasattr(args[0], "__repeated__")
+        return _sharing_decoder(items, list) if is_repeated else items
     key, value = decoder(args[0]), decoder(args[1])
-    return lambda raw: {key(k): value(v) for k, v in _mapping(raw).items()}
+
+    def mapping(raw: Any) -> Any:  # noqa: ANN401
+        return {key(k): value(v) for k, v in _mapping(raw).items()}
+
+    return _sharing_decoder(mapping, dict) if origin is Mapping and args == (str, str) else mapping
+
+
+def _sharing_decoder(build: _Decode, container: type[list[Any] | dict[Any, Any]]) -> _Decode:
+    def sharing(raw: Any) -> Any:  # noqa: ANN401
+        if type(raw) is not container or len(raw) < REPEATED_LENGTH_MIN:
+            return build(raw)
+        key = build, pack_plain(raw)
+        known = _repeated.get(key)
+        if known is None:
+            known = build(raw)
+            _repeated.put(key, known)
+        return known
+
+    return sharing
 
 
 def _sequence(raw: Any) -> list[Any]:  # noqa: ANN401

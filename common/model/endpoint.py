@@ -43,6 +43,8 @@ class EndpointMode(StrEnum):
 class PortConfig:
     """One published port. ``published_port`` 0 asks the allocator for a dynamic one (30000-32767)."""
 
+    __repeated__ = True  # common.encoding.codec: equal long tuples decode to the same object
+
     name: str = ""
     protocol: Protocol = Protocol.TCP
     target_port: int = 0

@@ -60,6 +60,8 @@ class ServiceRecord:
 class EndpointRecord:
     """A task, or a container that is nobody's task, on one network, from when it has a node until it is gone."""
 
+    __shared__ = "ports"
+
     task_id: str
     network_id: str
     node_id: str

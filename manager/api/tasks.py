@@ -1,5 +1,6 @@
 """``/tasks``: list and inspect."""
 
+import asyncio
 from collections.abc import Collection
 from functools import cache
 
@@ -15,6 +16,9 @@ from manager.api.render.objects import TaskRenderer
 from manager.orchestrator.dependencies import waits_for
 from manager.orchestrator.tasks import is_dirty
 from manager.store.state import State
+
+FILTERED_AT_ONCE = 1000
+"""Tasks that are filtered before the event loop's other tasks run."""
 
 
 class Tasks:
@@ -35,9 +39,12 @@ class Tasks:
             node = state.nodes.get(task.node_id)
             return service is not None and not is_dirty(task, service, node)
 
-        shown = [
-            task for task in _candidates(state, wanted) if shows_task(wanted, task, is_up_to_date)
-        ]
+        candidates, shown = [*_candidates(state, wanted)], []
+        for start in range(0, len(candidates), FILTERED_AT_ONCE):
+            if start:
+                await asyncio.sleep(0)
+            part = candidates[start : start + FILTERED_AT_ONCE]
+            shown += [task for task in part if shows_task(wanted, task, is_up_to_date)]
         return await json_list_response(request, shown, _renderer(state).render)
 
     async def inspect(self, request: web.Request) -> web.Response:

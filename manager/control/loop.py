@@ -17,8 +17,9 @@ from manager.control.work_queue import WorkQueue
 from manager.store.changes import KINDS, Change, StoredObject
 from manager.store.state import State
 from manager.store.store import MAX_CHANGES_PER_ENTRY, Store
-from manager.store.verdict import NewId, Verdict
+from manager.store.verdict import Deferred, NewId, Verdict
 from manager.store.watch import Changed, Watch, WatchLaggedError
+from manager.store.weights import WEIGHT_MAX, fitting
 
 Key = TypeVar("Key", bound=Hashable)
 TURN_SECONDS = 0.02
@@ -26,6 +27,7 @@ TURN_SECONDS = 0.02
 KEYS_PER_TURN_MAX = 256
 CHANGES_PER_TURN_MAX = 2000
 """The changes proposed in one turn; the key that reaches the limit is the last."""
+WEIGHT_PER_TURN_MAX = 4 * WEIGHT_MAX
 SLEEP_SECONDS_MAX = 10.0
 """The longest sleep: the system clock may be set, and scheduled times refer to it."""
 IDLE_SECONDS_MIN = 0.01
@@ -41,6 +43,8 @@ class Batch(Generic[Key]):
 
     keys: list[Key] = field(default_factory=list)
     changes: list[Change] = field(default_factory=list)
+    weight: int = 0
+    """From ``WEIGHT_MAX`` on it has one key, and is proposed as several entries."""
 
 
 class Batches(Generic[Key]):
@@ -49,21 +53,39 @@ class Batches(Generic[Key]):
     def __init__(self) -> None:
         self.full: list[Batch[Key]] = []
         self._open: Batch[Key] | None = None
-        self.changes = 0
+        self.changes = self.weight = 0
+
+    @property
+    def is_full(self) -> bool:
+        """Whether the turn has to end."""
+        return self.changes >= CHANGES_PER_TURN_MAX or self.weight >= WEIGHT_PER_TURN_MAX
 
     def add(self, key: Key, changes: Sequence[Change], *, isolated: bool = False) -> None:
         """Adds the changes of one key; ``isolated`` ones share no entry with other keys, which could be refused."""
         self.changes += len(changes)
-        if isolated or len(changes) > MAX_CHANGES_PER_ENTRY:
-            for start in range(0, len(changes), MAX_CHANGES_PER_ENTRY):
-                part = list(changes[start : start + MAX_CHANGES_PER_ENTRY])
-                self.full.append(Batch([key], part))
-            return
-        if self._open is None or len(self._open.changes) + len(changes) > MAX_CHANGES_PER_ENTRY:
-            self._open = Batch()
-            self.full.append(self._open)
-        self._open.keys.append(key)
-        self._open.changes.extend(changes)
+        is_alone = isolated or len(changes) > MAX_CHANGES_PER_ENTRY
+        for start in range(0, len(changes), MAX_CHANGES_PER_ENTRY):
+            part = list(changes[start : start + MAX_CHANGES_PER_ENTRY])
+            # Weighing takes time, too: what follows a full turn is weighed when it is proposed.
+            weight = fitting(part)[1] if self.weight < WEIGHT_PER_TURN_MAX else WEIGHT_MAX
+            self.weight += weight
+            if is_alone or weight >= WEIGHT_MAX:
+                self.full.append(Batch([key], part, weight))
+            else:
+                self._share(key, part, weight)
+
+    def _share(self, key: Key, changes: Sequence[Change], weight: int) -> None:
+        batch = self._open
+        if (
+            batch is None
+            or len(batch.changes) + len(changes) > MAX_CHANGES_PER_ENTRY
+            or batch.weight + weight >= WEIGHT_MAX
+        ):
+            batch = self._open = Batch()
+            self.full.append(batch)
+        batch.keys.append(key)
+        batch.changes.extend(changes)
+        batch.weight += weight
 
 
 class Loop(Protocol[Key]):
@@ -86,7 +108,7 @@ class Loop(Protocol[Key]):
         """The keys that a change may affect. Called for every change of such an object, so it must be cheap."""
         ...
 
-    def reconcile(self, state: State, key: Key, now: float, new_id: NewId) -> Verdict:
+    def reconcile(self, state: State, key: Key, now: float, new_id: NewId) -> Verdict | Deferred:
         """Decides about one key. Has no side effects outside of the controller."""
         ...
 
@@ -169,10 +191,13 @@ class _Runner(Generic[Key]):
             await self._until_dirty()
             if self._loop.settle_seconds:
                 await self._clock.sleep(self._loop.settle_seconds)
-            batches = self._turn()
+            batches = await self._turn()
             if batches.full:
                 async with asyncio.TaskGroup() as group:
                     for batch in batches.full:
+                        if batch.weight >= WEIGHT_MAX:
+                            await self._propose(batch)
+                            continue
                         group.create_task(self._propose(batch))
                         await asyncio.sleep(0)  # encodes one entry at a time between other tasks
             else:
@@ -198,39 +223,51 @@ class _Runner(Generic[Key]):
         await self._clock.sleep(seconds)
         self._wakeup.set()
 
-    def _turn(self) -> Batches[Key]:
+    async def _turn(self) -> Batches[Key]:
         batches: Batches[Key] = Batches()
         ends = self._clock.monotonic() + TURN_SECONDS
         for _ in range(KEYS_PER_TURN_MAX):
-            if not self._queue.has_dirty or batches.changes >= CHANGES_PER_TURN_MAX:
+            if not self._queue.has_dirty or batches.is_full:
                 break
             key = self._queue.pop()
-            verdict = self._consider(key)
-            if verdict.changes:
+            verdict, was_deferred = await self._decide(key)
+            if verdict is not None:
+                self._schedule(key, verdict)
                 batches.add(key, verdict.changes, isolated=key in self._isolated)
             self._isolated.discard(key)
-            if self._clock.monotonic() >= ends:
+            # Meanwhile a key of this turn may be dirty again: its changes must be committed before its next decision.
+            if was_deferred or self._clock.monotonic() >= ends:
                 break
         return batches
 
-    def _consider(self, key: Key) -> Verdict:
-        now = self._clock.now()
+    async def _decide(self, key: Key) -> tuple[Verdict | None, bool]:
+        """The verdict, or None after an error; and whether other tasks ran meanwhile."""
+        is_deferred = False
         try:
-            verdict = self._loop.reconcile(self._store.state, key, now, self._new_id)
+            verdict = self._loop.reconcile(self._store.state, key, self._clock.now(), self._new_id)
+            if isinstance(verdict, Deferred):
+                is_deferred = True
+                verdict = verdict.then(await asyncio.to_thread(verdict.decide))
         except Exception:  # an error for one key must not stop the others
             log.exception("%s cannot decide about %s", self._loop.name, key)
             self._back_off(key)
-            return Verdict()
+            return None, is_deferred
+        return verdict, is_deferred
+
+    def _schedule(self, key: Key, verdict: Verdict) -> None:
         at = verdict.look_again_at
         if not verdict.changes:
             self._failures.pop(key, None)
-            at = None if at is None else max(at, now + IDLE_SECONDS_MIN)
+            at = None if at is None else max(at, self._clock.now() + IDLE_SECONDS_MIN)
         self._queue.schedule(key, at)
-        return verdict
 
     async def _propose(self, batch: Batch[Key]) -> None:
         try:
-            await self._propose_in_parts(batch.changes, may_split=len(batch.keys) == 1)
+            changes = batch.changes
+            while changes:
+                count = fitting(changes)[0] if batch.weight >= WEIGHT_MAX else len(changes)
+                await self._propose_in_parts(changes[:count], may_split=len(batch.keys) == 1)
+                changes = changes[count:]
         except StaleVersionError:
             self._isolated.update(batch.keys)
             self._queue.mark(batch.keys)

@@ -266,14 +266,18 @@ class Session:
             await self._channel.send(node_told)
         for volumes in self._assignments.volume_changes():
             await self._channel.send(volumes)
-        for assignments in self._complete_messages():
-            await self._channel.send(assignments)
+        await self._send(self._complete_messages())
         while True:
             await self._has_messages.wait()
             await asyncio.sleep(0)  # collects all changes of this turn of the event loop
             self._has_messages.clear()
-            for message in self._incremental_messages():
-                await self._channel.send(message)
+            await self._send(self._incremental_messages())
+
+    async def _send(self, messages: Sequence[FromManager]) -> None:
+        for number, message in enumerate(messages):
+            if number and isinstance(message, Assignments):
+                await asyncio.sleep(0)  # a channel with room does not yield
+            await self._channel.send(message)
 
     def _complete_messages(self) -> list[Assignments]:
         messages = self._assignments.complete()

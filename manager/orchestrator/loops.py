@@ -25,8 +25,9 @@ from manager.orchestrator.slots import (
 )
 from manager.orchestrator.steps import remove
 from manager.orchestrator.task_reaper import HistoryView
+from manager.orchestrator.views import INLINE_TASKS_MAX, decided
 from manager.store.state import State
-from manager.store.verdict import NewId, Verdict
+from manager.store.verdict import Deferred, NewId, Verdict
 from manager.store.watch import Changed
 from manager.volumes.placed_tasks import PlacedTasks
 
@@ -62,13 +63,13 @@ class VerificationLoop:
             case _:
                 return ()
 
-    def reconcile(self, state: State, key: str, now: float, new_id: NewId) -> Verdict:  # noqa: ARG002 - a Loop's
+    def reconcile(self, state: State, key: str, now: float, new_id: NewId) -> Verdict | Deferred:  # noqa: ARG002 - a Loop's
         """Judges the current revision of a service."""
         service = state.services.get(key)
         if service is None:
             return _NOTHING
         view = ServiceView(service=service, tasks=state.tasks_of_service(key), nodes=state.nodes)
-        return verification.decide(view, now)
+        return decided(view, lambda one: verification.decide(one, now))
 
 
 class RemovedServicesLoop:
@@ -93,11 +94,13 @@ class RemovedServicesLoop:
             case _:
                 return ()
 
-    def reconcile(self, state: State, key: str, now: float, new_id: NewId) -> Verdict:  # noqa: ARG002 - a Loop's
+    def reconcile(self, state: State, key: str, now: float, new_id: NewId) -> Verdict | Deferred:  # noqa: ARG002 - a Loop's
         """Removes the tasks of a deleted service."""
         if key in state.services:
             return _NOTHING
-        return Verdict(changes=remove(state.tasks_of_service(key)))
+        tasks = list(state.tasks_of_service(key))
+        removal = Deferred(lambda: Verdict(changes=remove(tasks)))
+        return removal if len(tasks) > INLINE_TASKS_MAX else removal.decide()
 
 
 class TaskReaperLoop:
@@ -129,7 +132,7 @@ class TaskReaperLoop:
             case _:
                 return ()
 
-    def reconcile(self, state: State, key: str, now: float, new_id: NewId) -> Verdict:  # noqa: ARG002 - a Loop's
+    def reconcile(self, state: State, key: str, now: float, new_id: NewId) -> Verdict | Deferred:  # noqa: ARG002 - a Loop's
         """Deletes old tasks of a service."""
         view = HistoryView(
             service=state.services.get(key),
@@ -137,7 +140,7 @@ class TaskReaperLoop:
             nodes=state.nodes,
             limit=_limit(state.cluster()),
         )
-        return task_reaper.decide(view)
+        return decided(view, task_reaper.decide)
 
 
 class AttachmentTaskLoop:

@@ -2,6 +2,7 @@
 
 from collections.abc import Iterable
 from dataclasses import replace
+from functools import partial
 
 from common.features import JOBS, is_enabled
 from common.labels.table import DEPENDS_ON
@@ -27,11 +28,11 @@ from manager.orchestrator.job_progress import JobProgress
 from manager.orchestrator.node_loss import takes_no_tasks
 from manager.orchestrator.slots import has_ended, is_unschedulable, is_wanted, was_just_assigned
 from manager.orchestrator.tasks import update_order
-from manager.orchestrator.views import ServiceViews, needs_budget
+from manager.orchestrator.views import ServiceViews, decided, needs_budget
 from manager.store.changes import Create, Update
 from manager.store.indexes import dependencies_of
 from manager.store.state import State
-from manager.store.verdict import NewId, Verdict
+from manager.store.verdict import Deferred, NewId, Verdict
 from manager.store.watch import Changed
 from manager.volumes.placed_tasks import affected_users
 
@@ -82,7 +83,7 @@ class ServiceLoop:
             case _:
                 return self._note_users(state, affected_users(state, changed))
 
-    def reconcile(self, state: State, key: str, now: float, new_id: NewId) -> Verdict:
+    def reconcile(self, state: State, key: str, now: float, new_id: NewId) -> Verdict | Deferred:
         """Reconciles a service or some of its slots."""
         service = state.services.get(key)
         if service is None:
@@ -103,14 +104,14 @@ class ServiceLoop:
             else:
                 some = replace(view, tasks=[task for task in view.tasks if task.slot in slots])
             if not needs_budget(some):
-                verdict = (
-                    global_services.decide(some, now, new_id, node_ids)
-                    if is_global
-                    else replicated.decide_some(some, now, new_id)
-                )
-                return self._changed.merge_due(key, verdict)
+                merge = partial(self._changed.merge_due, key)
+                if is_global:
+                    return merge(global_services.decide(some, now, new_id, node_ids))
+                return decided(some, lambda one: replicated.decide_some(one, now, new_id), merge)
         decide = global_services.decide if is_global else replicated.decide
-        verdict = decide(view, now, new_id)
+        return decided(view, lambda one: decide(one, now, new_id), partial(self._set_due, key))
+
+    def _set_due(self, key: str, verdict: Verdict) -> Verdict:
         self._changed.set_due(key, verdict.look_again_at)
         return verdict
 

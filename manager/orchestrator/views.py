@@ -1,17 +1,25 @@
 """Builds the view of a service from the store, for the service loop."""
 
 import re
+from collections.abc import Callable
+from dataclasses import replace
 from functools import partial
+from typing import TypeVar
 
 from common.model.service import Service
 from common.model.task import TaskSpec
 from manager.orchestrator.dependencies import WaitingServices, waits_for, waits_for_update
 from manager.orchestrator.node_loss import takes_no_tasks
 from manager.orchestrator.slots import ServiceView, is_wanted
+from manager.orchestrator.task_reaper import HistoryView
 from manager.store.indexes import dependencies_of
 from manager.store.state import State
+from manager.store.verdict import Deferred, Verdict
 from manager.volumes.placed_tasks import placed_tasks
 
+INLINE_TASKS_MAX = 2500
+"""A decision about more tasks is made in a thread."""
+View = TypeVar("View", ServiceView, HistoryView)
 _NETWORK_ID = re.compile(r"[0-9a-z]{25}")
 """Other targets are names of node-local networks."""
 
@@ -45,6 +53,19 @@ class ServiceViews:
             can_run=partial(can_run, state),
             leads_since=self._leads_since,
         )
+
+
+def decided(
+    view: View,
+    decide: Callable[[View], Verdict],
+    then: Callable[[Verdict], Verdict] = lambda verdict: verdict,
+) -> Verdict | Deferred:
+    """Decides now, or defers the decision about many tasks. Volumes are read from the live state, so never later."""
+    has_volumes = isinstance(view, ServiceView) and view.volumes is not None
+    if len(view.tasks) <= INLINE_TASKS_MAX or has_volumes:
+        return then(decide(view))
+    copy = replace(view, tasks=list(view.tasks), nodes=dict(view.nodes))
+    return Deferred(partial(decide, copy), then)
 
 
 def needs_budget(view: ServiceView) -> bool:

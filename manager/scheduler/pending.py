@@ -84,9 +84,13 @@ class UnassignedTasks:
         for key in self._parked.pop(requirement, {}):
             self._ready[key] = None
 
-    def tasks_of(self, key: GroupKey) -> Iterable[Task]:
-        """The tasks of a group."""
-        return self._tasks.get(key, {}).values()
+    def ids_of(self, key: GroupKey) -> list[str]:
+        """The ids of the tasks of a group."""
+        return list(self._tasks.get(key, ()))
+
+    def task_in(self, key: GroupKey, task_id: str) -> Task | None:
+        """A task, if it is still in that group."""
+        return self._tasks.get(key, {}).get(task_id)
 
     @property
     def parked_requirements(self) -> list[Requirement]:

@@ -94,7 +94,7 @@ class Requirements:
             plain = self.of(replace(task, service_labels={}))
             return replace(plain, site=replace(plain.site, features=(VOLUMES,)))
         spec, joins = task.spec, bool(task.networks)
-        ports = (*task.ports, *ports_at_of(spec))
+        ports = task.ports + ports_at_of(spec)  # the same tuple, as a rule: it is quick to compare
         if not ports and not joins and spec.placement is None and spec.resources is None:
             return PLAIN
         known = self._by_spec.get(id(spec))

@@ -23,6 +23,8 @@ GROUP_MAX = 1000
 """The most tasks of a group per decision."""
 EXPLANATIONS_MAX = 200
 """Explanations per turn."""
+EXAMINED_MAX = 2000
+"""Tasks per turn whose explanation is checked."""
 SCANS_MAX = 2
 """New explanations per turn: each one evaluates every node."""
 REFRESH_SECONDS = 5.0
@@ -61,6 +63,8 @@ class Scheduler:
         self._full: dict[Requirement, int] = {}
         """Requirements without room on any node, with the end of ``gains`` at that time."""
         self._unexplained: OrderedDict[GroupKey, None] = OrderedDict()
+        self._explaining: tuple[GroupKey, list[str]] | None = None
+        """The group that is being explained, and the ids of its remaining tasks, the next one last."""
         self._unconfirmed: dict[str, Task] = {}
         self._texts: dict[tuple[str, Requirement], Explanation] = {}
         self._texts_stamp = 0
@@ -115,6 +119,7 @@ class Scheduler:
         return bool(
             self.is_deciding
             or self._unexplained
+            or self._explaining
             or self._unconfirmed
             or self._seen_gains != self.cluster.gains.end
         )
@@ -171,16 +176,25 @@ class Scheduler:
             _, task = self._unconfirmed.popitem()
             why = explain_preassigned(task, self.cluster)
             self._append(changes, task, why, self.cluster.requirement_of(task), now)
-        scans = 0
-        while self._unexplained and len(changes) < EXPLANATIONS_MAX and scans < SCANS_MAX:
-            key = next(iter(self._unexplained))
+        scans = examined = 0
+        while (self._explaining or self._unexplained) and scans < SCANS_MAX:
+            if self._explaining is None:
+                key, _ = self._unexplained.popitem(last=False)
+                self._explaining = key, self._unassigned.ids_of(key)[::-1]
+            key, task_ids = self._explaining
             text, is_scanned = self._text(key)
             scans += is_scanned
-            for task in self._unassigned.tasks_of(key):
-                if len(changes) >= EXPLANATIONS_MAX:
+            while task_ids:
+                if len(changes) >= EXPLANATIONS_MAX or examined >= EXAMINED_MAX:
+                    if changes:  # they may be refused: the group is checked once more
+                        self._unexplained[key] = None
                     return changes
-                self._append(changes, task, text, key[2], now)
-            del self._unexplained[key]
+                examined += 1
+                if (waiting := self._unassigned.task_in(key, task_ids.pop())) is not None:
+                    self._append(changes, waiting, text, key[2], now)
+            self._explaining = None
+            if key in self._unexplained:
+                break  # these changes are committed first
         return changes
 
     # ------------------------------------------------------------------------------------- inside

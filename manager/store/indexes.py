@@ -160,6 +160,9 @@ class Prefixes:
             bisect.insort(self._texts, new)
 
 
+SHARED_KEYS_MIN = 64
+
+
 class ServicesByTask(Generic[Key]):
     """Ids of services by the ports or networks of their tasks, which an update may have removed from the service."""
 
@@ -167,7 +170,9 @@ class ServicesByTask(Generic[Key]):
         """``keys_of`` depends on that field of a task alone."""
         self._keys_of, self._field = keys_of, attrgetter(field)
         self._counts: dict[Key, dict[str, int]] = {}
-        """Tasks by key and service."""
+        """Tasks by key and service. Tasks that share a long list of keys count once."""
+        self._sharing: dict[tuple[str, int, int], int] = {}
+        """Such tasks by their service and the identities of the field and the spec, which they keep alive."""
 
     def of(self, key: Key) -> Collection[str]:
         """The services with such tasks: a live view."""
@@ -176,15 +181,26 @@ class ServicesByTask(Generic[Key]):
 
     def note(self, old: Task | None, new: Task | None) -> None:
         """Takes in a created, changed or deleted task."""
-        if old and new and self._field(old) is self._field(new):
+        if old and new and self._field(old) is self._field(new) and old.spec is new.spec:
             return  # most changes are of the status
-        if new:
+        if new and self._is_counted(new, 1):
             for key in self._keys_of(new):
                 counts = self._counts.setdefault(key, {})
                 counts[new.service_id] = counts.get(new.service_id, 0) + 1
-        if old:
+        if old and self._is_counted(old, -1):
             for key in self._keys_of(old):
                 self._leave(key, old.service_id)
+
+    def _is_counted(self, task: Task, step: int) -> bool:
+        """Adds or removes a task; False if another one stands for its keys."""
+        values = self._field(task)
+        if len(values) < SHARED_KEYS_MIN:
+            return True
+        shared = task.service_id, id(values), id(task.spec)
+        before = self._sharing.pop(shared, 0)
+        if after := before + step:
+            self._sharing[shared] = after
+        return not (before and after)
 
     def _leave(self, key: Key, service_id: str) -> None:
         counts = self._counts[key]

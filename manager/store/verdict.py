@@ -21,6 +21,15 @@ class Verdict:
     """Seconds since the epoch; None: only a change triggers the next decision."""
 
 
+@dataclass(frozen=True, slots=True)
+class Deferred:
+    """A decision that takes too long for the event loop: it is made in a thread, from a copy of the state."""
+
+    decide: Callable[[], Verdict]
+    then: Callable[[Verdict], Verdict] = lambda verdict: verdict
+    """Called in the event loop with the result."""
+
+
 def soonest(*moments: float | None) -> float | None:
     """The earliest of several moments."""
     known = [moment for moment in moments if moment is not None]

@@ -230,6 +230,8 @@ class _Session:
                 message = await channel.receive()
                 self._last_message_at = deps.clock.monotonic()
                 self._take(message, group, logs)
+                if isinstance(message, Assignments):
+                    await asyncio.sleep(0)  # buffered messages are received without yielding
         raise AssertionError("unreachable")
 
     def _take(self, message: Message, group: asyncio.TaskGroup, logs: LogStreams) -> None:

@@ -22,6 +22,8 @@ from common.system.files import NEW_SUFFIX
 
 COMPACT_RECORDS_MIN: Final = 1000
 """The file is compacted once it has this many obsolete entries, and more of them than current ones."""
+COMPACT_BYTES_MIN: Final = 16 * 1024 * 1024
+"""The same for their size."""
 _HEAD: Final = struct.Struct(">II")
 _log = logging.getLogger(__name__)
 
@@ -68,7 +70,9 @@ class StateFile:
         self._known: dict[str, Record] = {}
         self._unsaved: set[str] = set()
         """Keys of records that were to be saved and could not."""
-        self._records = 0
+        self._spans: dict[tuple[bool, str], tuple[int, int]] = {}
+        """The start and the length of each current entry, by whether it is a task and by its key."""
+        self._records = self._bytes = self._live_bytes = 0
         self._descriptor: int | None = None
 
     def load(self) -> list[Remembered]:
@@ -83,12 +87,9 @@ class StateFile:
         self._live.clear()
         self._known.clear()
         self._unsaved.clear()
-        sound = 0
         for record, end in _records(self._file.read_bytes()):
-            self._note(record)
-            self._records += 1
-            sound = end
-        os.ftruncate(self._descriptor, sound)
+            self._note(record, end - self._bytes)
+        os.ftruncate(self._descriptor, self._bytes)
         return list(self._live.values())
 
     def save(self, task: Task, status: TaskStatus) -> None:
@@ -130,7 +131,8 @@ class StateFile:
         if self._descriptor is not None:
             os.close(self._descriptor)
             self._descriptor = None
-            self._records = 0
+            self._records = self._bytes = self._live_bytes = 0
+            self._spans.clear()
 
     def clear(self) -> None:
         """Forgets everything."""
@@ -142,35 +144,53 @@ class StateFile:
 
     def _append(self, record: _Entry) -> None:
         assert self._descriptor is not None, "load() comes first"  # noqa: S101
-        _write_whole(self._descriptor, _framed(record))
-        self._note(record)
-        self._records += 1
-        live = len(self._live) + len(self._known)
-        if self._records - live > max(COMPACT_RECORDS_MIN, live):
+        data = _framed(record)
+        _write_whole(self._descriptor, data)
+        self._note(record, len(data))
+        live, live_bytes = len(self._spans), self._live_bytes
+        is_long = self._records - live > max(COMPACT_RECORDS_MIN, live)
+        if is_long or self._bytes - live_bytes > max(COMPACT_BYTES_MIN, live_bytes):
             self._write_anew()
 
-    def _note(self, record: _Entry) -> None:
+    def _note(self, record: _Entry, length: int) -> None:
+        """Takes in the entry at the end of the file."""
         match record:
             case Remembered(task=task):
+                place = True, task.id
                 self._live[task.id] = record
             case Forgotten(task_id=task_id):
+                place = True, task_id
                 self._live.pop(task_id, None)
             case Known(record=known):
-                self._known[record_key(known)] = known
+                place = False, record_key(known)
+                self._known[place[1]] = known
             case Unknown(key=key):
+                place = False, key
                 self._known.pop(key, None)
+        self._live_bytes -= self._spans.get(place, (0, 0))[1]
+        if isinstance(record, Remembered | Known):
+            self._spans[place] = self._bytes, length
+            self._live_bytes += length
+        else:
+            self._spans.pop(place, None)
+        self._records += 1
+        self._bytes += length
 
     def _write_anew(self) -> None:
-        """Compacts the file to its current entries."""
+        """Compacts the file to its current entries. They are copied: encoding large tasks again takes too long."""
         new = self._file.with_name(self._file.name + NEW_SUFFIX)
         new.touch(mode=0o600)  # environments hold secrets
-        live: list[_Entry] = [*self._live.values()]
-        live += [Known(record=record) for record in self._known.values()]
-        new.write_bytes(b"".join(map(_framed, live)))
+        spans, size = {}, 0
+        with self._file.open("rb", buffering=0) as source, new.open("wb") as target:
+            for place, (start, length) in self._spans.items():
+                target.write(os.pread(source.fileno(), length, start))
+                spans[place] = size, length
+                size += length
         new.replace(self._file)
         self.close()
         self._descriptor = self._open(self._file)
-        self._records = len(live)
+        self._spans, self._records = spans, len(spans)
+        self._bytes = self._live_bytes = size
 
     @staticmethod
     def _open(file: Path) -> int:

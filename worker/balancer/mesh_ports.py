@@ -7,7 +7,7 @@ from typing import NamedTuple
 from common.model.endpoint import PortConfig, Protocol, PublishMode
 from common.network.data_path import stand_in_text
 from common.protocol.network_records import EndpointRecord, NetworkRecord, Record, ServiceRecord
-from worker.balancer.table import Backend, PublishedPort, key_of
+from worker.balancer.table import INLINE_BACKENDS_MAX, Backend, PublishedPort, key_of
 from worker.balancer.unreachable_nodes import SuspectedEndpoint
 
 _Port = tuple[Protocol, int]
@@ -34,6 +34,8 @@ class MeshPorts:
         self._places: dict[str, _ServiceKey] = {}
         """By key of these records."""
         self._ports: dict[_ServiceKey, ServicePorts] = {}
+        self.deferred: dict[_ServiceKey, list[Record]] = {}
+        """The records of large services that have changed: compute ``published`` in a thread, and ``put`` it."""
 
     def update(self, records: Mapping[str, Record], changed: Collection[str]) -> None:
         """Takes in what has changed."""
@@ -42,11 +44,20 @@ class MeshPorts:
             if ingress_networks != self.ingress_networks:
                 self.ingress_networks, changed = ingress_networks, {*records, *self._places}
         for place in self._update_records(records, changed):
-            if self._records[place]:
-                self._ports[place] = published(self._records[place].values())
-            else:
+            self.deferred.pop(place, None)
+            own = list(self._records[place].values())
+            if not own:
                 del self._records[place]
                 self._ports.pop(place, None)
+            elif _backend_count(own) > INLINE_BACKENDS_MAX:
+                self.deferred[place] = own
+            else:
+                self._ports[place] = published(own)
+
+    def put(self, place: _ServiceKey, ports: ServicePorts) -> None:
+        """Sets the ports of a deferred service."""
+        del self.deferred[place]
+        self._ports[place] = ports
 
     def all(self) -> tuple[PublishedPort, ...]:
         """All published ports. A removed port that another service has now belongs to that service."""
@@ -84,6 +95,12 @@ def ingress_networks_of(records: Iterable[Record]) -> frozenset[str]:
         for record in records
         if isinstance(record, NetworkRecord) and record.network.spec.ingress
     )
+
+
+def _backend_count(records: Collection[Record]) -> int:
+    """An upper bound of the backends of all ports of a service."""
+    with_ports = (one for one in records if isinstance(one, ServiceRecord | EndpointRecord))
+    return len(records) * max((len(one.ports or ()) for one in with_ports), default=0)
 
 
 def published(records: Collection[Record]) -> ServicePorts:

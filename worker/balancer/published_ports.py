@@ -36,7 +36,7 @@ from worker.balancer.rules import (
     rules_of,
 )
 from worker.balancer.stale_connections import StaleConnections, best_effort
-from worker.balancer.table import Backend, Key, PortFault, PublishedPort, key_of
+from worker.balancer.table import Backend, Key, PortFault, PublishedPort, has_many_backends, key_of
 from worker.balancer.userland_proxy.client import UserlandProxy
 from worker.kernel.net import conntrack
 from worker.kernel.nft.nftables import TABLE, Netfilter, lacks
@@ -146,7 +146,7 @@ class PublishedPorts:
             SystemFailureError: the kernel refused; the next call writes all rules again.
         """
         async with self._lock:
-            return await self._apply(merged(wanted))
+            return await self._apply(await _computed(merged, wanted))
 
     async def change(
         self, released: Collection[Key], wanted: Sequence[PublishedPort]
@@ -275,16 +275,14 @@ class PublishedPorts:
         try:
             await self._write(rule_ports(held.values()))
             refused = {**refused, **await self._proxy.lead(held)}
+            before = self._previous
+            changed = [port for key, port in (before or {}).items() if wanted.get(key) != port]
+            former = await _computed(_forwardings, changed)
         except BaseException:
             self._stale_connections.add(None, ())  # Some of it may be in force.
             raise
-        before, self._previous = self._previous, wanted
-        self._stale_connections.add(
-            None
-            if before is None
-            else _forwardings(port for key, port in before.items() if wanted.get(key) != port),
-            _lost(wanted),
-        )
+        self._previous = wanted
+        self._stale_connections.add(None if before is None else former, _lost(wanted))
         self._cleanup_due.set()
         return [_fault(key, error) for key, error in refused.items()]
 
@@ -354,7 +352,9 @@ class PublishedPorts:
             lost, suspected = _lost(wanted), _suspected(wanted)
             self._stale_connections = stale_connections.rest(lost, suspected)
             await self._end_connections(stale_connections.newly(lost))
-            is_stale, addresses = _stale_flows(wanted, stale_connections)
+            select = partial(_stale_flows, wanted, stale_connections)
+            is_large = has_many_backends(wanted.values())
+            is_stale, addresses = await asyncio.to_thread(select) if is_large else select()
             if addresses is None or addresses:
                 await best_effort(
                     self._in_thread(
@@ -385,6 +385,13 @@ class PublishedPorts:
             return await loop.run_in_executor(thread or self._thread, job)
         except OSError as error:
             raise SystemFailureError(f"the host's network refused: {error}") from error
+
+
+async def _computed(
+    work: Callable[[Sequence[PublishedPort]], T], ports: Sequence[PublishedPort]
+) -> T:
+    """Does pure work on ports, in a thread if they have many backends."""
+    return await asyncio.to_thread(work, ports) if has_many_backends(ports) else work(ports)
 
 
 def merged(ports: Iterable[PublishedPort]) -> Table:

@@ -5,7 +5,7 @@ import logging
 from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 
 from common.protocol.network_records import Record
-from worker.balancer.mesh_ports import MeshPorts
+from worker.balancer.mesh_ports import MeshPorts, published
 from worker.balancer.table import PortFault, PublishedPort
 
 Publish = Callable[[Sequence[PublishedPort]], Awaitable[Sequence[PortFault]]]
@@ -45,6 +45,8 @@ class RoutingMesh:
         """
         async with self._lock:
             self._ports.update(records, changed)
+            for place, own in list(self._ports.deferred.items()):
+                self._ports.put(place, await asyncio.to_thread(published, own))
             if not records:
                 return
             self._wanted = self._ports.all()

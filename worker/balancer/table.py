@@ -1,5 +1,6 @@
 """The model of published ports and their backends."""
 
+from collections.abc import Iterable
 from dataclasses import dataclass
 from typing import NamedTuple
 
@@ -8,6 +9,8 @@ from common.network import host_ports
 
 Key = tuple[Protocol, int, str]
 """The key of a published port: protocol, number, and host address ("" for all addresses)."""
+INLINE_BACKENDS_MAX = 4000
+"""Work on more backends, counted over all ports, is done in a thread."""
 
 
 class Backend(NamedTuple):
@@ -66,6 +69,11 @@ class PortFault:
     reason: str
     """"port 8080/tcp is already in use on this host"."""
     address: str = ""
+
+
+def has_many_backends(ports: Iterable[PublishedPort]) -> bool:
+    """Whether work on each backend of these ports takes too long for the event loop."""
+    return sum(len(port.backends) + len(port.lost) for port in ports) > INLINE_BACKENDS_MAX
 
 
 def key_of(port: PublishedPort | PortFault) -> Key:

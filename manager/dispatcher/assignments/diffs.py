@@ -8,7 +8,8 @@ from typing import TypeGuard
 from common.model.config import Config
 from common.model.secret import Secret
 from common.protocol.messages import PAYLOAD_BYTES_PER_MESSAGE_MAX, RECORDS_PER_MESSAGE_MAX
-from common.protocol.network_records import EndpointRecord, Record
+from common.protocol.network_records import EndpointRecord, Record, ServiceRecord
+from manager.store.weights import PORT_WEIGHT, WEIGHT_MAX
 
 Key = tuple[str, str]
 """The kind ("secret" or "config") and the id."""
@@ -65,8 +66,15 @@ class RecordDiff:
 
 def split_records(records: Sequence[Record]) -> tuple[tuple[Record, ...], ...]:
     """Splits records into parts that each fit a message."""
-    starts = range(0, len(records), RECORDS_PER_MESSAGE_MAX)
-    return tuple(tuple(records[start : start + RECORDS_PER_MESSAGE_MAX]) for start in starts)
+    parts: list[tuple[Record, ...]] = []
+    start = weight = 0
+    for end, record in enumerate(records, 1):
+        if isinstance(record, EndpointRecord | ServiceRecord) and record.ports:
+            weight += PORT_WEIGHT * len(record.ports)
+        if end - start >= RECORDS_PER_MESSAGE_MAX or weight >= WEIGHT_MAX or end == len(records):
+            parts.append(tuple(records[start:end]))
+            start, weight = end, 0
+    return tuple(parts)
 
 
 def diff_records(sent: Mapping[str, Record | None], now: Mapping[str, Record]) -> RecordDiff:

@@ -4,6 +4,7 @@ Records are recomputed whenever an object changes that they are derived from. Th
 leader computes the same ones.
 """
 
+from collections import deque
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from dataclasses import replace
 from types import MappingProxyType
@@ -44,6 +45,9 @@ HOSTNAME_CHARS_MAX: Final = 255
 """The maximum length of a node's hostname in its record."""
 CONTAINER_HOSTNAME_CHARS_MAX: Final = 64
 """The maximum length of a task's hostname, which is the kernel's."""
+LONG_PORTS_LENGTH_MIN: Final = 64
+LONG_PORTS_MAX: Final = 16
+"""How many long lists of ports are cached."""
 _NOTHING: Mapping[str, Record] = MappingProxyType({})
 
 
@@ -326,13 +330,27 @@ def _of_service(service: Service | None, state: State) -> Iterator[Record]:
         )
 
 
-def _ports(ports: Iterable[PortConfig], labels: Mapping[str, str]) -> tuple[PortConfig, ...]:
+_Ports = tuple[PortConfig, ...]
+_long_ports: deque[tuple[_Ports, Mapping[str, str], _Ports]] = deque(maxlen=LONG_PORTS_MAX)
+"""Recent arguments and results of ``_ports``: the tasks of a service share them."""
+
+
+def _ports(ports: _Ports, labels: Mapping[str, str]) -> _Ports:
     """The ingress ports, with the options from labels."""
-    return tuple(
-        replace(port, client_address=_client_address(port, labels))
+    is_long = len(ports) >= LONG_PORTS_LENGTH_MIN
+    for known_ports, known_labels, result in _long_ports if is_long else ():
+        if known_ports is ports and (known_labels is labels or known_labels == labels):
+            return result
+    result = tuple(
+        port
+        if (address := _client_address(port, labels)) is port.client_address
+        else replace(port, client_address=address)
         for port in ports
         if port.publish_mode is PublishMode.INGRESS and port.published_port
     )
+    if is_long:
+        _long_ports.append((ports, labels, result))
+    return result
 
 
 def _client_address(port: PortConfig, labels: Mapping[str, str]) -> ClientAddress:

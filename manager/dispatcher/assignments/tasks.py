@@ -4,18 +4,19 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Final
 
-from common.encoding.codec import encode
 from common.images.reference import is_image_reference, parse_reference
 from common.model.config import Config
 from common.model.container_spec import LOG_DRIVERS, Driver
 from common.model.copy import changed as changed_copy
 from common.model.secret import Secret
-from common.model.task import Task, TaskState, with_registry_auth
+from common.model.shared import cached_by_identity
+from common.model.task import Task, TaskSpec, TaskState, with_registry_auth
 from common.protocol.messages import TASKS_PER_MESSAGE_MAX, Assignments
 from common.services.task_image import task_image
 from manager.dispatcher.assignments.diffs import DependencyDiff, RecordDiff
+from manager.store.weights import WEIGHT_MAX, task_weight
 
-ASSIGNMENTS_BYTES_MAX: Final = 1024 * 1024
+ASSIGNMENTS_BYTES_MAX: Final = WEIGHT_MAX
 """The maximum size of the tasks in one message, unless it is a single task."""
 TASK_BYTES: Final = 2048
 """The estimated size of a task without its spec and status texts."""
@@ -97,8 +98,18 @@ def as_sent(task: Task, is_held: Callable[[str], bool]) -> Task:
         return changed_copy(task, desired_state=TaskState.RUNNING)
     if task.desired_state < TaskState.SHUTDOWN and task.status.state <= TaskState.RUNNING:
         return task
-    spec = with_registry_auth(task.spec, "")
+    spec = _without_auth(task.spec)
     return task if spec is task.spec else changed_copy(task, spec=spec)
+
+
+@cached_by_identity
+def _without_auth(spec: TaskSpec) -> TaskSpec:
+    return with_registry_auth(spec, "")
+
+
+@cached_by_identity
+def _with_log_driver(spec: TaskSpec, driver: Driver) -> TaskSpec:
+    return changed_copy(spec, log_driver=driver)
 
 
 def with_default_log_driver(task: Task, driver: Driver) -> Task:
@@ -110,7 +121,7 @@ def with_default_log_driver(task: Task, driver: Driver) -> Task:
         return task
     if task.spec.log_driver is not None and task.spec.log_driver != Driver():
         return task
-    return changed_copy(task, spec=changed_copy(task.spec, log_driver=driver))
+    return changed_copy(task, spec=_with_log_driver(task.spec, driver))
 
 
 def by_digest(task: Task) -> Task:
@@ -216,4 +227,4 @@ def _parts(tasks: Sequence[Task]) -> Iterator[tuple[Task, ...]]:
 def _bytes_of(task: Task) -> int:
     """An upper estimate of the packed size of a task. Its spec is packed once for all its tasks."""
     texts = len(task.status.err) + len(task.status.message)
-    return len(encode(task.spec)) + TEXT_BYTES_PER_CHARACTER * texts + TASK_BYTES
+    return task_weight(task) + TEXT_BYTES_PER_CHARACTER * texts + TASK_BYTES

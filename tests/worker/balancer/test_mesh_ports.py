@@ -1,6 +1,7 @@
 """Ports of the routing mesh, kept up service by service."""
 
-from collections.abc import Mapping
+import asyncio
+from collections.abc import Mapping, Sequence
 
 from hypothesis import given, settings
 from hypothesis import strategies as st
@@ -14,7 +15,10 @@ from common.protocol.network_records import (
     ServiceRecord,
     record_key,
 )
+from tests.support.steps import steps
 from worker.balancer.mesh_ports import MeshPorts
+from worker.balancer.routing_mesh import RoutingMesh
+from worker.balancer.table import PortFault, PublishedPort
 
 NETWORKS = ("ing", "new", "other")
 
@@ -69,3 +73,19 @@ def test_going_by_changes_ends_where_starting_anew_ends(
         anew.update(told, told.keys())
         assert (kept.ingress_networks, kept.all()) == (anew.ingress_networks, anew.all())
         before = dict(told)
+
+
+async def test_the_backends_of_many_ports_are_computed_outside_of_the_event_loop() -> None:
+    ports = tuple(PortConfig(target_port=one, published_port=one) for one in range(1, 201))
+    tasks = [task(f"t{last}", "web", "in", last, ports) for last in range(1, 31)]
+    given = (network("in", ingress=True), service("web", "in", ports), *tasks)
+    records = {record_key(record): record for record in given}
+    assert steps(lambda: MeshPorts().update(records, records.keys())) < len(ports) * len(tasks)
+    found: list[PublishedPort] = []
+
+    async def publish(wanted: Sequence[PublishedPort]) -> Sequence[PortFault]:
+        found.extend(wanted)
+        return ()
+
+    await RoutingMesh(publish, asyncio.Event().wait).sync(records, records.keys())
+    assert [len(port.backends) for port in found] == [20] * len(ports)

@@ -12,7 +12,7 @@ from typing_extensions import override
 from common.errors import InvalidInputError
 from common.model.endpoint import Protocol
 from common.system.clock import Clock
-from worker.balancer.table import Backend, Key, PublishedPort
+from worker.balancer.table import Backend, Key, PublishedPort, has_many_backends
 from worker.balancer.userland_proxy import wire
 from worker.shim import frames
 from worker.shim.client import Link, ProcessLostError
@@ -74,7 +74,9 @@ class UserlandProxy(ShimProcess):
         await self._suspect(
             {place for port in datagrams for place in _wire_backends(port.suspected)}
         )
-        refused = await self._request(wire.LEAD, _wire_table(ports))
+        is_large = has_many_backends(ports.values())
+        table = await asyncio.to_thread(_wire_table, ports) if is_large else _wire_table(ports)
+        refused = await self._request(wire.LEAD, table)
         self._led = self._link
         if self._led is None:
             self._has_table.clear()
