@@ -143,14 +143,14 @@ class StateFile:
         self._file.unlink(missing_ok=True)
 
     def _append(self, record: _Entry) -> None:
-        assert self._descriptor is not None, "load() comes first"  # noqa: S101
+        assert self._descriptor is not None, "load() must be called first"  # noqa: S101
         data = _framed(record)
         _write_whole(self._descriptor, data)
         self._note(record, len(data))
         live, live_bytes = len(self._spans), self._live_bytes
         is_long = self._records - live > max(COMPACT_RECORDS_MIN, live)
         if is_long or self._bytes - live_bytes > max(COMPACT_BYTES_MIN, live_bytes):
-            self._write_anew()
+            self._write_anew(self._descriptor)
 
     def _note(self, record: _Entry, length: int) -> None:
         """Takes in the entry at the end of the file."""
@@ -176,14 +176,14 @@ class StateFile:
         self._records += 1
         self._bytes += length
 
-    def _write_anew(self) -> None:
+    def _write_anew(self, source: int) -> None:
         """Compacts the file to its current entries. They are copied: encoding large tasks again takes too long."""
         new = self._file.with_name(self._file.name + NEW_SUFFIX)
         new.touch(mode=0o600)  # environments hold secrets
         spans, size = {}, 0
-        with self._file.open("rb", buffering=0) as source, new.open("wb") as target:
+        with new.open("wb") as target:
             for place, (start, length) in self._spans.items():
-                target.write(os.pread(source.fileno(), length, start))
+                target.write(os.pread(source, length, start))
                 spans[place] = size, length
                 size += length
         new.replace(self._file)
@@ -194,7 +194,7 @@ class StateFile:
 
     @staticmethod
     def _open(file: Path) -> int:
-        return os.open(file, os.O_WRONLY | os.O_APPEND | os.O_CREAT | os.O_CLOEXEC, 0o600)
+        return os.open(file, os.O_RDWR | os.O_APPEND | os.O_CREAT | os.O_CLOEXEC, 0o600)
 
 
 def _framed(record: _Entry) -> bytes:
@@ -210,10 +210,10 @@ def _records(data: bytes) -> Iterator[tuple[_Entry, int]]:
             length, checksum = _HEAD.unpack_from(data, place)
             body = data[place + _HEAD.size : place + _HEAD.size + length]
             if len(body) != length or zlib.crc32(body) != checksum:
-                raise CodecError("the checksum is wrong")  # noqa: TRY301 - one way to end
+                raise CodecError("checksum mismatch")  # noqa: TRY301 - one way to end
             record: _Entry = decode(_Entry, body)  # type: ignore[arg-type]  # a union is a kind, too
         except (CodecError, struct.error) as error:
-            _log.warning("the state file is damaged from byte %d on: %s", place, error)
+            _log.warning("the state file is corrupt starting at byte %d: %s", place, error)
             return
         place += _HEAD.size + length
         yield record, place

@@ -75,7 +75,7 @@ def walk(root: int, *, cross_mounts: bool = False) -> Iterator[tuple[bytes, int,
         path = waiting.pop()
         if path.count(b"/") >= DEPTH_MAX:
             raise TooLargeTreeError(
-                errno.ENAMETOOLONG, "directories are too deep", os.fsdecode(path[:80])
+                errno.ENAMETOOLONG, "directories are nested too deeply", os.fsdecode(path[:80])
             )
         try:
             directory = open_beneath(
@@ -88,7 +88,7 @@ def walk(root: int, *, cross_mounts: bool = False) -> Iterator[tuple[bytes, int,
         try:
             names, directories = _entries(directory)
             if len(names) > NAMES_MAX:
-                message = f"more than {NAMES_MAX} names in a directory"
+                message = f"more than {NAMES_MAX} entries in a directory"
                 raise TooLargeTreeError(errno.EFBIG, message, os.fsdecode(path))
             yield path, directory, names
             kept = [name for name in names if name in directories]
