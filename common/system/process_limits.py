@@ -49,7 +49,7 @@ def tune_garbage_collection() -> None:
 
 @contextmanager
 def postponed_full_collections() -> Iterator[None]:
-    """For work with millions of temporary objects, which a full collection would traverse in one step."""
+    """For work with many temporary objects, which a full collection would traverse in one step."""
     young, middle, old = gc.get_threshold()
     _postponed.append(_postponed[0] if _postponed else old)
     gc.set_threshold(young, middle, _NEVER)

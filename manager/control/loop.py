@@ -13,6 +13,7 @@ from typing import Any, Generic, Never, Protocol, TypeVar
 
 from common.errors import StaleVersionError, SwarmdError, TooLargeError
 from common.system.clock import Clock
+from common.system.process_limits import postponed_full_collections
 from manager.control.work_queue import WorkQueue
 from manager.store.changes import KINDS, Change, StoredObject
 from manager.store.state import State
@@ -247,7 +248,8 @@ class _Runner(Generic[Key]):
             verdict = self._loop.reconcile(self._store.state, key, self._clock.now(), self._new_id)
             if isinstance(verdict, Deferred):
                 is_deferred = True
-                verdict = verdict.then(await asyncio.to_thread(verdict.decide))
+                with postponed_full_collections():
+                    verdict = verdict.then(await asyncio.to_thread(verdict.decide))
         except Exception:  # an error for one key must not stop the others
             log.exception("%s cannot decide about %s", self._loop.name, key)
             self._back_off(key)

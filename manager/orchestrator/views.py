@@ -61,11 +61,14 @@ def decided(
     then: Callable[[Verdict], Verdict] = lambda verdict: verdict,
 ) -> Verdict | Deferred:
     """Decides now, or defers the decision about many tasks. Volumes are read from the live state, so never later."""
-    has_volumes = isinstance(view, ServiceView) and view.volumes is not None
-    if len(view.tasks) <= INLINE_TASKS_MAX or has_volumes:
+    if len(view.tasks) <= INLINE_TASKS_MAX or _has_volumes(view):
         return then(decide(view))
     copy = replace(view, tasks=list(view.tasks), nodes=dict(view.nodes))
     return Deferred(partial(decide, copy), then)
+
+
+def _has_volumes(view: ServiceView | HistoryView) -> bool:
+    return isinstance(view, ServiceView) and view.volumes is not None
 
 
 def needs_budget(view: ServiceView) -> bool:

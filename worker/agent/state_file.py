@@ -13,7 +13,7 @@ import zlib
 from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Final
+from typing import Final, assert_never
 
 from common.encoding.codec import CodecError, decode, encode, tagged
 from common.model.task import Task, TaskStatus
@@ -167,6 +167,8 @@ class StateFile:
             case Unknown(key=key):
                 place = False, key
                 self._known.pop(key, None)
+            case _:
+                assert_never(record)
         self._live_bytes -= self._spans.get(place, (0, 0))[1]
         if isinstance(record, Remembered | Known):
             self._spans[place] = self._bytes, length
