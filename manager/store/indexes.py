@@ -83,6 +83,10 @@ def _networks_of(task: Task | None) -> Iterable[str]:
         return ()
     given = (place.network_id for place in task.networks)
     return {*given, *(network.target for network in task.spec.networks)}
+SHARED_KEYS_MIN = 64
+INDEXED_LABELS_MAX = 1000
+MANY_LABELS = ""
+"""The key of services with more labels, which are searched instead: each write would update all their keys."""
 
 
 class Names(Generic[Named]):
@@ -160,9 +164,6 @@ class Prefixes:
             bisect.insort(self._texts, new)
 
 
-SHARED_KEYS_MIN = 64
-
-
 class ServicesByTask(Generic[Key]):
     """Ids of services by the ports or networks of their tasks, which an update may have removed from the service."""
 
@@ -229,7 +230,9 @@ def dependencies_of(service: Service) -> Iterable[str]:
 
 
 def labels_of(service: Service) -> Iterable[str]:
-    """The labels of a service, as filters write them: ``key=value``."""
+    """The labels of a service, as filters write them: ``key=value``; ``MANY_LABELS`` if there are too many."""
+    if len(service.spec.labels) > INDEXED_LABELS_MAX:
+        return [MANY_LABELS]
     return [f"{key}={value}" for key, value in service.spec.labels.items()]
 
 

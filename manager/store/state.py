@@ -20,6 +20,7 @@ from common.model.volume import VolumeCopy, VolumeMove
 from common.text.matches import listed
 from manager.store.changes import StoredObject
 from manager.store.indexes import (
+    MANY_LABELS,
     AttachmentTasks,
     Names,
     ObjectsByKey,
@@ -137,7 +138,11 @@ class State:
 
     def services_labelled(self, label: str) -> Collection[Service]:
         """The services with a label, written ``key=value``."""
-        return self._labelled.of(label)
+        indexed, others = self._labelled.of(label), self._labelled.of(MANY_LABELS)
+        if not others:
+            return indexed
+        key, _, value = label.partition("=")
+        return [*indexed, *(one for one in others if one.spec.labels.get(key) == value)]
 
     def services_publishing(self, protocol: Protocol, port: int) -> Collection[Service]:
         """The services that publish an ingress port, requested or allocated."""

@@ -177,3 +177,12 @@ def test_the_state_file_of_large_tasks_stays_small_and_is_compacted_by_copying(t
     assert (tmp_path / "state").stat().st_size < COMPACT_BYTES_MIN
     assert [entry.task for entry in file.load()] == [other, large]
     file.close()
+
+
+def test_a_service_with_many_labels_is_stored_in_few_steps_and_found_by_each():
+    small, state = service(name="small"), state_of([])
+    small = replace(small, spec=replace(small.spec, labels={"key7": ""}))
+    large = replace(service(), spec=replace(service().spec, labels=LABELS))
+    assert steps(lambda: state.put(20, (Changed(None, small), Changed(None, large)))) < len(LABELS)
+    assert [*state.services_labelled("key7=")] == [small, large]
+    assert [*state.services_labelled("key7=other")] == []
