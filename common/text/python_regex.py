@@ -11,6 +11,7 @@ from typing import Any, Final
 
 STEPS_MAX: Final = 40_000
 """For all texts of one search together."""
+_ITEMS_PER_STEP: Final = 8
 
 _Groups = Mapping[int, tuple[int, int]]
 _Match = tuple[int, _Groups]
@@ -29,17 +30,16 @@ def matching(pattern: str, texts: Sequence[str]) -> tuple[list[str], bool]:
     Raises:
         ValueError: the pattern is invalid.
     """
+    found: list[str] = []
     try:
-        re.compile(pattern)
-    except (re.error, OverflowError, RecursionError) as error:
-        raise ValueError(str(error)) from None
-    search, found = _Search(_parser.parse(pattern)), []
-    try:
+        search = _Search(_parser.parse(pattern))
         for text in texts:
             if search.finds(text):
                 found.append(text)  # noqa: PERF401 - kept if a later text raises
     except (_StepLimitError, RecursionError):
         return found, False
+    except (re.error, OverflowError) as error:
+        raise ValueError(str(error)) from None
     return found, True
 
 
@@ -68,7 +68,7 @@ class _Search:
             rest = self._node(node, flags, rest)
 
         def counted(at: int, groups: _Groups) -> _Match | None:
-            self._step()
+            self._step(1 + len(groups) // _ITEMS_PER_STEP)  # they are copied
             return rest(at, groups)
 
         return counted
@@ -112,6 +112,15 @@ class _Search:
             case "GROUPREF":
                 return self._backreference(value, ignores_case=bool(flags & re.IGNORECASE))
             case _:  # a character or an anchor
+                ranges = (
+                    (span for one, span in value if one.name == "RANGE")
+                    if kind.name == "IN"
+                    else ()
+                )
+                # Compiling a range visits each of its characters in the first plane.
+                self._step(
+                    sum(min(last - first, 0xFFFF) for first, last in ranges) // _ITEMS_PER_STEP
+                )
                 leaf = _compiler.compile(_parser.SubPattern(_parser.State(), [node]), flags)
                 return lambda at, groups: (
                     (found := leaf.match(self._text, at)) and (found.end(), groups)
@@ -148,7 +157,9 @@ class _Search:
     def _lookaround(self, value: Any, flags: int, *, is_positive: bool) -> _Rest:  # noqa: ANN401
         direction, nodes = value
         body = self._sequence(nodes, flags, _done)
-        behind = nodes.getwidth()[0] if direction < 0 else 0
+        behind, longest = nodes.getwidth() if direction < 0 else (0, 0)
+        if behind != longest:
+            raise ValueError("look-behind requires fixed-width pattern")
 
         def match(at: int, groups: _Groups) -> _Match | None:
             found = body(at - behind, groups) if at >= behind else None

@@ -36,7 +36,15 @@ from worker.balancer.rules import (
     rules_of,
 )
 from worker.balancer.stale_connections import StaleConnections, best_effort
-from worker.balancer.table import Backend, Key, PortFault, PublishedPort, has_many_backends, key_of
+from worker.balancer.table import (
+    INLINE_BACKENDS_MAX,
+    Backend,
+    Key,
+    PortFault,
+    PublishedPort,
+    has_many_backends,
+    key_of,
+)
 from worker.balancer.userland_proxy.client import UserlandProxy
 from worker.kernel.net import conntrack
 from worker.kernel.nft.nftables import TABLE, Netfilter, lacks
@@ -353,7 +361,8 @@ class PublishedPorts:
             self._stale_connections = stale_connections.rest(lost, suspected)
             await self._end_connections(stale_connections.newly(lost))
             select = partial(_stale_flows, wanted, stale_connections)
-            is_large = has_many_backends(wanted.values())
+            is_large = len(stale_connections.forwardings) > INLINE_BACKENDS_MAX
+            is_large = is_large or has_many_backends(wanted.values())
             is_stale, addresses = await asyncio.to_thread(select) if is_large else select()
             if addresses is None or addresses:
                 await best_effort(

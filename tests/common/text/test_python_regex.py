@@ -40,3 +40,7 @@ def test_a_slow_search_ends_with_what_it_has_found(pattern: str, text: str) -> N
 def test_an_invalid_pattern_is_refused() -> None:
     with pytest.raises(ValueError, match="fixed-width"):
         matching("(?<=a+)b", [])
+
+
+def test_compiling_counts_toward_the_limit() -> None:
+    assert matching("(?=a)" + "[\0-\uffff]?" * 40, ["a"]) == ([], False)
