@@ -1,6 +1,7 @@
 """Writes a service: retries after a concurrent update, and finds out whether an interrupted write was committed."""
 
 from collections.abc import Callable, Mapping
+from contextvars import ContextVar
 from typing import Any, Final, NamedTuple
 
 import click
@@ -17,12 +18,12 @@ from cli.swarmctl.failover import FAILOVER_SECONDS, RETRY_SECONDS, UNAVAILABLE, 
 from cli.swarmctl.flags.flag_tables import Spec
 from cli.swarmctl.output.job_text import job_kind, last_run
 from cli.swarmctl.volume_copies import NOT_FOUND
+from common.engine_client.client import REFUSALS
 from common.system.stopwatch import Stopwatch
 
 ATTEMPTS_MAX: Final = 8
 _OUT_OF_SEQUENCE: Final = "update out of sequence"
-_REFUSALS: Final = ("This node is not a swarm manager.", "The swarm does not have a leader.")
-"""Errors with status 503 that come before anything is proposed."""
+_SHOWN_WARNINGS: ContextVar[set[str]] = ContextVar("shown_warnings")
 Json = Mapping[str, Any]
 
 
@@ -87,7 +88,7 @@ def create_service(client: Client, spec: Spec) -> Written:
     try:
         answer = client.post("/services/create", spec)
     except (ApiError, LostConnectionError) as error:
-        if not _is_interruption(error) or str(error).startswith(_REFUSALS):
+        if not _is_interruption(error) or str(error).startswith(REFUSALS):
             raise
         if not spec.get("Name"):
             raise _unknown_outcome(error, "swarmctl service ls") from None
@@ -185,7 +186,7 @@ def write(
     if interruption is not None:
         raise _unknown_outcome(interruption, check)
     raise click.ClickException(
-        f"{_OUT_OF_SEQUENCE}: service {name} was changed at the same time, so this command changed nothing; "
+        f"{_OUT_OF_SEQUENCE}: service {name} was modified concurrently, so this command changed nothing; "
         f"see `{check}`"
     )
 
@@ -222,7 +223,8 @@ def require_route(error: ApiError, command: str) -> None:
 
 def show_warnings_once(answer: Json) -> None:
     """Prints each warning once per command: services that share a volume get the same one."""
-    shown: set[str] = click.get_current_context().meta.setdefault(f"{__name__}.warnings", set())
+    shown = _SHOWN_WARNINGS.get(set())
+    _SHOWN_WARNINGS.set(shown)
     for warning in answer.get("Warnings") or []:
         if warning not in shown:
             shown.add(warning)

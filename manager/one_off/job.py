@@ -103,8 +103,9 @@ def one_off_job(
         endpoint_spec=EndpointSpec(mode=EndpointMode.DNSRR),
     )
     job = transitions.created(job_id, spec, now, replace(revision.image, is_late=False))
-    one_off = OneOff(service_id=service.id)
-    return replace(job, job_status=replace(job.job_status or JobStatus(), one_off=one_off))
+    one_off = OneOff(service_id=service.id, stack=service.spec.labels.get(STACK_LABEL, ""))
+    status = replace(job.job_status or JobStatus(), one_off=one_off)
+    return replace(job, job_status=status, volume_guard=service.volume_guard)
 
 
 def serving_revision(state: State, service: Service) -> Revision:

@@ -30,6 +30,8 @@ from manager.store.indexes import (
     configs_of,
     dependencies_of,
     host_ports_of,
+    image_word,
+    image_word_of,
     labels_of,
     networks_of,
     networks_of_task,
@@ -96,6 +98,7 @@ class State:
         self._network_uses = ObjectsByKeys(networks_of)
         self._labelled = ObjectsByKeys(labels_of)
         self._dependents = ObjectsByKeys(dependencies_of)
+        self._image_words = ObjectsByKey(image_word_of)
         self._attachment_tasks = AttachmentTasks()
         self._task_ports = ServicesByTask(ports_of_task, "ports")
         self._task_networks = ServicesByTask(networks_of_task, "networks")
@@ -143,6 +146,10 @@ class State:
             return indexed
         key, _, value = label.partition("=")
         return [*indexed, *(one for one in others if one.spec.labels.get(key) == value)]
+
+    def services_with_image_like(self, stack: str) -> Collection[Service]:
+        """The services whose image may be named after a stack: it begins with the same word."""
+        return self._image_words.of(image_word(f"{stack}-"))
 
     def services_publishing(self, protocol: Protocol, port: int) -> Collection[Service]:
         """The services that publish an ingress port, requested or allocated."""
@@ -390,6 +397,7 @@ class State:
         old, new = _put(self._services, item)
         self._service_names.note(old, new)
         self.volumes.note_service(old, new)
+        self._image_words.note(old, new)
         ids, names = self._service_prefixes
         ids.note(old.id if old else None, new.id if new else None)
         names.note(old.spec.name if old else None, new.spec.name if new else None)

@@ -103,6 +103,7 @@ class Node:
     routes: list[web.RouteDef]
     filled: list[str]
     """The targets of the volumes that were to be filled from an image."""
+    parts: NodeParts
 
     async def get(self, path: str, status: int = 200, **query: str) -> Any:
         async with self.client.get(path, params=query) as answer:
@@ -184,4 +185,5 @@ async def local_node(tmp_path: Path) -> AsyncIterator[Node]:
                 builder,
                 table,
                 filled,
+                parts,
             )

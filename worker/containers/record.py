@@ -7,6 +7,7 @@ from enum import StrEnum
 from common.model.container_spec import ContainerSpec, Driver, HealthConfig
 from common.model.fields import Timestamp
 from common.model.resources import ResourceRequirements
+from common.model.volume import VolumeGuard
 from worker.network.attachment import Attachment, Join
 from worker.volumes.volume import SlotVolumes
 
@@ -130,6 +131,8 @@ class HostOptions:
     """"" is the default one, "unconfined", or the name of a profile that the host has loaded."""
     anonymous_volumes_from: tuple[str, ...] = ()
     """The volumes of ``volumes_from`` that are anonymous in their container."""
+    writable_cgroups: bool | None = None
+    """None: only if it is privileged."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -158,6 +161,7 @@ class ContainerConfig:
     """The networks it is on when ``network`` is the name of one; () is the default bridge alone, where that says so."""
     slot_volumes: SlotVolumes | None = None
     """Set for a task that keeps the anonymous volumes of its slot."""
+    volume_guard: VolumeGuard | None = None
 
 
 class ContainerState(StrEnum):

@@ -96,6 +96,7 @@ def _check_remapped(config: ContainerConfig) -> None:
     faults = {
         "privileged mode is incompatible with user namespaces. You must run the container in the host "
         "namespace when running privileged mode": host.privileged,
+        "option WritableCgroups conflicts with user namespaces": bool(host.writable_cgroups),
         "cannot share the host's network namespace when user namespaces are enabled": (
             config.network == HOST
         ),
@@ -147,14 +148,6 @@ def sysctls_of(config: ContainerConfig) -> Mapping[str, str]:
     if config.network == HOST or joined(config.network):
         return config.spec.sysctls
     return {**OWN_NETWORK_SYSCTLS, **config.spec.sysctls}
-
-
-def disables_ipv6(config: ContainerConfig) -> bool:
-    """Whether a sysctl turns IPv6 off for the container's interfaces."""
-    return any(
-        config.spec.sysctls.get(f"net.ipv6.conf.{scope}.disable_ipv6", "0").strip() != "0"
-        for scope in ("all", "default")
-    )
 
 
 def anonymous_volumes(container: Container) -> Collection[str]:

@@ -83,7 +83,8 @@ def receiving(output: Output) -> Iterator[IO[bytes]]:
         return
     destination = Path(output.destination)
     directory = destination if output.type == "local" else destination.parent
-    directory.mkdir(parents=True, exist_ok=True)
+    # As with buildx, other users cannot enter a new directory: it may get setuid programs.
+    directory.mkdir(0o700 if output.type == "local" else 0o777, parents=True, exist_ok=True)
     with tempfile.TemporaryFile(dir=directory if os.access(directory, os.W_OK) else None) as file:
         yield file
         file.seek(0)
@@ -116,7 +117,7 @@ def extract(archive: IO[bytes], root: Path) -> None:
                 elif entry.isreg():
                     files.add(entry.name)
     except tarfile.TarError as error:
-        raise InvalidInputError(f"invalid archive of the output: {error}") from error
+        raise InvalidInputError(f"invalid output archive: {error}") from error
     for entry in reversed(directories.values()):
         _set_attributes(root / entry.name, entry)
 
@@ -134,6 +135,8 @@ def _create(tar: tarfile.TarFile, entry: tarfile.TarInfo, root: Path) -> None:
     elif entry.islnk():
         path.hardlink_to(root / entry.linkname)
     elif entry.isfifo():
+        if not hasattr(os, "mkfifo"):
+            raise OSError(f"cannot create {path}: this system has no named pipes")
         os.mkfifo(path, entry.mode)
     elif content := tar.extractfile(entry):
         with path.open("xb") as file:
@@ -142,5 +145,11 @@ def _create(tar: tarfile.TarFile, entry: tarfile.TarInfo, root: Path) -> None:
 
 
 def _set_attributes(path: Path, entry: tarfile.TarInfo) -> None:
-    path.chmod(entry.mode)
+    """Sets mode and time. A program loses setuid or setgid if its owner or group has changed."""
+    mode, status = entry.mode, path.stat()
+    if entry.isreg() and status.st_uid != entry.uid:
+        mode &= ~stat.S_ISUID
+    if entry.isreg() and status.st_gid != entry.gid:
+        mode &= ~stat.S_ISGID
+    path.chmod(mode)
     os.utime(path, (entry.mtime, entry.mtime))

@@ -88,14 +88,14 @@ def build_secrets(
             texts[name] = environment[variable].encode("utf-8", "surrogateescape")
             continue
         if fields.get("env") or fields.get("type") == "env":
-            raise ValueError(f"secret {name}: there is no environment variable {variable}")
+            raise ValueError(f"secret {name}: environment variable {variable} is not set")
         files[name] = _secret_file(name, Path(source or name))
     return BuildSecrets(files=files, texts=texts, agents=dict(_agents(agents, environment)))
 
 
 def _secret_file(name: str, path: Path) -> Path:
     if not path.is_file():
-        raise ValueError(f"secret {name}: there is no file {path}")
+        raise ValueError(f"secret {name}: file {path} not found")
     if path.stat().st_size > SECRET_BYTES_MAX:
         raise ValueError(f"secret {name}: {path} is larger than {SECRET_BYTES_MAX} bytes")
     return path
@@ -107,9 +107,9 @@ def _agents(given: Iterable[str], environment: Mapping[str, str]) -> Iterable[tu
         path = Path(place or environment.get("SSH_AUTH_SOCK", ""))
         if not path.is_socket():
             raise ValueError(
-                f"--ssh {text}: {path} is no socket of an ssh agent"
+                f"--ssh {text}: {path} is not an SSH agent socket"
                 if place or "SSH_AUTH_SOCK" in environment
-                else "--ssh: no ssh agent runs (SSH_AUTH_SOCK is not set)"
+                else "--ssh: no SSH agent is running (SSH_AUTH_SOCK is not set)"
             )
         yield name or "default", path
 
@@ -141,7 +141,7 @@ class SecretSession:
         """The parameter ``session`` of the build."""
         self._given = given
         self._stream: Duplex = client.post_upgrade("/build/session", id=self.id)
-        self._stopped, self._stop = os.pipe()
+        self._stopped, self._stop = socket.socketpair()  # Windows selects only sockets
         self._thread = threading.Thread(target=self._serve, name="build secrets", daemon=True)
 
     def __enter__(self) -> Self:
@@ -154,11 +154,11 @@ class SecretSession:
         _error: BaseException | None,
         _trace: TracebackType | None,
     ) -> None:
-        os.close(self._stop)
+        self._stop.close()
         self._thread.join(END_SECONDS)
         if self._thread.is_alive():
             return  # it waits for the agent's owner, and ends with this process
-        os.close(self._stopped)
+        self._stopped.close()
         self._stream.close()
 
     def _serve(self) -> None:
@@ -180,8 +180,8 @@ class SecretSession:
         """Waits for swarmd; False: the build is over."""
         if self._stream.holds_more():
             return True
-        ready, _, _ = select.select([self._stream.fileno(), self._stopped], [], [])
-        return self._stopped not in ready
+        ready, _, _ = select.select([self._stream.fileno(), self._stopped.fileno()], [], [])
+        return self._stopped.fileno() not in ready
 
     def _answer(self, line: bytes) -> None:
         try:

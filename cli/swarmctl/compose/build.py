@@ -21,7 +21,8 @@ from cli.swarmctl.compose.local_tags import image_id
 from cli.swarmctl.compose.project import Project, build_contexts
 from cli.swarmctl.compose.service_spec import ulimit
 from cli.swarmctl.compose.shared_volumes import constraints
-from cli.swarmctl.flags.filters import query
+from cli.swarmctl.flags.list_flags import query
+from cli.swarmctl.output.live import can_redraw
 from common.images.reference import parse_reference
 from common.services.file_targets import SECRETS_DIRECTORY
 
@@ -111,7 +112,7 @@ def check_builds(client: Client, project: Project, names: Iterable[str]) -> None
     for name in names:
         if is_due(client, project, name, When.MISSING):
             context = build_of(project, name).context
-            if context.startswith("/") and not os.path.exists(context):  # noqa: PTH110 - never raises
+            if Path(context).is_absolute() and not os.path.exists(context):  # noqa: PTH110 - never raises
                 raise click.ClickException(f"services.{name}.build: context {context} not found")
 
 
@@ -140,7 +141,7 @@ def runs_elsewhere(client: Client, project: Project) -> bool:
 def _display(options: BuildOptions | None) -> Display:
     if options is not None and options.quiet:
         return Quiet()
-    return Screen(sys.stderr) if sys.stderr.isatty() else PlainLines(sys.stderr)
+    return Screen(sys.stderr) if can_redraw(sys.stderr) else PlainLines(sys.stderr)
 
 
 def build_of(project: Project, name: str, options: BuildOptions | None = None) -> Build:
@@ -151,7 +152,7 @@ def build_of(project: Project, name: str, options: BuildOptions | None = None) -
     """
     given, options = project.services[name]["build"], options or BuildOptions()
     context, file = given["context"], given.get("dockerfile", _DOCKERFILE)
-    is_here = context.startswith("/")
+    is_here = Path(context).is_absolute()
     dockerfile = "" if file == _DOCKERFILE else file
     return Build(
         context=context,
@@ -203,8 +204,8 @@ def _contexts(project: Project, name: str, given: Mapping[str, Json]) -> Iterato
             yield key, value.removeprefix(_IMAGE)
         else:
             raise click.ClickException(
-                f"services.{name}.build.additional_contexts.{key}: {value} is no image; other contexts are not "
-                f"available yet: use {_IMAGE}NAME or {_SERVICE}NAME"
+                f"services.{name}.build.additional_contexts.{key}: {value} is not an image, and other contexts "
+                f"are not supported: use {_IMAGE}NAME or {_SERVICE}NAME"
             )
 
 
@@ -219,7 +220,7 @@ def _secrets(project: Project, given: Mapping[str, Json]) -> BuildSecrets:
             texts[name] = project.variables[secret["environment"]].encode()
         else:
             raise click.ClickException(
-                f"the secret {item['source']} of a build needs a file or a variable"
+                f"build secret {item['source']} must set file or environment, and the variable must be set"
             )
     agents = given.get("ssh", [])
     words = (

@@ -15,7 +15,7 @@ from cli.swarmctl.compose.plan import Action, Present, Step, id_of, network_name
 from cli.swarmctl.compose.shared_volumes import constraints
 from cli.swarmctl.compose.stack import IMAGE_LABEL, NAMESPACE_LABEL, Json, Payload, Stack
 from cli.swarmctl.failover import UNAVAILABLE
-from cli.swarmctl.flags.filters import query
+from cli.swarmctl.flags.list_flags import query
 from cli.swarmctl.flags.service_files import with_ids
 from cli.swarmctl.output.job_text import last_run
 from cli.swarmctl.service_images import RegistryError, RegistryFacts, registry_facts
@@ -59,6 +59,7 @@ class Cluster:
         self._writer, self._is_in_release = client, False
         self._answers: dict[str, RegistryFacts | RegistryError] = {}
         self._warnings: set[str] = set()
+        self._built_images: dict[str, Json] = {}
         self._networks: dict[str, str] = {}
         self._in_doubt: set[tuple[str, str]] = set()
         """The steps whose response was lost: they may have been applied."""
@@ -164,14 +165,22 @@ class Cluster:
             elif name in known and (resolve != "never" or name in asked):
                 specs[name] = _as_before(spec, known[name])
                 if name in asked and "@" in _image_of(known[name]):
-                    self._warn_once(f"service {name} keeps its image {_image_of(known[name])}")
+                    self._warn_once(
+                        f"service {name} keeps its current image {_image_of(known[name])}"
+                    )
             else:
                 specs[name] = spec
         return specs
 
+    def built_image(self, image_id: str) -> Json:
+        """Inspects an image that this command has built, once."""
+        if image_id not in self._built_images:
+            self._built_images[image_id] = self._client.get(f"/images/{image_id}/json")
+        return self._built_images[image_id]
+
     def _built(self, image: str, image_id: str) -> RegistryFacts | None:
         """The build itself: its tag may mean another image, of a registry or of a concurrent build."""
-        found = self._client.get(f"/images/{image_id}/json")
+        found = self.built_image(image_id)
         if not found.get("SwarmdManifest"):
             return None
         architecture = "" if found["Architecture"] == "arm" else found["Architecture"]

@@ -2,9 +2,9 @@
 
 import os
 import sys
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from pathlib import Path
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import click
 
@@ -15,20 +15,6 @@ from common.errors import NotFoundError
 
 FILES: Final = ("compose.yaml", "compose.yml", "docker-compose.yaml", "docker-compose.yml")
 _OVERRIDES: Final = tuple(name.replace(".y", ".override.y") for name in FILES)
-_Function = TypeVar("_Function", bound=Callable[..., Any])
-
-
-def project_options(function: _Function) -> _Function:
-    """The flags that say how files are read, beside those that name them."""
-    for option in (
-        click.option("--profile", "profiles", multiple=True, help="services of this profile, too"),
-        click.option("--env-file", "env_files", multiple=True, help="variables, in place of .env"),
-        click.option(
-            "--project-directory", help="where relative paths start (the first file's folder)"
-        ),
-    ):
-        function = option(function)
-    return function
 
 
 def named_files(given: Sequence[str]) -> list[str]:
@@ -40,14 +26,17 @@ def named_files(given: Sequence[str]) -> list[str]:
     if given:
         return [file for text in given for file in text.split(",")]
     if listed := os.environ.get("COMPOSE_FILE"):
-        return listed.split(os.environ.get("COMPOSE_PATH_SEPARATOR", ":"))
+        return listed.split(os.environ.get("COMPOSE_PATH_SEPARATOR", os.pathsep))
     here = Path.cwd()
     for folder in (here, *here.parents):
         for name in FILES:
             if (folder / name).is_file():
                 overrides = [folder / other for other in _OVERRIDES if (folder / other).is_file()]
                 return [str(folder / name), *map(str, overrides[:1])]
-    raise NotFoundError(f"no {FILES[0]} in this folder or one above it", hint="name one by -c FILE")
+    raise NotFoundError(
+        f"no {FILES[0]} found in this directory or any parent directory",
+        hint="specify one with -c FILE",
+    )
 
 
 def request_of(files: Sequence[str], name: str = "", **more: Any) -> Request:  # noqa: ANN401

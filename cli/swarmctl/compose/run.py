@@ -1,6 +1,7 @@
 """From a project to what runs: what ``stack deploy``, ``stack plan`` and ``compose up`` have in common."""
 
 from dataclasses import dataclass, replace
+from functools import partial
 from typing import Final
 
 import click
@@ -25,7 +26,7 @@ from cli.swarmctl.compose.screen import Screen
 from cli.swarmctl.compose.service_spec import Placed
 from cli.swarmctl.compose.stack import Json, Stack, stack_of
 from cli.swarmctl.compose.watch import follow_rollback, stopped_services
-from cli.swarmctl.failover import Failover
+from cli.swarmctl.failover import Failover, on_one_manager
 from cli.swarmctl.output.job_text import job_kind
 from common.errors import SwarmdError
 from common.labels.table import MIGRATION
@@ -36,10 +37,12 @@ LOCAL_HOSTS: Final = "unix://"
 """Only behind a socket of this machine has swarmd the files that are here."""
 _VOLUMES_FEATURE, _JOBS_FEATURE = "volumes", "jobs"
 """As in ``common.features``; that module is slow to load."""
-_ELSEWHERE: Final = "these folders must be on every node, for swarmd is on another machine: {}"
+_ELSEWHERE: Final = (
+    "swarmd runs on another machine, so these directories must exist on every node: {}"
+)
 _STILL_MIGRATION: Final = (
-    "stays a migration, although no service waits for it",
-    f"to confirm that, set {MIGRATION.name} to true in deploy.labels; for a server, set restart: always",
+    "remains a migration, although no service waits for it",
+    f"to confirm that, set {MIGRATION.name} to true in deploy.labels; for a long-running service, set restart: always",
 )
 
 _INTERRUPTED: Final = """
@@ -109,7 +112,8 @@ class Planner:
             project = replace(project, local_paths=frozenset())
         built: dict[str, str] = {}
         if any("build" in service for service in project.services.values()):
-            project, built = self._build(project)
+            build = partial(self._build, project)
+            project, built = build() if options.all_here else on_one_manager(client, build)
         is_here = options.all_here or bool(project.local_paths)
         has_migrations = bool(project.migrations)
         info = self.failover.call(lambda: client.get("/info")) if is_here or has_migrations else {}
@@ -150,6 +154,8 @@ class Planner:
             when = build.When.ALWAYS
         ids = build.build_images(client, project, names, when)
         self._built = {f"{project.name}_{name}": ids.get(name, "") for name in named}
+        for image_id in filter(None, self._built.values()) if client.endpoints else ():
+            self.cluster.built_image(image_id)  # no later step needs this manager
         return project, {name: ids.get(name, "") for name in local}
 
     def plan(self) -> tuple[Stack, Plan]:
@@ -257,7 +263,7 @@ def deploy(client: Client, planner: Planner, waiting: Waiting) -> None:
     for name in run.canaries:
         click.echo(_PROMOTE.format(name, stack.name), err=waiting.is_quiet)
     if not run.plan.steps and not run.changed:
-        screen.say(f"Nothing changes in the stack {stack.name}.")
+        screen.say(f"No changes to stack {stack.name}.")
 
 
 def _start(client: Client, planner: Planner, name: str, screen: Screen) -> Release:

@@ -1,6 +1,7 @@
 """The short forms of the specification, brought into the long ones: ports, volumes, sizes, durations, modes."""
 
 import ipaddress
+import os
 import posixpath
 import re
 from pathlib import Path
@@ -101,7 +102,7 @@ def _normal(given: Path) -> Path:
             del parts[-1:]
         else:
             parts.append(part)
-    return Path("/", *parts)
+    return Path(given.drive + "/", *parts)
 
 
 def context(text: Scalar, at: Spot) -> str:
@@ -125,7 +126,7 @@ def ports(text: str, at: Spot) -> list[Json]:
         return []
     protocol = protocol.lower() or "tcp"
     if protocol not in _PROTOCOLS:
-        at.fault(f"invalid port {text!r}: {protocol} is none of {', '.join(_PROTOCOLS)}")
+        at.fault(f"invalid port {text!r}: {protocol} is not one of {', '.join(_PROTOCOLS)}")
     host_ip = _address(address.strip("[]"), at)
     with within_budget(at.place, at.way):
         at.reading.findings.budget.spend(_VALUES_PER_PORT * len(targets))
@@ -173,14 +174,14 @@ def _range(text: str) -> range:
         raise ValueError("")
     first, last = int(match[1]), int(match[2] or match[1])
     if not 0 < first <= last <= PORTS_MAX:
-        raise ValueError(f": ports go from 1 to {PORTS_MAX}")
+        raise ValueError(f": ports must be between 1 and {PORTS_MAX}")
     return range(first, last + 1)
 
 
 def volume(text: Scalar | Items, at: Spot) -> Json:
     """``[source:]target[:options]``."""
     if not isinstance(text, Scalar):
-        at.fault("must be a text or a mapping")
+        at.fault("must be a string or a mapping")
         return {"type": "volume", "target": ""}
     parts = text.split(":")
     if not all(parts) or len(parts) > 3:  # noqa: PLR2004 - source, target, options
@@ -200,7 +201,8 @@ def with_paths(mount: dict[str, Any], at: Spot) -> dict[str, Any]:
     """A mount whose paths are whole: the source of a bind from the folder of its file."""
     found = {**mount, "target": posixpath.normpath(mount.get("target") or "")}
     if mount.get("type") == "bind" and mount.get("source") is not None:
-        found["source"] = absolute(mount["source"], at)
+        is_of_the_node = mount["source"].startswith("/") and os.name == "nt"
+        found["source"] = mount["source"] if is_of_the_node else absolute(mount["source"], at)
         if not mount["source"].startswith("/"):
             at.reading.findings.local_paths.add(found["source"])
     return found
@@ -223,7 +225,7 @@ def _add_option(found: dict[str, Any], option: str, at: Spot) -> None:
             pass
         case _:
             known = ("ro", "rw", "nocopy", "z", *_PROPAGATIONS, *_CONSISTENCIES)
-            at.warn(f"unknown option {option!r} of a volume is ignored", nearest(option, known))
+            at.warn(f"ignoring unknown volume option {option!r}", nearest(option, known))
 
 
 def device(text: Scalar | Items, at: Spot) -> Json:

@@ -130,7 +130,7 @@ def _content(path: Path, size: int) -> Iterator[bytes]:
             left -= len(chunk)
             yield chunk
     if left:
-        raise click.ClickException(f"{path} became shorter while it was read")
+        raise click.ClickException(f"{path} was truncated while being read")
     yield bytes(-size % _BLOCK_BYTES)
 
 
@@ -172,7 +172,7 @@ def _safe(member: tarfile.TarInfo, root: Path, plan: Plan, *, with_owners: bool)
     name = plan.renamed(member.name)
     _must_be_inside(root, name, member.name)
     if member.isdev():
-        raise click.ClickException(f"{member.name} is a device or a pipe: it is not copied")
+        raise click.ClickException(f"{member.name} is a device or a pipe, and was skipped")
     linked = member.linkname
     if member.islnk():
         linked = plan.renamed(linked)
@@ -184,7 +184,8 @@ def _safe(member: tarfile.TarInfo, root: Path, plan: Plan, *, with_owners: bool)
         # tarfile would set mode and time of what the link leads to, wherever that is.
         safe.type, safe.linkname = tarfile.SYMTYPE, str((root / linked).readlink())
     if not with_owners:
-        safe.uid, safe.gid, safe.uname, safe.gname = os.geteuid(), os.getegid(), "", ""
+        safe.uid, safe.gid = (os.geteuid(), os.getegid()) if hasattr(os, "geteuid") else (0, 0)
+        safe.uname = safe.gname = ""
         safe.mode &= ~_SPECIAL_BITS
     return safe
 

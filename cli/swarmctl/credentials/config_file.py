@@ -82,7 +82,7 @@ class ConfigFile:
             found = json.loads(text)
         except json.JSONDecodeError as error:  # its text would repeat nothing of the file
             raise self._damaged(
-                f"{error.msg} in line {error.lineno}, column {error.colno}"
+                f"{error.msg} at line {error.lineno}, column {error.colno}"
             ) from None
         except RecursionError:
             raise self._damaged("its objects are nested too deeply") from None
@@ -102,7 +102,7 @@ def _keep_owner(path: Path, descriptor: int) -> None:
         former = path.stat()
     except FileNotFoundError:
         return
-    if os.geteuid() == 0:
+    if hasattr(os, "geteuid") and os.geteuid() == 0:
         os.fchown(descriptor, former.st_uid, former.st_gid)
 
 
