@@ -87,6 +87,12 @@ def _networks_of(task: Task | None) -> Iterable[str]:
     return {*given, *(network.target for network in task.spec.networks)}
 
 
+SHARED_KEYS_MIN = 64
+INDEXED_LABELS_MAX = 1000
+MANY_LABELS = ""
+"""The key of services with more labels, which are searched instead: each write would update all their keys."""
+
+
 class Names(Generic[Named]):
     """Objects of one kind by name. Names are unique in any case, as in Docker: "Web" and "web" cannot both exist."""
 
@@ -169,7 +175,9 @@ class ServicesByTask(Generic[Key]):
         """``keys_of`` depends on that field of a task alone."""
         self._keys_of, self._field = keys_of, attrgetter(field)
         self._counts: dict[Key, dict[str, int]] = {}
-        """Tasks by key and service."""
+        """Tasks by key and service. Tasks that share a long list of keys count once."""
+        self._sharing: dict[tuple[str, int, int], int] = {}
+        """Such tasks by their service and the identities of the field and the spec, which they keep alive."""
 
     def of(self, key: Key) -> Collection[str]:
         """The services with such tasks: a live view."""
@@ -178,15 +186,26 @@ class ServicesByTask(Generic[Key]):
 
     def note(self, old: Task | None, new: Task | None) -> None:
         """Takes in a created, changed or deleted task."""
-        if old and new and self._field(old) is self._field(new):
+        if old and new and self._field(old) is self._field(new) and old.spec is new.spec:
             return  # most changes are of the status
-        if new:
+        if new and self._is_counted(new, 1):
             for key in self._keys_of(new):
                 counts = self._counts.setdefault(key, {})
                 counts[new.service_id] = counts.get(new.service_id, 0) + 1
-        if old:
+        if old and self._is_counted(old, -1):
             for key in self._keys_of(old):
                 self._leave(key, old.service_id)
+
+    def _is_counted(self, task: Task, step: int) -> bool:
+        """Adds or removes a task; False if another one stands for its keys."""
+        values = self._field(task)
+        if len(values) < SHARED_KEYS_MIN:
+            return True
+        shared = task.service_id, id(values), id(task.spec)
+        before = self._sharing.pop(shared, 0)
+        if after := before + step:
+            self._sharing[shared] = after
+        return not (before and after)
 
     def _leave(self, key: Key, service_id: str) -> None:
         counts = self._counts[key]
@@ -227,7 +246,9 @@ def image_word_of(service: Service) -> str:
 
 
 def labels_of(service: Service) -> Iterable[str]:
-    """The labels of a service, as filters write them: ``key=value``."""
+    """The labels of a service, as filters write them: ``key=value``; ``MANY_LABELS`` if there are too many."""
+    if len(service.spec.labels) > INDEXED_LABELS_MAX:
+        return [MANY_LABELS]
     return [f"{key}={value}" for key, value in service.spec.labels.items()]
 
 

@@ -20,6 +20,7 @@ from common.model.volume import VolumeCopy, VolumeMove
 from common.text.matches import listed
 from manager.store.changes import StoredObject
 from manager.store.indexes import (
+    MANY_LABELS,
     AttachmentTasks,
     Names,
     ObjectsByKey,
@@ -142,7 +143,11 @@ class State:
 
     def services_labelled(self, label: str) -> Collection[Service]:
         """The services with a label, written ``key=value``."""
-        return self._labelled.of(label)
+        indexed, others = self._labelled.of(label), self._labelled.of(MANY_LABELS)
+        if not others:
+            return indexed
+        key, _, value = label.partition("=")
+        return [*indexed, *(one for one in others if one.spec.labels.get(key) == value)]
 
     def services_with_image_like(self, stack: str) -> Collection[Service]:
         """The services whose image may be named after a stack: it begins with the same word."""
