@@ -65,7 +65,7 @@ class LocalApi:
             UnavailableError: the API is not served.
         """
         if self.server is None:
-            raise UnavailableError("the API of this node is not served yet")
+            raise UnavailableError("the API of this node is not ready yet")
         server = self.server if caller is None else await self._restricted_server()
         ours, theirs = socket.socketpair()
         for end in (ours, theirs):

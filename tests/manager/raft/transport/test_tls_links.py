@@ -299,7 +299,7 @@ async def test_a_member_that_is_not_listed_yet_is_heard_but_not_too_many(tmp_pat
         context = client_of(tmp_path, MANAGER)
         for number in range(module.UNLISTED_MAX):
             await dialled(one, context, f"{number:016x}")
-        with pytest.raises(UpgradeRefusedError, match="not listed") as told:
+        with pytest.raises(UpgradeRefusedError, match="unlisted") as told:
             await dialled(one, context, B)
         assert told.value.status == 503
         one.members = LISTED
@@ -372,11 +372,11 @@ async def test_a_member_does_not_talk_to_another_node_in_the_place_of_its_peer(
     one, other = pair
     one.members = [Peer(member_id=B, node_id="node-x", address=other.address)]
     one.links.set_peers({B: other.address})
-    await until(lambda: "cannot be reached" in caplog.text)
+    await until(lambda: "cannot reach a manager" in caplog.text)
     await asyncio.sleep(0.05)
     assert not one.links.is_connected(B)
     assert not other.links.is_connected(A)
-    assert caplog.text.count("cannot be reached") == 1  # and not once per attempt
+    assert caplog.text.count("cannot reach a manager") == 1  # and not once per attempt
 
 
 # ----------------------------------------------------------------------------------- what is no message
@@ -415,7 +415,7 @@ async def test_what_is_no_message_ends_the_link_and_is_told_once(
         await one.until(lambda: not one.links.is_connected(B))
     assert one.heard == []
     assert bombs == []
-    assert caplog.text.count("a manager sent what is no message") == 1
+    assert caplog.text.count("a manager sent an invalid message") == 1
 
 
 async def test_too_large_a_frame_ends_the_link(tmp_path: Path) -> None:
