@@ -16,8 +16,8 @@ class RequestAudit(Protocol):
         """Names the object of the request."""
         ...
 
-    def set_error(self, error: BaseException) -> None:
-        """Marks a response with status 200 as a failure."""
+    def set_outcome(self, error: BaseException | None) -> None:
+        """Reports the end of work whose response has status 200 either way."""
         ...
 
     def operation(self, action: str, name: str) -> AbstractAsyncContextManager[None]:
@@ -35,10 +35,10 @@ def audit_object(request: web.Request, name: str, object_id: str = "") -> None:
         audit.set_object(name, object_id)
 
 
-def audit_error(request: web.Request, error: BaseException) -> None:
-    """As ``RequestAudit.set_error``."""
+def audit_outcome(request: web.Request, error: BaseException | None) -> None:
+    """As ``RequestAudit.set_outcome``."""
     if (audit := request.get(AUDIT)) is not None:
-        audit.set_error(error)
+        audit.set_outcome(error)
 
 
 def audited(request: web.Request, action: str, name: str = "") -> AbstractAsyncContextManager[None]:

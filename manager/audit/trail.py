@@ -62,7 +62,7 @@ class Trail:
         """Set by the proxy once it sends the request to another node."""
         self._object = self._id = self._node = self._node_id = self._detail = ""
         self._version = 0
-        self._is_resolved = self._has_started = False
+        self._is_resolved = self._has_started = self._has_outcome = False
         self._error: BaseException | None = None
 
     async def begin(self) -> None:
@@ -93,9 +93,9 @@ class Trail:
         """Names the object of the request."""
         self._object, self._id, self._is_resolved = name, object_id, True
 
-    def set_error(self, error: BaseException) -> None:
-        """Marks a response with status 200 as a failure."""
-        self._error = error
+    def set_outcome(self, error: BaseException | None) -> None:
+        """Reports the end of work whose response has status 200 either way."""
+        self._has_outcome, self._error = True, error
 
     def committed(self, changes: Sequence[Change], index: int) -> None:
         """Takes the new version, and the name and id, of the request's object from a committed proposal."""
@@ -157,13 +157,12 @@ class Trail:
             result = Result.FAILED if forwarded.has_error else result_of(forwarded.status)
             is_cut_off = is_transfer and result is Result.OK and not forwarded.is_complete
             return forwarded.status, Result.UNKNOWN if is_cut_off else result
-        if response is None:
-            status, result = outcome_of(error)
-            return status, result if forwarded is None else Result.UNKNOWN
         if forwarded is not None:
             return 0, Result.UNKNOWN
-        if self._error is not None:
-            return response.status, outcome_of(self._error)[1]
+        if self._has_outcome:  # a client may disconnect as soon as it has the last message
+            return 200, Result.OK if self._error is None else outcome_of(self._error)[1]
+        if response is None:
+            return outcome_of(error)
         if is_transfer and response.prepared and not is_connected(self._request):
             return response.status, Result.UNKNOWN
         return response.status, result_of(response.status)

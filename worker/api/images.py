@@ -6,7 +6,7 @@ from contextlib import aclosing
 
 from aiohttp import web
 
-from common.access.audit import audit_error, audit_object
+from common.access.audit import audit_object, audit_outcome
 from common.access.caller import needs_admin
 from common.access.rulings import caller_of
 from common.engine_api.http import filters, flag, json_list_response, json_response, moment_of
@@ -111,7 +111,7 @@ class Images:
         except ForbiddenError:
             raise
         except SwarmdError as error:
-            audit_error(request, error)
+            audit_outcome(request, error)
             return _messages(failure(error))
         named = [f"Loaded image: {name.familiar}" for image in loaded for name in image.names]
         unnamed = [f"Loaded image ID: {image.id}" for image in loaded if not image.names]

@@ -6,7 +6,7 @@ from typing import Final
 
 from aiohttp import web
 
-from common.access.audit import audit_error
+from common.access.audit import audit_outcome
 from common.aio.doorbell import Doorbell
 from common.aio.gather import gather_all
 from common.engine_api.streaming import while_connected
@@ -94,8 +94,10 @@ class _Answer:
         except SwarmdError as error:
             if not self._lines.has_any:
                 raise
-            audit_error(self._request, error)
+            audit_outcome(self._request, error)
             self._lines.tell(self._failed(error))
+        else:
+            audit_outcome(self._request, None)
         finally:
             self._lines.finish()
 

@@ -20,6 +20,7 @@ from manager.audit.record import Client, Record, Result, line_of
 from manager.audit.trail import outcome_of
 from tests.support.api_swarm import NOW, service_body
 from tests.support.fake_swarm import standing
+from tests.support.local_node import until
 from tests.support.stream_pairs import stream_pair
 from worker.node import WorkerNode, WorkerOptions
 
@@ -224,8 +225,8 @@ async def test_without_a_writable_log_only_the_socket_makes_changes(audited, cap
     assert "cannot be written" in (await audited.records())[-1]["Error"]
 
     audited.log.directory.unlink()
-    assert ("service create", "web", "ok") in await audited.summary(count=4)
-    await audited.log.flush()
+    await until(lambda: not audited.log.fault)
+    assert ("service create", "web", "ok") in await audited.summary()
     assert (await audited.send("DELETE /services/web", who="root-ci"))[0] == 200
 
 
