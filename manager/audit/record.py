@@ -1,12 +1,13 @@
 """An audit record, and its line of JSON."""
 
-import json
 from collections.abc import Mapping
 from enum import StrEnum
+from functools import lru_cache
 from itertools import islice
+from json.encoder import encode_basestring_ascii as _quoted
 from typing import Final, NamedTuple
 
-from common.model.engine_json import rfc3339
+from common.model.engine_json import NANOSECONDS, in_nanoseconds, rfc3339
 
 FIELD_CHARACTERS_MAX: Final = 256
 CLAIMS_MAX: Final = 16
@@ -14,7 +15,6 @@ REFUSALS: Final = frozenset({401, 403, 429})
 FIRST_ERROR_STATUS: Final = 400
 LINE_START: Final = b'{"Time":"'
 """The time follows it in a fixed width, so lines sort by time."""
-_ENCODER: Final = json.JSONEncoder(separators=(",", ":"), check_circular=False)
 
 
 class Result(StrEnum):
@@ -69,25 +69,31 @@ def bounded(text: str) -> str:
 
 
 def line_of(record: Record) -> bytes:
-    """The record as it is stored. Optional fields are omitted if they are empty."""
-    client = record.client
-    fields: dict[str, object] = {
-        "Time": rfc3339(record.at),
-        "Who": client.who,
-        "Source": client.source,
-        "Action": record.action,
-        "Object": record.object,
-        "Status": record.status,
-        "Result": record.result,
-    }
-    claims = client.claims and islice(client.claims.items(), CLAIMS_MAX)
-    optional = {
-        "ObjectID": record.object_id,
-        "Version": record.version,
-        "Node": record.node,
-        "Detail": record.detail,
-        "CredentialID": client.credential_id,
-        "Claims": claims and {bounded(name): bounded(text) for name, text in claims},
-    }
-    fields |= {key: value for key, value in optional.items() if value}
-    return f"{_ENCODER.encode(fields)}\n".encode()
+    """The record as it is stored, without empty optional fields. Formatting is faster than ``json.dumps``."""
+    at, client, action, result, status, name, object_id, version, node, detail = record
+    seconds, nanoseconds = divmod(in_nanoseconds(at), NANOSECONDS)
+    line = (
+        f'{{"Time":"{_whole_seconds(seconds)}.{nanoseconds:09d}Z","Who":{_quoted(client.who)},'
+        f'"Source":{_quoted(client.source)},"Action":{_quoted(action)},"Object":{_quoted(name)},'
+        f'"Status":{status:d},"Result":{_quoted(result)}'
+    )
+    if object_id:
+        line += f',"ObjectID":{_quoted(object_id)}'
+    if version:
+        line += f',"Version":{version:d}'
+    if node:
+        line += f',"Node":{_quoted(node)}'
+    if detail:
+        line += f',"Detail":{_quoted(detail)}'
+    if client.credential_id:
+        line += f',"CredentialID":{_quoted(client.credential_id)}'
+    if client.claims:
+        claims = islice(client.claims.items(), CLAIMS_MAX)
+        pairs = (f"{_quoted(bounded(key))}:{_quoted(bounded(text))}" for key, text in claims)
+        line += f',"Claims":{{{",".join(pairs)}}}'
+    return f"{line}}}\n".encode()
+
+
+@lru_cache(maxsize=1)
+def _whole_seconds(seconds: int) -> str:
+    return rfc3339(seconds).partition(".")[0]

@@ -8,6 +8,7 @@ from typing import Any
 
 from aiohttp import web
 
+from common.access.audit import audit_outcome
 from common.engine_api.http import flag
 from common.errors import InvalidInputError
 from worker.containers.engine import LocalEngine
@@ -85,6 +86,7 @@ async def send_archive(
         async with asyncio.timeout(UNREAD_SECONDS_MAX):
             await response.write(piece)
     await response.write_eof()
+    audit_outcome(request, None)
     return response
 
 
