@@ -159,7 +159,8 @@ class Trail:
             return forwarded.status, Result.UNKNOWN if is_cut_off else result
         if forwarded is not None:
             return 0, Result.UNKNOWN
-        if self._has_outcome:  # a client may disconnect as soon as it has the last message
+        # A client may disconnect, and so cancel the handler, as soon as it has the last message.
+        if self._has_outcome and (error is None or outcome_of(error)[1] is Result.UNKNOWN):
             return 200, Result.OK if self._error is None else outcome_of(self._error)[1]
         if response is None:
             return outcome_of(error)
