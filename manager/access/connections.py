@@ -3,7 +3,7 @@
 import asyncio
 import hashlib
 from collections import Counter, OrderedDict
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from typing import Final
 
@@ -14,7 +14,7 @@ from manager.rate_limit import TokenBucket
 
 CONNECTIONS_PER_CREDENTIAL_MAX: Final = 64
 CONNECTIONS_PER_ADDRESS_MAX: Final = 16
-"""Connections without a credential's certificate."""
+"""Connections without a valid credential."""
 ANONYMOUS_CONNECTIONS_MAX: Final = 256
 REFUSED_CONNECTIONS_MAX: Final = 8
 """Connections over a limit that are kept for an error message; further ones are closed at once."""
@@ -39,6 +39,8 @@ class Connection:
     credential_id: str = ""
     """Empty if it has no certificate, or that of a node."""
     fingerprint: bytes = b""
+    has_own_limits: bool = False
+    """Its credential was valid. Certificates outlive their credentials, and each login leaves one behind."""
     is_over_limit: bool = False
     is_authenticated: bool = False
     """A request of it has been accepted."""
@@ -49,7 +51,7 @@ class Connection:
     @property
     def holder(self) -> bytes | str:
         """What its limits are counted by."""
-        return self.fingerprint if self.credential_id else self.address
+        return self.fingerprint if self.has_own_limits else self.address
 
     def begin(self, request: web.Request, now: float) -> None:
         """Starts to time the body of a request."""
@@ -72,7 +74,8 @@ class Connection:
 class Connections:
     """All connections of the port, by aiohttp's protocol, which drops its transport when the connection ends."""
 
-    def __init__(self) -> None:
+    def __init__(self, is_valid: Callable[[Connection], bool]) -> None:
+        self._is_valid = is_valid
         self._open: dict[web.RequestHandler, Connection] = {}
         self._counts: Counter[bytes | str] = Counter()
         self._buckets: OrderedDict[bytes | str, TokenBucket] = OrderedDict()
@@ -87,9 +90,11 @@ class Connections:
                 yield connection
                 continue
             del self._open[protocol]
-            self._counts[connection.holder] -= 1
-            if not self._counts[connection.holder]:
-                del self._counts[connection.holder]
+            self._uncount(connection)
+
+    def closable(self) -> Iterator[Connection]:
+        """The connections that are not closing yet: asyncio's TLS transport is unusable after a second ``close``."""
+        return (one for one in self.live() if not one.transport.is_closing())
 
     def of(self, protocol: web.RequestHandler, now: float) -> Connection | None:
         """The connection, which is counted when it is first seen; None if it is closed, or has to be."""
@@ -99,6 +104,7 @@ class Connections:
         if (known := self._open.get(protocol)) is not None:
             return known
         connection = _identified(transport, now)
+        connection.has_own_limits = self._is_valid(connection)
         surplus = self._surplus(connection)
         if surplus >= REFUSED_CONNECTIONS_MAX:
             return None
@@ -107,13 +113,26 @@ class Connections:
         self._counts[connection.holder] += 1
         return connection
 
+    def accept(self, connection: Connection) -> None:
+        """Notes that a request was authenticated. A follower may not have known the credential before."""
+        connection.is_authenticated = True
+        if not connection.has_own_limits and any(one is connection for one in self.live()):
+            self._uncount(connection)
+            connection.has_own_limits = True
+            self._counts[connection.holder] += 1
+
+    def _uncount(self, connection: Connection) -> None:
+        self._counts[connection.holder] -= 1
+        if not self._counts[connection.holder]:
+            del self._counts[connection.holder]
+
     def delay(self, connection: Connection, now: float) -> float:
         """How long a request must wait to keep the rate: Docker's clients do not retry a refused one."""
         bucket = self._buckets.get(connection.holder)
         if bucket is None:
             bucket = self._buckets[connection.holder] = (
                 TokenBucket(REQUESTS_BURST, REQUESTS_PER_SECOND)
-                if connection.credential_id
+                if connection.has_own_limits
                 else TokenBucket(ANONYMOUS_REQUESTS_BURST, ANONYMOUS_REQUESTS_PER_SECOND)
             )
             if len(self._buckets) > BUCKETS_MAX:
@@ -123,8 +142,8 @@ class Connections:
 
     def _surplus(self, new: Connection) -> int:
         """By how many the open connections exceed the limits of a new one; negative if there is room."""
-        if not new.credential_id:
-            anonymous = sum(not one.credential_id for one in self.live())
+        if not new.has_own_limits:
+            anonymous = sum(not one.has_own_limits for one in self.live())
             return max(
                 self._counts[new.holder] - CONNECTIONS_PER_ADDRESS_MAX,
                 anonymous - ANONYMOUS_CONNECTIONS_MAX,

@@ -39,7 +39,7 @@ class Gate:
 
     def __init__(self, store: Store, leads: Callable[[], bool], node_id: str, clock: Clock) -> None:
         self._store, self._leads, self._node_id, self._clock = store, leads, node_id, clock
-        self._connections = Connections()
+        self._connections = Connections(self._is_valid)
         self._confirmed_at = -math.inf
         """The state holds everything that was committed before this time."""
         self._has_connections = asyncio.Event()
@@ -85,7 +85,7 @@ class Gate:
                     await self._clock.sleep(SWEEP_SECONDS)
                     self._sweep()
         finally:
-            for connection in self._connections.live():
+            for connection in self._connections.closable():
                 connection.transport.abort()
         raise AssertionError("it runs until it is cancelled")
 
@@ -109,7 +109,7 @@ class Gate:
         if (known := state.credentials.get(connection.credential_id)) is not None:
             request[CLAIMED_NAME] = known.name
         credential = self._valid_credential(connection)
-        connection.is_authenticated = True
+        self._connections.accept(connection)
         caller = Caller(
             rights=credential.rights,
             name=credential.name,
@@ -119,6 +119,13 @@ class Gate:
         if caller.is_confined and not _OF_THE_CLUSTER.match(request.path):
             return on_node(state, caller, self._node_id)
         return caller
+
+    def _is_valid(self, connection: Connection) -> bool:
+        try:
+            self._valid_credential(connection)
+        except UnauthorizedError:
+            return False
+        return True
 
     def _valid_credential(self, connection: Connection) -> Credential:
         state = self._store.state
@@ -158,7 +165,7 @@ class Gate:
 
     def _sweep(self) -> None:
         now = self._clock.monotonic()
-        for connection in self._connections.live():
+        for connection in self._connections.closable():
             if self._must_close(connection, now):
                 connection.transport.abort()
         if not self._connections:
@@ -167,9 +174,7 @@ class Gate:
     def _must_close(self, connection: Connection, now: float) -> bool:
         if not connection.is_authenticated:
             return now - connection.opened_at > UNAUTHENTICATED_SECONDS_MAX
-        try:
-            self._valid_credential(connection)
-        except UnauthorizedError:
+        if not self._is_valid(connection):
             return True
         request = connection.request
         is_accepted = request is not None and CALLER in request

@@ -11,7 +11,7 @@ the header with every request when its ``config.json`` has it among ``HttpHeader
 
 import asyncio
 import re
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from typing import Final, Never
@@ -39,6 +39,8 @@ NODE: Final = "X-Swarmd-Node"
 SELF: Final = "self"
 CREDENTIAL_TUNNELS_PER_NODE_MAX: Final = 16
 """Fewer than a node accepts, so that the socket can still reach it."""
+TUNNELS_OF_ONE_CREDENTIAL_PER_NODE_MAX: Final = 12
+"""Fewer still, so that other credentials can."""
 _OF_A_NODE: Final = re.compile(
     r"(/v\d+\.\d+)?/(containers|exec|images|volumes|networks|events|info|version|commit|build|system|_ping)(/|$)"
 )
@@ -54,7 +56,7 @@ _Handler = Callable[[web.Request], Awaitable[web.StreamResponse]]
 
 def node_proxy(node: SwarmNode) -> Middleware:
     """The middleware that proxies requests."""
-    of_credentials: Counter[str] = Counter()
+    of_credentials: defaultdict[str, Counter[str]] = defaultdict(Counter)
 
     @web.middleware
     async def proxy(request: web.Request, handler: _Handler) -> web.StreamResponse:
@@ -81,13 +83,17 @@ def node_proxy(node: SwarmNode) -> Middleware:
         if not caller.credential_id:
             return await proxied(request, await manager.tunnels.open(found.id))
         request[CALLER] = _on_node(manager.store.state, caller, found)
-        if of_credentials[found.id] >= CREDENTIAL_TUNNELS_PER_NODE_MAX:
+        tunnels, own = of_credentials[found.id], Counter([caller.credential_id])
+        if (
+            tunnels.total() >= CREDENTIAL_TUNNELS_PER_NODE_MAX
+            or tunnels[caller.credential_id] >= TUNNELS_OF_ONE_CREDENTIAL_PER_NODE_MAX
+        ):
             raise TooManyRequestsError(f"too many open requests to node {node_name(found)}")
-        of_credentials[found.id] += 1
+        tunnels += own
         try:
             return await proxied(request, await manager.tunnels.open(found.id))
         finally:
-            of_credentials[found.id] -= 1
+            tunnels -= own
 
     return proxy
 

@@ -14,6 +14,7 @@ from aiohttp import web
 from cli.swarmd.local_api import api_runner
 from common.access.rulings import ANY_ROLE, restricted
 from common.engine_api.application import engine_application
+from common.errors import UnavailableError
 from common.features import SUPPORTED
 from common.model.access import ApiSettings
 from common.model.cluster import RootCa
@@ -39,6 +40,13 @@ async def _endless(request: web.Request) -> web.StreamResponse:
     await response.write(b"started\n")
     await asyncio.Event().wait()
     return response
+
+
+async def _broken(request: web.Request) -> web.StreamResponse:
+    response = web.StreamResponse()
+    await response.prepare(request)
+    await response.write(b"started\n")
+    raise UnavailableError("the stream has failed")
 
 
 async def _upload(request: web.Request) -> web.Response:
@@ -108,7 +116,7 @@ class OpenPort:
 
 @asynccontextmanager
 async def open_port(directory: Path) -> AsyncIterator[OpenPort]:
-    """The port is open, with the extra routes ``GET /endless`` and ``POST /upload``."""
+    """The port is open, with the extra routes ``GET /endless``, ``GET /broken`` and ``POST /upload``."""
     async with api_swarm() as swarm, asyncio.TaskGroup() as group:
         made, root = OpenPort(swarm, directory), new_root(NOW)
         swarm.manager.standing = {NODE_ID: standing("127.0.0.1", leader=True)}
@@ -118,7 +126,11 @@ async def open_port(directory: Path) -> AsyncIterator[OpenPort]:
             api=ApiSettings(port=free_port()),
         )
         gate = Gate(swarm.store, lambda: swarm.manager.leads, NODE_ID, swarm.clock)
-        extra = [web.get("/endless", _endless), web.post("/upload", _upload)]
+        extra = [
+            web.get("/endless", _endless),
+            web.get("/broken", _broken),
+            web.post("/upload", _upload),
+        ]
         table = {**rulings(swarm.node, swarm.engine), ("GET", "/endless"): ANY_ROLE}
         anonymous = {route for route, ruling in table.items() if ruling.anonymous}
         application = engine_application(

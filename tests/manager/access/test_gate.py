@@ -230,3 +230,40 @@ async def test_an_idle_connection_without_a_credential_is_closed(port):
         await reader.readuntil(b"credential")
         await port.swarm.clock.advance(gate.UNAUTHENTICATED_SECONDS_MAX + 1)
         assert await is_closed(reader)
+
+
+async def test_revoked_certificates_share_the_limit_of_clients_without_one(port, monkeypatch):
+    monkeypatch.setattr(connections, "CONNECTIONS_PER_ADDRESS_MAX", 1)
+    first, second, valid = [await port.create(name) for name in ("first", "second", "valid")]
+    for name in ("first", "second"):
+        await port.swarm.call("DELETE", f"/swarmd/access/credentials/{name}")
+    async with port.connect(first, "GET /_ping HTTP/1.1") as (reader, _):
+        await reader.readuntil(b"was revoked")
+        assert (await port.call(second, "GET", SELF))[0] == 429
+        assert (await port.call(valid, "GET", SELF))[0] == 200
+
+
+async def test_a_new_credential_gets_its_own_limit_once_a_follower_knows_it(port, monkeypatch):
+    monkeypatch.setattr(connections, "CONNECTIONS_PER_ADDRESS_MAX", 1)
+    context = await port.create()
+    (credential,) = port.swarm.store.state.credentials.values()
+    await port.swarm.store.propose([Update(object=replace(credential, fingerprint=b"older"))])
+    (outdated,) = port.swarm.store.state.credentials.values()
+    port.swarm.node.log.missed = [Update(object=replace(credential, version=outdated.version))]
+    async with port.connect(context, "GET /endless HTTP/1.1") as (reader, _):
+        await reader.readuntil(b"started")
+        assert (await port.call(port.context(), "GET", SELF))[0] == 401
+
+
+async def test_revoking_a_credential_whose_connection_is_closing_leaves_the_port_open(port, caplog):
+    context, other = await port.create(), await port.create("other")
+    async with port.connect(context, "GET /broken HTTP/1.1") as (_, writer):
+        writer.transport._ssl_protocol._transport.pause_reading()  # no reply to the TLS shutdown
+
+        async def is_aborted() -> bool:
+            return "response aborted" in caplog.text
+
+        await eventually(is_aborted)
+        await port.swarm.call("DELETE", "/swarmd/access/credentials/ci")
+        await port.swarm.clock.advance(1)
+        assert (await port.call(other, "GET", SELF))[0] == 200

@@ -4,11 +4,15 @@ import asyncio
 import gzip
 from collections.abc import AsyncIterator, Mapping
 from contextlib import asynccontextmanager
+from dataclasses import replace
 
 import pytest
 from aiohttp import ClientPayloadError, web
 from aiohttp.test_utils import TestClient, TestServer
+from aiohttp.typedefs import Handler
 
+from common.access.caller import ROOT
+from common.access.rulings import CALLER
 from common.engine_api.application import engine_application
 from common.engine_api.http import json_response
 from common.model.node import Node, NodeDescription, NodeState, NodeStatus
@@ -23,14 +27,21 @@ ANSWER = b"HTTP/1.1 200 OK\r\nContent-Length: 5\r\nConnection: close\r\n\r\nther
 
 @asynccontextmanager
 async def _client(swarm: ApiSwarm) -> AsyncIterator[Client]:
-    """A node whose own engine answers "here"."""
+    """A node whose own engine answers "here". The header ``Credential`` names an administrator's."""
+
+    @web.middleware
+    async def identify(request: web.Request, handler: Handler) -> web.StreamResponse:
+        request[CALLER] = replace(ROOT, credential_id=request.headers.get("Credential", ""))
+        return await handler(request)
 
     async def here(_request: web.Request) -> web.Response:
         return json_response("here")
 
     paths = ("/containers/json", "/services", "/nodes/{id}", "/swarm/init", "/system/df")
     routes = [web.route("*", path, here) for path in paths]
-    application = engine_application(routes, server="test", middlewares=[node_proxy(swarm.node)])
+    application = engine_application(
+        routes, server="test", middlewares=[identify, node_proxy(swarm.node)]
+    )
     async with TestClient(TestServer(application)) as client:
         yield client
 
@@ -220,3 +231,26 @@ async def test_what_a_node_said_last_arrives_though_it_takes_no_more(swarm: ApiS
         async with asyncio.timeout(10):
             assert await reader.read(-1) == said
         writer.close()
+
+
+async def test_one_credential_cannot_take_all_tunnels_to_a_node(
+    swarm: ApiSwarm, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("manager.api.node_proxy.TUNNELS_OF_ONE_CREDENTIAL_PER_NODE_MAX", 1)
+    monkeypatch.setattr("manager.api.node_proxy.CREDENTIAL_TUNNELS_PER_NODE_MAX", 2)
+    await _add(swarm, "w1")
+    async with _client(swarm) as client, asyncio.TaskGroup() as group:
+
+        async def ask(credential: str) -> int:
+            headers = {NODE: "w1", "Credential": credential}
+            return (await _ask(client, "GET", "/containers/json", headers))[0]
+
+        ends = []
+        for accepted, refused in (("first", "first"), ("second", "third")):
+            ends.append(await _far_end(swarm, "id-w1"))
+            group.create_task(ask(accepted))
+            await _heard(ends[-1], b"\r\n\r\n")
+            assert await ask(refused) == 429
+        for end in ends:
+            await end.write(ANSWER)
+            await end.end()
