@@ -90,6 +90,7 @@ from worker.volumes.local import LocalVolumes
 
 if TYPE_CHECKING:
     from common.access.rulings import Rulings
+    from worker.images.registry.address_filter import AddressFilter
     from worker.volumes.moves.target import SourceLinks
 
 REMOVALS_AT_A_TIME = 16
@@ -361,27 +362,34 @@ class WorkerNode:
 
     def rulings(self) -> "Rulings":
         """Which roles may call each of ``routes``. Only credentials need these modules."""
-        from worker.api.access.node_addresses import read_node_networks  # noqa: PLC0415
         from worker.api.rulings import rulings  # noqa: PLC0415
         from worker.images.confined import ImageSources  # noqa: PLC0415
-        from worker.images.registry.address_filter import AddressFilter  # noqa: PLC0415
 
-        address_filter = AddressFilter(read_node_networks)
         sources = ImageSources(
             store=self._images,
             registries=self._registries,
             puller=self._puller,
             supply=self._image_supply,
             named=self._named_images,
-            filtered_registries=lambda: Registries(
-                self._options.registries,
-                self._clock,
-                self._rng,
-                stored=self._images.catalog.stored_manifest,
-                address_filter=address_filter,
-            ),
+            filtered_registries=self._filtered_registries,
         )
-        return rulings(self._parts(), sources, address_filter, self._clock, self._events)
+        return rulings(self._parts(), sources, self._address_filter, self._clock, self._events)
+
+    @cached_property
+    def _address_filter(self) -> "AddressFilter":
+        from worker.api.access.node_addresses import read_node_networks  # noqa: PLC0415
+        from worker.images.registry.address_filter import AddressFilter  # noqa: PLC0415
+
+        return AddressFilter(read_node_networks)
+
+    def _filtered_registries(self) -> Registries:
+        return Registries(
+            self._options.registries,
+            self._clock,
+            self._rng,
+            stored=self._images.catalog.stored_manifest,
+            address_filter=self._address_filter,
+        )
 
     def find_container(self, reference: str) -> Container:
         """As ``LocalEngine.find``."""
@@ -460,15 +468,22 @@ class WorkerNode:
         """
         return await self._named_images.resolve_image(image, auth)
 
-    async def image_manifest(self, name: Reference, registry_auth: str) -> tuple[str, bytes]:
+    async def image_manifest(
+        self, name: Reference, registry_auth: str, *, is_filtered: bool = False
+    ) -> tuple[str, bytes]:
         """Digest and bytes of the manifest that a registry has for a name, for the managers.
 
         Raises:
             SwarmdError: it has none, refuses, or cannot be reached.
         """
-        found = await self._registries.manifest(
-            name, decode_credentials(registry_auth), limited_seconds_max=LOOKUP_LIMITED_SECONDS_MAX
+        credentials = decode_credentials(registry_auth)
+        client = (
+            self._filtered_registries() if is_filtered else contextlib.nullcontext(self._registries)
         )
+        async with client as registries:
+            found = await registries.manifest(
+                name, credentials, limited_seconds_max=LOOKUP_LIMITED_SECONDS_MAX
+            )
         return found.descriptor.digest, found.body
 
     def _is_in_swarm(self) -> bool:

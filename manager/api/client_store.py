@@ -118,6 +118,8 @@ class ClientStore:
             admitted = admit(self._store.state, self.caller, changes)
             for claim in admitted.images:
                 await _confirm(claim, self._engine)
+            if admitted.images:  # the state may have changed meanwhile
+                admitted = admit(self._store.state, self.caller, changes)
             changes = admitted.changes
         signed = [self._signed(change, is_first=change is changes[0]) for change in changes]
         index = await self._store.propose(signed, only_this_epoch=only_this_epoch)
@@ -167,7 +169,7 @@ async def _confirm(claim: "ImageClaim", engine: LocalEngine | None) -> None:
     try:
         async with asyncio.timeout(CONFIRM_SECONDS_MAX):
             name = image.with_digest(image.digest) if image.digest else image
-            await engine.image_manifest(name, claim.auth)
+            await engine.image_manifest(name, claim.auth, is_filtered=not claim.is_granted)
     except (TimeoutError, UnavailableError) as error:
         raise claim.refusal("its registry must be reachable") from error
     except SwarmdError as error:

@@ -288,8 +288,12 @@ class LocalEngine(Protocol):
         """
         ...
 
-    async def image_manifest(self, name: Reference, registry_auth: str) -> tuple[str, bytes]:
+    async def image_manifest(
+        self, name: Reference, registry_auth: str, *, is_filtered: bool = False
+    ) -> tuple[str, bytes]:
         """Asks the registry itself for a manifest; returns its digest and its bytes.
+
+        With ``is_filtered`` it uses neither this node's own addresses nor its registry credentials.
 
         Raises:
             SwarmdError: the registry has none, refuses, or cannot be reached.

@@ -29,15 +29,16 @@ def new_task(
 ) -> Task:
     """Creates a task from a revision, by default the current one; ``node_id`` only for global services."""
     revision = revision or current_revision(service)
+    spec = spec_of(service, revision)  # its labels decide on the image and on placeholders
     return Task(
         id=task_id,
         created_at=now,
         service_id=service.id,
         service_name=service.spec.name,
-        service_labels=service.spec.labels,
+        service_labels=spec.labels,
         slot=slot,
         node_id=node_id,
-        spec=spec_of(service, revision).task_template,
+        spec=spec.task_template,
         spec_version=revision.version,
         revision=revision.number,
         image_digest=revision.image.digest,
@@ -50,13 +51,15 @@ def new_task(
 
 def with_revision_of(task: Task, model: Task, service: Service) -> Task:
     """A new task with the revision of an earlier one, whose credentials may have been renewed since."""
-    spec, digest = model.spec, model.image_digest
+    spec, labels, digest = model.spec, model.service_labels, model.image_digest
     if (revision := revision_of_task(service, model)) is not None:
-        spec = _as_with_auth_of(spec, spec_of(service, revision).task_template)
+        stored = spec_of(service, revision)
+        spec, labels = _as_with_auth_of(spec, stored.task_template), stored.labels
         digest = digest or revision.image.digest
     return replace(
         task,
         spec=spec,
+        service_labels=labels,
         spec_version=model.spec_version,
         revision=model.revision,
         image_digest=digest,

@@ -10,20 +10,21 @@ from common.errors import ForbiddenError, InvalidInputError, NotFoundError
 from common.model.config import Config
 from common.model.network import NODE_NETWORKS, Network
 from common.model.secret import Secret
-from common.model.service import PinnedImage, Service, ServiceSpec
+from common.model.service import Outcome, PinnedImage, Service, ServiceSpec
 from common.model.stack import STACK_LABEL, Release, Stack
 from common.model.task import Task
 from common.model.volume import VolumeCopy, VolumeGuard, VolumeMove
 from common.services.depends_on import known_dependencies
-from common.services.revisions import current_revision
+from common.services.revisions import current_revision, last_good_revision, spec_of
 from common.services.service_volumes import mounts_volumes
-from manager.orchestrator.spec_changes import Difference, auth_of, difference
+from common.services.volume_labels import keeps_anonymous_volumes
+from manager.orchestrator.spec_changes import Difference, auth_of, difference, image_of
 from manager.policy.images import ImageClaim, follows_own_tag, image_claims
-from manager.policy.ownership import GRANT_OF, Ownership, stack_of
-from manager.policy.rules import Subject
+from manager.policy.ownership import GRANT_OF, Ownership
+from manager.policy.rules import Subject, subject_of
 from manager.policy.scope import controls
 from manager.policy.specs import check_spec, is_allowed
-from manager.stacks.history import history_of, numbered, saved_spec
+from manager.stacks.history import history_of, numbered, saved_spec, services_of
 from manager.store.changes import KINDS, Change, Create, Delete, StoredObject, Update
 from manager.store.filtered import FilteredState
 from manager.store.state import State
@@ -208,18 +209,33 @@ def _check_volume_users(ownership: Ownership, item: VolumeCopy | VolumeMove) -> 
 # ---------------------------------------------------------------------------------------- services
 
 
-def _subject(ownership: Ownership, service: Service) -> Subject:
-    return Subject(ownership, service.spec.name, stack_of(service))
-
-
 def _check_service(
     ownership: Ownership, old: StoredObject | None, new: Service
 ) -> Iterator[ImageClaim]:
     before = old if isinstance(old, Service) else None
     if before is None or not _only_scales(before, new):
-        subject = _subject(ownership, new)
+        subject = subject_of(ownership, new)
         check_spec(subject, new.spec)
         yield from image_claims(subject, new, before or _source_of(ownership, new))
+    if before is not None and _starts_rollout(before, new):
+        _check_last_good(ownership, new)
+
+
+def _starts_rollout(old: Service, new: Service) -> bool:
+    before, after = current_revision(old), current_revision(new)
+    is_same = (before.number, before.outcome) == (after.number, after.outcome)
+    return after.outcome is Outcome.PENDING and not is_same
+
+
+def _check_last_good(ownership: Ownership, service: Service) -> None:
+    """A rollout that fails or pauses starts tasks of the last good revision."""
+    good = last_good_revision(service)
+    if good is None:
+        return
+    spec = spec_of(service, good)
+    is_image_locked = image_of(spec) == image_of(service.spec) and not controls(ownership, service)
+    if not is_image_locked:
+        _check_restorable(subject_of(ownership, service), spec, good.image)
 
 
 def _only_scales(old: Service, new: Service) -> bool:
@@ -240,9 +256,13 @@ def _is_same(service: Service, spec: ServiceSpec, image: PinnedImage) -> bool:
 
 def _check_replaceable(ownership: Ownership, service: Service) -> None:
     """Once such a service is replaced, the caller could rebuild its image and provoke an automatic rollback."""
-    subject, digest = _subject(ownership, service), current_revision(service).image.digest
-    if follows_own_tag(subject, service.spec, digest) and not controls(ownership, service):
-        check_spec(subject, service.spec.task_template)
+    _check_restorable(subject_of(ownership, service), service.spec, current_revision(service).image)
+
+
+def _check_restorable(subject: Subject, spec: ServiceSpec, image: PinnedImage) -> None:
+    """The leader may restore a spec beyond the caller's grants, unless the caller can build its image."""
+    if follows_own_tag(subject, spec, image.digest):
+        check_spec(subject, spec.task_template)
 
 
 def _is_requested_restart(
@@ -259,10 +279,10 @@ def _is_requested_restart(
 
 def _guarded(ownership: Ownership, old: StoredObject | None, new: Service) -> Service:
     """The service with the caller's present rights to volumes, unless an administrator's spec stays as it is."""
-    if not mounts_volumes(new.spec.task_template):
+    if not (mounts_volumes(new.spec.task_template) or keeps_anonymous_volumes(new.spec.labels)):
         return new
     if isinstance(old, Service) and _only_scales(old, new):
-        is_its_own = ownership.owns(new) and is_allowed(_subject(ownership, new), new.spec)
+        is_its_own = ownership.owns(new) and is_allowed(subject_of(ownership, new), new.spec)
         if old.volume_guard is None or not is_its_own:
             return new
     guard = VolumeGuard(
@@ -274,14 +294,23 @@ def _guarded(ownership: Ownership, old: StoredObject | None, new: Service) -> Se
 
 
 def _check_rollback(ownership: Ownership, release: Release, changes: Sequence[Change]) -> None:
-    """The leader restores the specs of a stack later, so they are checked when the rollback is requested."""
-    if not release.is_rollback or release.undoes:
+    """The leader restores the specs of a stack later, so they are checked when a release that may do so starts."""
+    if not (release.is_rollback or release.is_atomic):
         return
-    state = ownership.state
+    state, is_requested = ownership.state, release.is_rollback and not release.undoes
     written = (one.object for one in changes if isinstance(one, Create | Update))
     history = [one for one in written if isinstance(one, Release)]
     target = numbered([*history, *history_of(state, release.stack)], release.previous)
+    unchanged = set()
     for member in target.members if target else ():
         spec, present = saved_spec(state, member), state.service_named(member.name)
-        if spec is not None and not (present and _is_same(present, spec, member.image)):
-            check_spec(Subject(ownership, member.name, release.stack), spec)
+        subject = Subject(ownership, member.name, release.stack)
+        if spec is None or (present and _is_same(present, spec, member.image)):
+            unchanged.add(member.name)
+        elif is_requested:
+            check_spec(subject, spec)
+        else:
+            _check_restorable(subject, spec, member.image)
+    for service in services_of(state, release.stack) if is_requested else ():
+        if service.spec.name not in unchanged:
+            _check_replaceable(ownership, service)

@@ -35,11 +35,12 @@ class ImageClaim:
 
     def refusal(self, reason: str) -> ForbiddenError:
         """The error if it is not confirmed."""
-        what = f"the image {self.image.familiar}"
         if self.is_granted:
-            error = self.subject.forbidden(what)
+            error = self.subject.forbidden(f"the image {self.image.familiar}")
             error.hint = "neither its tag nor its registry has this digest: build or push it again"
             return error
+        # The digest may be that of a cached image, which the caller must not learn.
+        what = f"the image {replace(self.image, digest='').familiar}"
         error = self.subject.refusal(Grant.BASE_IMAGE, self.image.familiar_name, what)
         error.hint = f"{reason}; otherwise {error.hint}"
         return error

@@ -20,6 +20,7 @@ from common.model.container_spec import (
 )
 from common.model.endpoint import PortConfig, PublishMode
 from common.model.network import CHECKSUM_OPTION, ENCRYPTED_OPTION, MTU_OPTION, OVERLAY
+from common.model.service import Service
 from common.model.stack import STACK_LABEL
 from common.network.driver_options import IFNAME_OPTION, IPV4_OPTION, IPV6_OPTION, SYSCTLS_OPTION
 from common.network.host_ports import ports_at
@@ -27,7 +28,7 @@ from common.services import depends_on
 from common.services.generic_resources import is_device_kind
 from common.services.template import Facts, expand
 from manager.allocator.published_ports import DYNAMIC_PORT_MAX, DYNAMIC_PORT_MIN
-from manager.policy.ownership import Ownership
+from manager.policy.ownership import Ownership, stack_of
 
 DEFAULT_CAPABILITIES: Final = frozenset(
     f"CAP_{name}"
@@ -85,6 +86,8 @@ class Subject:
     ownership: Ownership
     name: str
     stack: str
+    has_stack_label: bool = True
+    """A one-off command belongs to a stack without having its label."""
 
     def require(self, grant: Grant, value: str, what: str) -> None:
         """Refuses ``what`` unless the caller has the grant."""
@@ -101,6 +104,12 @@ class Subject:
 
     def _where(self, what: str) -> str:
         return f"{_short(what)} in {self.name}"
+
+
+def subject_of(ownership: Ownership, service: Service) -> Subject:
+    """The subject for the specs of a service and of its tasks."""
+    spec = service.spec
+    return Subject(ownership, spec.name, stack_of(service), STACK_LABEL in spec.labels)
 
 
 Rule = Callable[[Subject, Any, str], None]
@@ -270,7 +279,7 @@ def volume_driver(subject: Subject, driver: Driver, field: str) -> None:
 
 
 class _ChangeableLabels(dict[str, str]):
-    """Tasks of an earlier revision get the service's present labels; only the stack cannot change."""
+    """A task template is also checked apart from its service, of which only the stack is known then."""
 
     @override
     def get(self, key: str, _default: object = None, /) -> str:
@@ -280,10 +289,11 @@ class _ChangeableLabels(dict[str, str]):
 def _expanded(subject: Subject, text: str) -> str:
     if "{{" not in text:
         return text
+    labels = {STACK_LABEL: subject.stack} if subject.has_stack_label else {}
     facts = Facts(
         service_id=_UNKNOWN,
         service_name=subject.name,
-        service_labels=_ChangeableLabels({STACK_LABEL: subject.stack}),
+        service_labels=_ChangeableLabels(labels),
         node_id=_UNKNOWN,
         node_hostname=_UNKNOWN,
         platform_os=_UNKNOWN,

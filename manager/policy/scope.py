@@ -7,10 +7,9 @@ from common.access.caller import Caller, NodeScope
 from common.images.reference import parse_reference
 from common.model.service import Service
 from common.model.stack import STACK_LABEL
-from common.model.task import TaskSpec
 from manager.orchestrator.spec_changes import image_of
-from manager.policy.ownership import Ownership, stack_of
-from manager.policy.rules import Subject
+from manager.policy.ownership import Ownership
+from manager.policy.rules import Subject, subject_of
 from manager.policy.specs import is_allowed
 from manager.store.state import State
 
@@ -36,8 +35,12 @@ def _tasks(ownership: Ownership, node_id: str) -> dict[str, bool]:
         key = task.service_id, id(task.spec)
         if key not in checked:
             service = state.services.get(task.service_id)
-            stack = stack_of(service) if service else task.service_labels[STACK_LABEL]
-            checked[key] = _covers(ownership, task.service_name, stack, task.spec)
+            subject = (
+                subject_of(ownership, service)
+                if service
+                else Subject(ownership, task.service_name, task.service_labels[STACK_LABEL])
+            )
+            checked[key] = is_allowed(subject, task.spec)
         tasks[task.id] = checked[key]
     return tasks
 
@@ -53,11 +56,5 @@ def _other_images(ownership: Ownership) -> Iterator[str]:
 
 def controls(ownership: Ownership, service: Service) -> bool:
     """Whether a service is the caller's, and its containers have nothing that the caller was not granted."""
-    spec = service.spec
-    return ownership.owns(service) and _covers(
-        ownership, spec.name, stack_of(service), spec.task_template
-    )
-
-
-def _covers(ownership: Ownership, name: str, stack: str, template: TaskSpec) -> bool:
-    return is_allowed(Subject(ownership, name, stack), template)
+    template = service.spec.task_template
+    return ownership.owns(service) and is_allowed(subject_of(ownership, service), template)

@@ -9,6 +9,7 @@ from common.model.service import Service
 from manager.store.changes import StoredObject
 from manager.store.indexes import AttachmentTasks, Names, ObjectsByKey, ObjectsByKeys
 from manager.store.state import State
+from manager.store.taken import Taken, in_use
 from manager.store.volume_tables import VolumeTables
 
 Shows = Callable[[StoredObject], bool]
@@ -22,6 +23,8 @@ class FilteredState(State):
 
     def __getattr__(self, name: str) -> Any:  # noqa: ANN401 - a table or an index of ``State``
         """The queries of ``State`` run over filtered tables and indexes."""
+        if name == "subnets":  # it has the names of their networks
+            return Taken(used for network in self.networks.values() for used in in_use(network))
         return _filtered(getattr(self._actual, name), self._shows)
 
     @override
@@ -39,7 +42,7 @@ class _FilteredVolumes(VolumeTables):
 
 
 def _filtered(part: object, shows: Shows) -> object:
-    """Other parts hold only ids, names or subnets."""
+    """Other parts hold only ids or names, which are looked up in filtered tables."""
     if isinstance(part, dict):
         return _Table(part, shows)
     if isinstance(part, ObjectsByKey | ObjectsByKeys | AttachmentTasks | Names):

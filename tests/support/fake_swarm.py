@@ -11,7 +11,13 @@ from common.engine_api.facts import EngineFacts
 from common.engine_api.filters import Filters
 from common.engine_api.network_report import NetworkReport
 from common.engine_api.network_request import WireNetwork
-from common.errors import InvalidInputError, NoLeaderError, NotFoundError, UnavailableError
+from common.errors import (
+    ForbiddenError,
+    InvalidInputError,
+    NoLeaderError,
+    NotFoundError,
+    UnavailableError,
+)
 from common.images.lookup import ImageLookup
 from common.images.reference import Reference
 from common.model.cluster import Cluster
@@ -63,6 +69,8 @@ class FakeEngine:
         self.lookups: dict[str, ImageLookup] = {}
         self.served: dict[str, str] = {}
         """The images of registries, with the credentials that each needs."""
+        self.private_registries: set[str] = set()
+        """Those that only the node itself can use."""
         self.resolved: list[tuple[str, str]] = []
         self.own_networks = FakeOwnNetworks()
         self.report = NetworkReport()
@@ -76,7 +84,11 @@ class FakeEngine:
         digest = self.digests.get(image, "").partition("@")[2]
         return self.lookups.get(image) or ImageLookup(digest=digest)
 
-    async def image_manifest(self, name: Reference, registry_auth: str) -> tuple[str, bytes]:
+    async def image_manifest(
+        self, name: Reference, registry_auth: str, *, is_filtered: bool = False
+    ) -> tuple[str, bytes]:
+        if is_filtered and name.domain in self.private_registries:
+            raise ForbiddenError(f"the role deploy cannot connect to {name.domain}")
         if self.served.get(name.familiar) not in ("", registry_auth):
             raise NotFoundError(f"pull access denied for {name.familiar_name}")
         return name.digest, b"{}"

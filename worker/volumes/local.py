@@ -268,7 +268,7 @@ class LocalVolumes:
             if mount.source or slot is not None:
                 await self._check_usable(name, container_id)
             if guard is not None and (existing := self._records.find(name)) is not None:
-                check_guard(guard, existing, wanted)
+                check_guard(guard, existing, options)
             if name not in self._records.by_name:
                 await self._records.create(wanted, source, mount.target)
             elif self.users(name) == {container_id} and not self.assigned.is_frozen(name):

@@ -78,8 +78,10 @@ def check_name(name: str) -> None:
         )
 
 
-def check_guard(guard: VolumeGuard, existing: Volume, wanted: Volume) -> None:
+def check_guard(guard: VolumeGuard, existing: Volume, options: Mapping[str, str]) -> None:
     """Refuses an existing volume that would lead a ``deploy`` credential's task to the host or to another stack.
+
+    ``options`` are the driver options of the task's mount.
 
     Raises:
         ForbiddenError: names the grant that allows it.
@@ -89,7 +91,7 @@ def check_guard(guard: VolumeGuard, existing: Volume, wanted: Volume) -> None:
     stack = existing.labels.get(STACK_LABEL)
     if stack is not None and stack not in guard.stacks:
         reason = "belongs to another stack"
-    elif existing.options and existing.options != wanted.options and not guard.allows_options:
+    elif existing.options and existing.options != options and not guard.allows_options:
         reason = "has driver options"
     else:
         return

@@ -4,12 +4,14 @@ from dataclasses import replace
 
 import pytest
 
+from common.errors import ForbiddenError
 from common.model.container_spec import ContainerSpec
 from common.model.node import NodeDescription
 from common.model.policies import UpdateOrder
 from common.model.task import Task, TaskSpec
+from common.model.volume import VolumeGuard
 from common.services.volume_labels import KEEP_ANONYMOUS
-from tests.worker.volumes.test_local import mount, names_in, volumes_in
+from tests.worker.volumes.test_local import TMPFS, mount, names_in, volumes_in
 from worker.agent.container_config import container_of, with_slot_volumes
 from worker.agent.exclusion import Exclusion, ResourceUser
 from worker.containers.record import Container, MountPoint
@@ -112,3 +114,12 @@ def test_a_task_waits_for_its_predecessor_on_the_same_anonymous_volume():
     for task in (OLD, TASK):
         exclusion.add(container(task, "v1"))
     assert exclusion.conflict(TASK, "new") == "waiting for task old to stop and release volume v1"
+
+
+async def test_a_guarded_task_does_not_inherit_the_driver_options_of_a_kept_volume(tmp_path):
+    volumes, guard = await volumes_in(tmp_path), VolumeGuard(stacks=("shop",))
+    await volumes.acquire(mount("", driver_config=TMPFS), "c1", layers=[], slot=SLOT)
+
+    await volumes.acquire(mount("", driver_config=TMPFS), "c2", layers=[], slot=SLOT, guard=guard)
+    with pytest.raises(ForbiddenError, match="has driver options"):
+        await volumes.acquire(mount(""), "c3", layers=[], slot=SLOT, guard=guard)
