@@ -17,6 +17,10 @@ STACKS_MAX: Final = 32
 GRANTS_MAX: Final = 256
 VALUE_CHARACTERS_MAX: Final = 255
 PORT_MAX: Final = 65535
+SAFE_ULIMITS: Final = frozenset(
+    {"as", "core", "cpu", "data", "fsize", "locks", "nofile", "nproc", "rss", "stack"}
+)
+"""They need no grant. The others, such as ``rtprio`` and ``memlock``, give what otherwise takes a capability."""
 _PORTS: Final = re.compile(r"([0-9]{1,5})(?:-([0-9]{1,5}))?(?:/(tcp|udp|sctp))?")
 _NAME_PATTERN: Final = re.compile(r"[a-zA-Z0-9][a-zA-Z0-9_.-]*\*?|\*")
 _CAPABILITY: Final = re.compile(r"[A-Z][A-Z_]*")

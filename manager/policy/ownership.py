@@ -1,11 +1,12 @@
 """Decides which objects and names belong to the stacks of a ``deploy`` credential, and which it may see. Pure."""
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Mapping
 from functools import cached_property
 from typing import Final
 
 from common.access.caller import Caller
 from common.access.grants import Grant, is_granted
+from common.access.ownership import is_own_repository, own_stack_of
 from common.images.reference import Reference, parse_reference
 from common.model.access import Credential
 from common.model.cluster import Cluster
@@ -26,7 +27,6 @@ GRANT_OF: Final[Mapping[type, Grant]] = {
     Config: Grant.CONFIG,
     Network: Grant.NETWORK,
 }
-_STACK_CHARACTERS_MAX: Final = 63
 
 
 def stack_of(service: Service) -> str:
@@ -89,15 +89,9 @@ class Ownership:
         """Whether the caller may mount a volume."""
         return self.owns_name(name) or self.has(Grant.VOLUME, name)
 
-    def owns_name(self, name: str, separators: str = "_") -> bool:
+    def owns_name(self, name: str) -> bool:
         """Whether a name is ``STACK_…`` for one of the caller's stacks, and no longer stack name matches."""
-        if not name.startswith(self.stacks):
-            return False
-        candidates = [*_prefixes(name, separators)]
-        for place, stack in enumerate(candidates):
-            if stack in self.stacks:
-                return not any(map(self._is_known, candidates[:place]))
-        return False
+        return bool(own_stack_of(self.caller, name, self._is_known))
 
     def owns_names_from(self, prefix: str) -> bool:
         """Whether the caller owns every name that begins with a prefix."""
@@ -106,7 +100,7 @@ class Ownership:
 
     def owns_image(self, image: Reference) -> bool:
         """Whether a repository is named after one of the caller's stacks."""
-        return image.is_plain and self.owns_name(image.familiar_name, "_-")
+        return is_own_repository(self.caller, image, self._is_known)
 
     def may_use_image(self, image: Reference) -> bool:
         """Whether the caller may use a repository without asking its registry."""
@@ -140,10 +134,3 @@ class Ownership:
         credentials = self.state.credentials.values()
         named = (stack for one in credentials for stack in one.rights.stacks)
         return frozenset((*named, *self.caller.scope.other_stacks))
-
-
-def _prefixes(name: str, separators: str) -> Iterator[str]:
-    """The stack names that a name could begin with, the longest first."""
-    for end in range(min(len(name) - 1, _STACK_CHARACTERS_MAX), 0, -1):
-        if name[end] in separators:
-            yield name[:end]

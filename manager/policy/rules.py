@@ -7,7 +7,7 @@ from typing import Any, Final
 from typing_extensions import override
 
 from common.access.caller import needs_admin, needs_grant
-from common.access.grants import Grant, Privilege, is_bind_granted, is_port_granted
+from common.access.grants import SAFE_ULIMITS, Grant, Privilege, is_bind_granted, is_port_granted
 from common.errors import ForbiddenError, InvalidInputError
 from common.labels.table import RUN_PUBLISH
 from common.model.container_spec import (
@@ -55,9 +55,6 @@ DYNAMIC_PORTS: Final = {
     PublishMode.HOST: (32768, 60999),
 }
 """The first and last port that the allocator or the agent may assign."""
-_SAFE_ULIMITS: Final = frozenset(
-    {"as", "core", "cpu", "data", "fsize", "locks", "nofile", "nproc", "rss", "stack"}
-)
 _CAPABILITY_OF_ULIMIT: Final = {
     "memlock": "CAP_IPC_LOCK",
     "nice": "CAP_SYS_NICE",
@@ -171,7 +168,7 @@ def oom_score(subject: Subject, adjustment: int, field: str) -> None:
 def ulimits(subject: Subject, limits: Iterable[Ulimit], field: str) -> None:
     """Limits that give a process what otherwise takes a capability."""
     for limit in limits:
-        if limit.name not in _SAFE_ULIMITS:
+        if limit.name not in SAFE_ULIMITS:
             needed = _CAPABILITY_OF_ULIMIT.get(limit.name, "CAP_SYS_RESOURCE")
             subject.require(Grant.CAPABILITY, needed, f"the ulimit {limit.name} ({field})")
 

@@ -15,7 +15,7 @@ from typing import Final
 
 from common.access.caller import Caller, needs_admin, needs_grant
 from common.access.grants import Grant, is_granted
-from common.access.node_ownership import owns_repository
+from common.access.ownership import is_own_repository
 from common.errors import ForbiddenError, InvalidInputError, NotFoundError, SwarmdError
 from common.images.oci import Platform
 from common.images.reference import DEFAULT_DOMAIN, Reference, id_prefix, parse_reference
@@ -61,9 +61,9 @@ class ConfinedImages:
     # -------------------------------------------------------------------------------- rights
 
     def _may_write(self, name: Reference) -> bool:
-        return owns_repository(self._caller, name) or is_granted(
-            self._caller.rights, Grant.IMAGE, name.familiar_name
-        )
+        caller, repository = self._caller, name.familiar_name
+        is_own = is_own_repository(caller, name) and repository not in caller.scope.other_images
+        return is_own or is_granted(caller.rights, Grant.IMAGE, repository)
 
     def _may_read(self, name: Reference) -> bool:
         return self._may_write(name) or is_granted(

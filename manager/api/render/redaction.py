@@ -5,10 +5,10 @@ from typing import Any, Final, TypeVar
 
 from aiohttp import web
 
+from common.access.redaction import redacted_env, redacted_mount
 from common.access.rulings import caller_of
 from common.model.access import AccessRole
 
-REDACTED: Final = "<redacted>"
 Json = dict[str, Any]
 T = TypeVar("T")
 _SPECS: Final = ("Spec", "PreviousSpec", "TaskTemplate", "ContainerSpec")
@@ -29,18 +29,7 @@ def _redacted(shown: Json) -> Json:
     result = {key: value for key, value in shown.items() if key != "Data"}
     result.update((key, _redacted(shown[key])) for key in _SPECS if shown.get(key))
     if env := shown.get("Env"):
-        names = (line.partition("=") for line in env)
-        result["Env"] = [f"{name}={REDACTED}" if sign else name for name, sign, _ in names]
+        result["Env"] = redacted_env(env)
     if mounts := shown.get("Mounts"):
-        result["Mounts"] = [_mount(mount) for mount in mounts]
+        result["Mounts"] = [redacted_mount(mount) for mount in mounts]
     return result
-
-
-def _mount(mount: Json) -> Json:
-    """The options of a network filesystem may contain a password."""
-    volume = mount.get("VolumeOptions") or {}
-    driver = volume.get("DriverConfig") or {}
-    if not driver.get("Options"):
-        return mount
-    driver = {**driver, "Options": dict.fromkeys(driver["Options"], REDACTED)}
-    return {**mount, "VolumeOptions": {**volume, "DriverConfig": driver}}

@@ -7,7 +7,7 @@ from dataclasses import fields, replace
 from typing import Final
 
 from common.access.caller import Caller, needs_admin, needs_grant
-from common.access.grants import Grant, Privilege, is_granted
+from common.access.grants import SAFE_ULIMITS, Grant, Privilege, is_granted
 from worker.api.policy import BuildHandlers
 from worker.build.cache import key_of
 from worker.build.context.contexts import Contexts
@@ -53,10 +53,6 @@ CHECKED_OPTIONS: Final = frozenset({"names", "network", "security_options", "uli
 REFUSED_OPTIONS: Final = frozenset({"cgroup_parent", "confinement"})
 """Like these, an option without a ruling must have its default."""
 _NETWORKS: Final = frozenset({"", "default", "bridge", "none"})
-_ULIMITS: Final = frozenset(
-    {"as", "core", "cpu", "data", "fsize", "locks", "nofile", "nproc", "rss", "stack"}
-)
-"""The others, such as ``rtprio`` and ``memlock``, give a step what otherwise takes a capability."""
 _DEFAULTS: Final = BuildOptions()
 
 
@@ -71,7 +67,7 @@ def check_build(options: BuildOptions, caller: Caller, images: ConfinedImages) -
     if options.security_options:
         _check_privilege(caller, "the build option --security-opt", Privilege.UNCONFINED)
     for limit in options.ulimits:
-        if limit.name not in _ULIMITS:
+        if limit.name not in SAFE_ULIMITS:
             raise needs_admin(caller, f"the build option --ulimit {limit.name}")
     for option in sorted({one.name for one in fields(options)} - ALLOWED_OPTIONS - CHECKED_OPTIONS):
         if getattr(options, option) != getattr(_DEFAULTS, option):

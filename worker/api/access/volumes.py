@@ -6,7 +6,7 @@ from aiohttp import web
 
 from common.access.caller import Caller, needs_admin, needs_grant
 from common.access.grants import Grant, Privilege, is_bind_granted, is_granted
-from common.access.node_ownership import own_stack_of
+from common.access.ownership import own_stack_of
 from common.errors import NotFoundError
 from common.model.stack import STACK_LABEL
 from worker.volumes.local import LocalVolumes

@@ -1,10 +1,10 @@
 """Removes environment values, build arguments and mount options from responses to the role ``view``. Pure."""
 
 import re
-from collections.abc import Mapping
 from typing import Any, Final
 
-REDACTED: Final = "<redacted>"
+from common.access.redaction import redacted_env, redacted_mount, redacted_options
+
 _INSTRUCTION: Final = re.compile(
     r"(?:/bin/sh -c #\(nop\) +)?(ADD|ARG|CMD|COPY|ENTRYPOINT|ENV|EXPOSE|HEALTHCHECK|LABEL|MAINTAINER"
     r"|ONBUILD|RUN|SHELL|STOPSIGNAL|USER|VOLUME|WORKDIR)\b"
@@ -27,10 +27,10 @@ Json = dict[str, Any]
 
 def redacted_container(shown: Json) -> Json:
     """``GET /containers/{id}/json``."""
-    config = {**shown["Config"], "Env": _names(shown["Config"]["Env"]), "OnBuild": None}
+    config = {**shown["Config"], "Env": redacted_env(shown["Config"]["Env"]), "OnBuild": None}
     host = dict(shown["HostConfig"])
     if "Mounts" in host:
-        host["Mounts"] = [_mount(mount) for mount in host["Mounts"]]
+        host["Mounts"] = [redacted_mount(mount) for mount in host["Mounts"]]
     return {**shown, "Config": config, "HostConfig": host}
 
 
@@ -38,7 +38,8 @@ def redacted_image(shown: Json) -> Json:
     """``GET /images/{name}/json``. A config can have any field, in any case, so only known ones are kept."""
     given = shown["Config"]
     config = {key: given[key] for key in _IMAGE_SETTINGS if key in given}
-    return {**shown, "Config": {**config, "Env": _names(given.get("Env"))}}
+    env = given["Env"] if isinstance(given.get("Env"), list) else []
+    return {**shown, "Config": {**config, "Env": redacted_env(map(str, env))}}
 
 
 def redacted_step(step: Json) -> Json:
@@ -49,23 +50,4 @@ def redacted_step(step: Json) -> Json:
 
 def redacted_volume(shown: Json) -> Json:
     """A volume."""
-    return {**shown, "Options": _options(shown["Options"])}
-
-
-def _names(env: object) -> list[str]:
-    lines = env if isinstance(env, list) else []
-    return [f"{str(line).partition('=')[0]}={REDACTED}" for line in lines]
-
-
-def _options(options: Mapping[str, str] | None) -> dict[str, str] | None:
-    """The options of a network file system can hold a password."""
-    return dict.fromkeys(options, REDACTED) if options else None
-
-
-def _mount(mount: Json) -> Json:
-    volume = mount.get("VolumeOptions") or {}
-    driver = volume.get("DriverConfig")
-    if not driver:
-        return mount
-    driver = {**driver, "Options": _options(driver.get("Options"))}
-    return {**mount, "VolumeOptions": {**volume, "DriverConfig": driver}}
+    return {**shown, "Options": redacted_options(shown["Options"])}
