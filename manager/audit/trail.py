@@ -24,7 +24,7 @@ from manager.store.changes import Change, Create, Delete, Update
 from manager.store.state import State
 
 LOCAL_WAIT_SECONDS: Final = 1.0
-"""How long a request without a credential waits for the record of its start."""
+"""How long a request on another listener than the API port waits for the record of its start."""
 _EXEC: Final = "container exec"
 _GRANT: Final = re.compile(r"it needs the grant (--[a-z-]+)")
 _STORED_AS: Final = {"swarm": "cluster", "api-port": "cluster", "stack": "release"}
@@ -52,22 +52,24 @@ class Trail:
             action = IMPORT
         self._auditor, self._request, self._action, self._peer = auditor, request, action, peer
         self._name, self._kind = action.name, action.kind
-        if verb := request.match_info.get("action"):
-            self._name = action.name.format(action=verb)
+        if "{action}" in action.name:
+            verb = request.match_info["action"]
+            self._name = action.name.replace("{action}", verb)
             self._kind = Kind.QUIET if verb == "renew" else action.kind
+        self._is_on_api_port = peer.who == ANONYMOUS  # until its credential is accepted
         self.body: bytes | bytearray = b""
         self.forwarded: ForwardedResponse | None = None
         """Set by the proxy once it sends the request to another node."""
         self._object = self._id = self._node = self._node_id = self._detail = ""
         self._version = 0
-        self._is_resolved = self._has_started = False
+        self._is_resolved = self._has_started = self._has_outcome = False
         self._error: BaseException | None = None
 
     async def begin(self) -> None:
         """Names the object while it still exists, and records the start of a long request.
 
         Raises:
-            UnavailableError: the request has a credential, and the log cannot be written.
+            UnavailableError: the request is on the API port, and the log cannot be written.
         """
         if self._kind is Kind.TOKENS or self._kind in _NOT_RECORDED:
             return
@@ -91,9 +93,9 @@ class Trail:
         """Names the object of the request."""
         self._object, self._id, self._is_resolved = name, object_id, True
 
-    def set_error(self, error: BaseException) -> None:
-        """Marks a response with status 200 as a failure."""
-        self._error = error
+    def set_outcome(self, error: BaseException | None) -> None:
+        """Reports the end of work whose response has status 200 either way."""
+        self._has_outcome, self._error = True, error
 
     def committed(self, changes: Sequence[Change], index: int) -> None:
         """Takes the new version, and the name and id, of the request's object from a committed proposal."""
@@ -155,13 +157,13 @@ class Trail:
             result = Result.FAILED if forwarded.has_error else result_of(forwarded.status)
             is_cut_off = is_transfer and result is Result.OK and not forwarded.is_complete
             return forwarded.status, Result.UNKNOWN if is_cut_off else result
-        if response is None:
-            status, result = outcome_of(error)
-            return status, result if forwarded is None else Result.UNKNOWN
         if forwarded is not None:
             return 0, Result.UNKNOWN
-        if self._error is not None:
-            return response.status, outcome_of(self._error)[1]
+        # A client may disconnect, and so cancel the handler, as soon as it has the last message.
+        if self._has_outcome and (error is None or outcome_of(error)[1] is Result.UNKNOWN):
+            return 200, Result.OK if self._error is None else outcome_of(self._error)[1]
+        if response is None:
+            return outcome_of(error)
         if is_transfer and response.prepared and not is_connected(self._request):
             return response.status, Result.UNKNOWN
         return response.status, result_of(response.status)
@@ -170,12 +172,12 @@ class Trail:
         log = self._auditor.log
         self._check(is_written=not log.fault)
         self._add(Result.STARTED, 0)
-        seconds = STALL_SECONDS if CALLER in self._request else LOCAL_WAIT_SECONDS
+        seconds = STALL_SECONDS if self._is_on_api_port else LOCAL_WAIT_SECONDS
         self._check(is_written=await log.flush(seconds))
         self._has_started = True
 
     def _check(self, *, is_written: bool) -> None:
-        if not is_written and CALLER in self._request:
+        if not is_written and self._is_on_api_port:
             reason = self._auditor.log.fault or "the disk does not respond"
             raise UnavailableError(
                 f"this manager cannot write its audit log ({reason}), so it refuses changes by credentials",
@@ -197,7 +199,7 @@ class Trail:
 
     def _may_search(self) -> bool:
         """A client that is not authenticated must not cause a search of the store."""
-        return CALLER in self._request or self._peer.who != ANONYMOUS
+        return not self._is_on_api_port or CALLER in self._request
 
     def _created_id(self, response: web.StreamResponse | None) -> str:
         if self.forwarded is not None:

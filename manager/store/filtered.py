@@ -5,6 +5,7 @@ from typing import Any
 
 from typing_extensions import override
 
+from common.model.cluster import Cluster
 from common.model.service import Service
 from manager.store.changes import StoredObject
 from manager.store.indexes import AttachmentTasks, Names, ObjectsByKey, ObjectsByKeys
@@ -26,6 +27,11 @@ class FilteredState(State):
         if name == "subnets":  # it has the names of their networks
             return Taken(used for network in self.networks.values() for used in in_use(network))
         return _filtered(getattr(self._actual, name), self._shows)
+
+    @override
+    def cluster(self) -> Cluster | None:
+        cluster = self._actual.cluster()
+        return cluster if cluster is not None and self._shows(cluster) else None
 
     @override
     def services_with_id_prefix(self, prefix: str) -> Iterator[Service]:
@@ -60,6 +66,11 @@ class _Table(Mapping[str, StoredObject]):
         if not self._shows(item):
             raise KeyError(key)
         return item
+
+    @override
+    def get(self, key: str, default: Any = None) -> Any:
+        item = self._actual.get(key)
+        return item if item is not None and self._shows(item) else default
 
     @override
     def __iter__(self) -> Iterator[str]:
