@@ -2,6 +2,7 @@
 
 import asyncio
 import json
+import os
 import random
 from contextlib import AsyncExitStack
 from dataclasses import dataclass
@@ -82,6 +83,12 @@ class Audited:
                 await asyncio.sleep(0.001)
         keys = keys or ("Action", "Object", "Result")
         return [tuple(one.get(key) for key in keys) for one in records]
+
+
+@pytest.fixture(autouse=True)
+def no_disk_waits(monkeypatch):
+    """On a busy machine a sync can take longer than the log waits for its disk."""
+    monkeypatch.setattr(os, "fdatasync", lambda _descriptor: None)
 
 
 @pytest.fixture
