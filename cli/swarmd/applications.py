@@ -1,6 +1,7 @@
 """The aiohttp applications of the API: the same handlers, with or without access control."""
 
 import random  # noqa: TID251 - only named as a type
+from collections.abc import Awaitable
 from functools import cached_property
 from typing import TYPE_CHECKING
 
@@ -85,11 +86,11 @@ class Applications:
 
 
 @web.middleware
-async def _refuse_credentials(request: web.Request, handler: Handler) -> web.StreamResponse:
+def _refuse_credentials(request: web.Request, handler: Handler) -> Awaitable[web.StreamResponse]:
     """``--tlscacert`` may name the swarm's root CA; a credential must not become root that way."""
-    if credential_id_in(request.get_extra_info("peercert") or {}):
+    if (certificate := request.get_extra_info("peercert")) and credential_id_in(certificate):
         raise UnauthorizedError("a credential is valid only on the swarm's API port")
-    return await handler(request)
+    return handler(request)
 
 
 def _application(routes: list[web.RouteDef], *middlewares: Middleware) -> web.Application:

@@ -66,7 +66,9 @@ def is_granted(rights: Rights, grant: Grant, value: str) -> bool:
 
     Capabilities are written as ``CAP_NET_ADMIN`` or ``ALL``, repositories as ``Reference.familiar_name``.
     """
-    granted = rights.grants.get(grant, ())
+    granted = rights.grants.get(grant)
+    if not granted:
+        return False
     if grant is Grant.CAPABILITY:
         return value in granted or "ALL" in granted
     return any(fnmatchcase(value, pattern) for pattern in granted)

@@ -12,15 +12,17 @@ IsStack = Callable[[str], bool]
 
 
 def own_stack_of(
-    caller: Caller, name: str, is_stack: IsStack | None = None, separators: str = "_"
+    caller: Caller, name: str, is_stack: IsStack | None = None, separator: str = "_"
 ) -> str:
-    """The caller's stack that a name begins with; "" if there is none, or another stack's name is longer."""
+    """The caller's stack that a name begins with; "" if there is none, or another stack's name is longer.
+
+    A stack's name is followed by ``_`` or by ``separator``.
+    """
     stacks = caller.rights.stacks
     longer: list[str] = []
     if name.startswith(stacks):
-        for end in range(min(len(name) - 1, _STACK_CHARACTERS_MAX), 0, -1):
-            if name[end] not in separators:
-                continue
+        text, end = name.replace(separator, "_"), _STACK_CHARACTERS_MAX + 1
+        while (end := text.rfind("_", 0, end)) > 0:
             if name[:end] in stacks:
                 is_taken = any(map(is_stack or caller.scope.other_stacks.__contains__, longer))
                 return "" if is_taken else name[:end]
@@ -30,4 +32,4 @@ def own_stack_of(
 
 def is_own_repository(caller: Caller, name: Reference, is_stack: IsStack | None = None) -> bool:
     """Whether a repository is named ``STACK-…`` or ``STACK_…``."""
-    return name.is_plain and bool(own_stack_of(caller, name.familiar_name, is_stack, "-_"))
+    return name.is_plain and bool(own_stack_of(caller, name.familiar_name, is_stack, "-"))

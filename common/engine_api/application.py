@@ -93,10 +93,9 @@ def _check_url(request: web.Request) -> None:
         raise InvalidInputError("invalid request: the URL contains a null character")
 
 
-def _check_version(request: web.Request) -> None:
-    if "api_version" not in request.match_info:
-        return
-    version = requested_version(request)
+@lru_cache(maxsize=VERSIONS_REMEMBERED)
+def _check_version(requested: str) -> None:
+    version = _numbers(requested)
     text = ".".join(map(str, version))
     if version < _numbers(MIN_API_VERSION):
         raise InvalidInputError(
@@ -118,7 +117,7 @@ def _numbers(version: str) -> tuple[int, ...]:
 async def _answer_errors(request: web.Request, handler: _Handler) -> web.StreamResponse:
     try:
         _check_url(request)
-        _check_version(request)
+        _check_version(request.match_info.get("api_version", API_VERSION))
         return await handler(request)
     except asyncio.CancelledError:
         raise

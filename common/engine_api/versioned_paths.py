@@ -26,12 +26,19 @@ class VersionedPaths(web.AbstractResource):
     """Finds the route of the path behind the version; ``match_info`` gets the version.
 
     Registering each route a second time would have the router try hundreds of regular expressions, one after the
-    other, for most requests.
+    other, for most requests. The routes must have been registered before.
     """
 
     def __init__(self, router: web.UrlDispatcher) -> None:
         super().__init__()
         self._router = router
+        self._plain = {
+            (route.method, resource.canonical): route
+            for resource in router.resources()
+            if isinstance(resource, web.PlainResource) and not resource.canonical.endswith("/")
+            for route in resource
+        }
+        """Routes without variables, which the router prefers to all others."""
 
     @override
     async def resolve(self, request: web.Request) -> tuple[UrlMappingMatchInfo | None, set[str]]:
@@ -40,7 +47,10 @@ class VersionedPaths(web.AbstractResource):
         version = _VERSION.match(path)
         if version is None or isinstance(request, _Unversioned):
             return None, set()
-        rest = _Unversioned(request.method, URL.build(path=path[version.end() :], encoded=True))
+        path = path[version.end() :]
+        if (route := self._plain.get((request.method, path))) is not None:
+            return UrlMappingMatchInfo({VERSION: version[1]}, route), set()
+        rest = _Unversioned(request.method, URL.build(path=path, encoded=True))
         found = await self._router.resolve(cast("web.Request", rest))
         if isinstance(found.http_exception, web.HTTPMethodNotAllowed):
             return None, set(found.http_exception.allowed_methods)

@@ -5,6 +5,7 @@ import math
 import ssl
 from collections.abc import Mapping
 from dataclasses import dataclass
+from itertools import chain
 from typing import Any, Final
 
 from common.errors import UnauthorizedError
@@ -71,5 +72,5 @@ def identity_in(certificate: Mapping[str, Any]) -> PeerIdentity:
 
 def credential_id_in(certificate: Mapping[str, Any]) -> str:
     """The id of the credential in a certificate as ``getpeercert`` gives it; "" for any other certificate."""
-    named: dict[str, str] = dict(pair for part in certificate.get("subject", ()) for pair in part)
+    named: dict[str, str] = dict(chain.from_iterable(certificate.get("subject", ())))
     return named.get(_NODE_ID, "") if named.get(_UNIT) == CREDENTIAL_UNIT else ""

@@ -49,6 +49,8 @@ def mounts_volumes(spec: TaskSpec) -> bool:
 
 def volumes_of_service(service: Service, slot: int) -> list[NamedVolume]:
     """The volumes of a slot by the present spec. Names that depend on the node or the task are left out."""
+    if not mounts_volumes(service.spec.task_template):
+        return []
     return _volumes(service.spec.task_template, _facts(service, str(slot - _offset(service))))
 
 

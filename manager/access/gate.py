@@ -15,6 +15,7 @@ from common.access.rulings import CALLER, CLAIMED_NAME, IS_UP_TO_DATE
 from common.errors import TooManyRequestsError, UnauthorizedError, UnavailableError
 from common.model.access import Credential
 from common.model.engine_json import rfc3339
+from common.model.shared import cached_by_identity
 from common.system.clock import Clock
 from manager.access.connections import Connection, Connections
 from manager.access.credentials import CredentialState, credential_state
@@ -110,12 +111,7 @@ class Gate:
             request[CLAIMED_NAME] = known.name
         credential = self._valid_credential(connection)
         self._connections.accept(connection)
-        caller = Caller(
-            rights=credential.rights,
-            name=credential.name,
-            credential_id=credential.id,
-            claims=credential.claims,
-        )
+        caller = _caller(credential)
         if caller.is_confined and not _OF_THE_CLUSTER.match(request.path):
             return on_node(state, caller, self._node_id)
         return caller
@@ -135,11 +131,12 @@ class Gate:
         name = credential.name
         if credential.fingerprint != connection.fingerprint:
             raise UnauthorizedError(f"credential {name} was renewed", hint="use its new file")
+        found = credential_state(credential, cluster.root_ca, self._clock.now())
+        if found is CredentialState.ACTIVE:
+            return credential
         renew = f"an administrator renews it with `swarmctl access renew {name}`"
         hint = "log in again" if credential.trust_rule_id else renew
-        match credential_state(credential, cluster.root_ca, self._clock.now()):
-            case CredentialState.ACTIVE:
-                return credential
+        match found:
             case CredentialState.REVOKED:
                 raise UnauthorizedError(f"credential {name} was revoked")
             case CredentialState.EXPIRED:
@@ -181,3 +178,13 @@ class Gate:
         if is_accepted and now - self._confirmed_at > UNCONFIRMED_SECONDS_MAX:
             return True
         return connection.is_body_too_slow(now)
+
+
+@cached_by_identity
+def _caller(credential: Credential) -> Caller:
+    return Caller(
+        rights=credential.rights,
+        name=credential.name,
+        credential_id=credential.id,
+        claims=credential.claims,
+    )

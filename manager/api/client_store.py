@@ -56,9 +56,8 @@ def visible_state(state: State, caller: Caller) -> State:
     if not caller.is_confined:
         return state
     from manager.policy.ownership import Ownership  # noqa: PLC0415 - only with credentials
-    from manager.store.filtered import FilteredState  # noqa: PLC0415
 
-    return FilteredState(state, Ownership(state, caller).sees)
+    return Ownership(state, caller).visible_state()
 
 
 def hidden_conflict(error: SwarmdError, what: str) -> SwarmdError:
@@ -99,6 +98,8 @@ class ClientStore:
 
     def with_network_ids(self, spec: ServiceSpec, engine: LocalEngine) -> ServiceSpec:
         """As ``parse.references.with_network_ids``, among the networks that the client may use."""
+        if not (spec.task_template.networks or spec.networks):
+            return spec
         if self.caller.is_confined:
             from manager.policy.admission import check_network_references  # noqa: PLC0415
 
@@ -129,7 +130,7 @@ class ClientStore:
 
     def _signed(self, change: Change, *, is_first: bool) -> Change:
         """Records the author of what the client asked for; not of restarts, baselines or automatic rollbacks."""
-        if not isinstance(change, Create | Update):
+        if not isinstance(change, (Create, Update)):
             return change
         item = change.object
         if isinstance(item, Service) and is_first:
@@ -145,10 +146,11 @@ class ClientStore:
     def _author(self) -> tuple[str, str]:
         """The author and the commit. A commit that an identity token attests takes precedence over the header."""
         claims, author = self.caller.claims, self.caller.name or LOCAL_AUTHOR
-        if actor := claims.get("actor") or claims.get("user_login"):
-            author = f"{author} ({actor[:ACTOR_CHARACTERS_MAX]})"
-        if _COMMIT.fullmatch(attested := claims.get("sha", "")):
-            return author, attested
+        if claims:
+            if actor := claims.get("actor") or claims.get("user_login"):
+                author = f"{author} ({actor[:ACTOR_CHARACTERS_MAX]})"
+            if _COMMIT.fullmatch(attested := claims.get("sha", "")):
+                return author, attested
         commit = self._request.headers.get(COMMIT_HEADER, "")
         if commit and not _COMMIT.fullmatch(commit):
             raise InvalidInputError(

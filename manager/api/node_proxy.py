@@ -59,10 +59,12 @@ def node_proxy(node: SwarmNode) -> Middleware:
     of_credentials: defaultdict[str, Counter[str]] = defaultdict(Counter)
 
     @web.middleware
-    async def proxy(request: web.Request, handler: _Handler) -> web.StreamResponse:
+    def proxy(request: web.Request, handler: _Handler) -> Awaitable[web.StreamResponse]:
         wanted = request.headers.get(NODE, "")
-        if wanted in ("", SELF) or not _OF_A_NODE.match(request.path):
-            return await handler(request)
+        is_local = wanted in ("", SELF) or not _OF_A_NODE.match(request.path)
+        return handler(request) if is_local else for_node(request, handler, wanted)
+
+    async def for_node(request: web.Request, handler: _Handler, wanted: str) -> web.StreamResponse:
         if wanted == node.node_id:
             return await handler(request)
         manager = manager_of(node)

@@ -51,8 +51,7 @@ def _check_ports(state: State, spec: ServiceSpec, *, own_id: str = "") -> None:
 
 def _check_dependencies(state: State, spec: ServiceSpec) -> None:
     needed = [one.service for one in known_dependencies(spec.labels)]
-    names = circle(spec.name, needed, state.service_named)
-    if names:
+    if needed and (names := circle(spec.name, needed, state.service_named)):
         raise InvalidInputError(f"dependency cycle between services: {' → '.join(names)}")
 
 

@@ -325,7 +325,12 @@ async def _warnings(store: ClientStore, service_id: str) -> Sequence[str]:
     if service is None:
         return ()
     found = [*_without_nodes(store.state, service), *service_warnings(store.state, service)]
-    return [*await _until_allocated(store, service_id), *found]
+    if not _is_settled(store.state, service):
+        await until(store, lambda state: _is_settled(state, state.services.get(service_id)))
+        service = store.state.services.get(service_id)
+    if service is not None and service.endpoint.err:
+        return [f"service {service.spec.name} is pending: {service.endpoint.err}", *found]
+    return found
 
 
 def _without_nodes(state: State, service: Service) -> Sequence[str]:
@@ -339,22 +344,16 @@ def _without_nodes(state: State, service: Service) -> Sequence[str]:
     return (f"no node satisfies {constraints}: all tasks of service {service.spec.name} stop",)
 
 
-async def _until_allocated(store: ClientStore, service_id: str) -> Sequence[str]:
-    """Waits briefly for ports and virtual IPs; returns a warning if some cannot be had now."""
-
-    def is_settled(state: State) -> bool:
-        service = state.services.get(service_id)
-        if service is None or service.endpoint.err:
-            return True
-        return is_allocated(service) and not lacks_virtual_ips(
-            service, state.networks, state.ingress_network()
-        )
-
-    await until(store, is_settled)
-    service = store.state.services.get(service_id)
-    if service is None or not service.endpoint.err:
-        return ()
-    return (f"service {service.spec.name} is pending: {service.endpoint.err}",)
+def _is_settled(state: State, service: Service | None) -> bool:
+    """Whether the allocator has assigned the ports and virtual IPs, or has reported why it cannot."""
+    if service is None or service.endpoint.err:
+        return True
+    if not is_allocated(service):
+        return False
+    spec = service.spec
+    if not (spec.endpoint_spec or spec.task_template.networks or spec.networks):
+        return True
+    return not lacks_virtual_ips(service, state.networks, state.ingress_network())
 
 
 def _is_rollback(query: Mapping[str, str]) -> bool:

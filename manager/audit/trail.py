@@ -105,7 +105,7 @@ class Trail:
             if isinstance(change, Delete):
                 if change.table == kind and not self._id and noun != "stack":
                     self._id = change.id
-            elif isinstance(change, Create | Update):
+            elif isinstance(change, (Create, Update)):
                 item = change.object
                 is_named = noun != "stack" and self._id in ("", item.id)
                 if type(item).__name__.lower() == kind and (is_named or isinstance(change, Create)):

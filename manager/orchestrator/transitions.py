@@ -55,6 +55,8 @@ MANUAL_ROLLBACK: Final = "manually requested rollback"
 MESSAGE_LENGTH_MAX: Final = 500
 GRANTED_VOLUMES_MAX: Final = 512
 _UNKNOWN: Final = PinnedImage()
+_FIRST_REVISION: Final = Revision(number=1)
+_NEW_SERVICE: Final = Service(id="", spec=ServiceSpec())
 Tasks = Collection[Task]
 
 
@@ -63,8 +65,9 @@ def created(
 ) -> Service:
     """A new service with its first revision."""
     message = spec.labels.get(UPDATE_MESSAGE.name, "created")[:MESSAGE_LENGTH_MAX]
-    first = Revision(number=1, image=image, created_at=now, message=message)
-    service = Service(id=service_id, spec=spec, revisions=(first,), rollout=Rollout(started_at=now))
+    first = changed(_FIRST_REVISION, image=image, created_at=now, message=message)
+    rollout = changed(_NEW_SERVICE.rollout, started_at=now)
+    service = changed(_NEW_SERVICE, id=service_id, spec=spec, revisions=(first,), rollout=rollout)
     return runs.created(service, now)
 
 

@@ -26,7 +26,6 @@ from manager.policy.scope import controls
 from manager.policy.specs import check_spec, is_allowed
 from manager.stacks.history import history_of, numbered, saved_spec, services_of
 from manager.store.changes import KINDS, Change, Create, Delete, StoredObject, Update
-from manager.store.filtered import FilteredState
 from manager.store.state import State
 
 _Named = Service | Secret | Config | Network
@@ -71,7 +70,7 @@ def admit(state: State, caller: Caller, changes: Sequence[Change]) -> Admitted:
             _check_rollback(ownership, new, changes)
         if not (admitted and _is_requested_restart(old, new, changes[0])):
             images += check_write(ownership, old, new)
-        if isinstance(new, Service) and isinstance(change, Create | Update):
+        if isinstance(new, Service) and isinstance(change, (Create, Update)):
             guarded = _guarded(ownership, old, new)
             admitted.append(change if guarded is new else replace(change, object=guarded))
         else:
@@ -128,7 +127,7 @@ def check_write(
 def check_network_references(state: State, caller: Caller, spec: ServiceSpec) -> None:
     """Refuses networks by the names that the client gave, whether they exist or not."""
     ownership = Ownership(state, caller)
-    visible = FilteredState(state, ownership.sees)
+    visible = ownership.visible_state()
     for one in spec.task_template.networks or spec.networks:
         target = one.target
         if target in NODE_NETWORKS or ownership.owns_name(target):

@@ -20,6 +20,7 @@ from common.model.stack import STACK_LABEL, Release, Stack
 from common.model.task import Task
 from common.model.volume import VolumeCopy, VolumeMove
 from manager.store.changes import StoredObject
+from manager.store.filtered import FilteredState
 from manager.store.state import State
 
 GRANT_OF: Final[Mapping[type, Grant]] = {
@@ -45,11 +46,11 @@ class Ownership:
     def owns(self, item: StoredObject) -> bool:
         """Whether the caller may change an object."""
         match item:
+            case Service():
+                stack: str | None = stack_of(item)
             case Task():
                 service = self.state.services.get(item.service_id)
                 stack = stack_of(service) if service else item.service_labels.get(STACK_LABEL)
-            case Service():
-                stack = stack_of(item)
             case Secret() | Config() | Network():
                 stack = item.spec.labels.get(STACK_LABEL)
             case Stack():
@@ -67,19 +68,29 @@ class Ownership:
     def sees(self, item: StoredObject) -> bool:
         """Whether the caller may read an object."""
         match item:
-            case Network() if item.spec.ingress:  # its published ports depend on it
-                return True
-            case Secret() | Config() | Network():
-                return self.owns(item) or self.has(GRANT_OF[type(item)], item.spec.name)
-            case VolumeCopy():
-                return self.sees_volume(item.name)
-            case VolumeMove():
-                return all(map(self.sees_volume, item.volumes))
+            case Cluster() | Node():
+                is_seen = True
+            case Service() | Task():
+                is_seen = self.owns(item)
             case ImageTag():
-                return self.may_use_image(parse_reference(item.id))
+                is_seen = self.may_use_image(parse_reference(item.id))
+            case Network() if item.spec.ingress:  # its published ports depend on it
+                is_seen = True
+            case Secret() | Config() | Network():
+                is_seen = self.owns(item) or self.has(GRANT_OF[type(item)], item.spec.name)
+            case VolumeCopy():
+                is_seen = self.sees_volume(item.name)
+            case VolumeMove():
+                is_seen = all(map(self.sees_volume, item.volumes))
+            case Credential():
+                is_seen = item.id == self.caller.credential_id
             case _:
-                is_itself = isinstance(item, Credential) and item.id == self.caller.credential_id
-                return is_itself or isinstance(item, Cluster | Node) or self.owns(item)
+                is_seen = self.owns(item)
+        return is_seen
+
+    def visible_state(self) -> State:
+        """The state without the objects that the caller may not see."""
+        return FilteredState(self.state, self.sees)
 
     def has(self, grant: Grant, value: str) -> bool:
         """Whether the caller has a grant."""
@@ -104,11 +115,10 @@ class Ownership:
 
     def may_use_image(self, image: Reference) -> bool:
         """Whether the caller may use a repository without asking its registry."""
-        name = image.familiar_name
         return (
             self.owns_image(image)
-            or self.has(Grant.IMAGE, name)
-            or self.has(Grant.BASE_IMAGE, name)
+            or self.has(Grant.IMAGE, image.familiar_name)
+            or self.has(Grant.BASE_IMAGE, image.familiar_name)
         )
 
     @cached_property

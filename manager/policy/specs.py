@@ -5,9 +5,9 @@ A field or label without a rule is refused as soon as it is set, and fails a tes
 
 import re
 from collections.abc import Mapping
-from dataclasses import fields
+from dataclasses import fields, is_dataclass
 from functools import cache
-from typing import Any, Final, cast
+from typing import Any, Final, get_args, get_type_hints
 
 from common.access.grants import Privilege
 from common.errors import ForbiddenError, InvalidInputError
@@ -178,28 +178,35 @@ def check_spec(subject: Subject, spec: object) -> None:
     Raises:
         ForbiddenError: names the first field that is refused, and the grant that allows it.
     """
-    for name, shown, rule in _rows(cast("Any", type(spec))):
+    kind: Any = type(spec)
+    for name, shown, rule, has_objects in _rows(kind):
         value = getattr(spec, name)
         if not value:
             continue
         if rule is not allowed:
             rule(subject, value, shown)
-        for item in value if isinstance(value, tuple) else (value,):
-            if not hasattr(
-                item, "__dataclass_fields__"
-            ):  # is_dataclass takes several times as long
-                break
-            check_spec(subject, item)
+        if has_objects:
+            for item in value if isinstance(value, tuple) else (value,):
+                check_spec(subject, item)
 
 
 @cache
-def _rows(kind: Any) -> list[tuple[str, str, Rule]]:  # noqa: ANN401 - a dataclass
-    """Each field with its name for messages, such as ContainerSpec.CapabilityAdd, and its rule."""
-    known = FIELDS.get(kind, {})
-    return [
-        (name, f"{kind.__name__}.{name.title().replace('_', '')}", known.get(name, only()))
-        for name in (one.name for one in fields(kind))
-    ]
+def _rows(kind: Any) -> list[tuple[str, str, Rule, bool]]:  # noqa: ANN401 - a dataclass
+    """The fields that need a check or contain objects.
+
+    A row has the field, its name for messages (ContainerSpec.CapabilityAdd), its rule, and whether it contains objects.
+    """
+    known, hints, rows = FIELDS.get(kind, {}), get_type_hints(kind), []
+    for name in (one.name for one in fields(kind)):
+        rule, has_objects = known.get(name, only()), _has_objects(hints[name])
+        if rule is not allowed or has_objects:
+            shown = f"{kind.__name__}.{name.title().replace('_', '')}"
+            rows.append((name, shown, rule, has_objects))
+    return rows
+
+
+def _has_objects(hint: object) -> bool:
+    return is_dataclass(hint) or any(map(_has_objects, get_args(hint)))
 
 
 def is_allowed(subject: Subject, spec: object) -> bool:

@@ -98,7 +98,10 @@ async def _next_commits(watch: Watch, scheduler: Scheduler, clock: Clock) -> Seq
         return watch.waiting()
     look_again_at = scheduler.look_again_at()
     if look_again_at is None:
-        return await watch.take()
+        commits = await watch.take()
+        while all(scheduler.ignores(one.new or one.old) for its in commits for one in its.changed):
+            commits = await watch.take()
+        return commits
     async with asyncio.TaskGroup() as group:
         taking = group.create_task(watch.take())
         sleeping = group.create_task(clock.sleep(look_again_at - clock.now()))

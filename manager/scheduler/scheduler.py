@@ -73,6 +73,10 @@ class Scheduler:
 
     # ------------------------------------------------------------------------------ what happens
 
+    def ignores(self, item: StoredObject | None) -> bool:
+        """Whether ``observe`` would do nothing: other objects matter only to pending tasks with volumes."""
+        return not (isinstance(item, (Task, Node)) or self._with_volumes.tasks)
+
     def observe(self, old: StoredObject | None, new: StoredObject | None) -> None:
         """Takes in a committed object; ``old`` is its former version."""
         present = new or old

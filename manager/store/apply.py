@@ -191,7 +191,7 @@ class _Draft:
 
     def changed(self) -> tuple[Changed, ...]:
         found = []
-        for table in [self._tables[kind] for kind in _TABLE_NAMES if kind in self._tables]:
+        for table in filter(None, map(self._tables.get, _TABLE_NAMES)):
             old_of = table.stored.get
             for object_id, new in table.written.items():
                 old = old_of(object_id)

@@ -90,6 +90,8 @@ def affected_nodes(state: State, changed: Changed) -> Iterable[str]:
 
 def copies_of_changed_service(state: State, changed: Changed) -> Iterator[VolumeCopy]:
     """The copies that a service referred to or refers to now, if its spec has changed."""
+    if not state.copies:
+        return
     services = [one for one in (changed.old, changed.new) if isinstance(one, Service)]
     if len(services) > 1 and services[0].spec is services[1].spec:
         return

@@ -24,14 +24,16 @@ PREFERENCES_MAX: Final = 64
 PLATFORMS_MAX: Final = 256
 ADDED_VALUES_MAX: Final = 1000
 """JSON values that an update may add to a spec that is over the limit of a request; clients also add empty fields."""
+_NO_CONTAINER: Final = ContainerSpec()
+_NO_PLACEMENT: Final = Placement()
 
 
 def _container(spec: ServiceSpec) -> ContainerSpec:
-    return spec.task_template.container_spec or ContainerSpec()
+    return spec.task_template.container_spec or _NO_CONTAINER
 
 
 def _placement(spec: ServiceSpec) -> Placement:
-    return spec.task_template.placement or Placement()
+    return spec.task_template.placement or _NO_PLACEMENT
 
 
 _LISTS: Final[dict[str, tuple[int, Callable[[ServiceSpec], int]]]] = {

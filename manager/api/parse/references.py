@@ -37,6 +37,8 @@ def check_references(spec: ContainerSpec) -> None:
     Raises:
         InvalidInputError: in Docker's words.
     """
+    if not (spec.secrets or spec.configs):
+        return
     if len(spec.secrets) + len(spec.configs) > REFERENCES_MAX:
         raise InvalidInputError(
             f"ContainerSpec: more than {REFERENCES_MAX} secrets and configs in one container"
@@ -96,7 +98,7 @@ def check_named_exist(state: State, spec: ContainerSpec | None) -> None:
     Raises:
         InvalidInputError: in Docker's words; or together they have too many bytes.
     """
-    if spec is None:
+    if spec is None or not (spec.secrets or spec.configs):
         return
     for kind, references, table in (
         ("secret", spec.secrets, state.secrets),

@@ -6,7 +6,7 @@ from typing import Any
 
 from common.encoding.codec import encode
 from common.errors import InvalidInputError, NotImplementedHereError, TooLargeError
-from common.labels.table import CANARY
+from common.labels.table import CANARY, PREFIX
 from common.labels.validation import check_service_labels
 from common.model.endpoint import (
     ClientAddress,
@@ -105,7 +105,8 @@ def _refuse_other_runtimes(body: dict[str, Any]) -> None:
 def _check(spec: ServiceSpec) -> None:
     if spec.name:
         check_name(spec.name)
-    if spec.labels:
+    has_options = any(name.startswith(PREFIX) for name in spec.labels)
+    if has_options:
         check_service_labels(spec.labels)
         check_stop_after(spec.labels, spec.task_template.container_spec)
         check_replace(spec.labels)
@@ -117,7 +118,7 @@ def _check(spec: ServiceSpec) -> None:
     for config in (spec.update_config, spec.rollback_config):
         if config is not None:
             _check_update(config)
-    if spec.labels or spec.endpoint_spec is not None:
+    if has_options or spec.endpoint_spec is not None:
         check_network_labels(spec)
     if spec.endpoint_spec is not None:
         check_endpoint_spec(spec.endpoint_spec)

@@ -100,7 +100,7 @@ def check_container_spec(spec: ContainerSpec) -> None:
     _check_image(spec.image)
     _check_mounts(spec.mounts)
     domainname = ""
-    if not any(_TEMPLATE in value for value in spec.labels.values()):
+    if spec.labels and not any(_TEMPLATE in value for value in spec.labels.values()):
         health_probes.check_labels(spec.labels)
         domainname = run_options(spec.labels).domainname
     named = replace(spec, hostname="") if _TEMPLATE in spec.hostname else spec
