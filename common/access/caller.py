@@ -49,11 +49,15 @@ ROOT: Final = Caller(rights=Rights(role=AccessRole.ADMIN))
 """The client of the socket or of a listener of ``--host``."""
 
 
+GRANT_HINT: Final = "it needs the grant "
+"""Precedes the flag in the hint of ``needs_grant``."""
+
+
 def needs_grant(caller: Caller, what: str, grant: Grant, value: str) -> ForbiddenError:
     """The refusal of a field or an object, with the flag that would allow it."""
     return ForbiddenError(
         f"credential {caller.name} is not allowed to use {what}",
-        hint=f"it needs the grant {flag_of(grant, value)}",
+        hint=GRANT_HINT + flag_of(grant, value),
     )
 
 

@@ -4,11 +4,14 @@ A field or label without a rule is refused as soon as it is set, and fails a tes
 """
 
 import re
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
+from contextlib import suppress
 from dataclasses import fields
 from functools import cache
+from itertools import islice
 from typing import Any, Final, cast
 
+from common.access.caller import GRANT_HINT
 from common.access.grants import Privilege
 from common.errors import ForbiddenError, InvalidInputError
 from common.labels import table
@@ -19,6 +22,8 @@ from common.model.secret import SecretSpec
 from manager.policy import rules
 from manager.policy.rules import Rule, Subject, allowed, only, privilege
 
+REFUSALS_MAX: Final = 32
+"""How many further refusals of a spec are searched for missing grants."""
 _PORT_IN_LABEL: Final = re.compile(r"(?<=^swarmd\.publish\.)[0-9]+(?=\.)")
 _NETWORK_OPTIONS: Final = privilege(Privilege.NETWORK_OPTIONS)
 
@@ -176,20 +181,56 @@ def check_spec(subject: Subject, spec: object) -> None:
     """Applies the rules to a spec and everything in it.
 
     Raises:
-        ForbiddenError: names the first field that is refused, and the grant that allows it.
+        ForbiddenError: names the first field that is refused and the grant that allows it, then the
+            other missing grants, because each new grant takes a new credential.
     """
+    refusals = _refusals(subject, spec)
+    first = next(refusals, None)
+    if first is None:
+        return
+    hints = [first.hint or ""]
+    with suppress(InvalidInputError):  # it is reported once the spec is allowed
+        for one in islice(refusals, REFUSALS_MAX):
+            hints.append(one.hint or "")  # noqa: PERF401 - keeps those before an error
+    _, *others = dict.fromkeys(hints)
+    flags = [one.removeprefix(GRANT_HINT) for one in others if one.startswith(GRANT_HINT)]
+    if not flags:
+        raise first
+    raise ForbiddenError(first.message, hint=f"{first.hint}; other fields need {' '.join(flags)}")
+
+
+def _refusals(subject: Subject, spec: object) -> Iterator[ForbiddenError]:
+    """The refusals of a spec in the order of its fields; one may be repeated."""
     for name, shown, rule in _rows(cast("Any", type(spec))):
         value = getattr(spec, name)
         if not value:
             continue
-        if rule is not allowed:
-            rule(subject, value, shown)
+        if rule is not allowed and (refusal := _refusal(rule, subject, value, shown)):
+            yield refusal
+            # A rule stops at the first item that it refuses.
+            yield from filter(None, (_refusal(rule, subject, one, shown) for one in _items(value)))
         for item in value if isinstance(value, tuple) else (value,):
             if not hasattr(
                 item, "__dataclass_fields__"
             ):  # is_dataclass takes several times as long
                 break
-            check_spec(subject, item)
+            yield from _refusals(subject, item)
+
+
+def _refusal(rule: Rule, subject: Subject, value: object, field: str) -> ForbiddenError | None:
+    try:
+        rule(subject, value, field)
+    except ForbiddenError as error:
+        return error
+    return None
+
+
+def _items(value: object) -> Iterator[object]:
+    """Each item of a list or a map, as a list or a map of its own."""
+    if isinstance(value, Mapping):
+        yield from ({key: item} for key, item in value.items())
+    elif isinstance(value, tuple):
+        yield from ((item,) for item in value)
 
 
 @cache
@@ -205,7 +246,6 @@ def _rows(kind: Any) -> list[tuple[str, str, Rule]]:  # noqa: ANN401 - a datacla
 def is_allowed(subject: Subject, spec: object) -> bool:
     """Whether the caller could have written the spec itself."""
     try:
-        check_spec(subject, spec)
-    except (ForbiddenError, InvalidInputError):
+        return next(_refusals(subject, spec), None) is None
+    except InvalidInputError:
         return False
-    return True

@@ -91,7 +91,8 @@ class Cluster:
                     continue
                 raise NotFoundError(
                     f'{noun} "{name}" is declared as external, but could not be found',
-                    hint=f"create it first: swarmctl {noun} create",
+                    hint=f"create it first: swarmctl {noun} create; "
+                    f"a credential with the role deploy also needs --allow-{noun} {name}",
                 )
         self._networks = network_names(present)
         return present

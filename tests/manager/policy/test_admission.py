@@ -20,6 +20,7 @@ from manager.orchestrator.tasks import new_task
 from manager.policy.admission import admit
 from manager.policy.events import is_visible
 from manager.policy.scope import on_node
+from manager.policy.specs import REFUSALS_MAX
 from manager.scheduler.requirements import Requirements
 from manager.stacks import history, releases, restore
 from manager.stacks.outcome import Finding
@@ -438,3 +439,20 @@ async def test_revisions_and_releases_record_who_deployed(swarm):
 async def test_an_invalid_commit_is_refused(swarm):
     status, message = await swarm.create(spec(), headers={"X-Swarmd-Commit": "main"})
     assert (status, "X-Swarmd-Commit" in message) == (400, True)
+
+
+async def test_a_refusal_names_every_missing_grant_once(swarm):
+    ports = [{"TargetPort": 80, "PublishedPort": number} for number in (81, 82)]
+    container = {**SOCKET, "Sysctls": {"net.core.somaxconn": "1", "net.ipv4.ip_forward": "1"}}
+    status, message = await swarm.create(spec(container=container, EndpointSpec={"Ports": ports}))
+    assert status == 403
+    assert message.endswith(
+        f"(it needs the grant {NEEDS_BIND}; "
+        "other fields need --allow sysctls --allow-port 81 --allow-port 82)"
+    )
+
+
+async def test_a_refusal_names_a_bounded_number_of_grants(swarm):
+    ports = [{"TargetPort": 80, "PublishedPort": number} for number in range(100, 200)]
+    status, message = await swarm.create(spec(EndpointSpec={"Ports": ports}))
+    assert (status, message.count("--allow-port")) == (403, REFUSALS_MAX)

@@ -147,6 +147,16 @@ def test_a_large_swarm_is_not_queried_node_by_node(api, client, monkeypatch):
     assert Counter(one.path for one in api.requests)["/volumes"] == 4
 
 
+@pytest.mark.usefixtures("client")
+def test_a_missing_external_network_names_the_grant(run, tmp_path):
+    file = tmp_path / "compose.yaml"
+    file.write_text(
+        "services: {db: {image: a, networks: [proxy]}}\nnetworks: {proxy: {external: true}}"
+    )
+    code, _, err = run("stack", "plan", "-c", str(file), "shop")
+    assert (code, "also needs --allow-network proxy" in err) == (1, True)
+
+
 def test_the_plan_warns_about_an_external_volume(api, client, run, tmp_path):
     api.answer("POST /swarmd/stacks/shop/check", {"Errors": []})
     file = tmp_path / "compose.yaml"
