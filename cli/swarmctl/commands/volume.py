@@ -1,6 +1,7 @@
 """swarmctl volume: volumes of this node or another."""
 
 from collections.abc import Callable, Mapping
+from http import HTTPStatus
 from typing import Any
 
 from cli.swarmctl.all_nodes import NODE_COLUMN, ask_every_node
@@ -77,7 +78,12 @@ def _volumes(
     volumes: list[dict[str, Any]] = answer.get("Volumes") or []
     if not (with_usage and volumes):
         return volumes
-    measured = client.get("/system/df", type="volume").get("Volumes") or []
+    try:
+        measured = client.get("/system/df", type="volume").get("Volumes") or []
+    except ApiError as error:
+        if error.status != HTTPStatus.FORBIDDEN:
+            raise
+        return volumes  # the role deploy may list volumes, but not measure them
     usage = {item["Name"]: item.get("UsageData") for item in measured}
     return [{**item, "UsageData": usage.get(item["Name"])} for item in volumes]
 

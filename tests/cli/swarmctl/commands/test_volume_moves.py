@@ -246,3 +246,11 @@ def test_volumes_of_a_node_that_is_down_are_listed(api: UnixApi, run: Run) -> No
         "w1 local db N/A current (node down)",
     )
     assert "node w1 is down" in err
+
+
+@pytest.mark.usefixtures("listed")
+def test_a_credential_that_may_not_measure_volumes_gets_the_list(api: UnixApi, run: Run) -> None:
+    api.answer("GET /system/df", Answer(status=403, body={"message": "its role is deploy"}))
+    code, out, err = run("volume", "ls", "--all-nodes")
+    assert (code, err) == (0, "")
+    assert " ".join(out.splitlines()[1].split()) == "w1 local db N/A pg,backup current"
