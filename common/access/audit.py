@@ -20,6 +20,17 @@ class RequestAudit(Protocol):
         """Reports the end of work whose response has status 200 either way."""
         ...
 
+    def set_detail(self, detail: str) -> None:
+        """Describes the change. The text must not hold anything secret."""
+        ...
+
+    def set_done(self, action: str = "") -> None:
+        """Reports that the request has done its work, even if its response is an error.
+
+        ``action`` replaces the name of the route's action.
+        """
+        ...
+
     def operation(self, action: str, name: str) -> AbstractAsyncContextManager[None]:
         """Records the start and the end of an operation on an upgraded connection."""
         ...
@@ -39,6 +50,18 @@ def audit_outcome(request: web.Request, error: BaseException | None) -> None:
     """As ``RequestAudit.set_outcome``."""
     if (audit := request.get(AUDIT)) is not None:
         audit.set_outcome(error)
+
+
+def audit_detail(request: web.Request, detail: str) -> None:
+    """As ``RequestAudit.set_detail``."""
+    if (audit := request.get(AUDIT)) is not None:
+        audit.set_detail(detail)
+
+
+def audit_done(request: web.Request, action: str = "") -> None:
+    """As ``RequestAudit.set_done``."""
+    if (audit := request.get(AUDIT)) is not None:
+        audit.set_done(action)
 
 
 def audited(request: web.Request, action: str, name: str = "") -> AbstractAsyncContextManager[None]:

@@ -21,17 +21,24 @@ _DNS_NAME: Final = re.compile(rf"{_LABEL}(?:\.{_LABEL})*")
 _NODE_ID: Final = re.compile(rf"[a-z0-9]{{{ID_LENGTH}}}")
 
 
-def checked_settings(state: State, port: int, names: Iterable[str]) -> ApiSettings:
+def checked_settings(
+    state: State, port: int, names: Iterable[str], manager_addresses: Iterable[str]
+) -> ApiSettings:
     """The settings, with each name in its canonical spelling.
 
     Raises:
-        InvalidInputError: a value is invalid, or a service can have the port.
+        InvalidInputError: a value is invalid, or a service or a manager can have the port.
     """
     if not 0 <= port <= PORT_MAX or DYNAMIC_PORT_MIN <= port <= DYNAMIC_PORT_MAX:
         raise InvalidInputError(
             f"invalid API port {port}",
             hint=f"use 0 to close it, or a port outside of {DYNAMIC_PORT_MIN}-{DYNAMIC_PORT_MAX}, "
             "which are assigned to services",
+        )
+    if any(address.endswith(f":{port}") for address in manager_addresses):
+        raise InvalidInputError(
+            f"port {port} is the port on which nodes connect to the managers",
+            hint="choose another, such as 2376",
         )
     for service in state.services_with_port(Protocol.TCP, port) if port else ():
         raise InvalidInputError(f"port {port} is published by service {service.spec.name}")

@@ -7,13 +7,14 @@ from typing import Any, Final
 
 from aiohttp import web
 
+from common.access.audit import audit_detail, audit_done
 from common.access.grants import checked_rights
 from common.access.rulings import caller_of
 from common.engine_api.http import flag, json_response, read_json
 from common.errors import ConflictError, NotFoundError, UnavailableError
 from common.features import ACCESS
 from common.ids import id_source
-from common.model.access import ApiListener, Credential, Rights
+from common.model.access import ApiListener, ApiSettings, Credential, Rights
 from common.model.cluster import Cluster
 from common.model.engine_json import parse, render
 from common.model.fields import Seconds, called
@@ -68,6 +69,7 @@ class Access:
         store = ClientStore(self._node, request)
         require_feature(store.state, "the API port", ACCESS)
         wanted = parse(_PortRequest, body_object(await read_json(request)), "API")
+        before = ca_cluster(store.state).api
 
         def decide() -> list[Change]:
             cluster = ca_cluster(store.state)
@@ -75,11 +77,14 @@ class Access:
                 store.state,
                 cluster.api.port if wanted.port is None else wanted.port,
                 cluster.api.names if wanted.names is None else wanted.names,
+                (one.addr for one in manager.managers().values()),
             )
+            audit_detail(request, f"port={settings.port} names={','.join(settings.names)}")
             changed = replace(cluster, api=settings)
             return [] if settings == cluster.api else [Update(object=changed)]
 
         await update_in_sequence(store, decide)
+        audit_done(request)
         reachable = [
             node_id
             for node_id, status in manager.managers().items()
@@ -101,7 +106,8 @@ class Access:
                 f"the API settings were stored, but not applied on {'; '.join(failed)}",
                 hint="managers keep trying; free the port, or choose another",
             )
-        return json_response(shown | {"Warnings": [*faults.values()]})
+        outdated = _outdated_files(store.state, before, self._clock.now())
+        return json_response(shown | {"Warnings": [*faults.values(), *outdated]})
 
     async def list(self, request: web.Request) -> web.Response:
         """``GET /swarmd/access/credentials``: by default without those that were revoked or come from a login."""
@@ -142,6 +148,7 @@ class Access:
             expires_at=self._clock.now() + credentials.checked_lifetime(wanted.lifetime_seconds),
             created_by=caller_of(request).name or "local",
         )
+        audit_detail(request, f"role={draft.rights.role}")
         credential, certificate = await signed(store.state, draft, wanted.csr, self._clock.now())
 
         def decide() -> list[Change]:
@@ -229,6 +236,25 @@ def _rendered(state: State, credential: Credential, now: float) -> Json:
     return shown
 
 
+def _outdated_files(state: State, before: ApiSettings, now: float) -> list[str]:
+    """A warning if issued files may hold an address that the current settings no longer serve."""
+    cluster = ca_cluster(state)
+    after = cluster.api
+    is_kept = before.port == after.port and set(before.names) <= set(after.names)
+    if is_kept or not (before.port and after.port):
+        return []
+    has_files = state.trust_rules or any(
+        credentials.credential_state(one, cluster.root_ca, now)
+        is credentials.CredentialState.ACTIVE
+        for one in state.credentials.values()
+    )
+    warning = (
+        "existing credential and connection files keep the addresses that they were issued with. "
+        "Issue new files with `swarmctl access renew` and `swarmctl access trust export`"
+    )
+    return [warning] if has_files else []
+
+
 def _report_of(cluster: Cluster, node_id: str) -> ApiListener | None:
     """A manager's report on the current settings; None while it has not applied them."""
     report = cluster.api_listeners.get(node_id)
@@ -244,6 +270,8 @@ def _rendered_port(manager: RunningManager) -> Json:
     for node_id in sorted(managers):
         node, report = state.nodes.get(node_id), _report_of(cluster, node_id)
         error = "it has not applied the settings yet" if report is None else report.error
+        if managers[node_id].reachability is Reachability.UNREACHABLE:
+            error = "it is unreachable"
         name = node_name(node) if node is not None else node_id
         listeners.append({"NodeID": node_id, "Name": name, "Error": error})
     addresses = client_addresses(cluster.api, sorted(one.addr for one in managers.values()))

@@ -6,6 +6,7 @@ from typing import Any, Final
 
 from aiohttp import web
 
+from common.access.audit import audit_detail
 from common.engine_api.http import (
     filters,
     flag,
@@ -83,6 +84,7 @@ class Nodes:
             if spec.role is not node.spec.role:
                 _check_role(store.state, node, spec.role, manager.managers())
             check_in_sequence(node, version)
+            audit_detail(request, _audit_detail(node.spec, spec))
             changed = with_spec(node, spec, self._clock.now(), abandons=abandons)
             warnings = drain_warnings(store.state, node, changed, self._clock.now())
             return _changes(store.state, node, changed)
@@ -108,6 +110,12 @@ class Nodes:
         warnings = abandonment_warnings(manager.store.state, find(manager.store.state))
         await remove_node(ClientStore(self._node, request), find, self._clock.now(), force=force)
         return _response(warnings)
+
+
+def _audit_detail(old: NodeSpec, new: NodeSpec) -> str:
+    """Tells a drain, a promotion and a demotion apart from a change of labels."""
+    fields = {"role": (old.role, new.role), "availability": (old.availability, new.availability)}
+    return " ".join(f"{key}={after}" for key, (before, after) in fields.items() if before != after)
 
 
 def _response(warnings: Sequence[str]) -> web.Response:

@@ -7,6 +7,7 @@ from typing import Any, Generic, TypeVar
 
 from aiohttp import web
 
+from common.access.audit import audit_done
 from common.engine_api.filters import Filters
 from common.engine_api.http import (
     filters,
@@ -130,6 +131,8 @@ class SecretsAndConfigs(Generic[Item]):
         version = integer(request, "version")
         spec = await parse_body(request, self._noun.parse)
         found = self._noun.find(store.state, request.match_info["id"])
+        if version == 0:  # no object has this version: swarmctl compares content this way
+            audit_done(request, f"{self._noun.word} compare")
         _check_same(found, spec)
         check_labels(spec.labels)
         if version != found.version:

@@ -9,6 +9,7 @@ from typing import Final
 from aiohttp import web
 
 from common.access.audit import AUDIT
+from common.access.caller import GRANT_HINT
 from common.access.rulings import CALLER, caller_of
 from common.engine_api.application import status_of
 from common.engine_api.streaming import is_connected
@@ -26,7 +27,7 @@ from manager.store.state import State
 LOCAL_WAIT_SECONDS: Final = 1.0
 """How long a request on another listener than the API port waits for the record of its start."""
 _EXEC: Final = "container exec"
-_GRANT: Final = re.compile(r"it needs the grant (--[a-z-]+)")
+_GRANT: Final = re.compile(rf"{GRANT_HINT}(--[a-z-]+)")
 _STORED_AS: Final = {"swarm": "cluster", "api-port": "cluster", "stack": "release"}
 _NOT_RECORDED: Final = (Kind.QUIET, Kind.CHANNEL)
 
@@ -62,7 +63,7 @@ class Trail:
         """Set by the proxy once it sends the request to another node."""
         self._object = self._id = self._node = self._node_id = self._detail = ""
         self._version = 0
-        self._is_resolved = self._has_started = self._has_outcome = False
+        self._is_resolved = self._has_started = self._has_outcome = self._is_done = False
         self._error: BaseException | None = None
 
     async def begin(self) -> None:
@@ -97,6 +98,14 @@ class Trail:
         """Reports the end of work whose response has status 200 either way."""
         self._has_outcome, self._error = True, error
 
+    def set_detail(self, detail: str) -> None:
+        """Describes the change."""
+        self._detail = detail
+
+    def set_done(self, action: str = "") -> None:
+        """Reports that the request has done its work, even if its response is an error."""
+        self._is_done, self._name = True, action or self._name
+
     def committed(self, changes: Sequence[Change], index: int) -> None:
         """Takes the new version, and the name and id, of the request's object from a committed proposal."""
         noun = self._name.partition(" ")[0]
@@ -129,6 +138,8 @@ class Trail:
     def end(self, response: web.StreamResponse | None, error: BaseException | None) -> None:
         """Records the outcome, unless the request is of no interest."""
         status, result = self._outcome(response, error)
+        if self._is_done:
+            result = Result.OK
         if result is not Result.REFUSED:
             if self._kind in _NOT_RECORDED:
                 return

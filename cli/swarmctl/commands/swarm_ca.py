@@ -3,10 +3,11 @@
 import hashlib
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
+from http import HTTPStatus
 from pathlib import Path
 from typing import Any
 
-from cli.swarmctl.client import CannotConnectError, Client, current_client
+from cli.swarmctl.client import ApiError, CannotConnectError, Client, current_client
 from cli.swarmctl.errors import failure, wrong_usage
 from cli.swarmctl.flags.declaration import command, option, switch
 from cli.swarmctl.flags.shared_flags import NO_PROGRESS
@@ -50,9 +51,25 @@ def ca(*, rotate: bool, detach: bool, quiet: bool, **given: Any) -> None:  # noq
         _show_root(swarm)
         return
     spec = _changed(swarm["Spec"], given)
+    if not detach:
+        _refuse_credential(client)
     show_warnings(client.post("/swarm/update", spec, version=str(swarm["Version"]["Index"])))
     if not detach:
         _wait(client, quiet=quiet)
+
+
+def _refuse_credential(client: Client) -> None:
+    """A credential stops working when the rotation completes, and cannot renew itself then."""
+    try:
+        own = client.get("/swarmd/access/self")
+    except ApiError as error:
+        if error.status == HTTPStatus.NOT_FOUND:  # no credential, or release 0.1.0
+            return
+        raise
+    raise failure(
+        f"the rotation would lock out credential {own['Name']} and all others: run it on a manager "
+        "or through ssh, where you can renew them afterwards. To rotate anyway, add --detach"
+    )
 
 
 def _changed(spec: dict[str, Any], given: dict[str, Any]) -> dict[str, Any]:

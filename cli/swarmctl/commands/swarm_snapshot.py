@@ -1,10 +1,11 @@
 """swarmctl swarm snapshot: save, restore and inspect a backup of the swarm's state."""
 
 import json
+from http import HTTPStatus
 from pathlib import Path
 from typing import Any
 
-from cli.swarmctl.client import current_client
+from cli.swarmctl.client import ApiError, Client, current_client
 from cli.swarmctl.commands.swarm_keys import print_new_swarm
 from cli.swarmctl.flags.arguments import existing_file, file_path
 from cli.swarmctl.flags.declaration import argument, command
@@ -12,7 +13,7 @@ from cli.swarmctl.flags.list_flags import FORMAT
 from cli.swarmctl.flags.swarm_flags import ADDRESS_FLAGS, LISTEN_ADDR
 from cli.swarmctl.output import formatting
 from cli.swarmctl.output.display import echo
-from cli.swarmctl.output.table import show_objects
+from cli.swarmctl.output.table import show_objects, show_warnings
 
 _BINARY = "application/octet-stream"
 
@@ -60,6 +61,23 @@ def restore(file: Path, **given: str) -> None:
         answer = client.upload("/swarm/snapshot", opened, content=_BINARY, **query)
         node_id = json.loads(b"".join(answer))
     print_new_swarm(client, "restored", node_id)
+    _warn_about_credentials(client)
+
+
+def _warn_about_credentials(client: Client) -> None:
+    """A snapshot does not know of later revocations and renewals."""
+    try:
+        restored = client.get("/swarmd/access/credentials")
+    except ApiError as error:
+        if error.status == HTTPStatus.NOT_FOUND:  # release 0.1.0
+            return
+        raise
+    if any(one["State"] == "active" for one in restored):
+        warning = (
+            "the snapshot's credentials are active, including any that were revoked or renewed after "
+            "it was saved. Check `swarmctl access ls`, and revoke or renew those again"
+        )
+        show_warnings({"Warnings": [warning]})
 
 
 @command(argument("file", read=existing_file), FORMAT)

@@ -571,6 +571,19 @@ def test_snapshot_restore_sends_a_file_that_is_whole(
     assert api.requests == []
 
 
+@pytest.mark.parametrize(("state", "warns"), [("active", True), ("expired", False)])
+def test_snapshot_restore_warns_about_active_credentials(
+    api: UnixApi, run: Run, tmp_path: Path, state: str, *, warns: bool
+) -> None:
+    file = tmp_path / "c.saved"
+    file.write_bytes(SAVED)
+    api.answer("POST /swarm/snapshot", "node1")
+    api.answer("GET /swarm", SWARM)
+    api.answer("GET /swarmd/access/credentials", [{"State": state}])
+    code, _, err = run("swarm", "snapshot", "restore", str(file))
+    assert (code, "revoke or renew those again" in err) == (0, warns)
+
+
 def test_node_demote_and_promote(api: UnixApi, run: Run) -> None:
     node = {**NODE, "Version": {"Index": 4}}
     update = f"POST /nodes/{NODE['ID']}/update"

@@ -13,6 +13,7 @@ from manager.access.credentials import DAY_SECONDS
 from manager.api import services
 from tests.support.api_port import free_port
 from tests.support.api_swarm import NOW, service_body
+from tests.support.fake_swarm import NODE_ID, standing
 
 CREDENTIALS, PORT = "/swarmd/access/credentials", "/swarmd/access/port"
 CSR = new_request()[1].decode()
@@ -46,6 +47,23 @@ async def test_the_port_moves_and_gets_names_without_a_restart(port):
     assert (status, "--api-port" in message) == (409, True)
 
 
+async def test_a_change_of_addresses_warns_about_issued_files(port):
+    async def warnings(**body):
+        return (await port.swarm.call("POST", PORT, json=body))[1]["Warnings"]
+
+    assert await warnings(Port=free_port()) == []
+    await create(port)
+    assert await warnings(Names=["swarm.example.com"]) == []
+    assert "swarmctl access renew" in (await warnings(Names=[]))[0]
+    assert "swarmctl access renew" in (await warnings(Port=free_port()))[0]
+
+
+async def test_an_unreachable_manager_is_not_shown_as_listening(port):
+    port.swarm.manager.standing = {NODE_ID: standing("127.0.0.1", reachable=False)}
+    (shown,) = (await port.swarm.get(PORT))["Managers"]
+    assert shown["Error"] == "it is unreachable"
+
+
 async def test_a_port_that_is_taken_is_an_error_and_a_problem(port):
     with socket.create_server(("127.0.0.1", 0)) as taken:
         number = taken.getsockname()[1]
@@ -63,6 +81,7 @@ async def test_a_port_that_is_taken_is_an_error_and_a_problem(port):
         {"Port": -1},
         {"Port": 65536},
         {"Port": 30000},
+        {"Port": 2377},
         {"Port": "2376"},
         *(
             {"Names": [name]}

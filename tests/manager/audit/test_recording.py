@@ -4,6 +4,7 @@ import asyncio
 import json
 import os
 import random
+from dataclasses import replace
 
 import pytest
 from aiohttp import web
@@ -12,12 +13,16 @@ from cli.swarmd.node.node_tunnel import NodeTunnel
 from common.errors import ForbiddenError, OutcomeUnknownError
 from common.events import EventLog
 from common.features import SUPPORTED
+from common.model.cluster import RootCa
 from common.model.node import Node, NodeDescription, NodeSpec, NodeState, NodeStatus, Role
+from common.pki.authority import new_request, new_root
 from common.protocol.byte_stream import BOUNDS, ByteStream
 from common.system.clock import SystemClock
+from manager.api import access
 from manager.audit.actions import ACTIONS, Kind, route_key
 from manager.audit.record import Client, Record, Result, line_of
 from manager.audit.trail import outcome_of
+from manager.store.changes import Update
 from tests.support.api_swarm import NOW, service_body
 from tests.support.fake_swarm import standing
 from tests.support.local_node import until
@@ -109,6 +114,49 @@ async def test_refusals_and_sensitive_reads_are_recorded_but_no_renewals(audited
         ("revoked-ci", "service list", "", 401, "refused", None),
         ("anonymous", "unknown request", f"GET /a?b{'c' * 245}...", 401, "refused", None),
         ("viewer", "audit read", "", 403, "refused", None),
+    ]
+
+
+async def test_a_comparison_of_a_secret_is_not_recorded_as_a_failed_update(audited):
+    await audited.send("POST /secrets/create", {"Name": "key", "Data": "YQ=="})
+    for version, data in ((0, "YQ=="), (0, "Yg=="), (1, "Yg==")):
+        body = {"Name": "key", "Data": data}
+        await audited.send(f"POST /secrets/key/update?version={version}", body)
+
+    assert (await audited.summary())[1:] == [
+        ("secret compare", "key", "ok"),
+        ("secret compare", "key", "ok"),
+        ("secret update", "key", "failed"),
+    ]
+
+
+async def test_a_node_update_names_the_new_role_and_availability(audited):
+    await add_node(audited, "w1")
+    for role, availability in (("worker", "drain"), ("worker", "drain"), ("manager", "active")):
+        version = audited.swarm.store.state.nodes["w1"].version
+        body = {"Role": role, "Availability": availability}
+        await audited.send(f"POST /nodes/w1/update?version={version}", body)
+
+    assert (await audited.summary("Result", "Detail"))[:3] == [
+        ("ok", "availability=drain"),
+        ("ok", None),
+        ("ok", "role=manager availability=active"),
+    ]
+
+
+async def test_api_settings_that_were_stored_are_recorded_as_a_change(audited, monkeypatch):
+    monkeypatch.setattr(access, "LISTEN_SECONDS_MAX", 0.0)
+    store, root = audited.swarm.store, new_root(NOW)
+    root_ca = RootCa(certificate=root.certificate, key=root.key)
+    cluster = replace(store.state.cluster(), features=SUPPORTED, root_ca=root_ca)
+    await store.propose([Update(object=cluster)])
+    await audited.send("POST /swarmd/access/port", {"Port": 2376, "Names": ["a.example"]})
+    body = {"Name": "ci", "Rights": {"Role": "view"}, "CSR": new_request()[1].decode()}
+    await audited.send("POST /swarmd/access/credentials", body)
+
+    assert await audited.summary("Action", "Status", "Result", "Detail") == [
+        ("api-port update", 409, "ok", "port=2376 names=a.example"),
+        ("credential create", 201, "ok", "role=view"),
     ]
 
 

@@ -55,6 +55,14 @@ def test_waits_in_silence(swarm: UnixApi, run: Run) -> None:
     assert run("swarm", "ca", "--rotate", "-q") == (0, "", "")
 
 
+def test_a_credential_rotates_only_with_detach(swarm: UnixApi, run: Run) -> None:
+    swarm.answer("GET /swarmd/access/self", {"Name": "anna"})
+    code, _, err = run("swarm", "ca", "--rotate")
+    assert (code, "would lock out credential anna" in err) == (1, True)
+    assert [one.method for one in swarm.requests if one.method != "GET"] == []
+    assert run("swarm", "ca", "--rotate", "--detach") == (0, "", "")
+
+
 def test_gives_a_root(swarm: UnixApi, run: Run, tmp_path: Path) -> None:
     (tmp_path / "crt").write_text("CERTIFICATE")
     (tmp_path / "key").write_text("KEY")
