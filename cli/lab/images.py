@@ -84,15 +84,22 @@ def _add(
     tar.addfile(item, io.BytesIO(data))
 
 
-def import_all(engine: Client, files: bytes) -> None:
-    """Imports the archive as all images on a host.
+def import_all(engines: Sequence[Client], files: bytes) -> None:
+    """Imports the archive as all images on the first host, and copies them to the others.
+
+    An image's ID depends on the time of its import, so separate imports would give one tag different images.
 
     Raises:
-        ApiError, CannotConnectError: the host refuses, or is away.
+        ApiError, CannotConnectError: a host refuses the request or is unreachable.
     """
+    first, *others = engines
     for name, changes in IMAGES.items():
         given = {"fromSrc": "-", "repo": name, "changes": "\n".join(changes)}
-        until_done(engine, "/images/create", io.BytesIO(files), **given)
+        until_done(first, "/images/create", io.BytesIO(files), **given)
+    with first.download("/images/get", names=tuple(IMAGES)) as (_, chunks):
+        saved = b"".join(chunks)
+    for engine in others:
+        until_done(engine, "/images/load", io.BytesIO(saved), quiet="1")
 
 
 def load(engine: Client, path: Path) -> None:
@@ -100,7 +107,7 @@ def load(engine: Client, path: Path) -> None:
 
     Raises:
         OSError: the file cannot be read.
-        ApiError, CannotConnectError: the host refuses, or is away.
+        ApiError, CannotConnectError: a host refuses the request or is unreachable.
     """
     with path.open("rb") as file:
         until_done(engine, "/images/load", file, quiet="1")

@@ -136,10 +136,8 @@ class Lab(Cluster[Host]):
         self.start()
         tell("all hosts are up: importing images, initializing the swarm")
         acts: list[Callable[[], object]] = [
-            lambda: self.form(self.plan.manager_names, self.plan.worker_names, spec)
-        ]
-        acts += [
-            lambda host=host: images.import_all(host.engine, files) for host in self.hosts.values()
+            lambda: self.form(self.plan.manager_names, self.plan.worker_names, spec),
+            lambda: images.import_all([host.engine for host in self.hosts.values()], files),
         ]
         self._in_parallel(acts)
 
