@@ -10,8 +10,8 @@ from cli.swarmctl.container_lookup import on_container
 from cli.swarmctl.flags.declaration import NODE, argument, command, option, switch
 from cli.swarmctl.flags.list_flags import ALL_NODES, FORMAT, NO_TRUNC
 from cli.swarmctl.output import formatting
-from cli.swarmctl.output.live import LiveLines
-from cli.swarmctl.output.table import exit_on_failure, list_lines, show_list
+from cli.swarmctl.output.live import LiveLines, room
+from cli.swarmctl.output.table import Row, exit_on_failure, list_lines, show_list
 from common.system.stopwatch import Stopwatch
 
 EVERY_SECONDS = 1.0
@@ -74,14 +74,30 @@ def stats(names: tuple[str, ...], format_: str | None, sort: str | None, **more:
                 for item, sample in samples.items()
             ]
             if live.is_live and not more["no_stream"]:
-                lines = list_lines(rows, columns, format_=format_, whole=whole)
-                live.draw("\n".join(lines).split("\n"), raw=True)
+                draw_table(live, rows, columns, format_, whole=whole)
             else:
                 show_list(rows, columns, format_=format_, whole=whole)
             if more["no_stream"]:
                 exit_on_failure(failed, named=True)
                 return
             before = samples
+
+
+def draw_table(
+    live: LiveLines,
+    rows: Sequence[Row],
+    columns: Mapping[str, str],
+    format_: str | None,
+    *,
+    whole: bool,
+) -> None:
+    """Redraws the table on a terminal."""
+    lines = list_lines(rows, columns, format_=format_, whole=whole)
+    if not format_ and len(lines) > max(room()[0], len(rows) + 1):
+        # A narrow terminal gets one line per value, which would hide most containers. Cut the rows instead.
+        live.draw(list_lines(rows, columns, format_=None, whole=True))
+    else:
+        live.draw("\n".join(lines).split("\n"), raw=True)
 
 
 def _found(name: str, client: Client, at: str) -> _Watched:

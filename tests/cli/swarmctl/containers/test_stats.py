@@ -1,8 +1,13 @@
+import os
+import pty
+import sys
 from typing import Any
 
 import pytest
 
-from cli.swarmctl.containers.stats import cpu_percent, memory_used, row
+from cli.swarmctl.containers.stats import cpu_percent, draw_table, memory_used, row
+from cli.swarmctl.output.live import LiveLines
+from tests.cli.swarmctl.output.test_live import Window
 
 SAMPLE: dict[str, Any] = {
     "id": "c" * 64,
@@ -65,3 +70,20 @@ MEMORY = {
 @pytest.mark.parametrize(("stats", "expected"), MEMORY.values(), ids=MEMORY)
 def test_pages_that_can_be_dropped_are_not_use(stats: dict[str, Any], expected: int) -> None:
     assert memory_used(stats) == expected
+
+
+@pytest.mark.parametrize(("count", "first"), [(1, "ID: cccccccccccc"), (5, "ID             NAME")])
+def test_a_narrow_terminal_shows_every_container(
+    monkeypatch: pytest.MonkeyPatch, count: int, first: str
+) -> None:
+    rows = [row("web", SAMPLE, BEFORE, whole=False)] * count
+    columns = {name: name.upper() for name in ("ID", "Name", "CPUPerc", "MemUsage")}
+    ours, its = pty.openpty()
+    with os.fdopen(ours), os.fdopen(its), monkeypatch.context() as patch:
+        window = Window(its)
+        window.resize(10, 30)
+        patch.setenv("TERM", "xterm")
+        patch.setattr(sys, "stdout", window)
+        draw_table(LiveLines(), rows, columns, None, whole=False)
+    assert window.lines[0].startswith(first)
+    assert sum("web" in line for line in window.lines) == count
