@@ -87,17 +87,20 @@ _CONTAINER_SHORTCUTS: Final = (
     "unpause update wait"
 )
 _IMAGE_SHORTCUTS: Final = "build history import load pull push save tag"
+_DOCKER_NOUNS: Final = "config container image network node secret service stack volume"
 ALIASES: Final[Mapping[str, str]] = {
     **{name: f"container {name}" for name in _CONTAINER_SHORTCUTS.split()},
     **{name: f"image {name}" for name in _IMAGE_SHORTCUTS.split()},
+    **{f"{noun} list": f"{noun} ls" for noun in _DOCKER_NOUNS.split()},
+    **{f"{noun} remove": f"{noun} rm" for noun in _DOCKER_NOUNS.split()},
     "container ps": "container ls",
     "events": "system events",
-    "image list": "image ls",
-    "image remove": "image rm",
     "images": "image ls",
     "info": "system info",
     "ps": "container ls",
     "rmi": "image rm",
+    "stack down": "stack rm",
+    "stack up": "stack deploy",
 }
 
 OVERVIEW: Final[Mapping[str, Mapping[str, str]]] = {

@@ -34,7 +34,8 @@ def main(arguments: list[str] | None = None) -> None:
         sys.stderr.close()
         sys.exit(141)
     except OSError as error:  # a file that cannot be read or written
-        echo(f"Error: {error}", err=True)
+        reason = f"{error.filename}: {error.strerror}" if error.filename else error
+        echo(f"Error: {reason}", err=True)
         sys.exit(1)
     except Exception as error:  # noqa: BLE001 - unexpected errors are raised again
         sys.exit(_exit_code(error, words))

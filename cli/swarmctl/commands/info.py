@@ -4,11 +4,11 @@ from typing import Any
 
 from cli.swarmctl.client import current_client
 from cli.swarmctl.flags.declaration import command
-from cli.swarmctl.flags.list_flags import FORMAT
+from cli.swarmctl.flags.list_flags import INSPECT_FORMAT
 from cli.swarmctl.output.table import show_objects
 
 
-@command(FORMAT)
+@command(INSPECT_FORMAT)
 def info(format_: str | None) -> None:
     """Display system-wide information."""
     show_objects([current_client().get("/info")], format_=format_, pretty=_pretty)

@@ -5,12 +5,12 @@ from typing import Any
 
 from cli.swarmctl.client import CannotConnectError, current_client
 from cli.swarmctl.flags.declaration import command
-from cli.swarmctl.flags.list_flags import FORMAT
+from cli.swarmctl.flags.list_flags import INSPECT_FORMAT
 from cli.swarmctl.output.display import echo
 from common.version import VERSION
 
 
-@command(FORMAT)
+@command(INSPECT_FORMAT)
 def version(format_: str | None) -> None:
     """Show the swarmctl and swarmd version information."""
     failure: CannotConnectError | None = None

@@ -78,3 +78,22 @@ def test_a_usage_error_shows_the_usage_of_its_level(run: Run, line: str) -> None
     assert code == 2
     assert error.startswith(" ".join(["Usage: swarmctl", *level.split(), "[OPTIONS]"]))
     assert f"Error: {message}" in error
+
+
+DOCKER_ALIASES = {
+    "container list": "container ls",
+    "image remove": "image rm",
+    "service list": "service ls",
+    "stack down": "stack rm",
+    "stack up": "stack deploy",
+    "volume remove": "volume rm",
+}
+
+
+@pytest.mark.parametrize(("alias", "name"), DOCKER_ALIASES.items())
+def test_dockers_aliases_name_the_same_command(alias: str, name: str) -> None:
+    assert find(alias.split()) is find(name.split())
+
+
+def test_every_alias_names_a_command() -> None:
+    assert set(ALIASES.values()) <= COMMANDS.keys()

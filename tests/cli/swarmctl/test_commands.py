@@ -2,6 +2,8 @@
 
 import io
 import json
+import os
+import subprocess
 import sys
 from pathlib import Path
 from typing import Any
@@ -823,3 +825,24 @@ def test_wrong_usage_is_told_with_the_usage_of_the_command(run: Run) -> None:
         "",
         "Error: Invalid value for --filter: invalid filter 'x': use key=value",
     ]
+
+
+def test_info_and_version_accept_the_short_format_flag(api: UnixApi, run: Run) -> None:
+    api.answer("GET /info", INFO)
+    api.answer("GET /version", {"Version": "9.9.9", "ApiVersion": "1.50"})
+    assert run("info", "-f", "{{.Swarm.LocalNodeState}}") == (0, "active\n", "")
+    assert run("version", "-f", "{{.Server.Version}}") == (0, "9.9.9\n", "")
+
+
+def test_an_unreadable_file_is_named_with_the_reason(run: Run, tmp_path: Path) -> None:
+    expected = f"Error: {tmp_path}/key: No such file or directory\n"
+    assert run("secret", "create", "key", f"{tmp_path}/key") == (1, "", expected)
+
+
+def test_a_closed_output_pipe_exits_silently_with_141() -> None:
+    reader, writer = os.pipe()
+    os.close(reader)
+    with os.fdopen(writer, "wb") as pipe:
+        words = [sys.executable, "-m", "cli.swarmctl.main", "--help"]
+        ended = subprocess.run(words, stdout=pipe, stderr=subprocess.PIPE, check=False, timeout=60)
+    assert (ended.returncode, ended.stderr) == (141, b"")
