@@ -304,12 +304,14 @@ def _explained(error: OSError) -> str:
 def _hint(error: OSError) -> str:
     if isinstance(error, ssl.SSLCertVerificationError):
         if error.verify_code in _NAME_MISMATCHES:
-            return "An administrator adds a name with `swarmctl swarm update --api-name NAME`."
+            return (
+                "Ask an administrator to add the name with `swarmctl swarm update --api-name NAME`."
+            )
         if error.verify_code in (_NOT_YET_VALID, _EXPIRED):
             return "Check the clock of this machine."
         return (
             "The credential file belongs to another swarm, or was issued before the root CA was rotated. "
-            "An administrator issues a new one with `swarmctl access renew`."
+            "Ask an administrator to issue a new one with `swarmctl access renew`."
         )
     if isinstance(error, ConnectionRefusedError):
         return "swarmd is not running, or the API port is closed: run `swarmctl access port` on a manager."

@@ -341,7 +341,7 @@ class FramedStream(asyncio.BufferedProtocol):
                 self._transport.close()
 
     def _write(self) -> None:
-        assert self._transport is not None, "the callers have looked"  # noqa: S101 - a programming error
+        assert self._transport is not None, "the callers check the connection"  # noqa: S101 - a programming error
         self._spoke = True
         while self._out and not self._is_full:
             parts, size = [], 0

@@ -155,7 +155,7 @@ class Trust:
         if not rules:
             raise UnauthorizedError(
                 f"no trust rule names the issuer {ci_jobs.printable(token.issuer)!r}",
-                hint="an administrator creates one with `swarmctl access trust create`",
+                hint="ask an administrator to create one with `swarmctl access trust create`",
             )
         chosen = ci_jobs.choose_rule(rules, token.claims, wanted.rule)
         closest = (ci_jobs.rules_of_repository(rules, token.claims) or rules)[0]

@@ -126,5 +126,5 @@ class AuditLog:
             where = {"path": self.directory, "reason": error}
             log.error("cannot write the audit log: credentials cannot make changes", extra=where)
         elif self._error and not error:
-            log.info("the audit log is written again")
+            log.info("the audit log is writable again")
         self._error = error
