@@ -2,6 +2,8 @@
 
 import io
 import json
+import os
+import subprocess
 import sys
 from pathlib import Path
 from typing import Any
@@ -571,6 +573,19 @@ def test_snapshot_restore_sends_a_file_that_is_whole(
     assert api.requests == []
 
 
+@pytest.mark.parametrize(("state", "warns"), [("active", True), ("expired", False)])
+def test_snapshot_restore_warns_about_active_credentials(
+    api: UnixApi, run: Run, tmp_path: Path, state: str, *, warns: bool
+) -> None:
+    file = tmp_path / "c.saved"
+    file.write_bytes(SAVED)
+    api.answer("POST /swarm/snapshot", "node1")
+    api.answer("GET /swarm", SWARM)
+    api.answer("GET /swarmd/access/credentials", [{"State": state}])
+    code, _, err = run("swarm", "snapshot", "restore", str(file))
+    assert (code, "revoke or renew those again" in err) == (0, warns)
+
+
 def test_node_demote_and_promote(api: UnixApi, run: Run) -> None:
     node = {**NODE, "Version": {"Index": 4}}
     update = f"POST /nodes/{NODE['ID']}/update"
@@ -810,3 +825,24 @@ def test_wrong_usage_is_told_with_the_usage_of_the_command(run: Run) -> None:
         "",
         "Error: Invalid value for --filter: invalid filter 'x': use key=value",
     ]
+
+
+def test_info_and_version_accept_the_short_format_flag(api: UnixApi, run: Run) -> None:
+    api.answer("GET /info", INFO)
+    api.answer("GET /version", {"Version": "9.9.9", "ApiVersion": "1.50"})
+    assert run("info", "-f", "{{.Swarm.LocalNodeState}}") == (0, "active\n", "")
+    assert run("version", "-f", "{{.Server.Version}}") == (0, "9.9.9\n", "")
+
+
+def test_an_unreadable_file_is_named_with_the_reason(run: Run, tmp_path: Path) -> None:
+    expected = f"Error: {tmp_path}/key: No such file or directory\n"
+    assert run("secret", "create", "key", f"{tmp_path}/key") == (1, "", expected)
+
+
+def test_a_closed_output_pipe_exits_silently_with_141() -> None:
+    reader, writer = os.pipe()
+    os.close(reader)
+    with os.fdopen(writer, "wb") as pipe:
+        words = [sys.executable, "-m", "cli.swarmctl.main", "--help"]
+        ended = subprocess.run(words, stdout=pipe, stderr=subprocess.PIPE, check=False, timeout=60)
+    assert (ended.returncode, ended.stderr) == (141, b"")
