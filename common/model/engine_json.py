@@ -211,6 +211,8 @@ def _plain_parser(kind: type) -> _Parse:
     words = {str: "a string", int: "an integer", bool: "true or false", float: "a number"}
 
     def plain(raw: Any, where: str) -> Any:  # noqa: ANN401
+        if kind is str and type(raw) is str:
+            return _text(raw, where)
         given: Any = raw
         if kind is float and type(raw) is int:
             given = float(_in_range(raw, where))
@@ -218,8 +220,6 @@ def _plain_parser(kind: type) -> _Parse:
             given = int(_in_range(raw, where))
         if type(given) is not kind:
             raise _fault(where, words.get(kind, kind.__name__), raw)
-        if isinstance(given, str):
-            return _text(given, where)
         return _in_range(given, where) if isinstance(given, (int, float)) else given
 
     return plain
@@ -236,7 +236,7 @@ def _text(raw: str, where: str) -> str:
     """Refuses what no file name, program or system call takes."""
     if "\0" in raw:
         raise InvalidInputError(f"invalid value for {where}: it contains a null character")
-    if not _is_text(raw):
+    if not (raw.isascii() or _is_text(raw)):
         raise InvalidInputError(f"invalid value for {where}: not valid Unicode text")
     return raw
 

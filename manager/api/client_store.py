@@ -137,13 +137,13 @@ class ClientStore:
             before = self._store.state.services.get(item.id)
             if self.caller.is_admin and before is not None:
                 item = transitions.with_added_volumes_granted(before, item)
-            item = transitions.authored(before, item, *self._author())
+            item = transitions.authored(before, item, *self.author())
         elif isinstance(item, Release) and not (item.version or item.is_submitted or item.undoes):
-            author, commit = self._author()
+            author, commit = self.author()
             item = replace(item, author=author, commit=commit)
         return change if item is change.object else changed(change, object=item)
 
-    def _author(self) -> tuple[str, str]:
+    def author(self) -> tuple[str, str]:
         """The author and the commit. A commit that an identity token attests takes precedence over the header."""
         claims, author = self.caller.claims, self.caller.name or LOCAL_AUTHOR
         if claims:

@@ -57,8 +57,8 @@ def _check_dependencies(state: State, spec: ServiceSpec) -> None:
 
 def _check_lease(state: State, spec: ServiceSpec) -> None:
     """Refuses a lease that would expire between heartbeats."""
-    cluster, lease = state.cluster(), stop_after_seconds(spec.labels)
-    if cluster is None or lease is None:
+    lease = stop_after_seconds(spec.labels)
+    if lease is None or (cluster := state.cluster()) is None:
         return
     shortest = LEASE_PERIODS_MIN * cluster.spec.dispatcher.heartbeat_period_seconds
     if lease < shortest:

@@ -196,7 +196,7 @@ class Services:
         check_rollout_labels(state, spec.labels)
         check_job_feature(state, spec)
         store.unfiltered(lambda whole: check_service(whole, spec), PORT_OR_DEPENDENCY)
-        return transitions.created(self._new_id(), spec, self._clock.now(), image)
+        return transitions.created(self._new_id(), spec, self._clock.now(), image, store.author())
 
     async def update(self, request: web.Request) -> web.Response:
         """``POST /services/{id}/update``."""

@@ -190,6 +190,8 @@ class Dispatcher:
 
         Must run before tasks are notified: a task is told to stop only after its endpoints are drained.
         """
+        if not touched:
+            return
         for network_id, before in touched.items():
             for session in self._networks_of.in_any((network_id,)):
                 session.records_changed(network_id, before)

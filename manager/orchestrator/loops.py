@@ -116,6 +116,8 @@ class TaskReaperLoop:
 
     def touched(self, state: State, changed: Changed) -> Iterable[str]:
         """Services with tasks that may be deleted now: a task, an update or a node ended, or the limit changed."""
+        if changed.old is None:
+            return ()
         match changed.old, changed.new:
             case Task() as old_task, Task() as task:
                 is_news = has_ended(task) or old_task.desired_state != task.desired_state

@@ -61,11 +61,17 @@ Tasks = Collection[Task]
 
 
 def created(
-    service_id: str, spec: ServiceSpec, now: float, image: PinnedImage = _UNKNOWN
+    service_id: str,
+    spec: ServiceSpec,
+    now: float,
+    image: PinnedImage = _UNKNOWN,
+    by: tuple[str, str] = ("", ""),
 ) -> Service:
-    """A new service with its first revision."""
+    """A new service with its first revision. ``by`` are the author and the commit, as in ``authored``."""
     message = spec.labels.get(UPDATE_MESSAGE.name, "created")[:MESSAGE_LENGTH_MAX]
-    first = changed(_FIRST_REVISION, image=image, created_at=now, message=message)
+    first = changed(
+        _FIRST_REVISION, image=image, created_at=now, message=message, author=by[0], commit=by[1]
+    )
     rollout = changed(_NEW_SERVICE.rollout, started_at=now)
     service = changed(_NEW_SERVICE, id=service_id, spec=spec, revisions=(first,), rollout=rollout)
     return runs.created(service, now)
@@ -277,6 +283,8 @@ def authored(before: Service | None, after: Service, author: str, commit: str) -
     """Records who has deployed the current revision, if it is a new one."""
     current = current_revision(after)
     if not after.revisions or (before and current_revision(before).number == current.number):
+        return after
+    if (current.author, current.commit) == (author, commit):
         return after
     current = changed(current, author=author, commit=commit)
     return changed(after, revisions=(*after.revisions[:-1], current))

@@ -299,6 +299,9 @@ def _take_name(draft: _Draft, item: Named) -> None:
 
 def _check_references(draft: _Draft, new: Service, old: Service | None) -> None:
     """Checks that newly referenced secrets and configs exist. After a rollback missing ones are reported by tasks."""
+    container = new.spec.task_template.container_spec
+    if container is None or not (container.secrets or container.configs):
+        return
     if old is not None and (new.spec is old.spec or new.spec == old.previous_spec):
         return
     for kind, keys_of in ((Secret, secrets_of), (Config, configs_of)):

@@ -133,8 +133,9 @@ class ObjectsByKeys(Generic[Key, S]):
 
     def note(self, old: S | None, new: S | None) -> None:
         """Takes in a created, changed or deleted object."""
-        after = [*self._keys_of(new)] if new else ()
+        after = self._keys_of(new) if new else ()
         if old:
+            after = [*after]
             for key in set(self._keys_of(old)).difference(after):
                 holders = self._groups[key]
                 del holders[old.id]
@@ -219,13 +220,13 @@ class ServicesByTask(Generic[Key]):
 def secrets_of(service: Service) -> Iterable[str]:
     """The ids of the secrets in a service spec."""
     container = service.spec.task_template.container_spec
-    return [item.secret_id for item in container.secrets] if container else []
+    return [item.secret_id for item in container.secrets] if container and container.secrets else ()
 
 
 def configs_of(service: Service) -> Iterable[str]:
     """The ids of the configs in a service spec."""
     container = service.spec.task_template.container_spec
-    return [item.config_id for item in container.configs] if container else []
+    return [item.config_id for item in container.configs] if container and container.configs else ()
 
 
 def dependencies_of(service: Service) -> Iterable[str]:
@@ -271,6 +272,8 @@ def host_ports_of(service: Service) -> Iterable[PortKey]:
 def _ports_of(service: Service, mode: PublishMode) -> Iterable[PortKey]:
     endpoint = service.spec.endpoint_spec.ports if service.spec.endpoint_spec else ()
     requested = (*endpoint, *ports_at_of(service.spec.task_template))
+    if not (requested or service.endpoint.ports):
+        return ()
     return [
         (port.protocol, port.published_port)
         for port in (*requested, *service.endpoint.ports)

@@ -30,6 +30,8 @@ class EvacuationLoop:
 
     def touched(self, state: State, changed: Changed) -> Iterable[str]:
         """A node with volumes, and the nodes of a service's volumes."""
+        if not state.copies and not isinstance(changed.old or changed.new, VolumeCopy):
+            return ()
         match changed.new or changed.old:
             case Node(id=node_id):
                 return (node_id,) if state.volumes.on_node(node_id) else ()

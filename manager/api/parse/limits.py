@@ -3,14 +3,13 @@
 A stored service may exceed them, since release 0.1.0 had none. It can still be updated, but the list cannot grow.
 """
 
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable
 from typing import Final
 
 from common.encoding.codec import encode
 from common.errors import InvalidInputError
-from common.model.container_spec import ContainerSpec, MountType
+from common.model.container_spec import MountType
 from common.model.engine_json import render
-from common.model.placement import Placement
 from common.model.service import ServiceSpec
 from common.services.template import PLACEHOLDERS_MAX
 
@@ -24,39 +23,37 @@ PREFERENCES_MAX: Final = 64
 PLATFORMS_MAX: Final = 256
 ADDED_VALUES_MAX: Final = 1000
 """JSON values that an update may add to a spec that is over the limit of a request; clients also add empty fields."""
-_NO_CONTAINER: Final = ContainerSpec()
-_NO_PLACEMENT: Final = Placement()
-
-
-def _container(spec: ServiceSpec) -> ContainerSpec:
-    return spec.task_template.container_spec or _NO_CONTAINER
-
-
-def _placement(spec: ServiceSpec) -> Placement:
-    return spec.task_template.placement or _NO_PLACEMENT
-
-
-_LISTS: Final[dict[str, tuple[int, Callable[[ServiceSpec], int]]]] = {
-    "published ports": (
-        PORTS_MAX,
-        lambda spec: len(spec.endpoint_spec.ports) if spec.endpoint_spec else 0,
-    ),
-    "mounts": (MOUNTS_MAX, lambda spec: len(_container(spec).mounts)),
-    "volumes": (
-        VOLUMES_MAX,
-        lambda spec: sum(mount.type is MountType.VOLUME for mount in _container(spec).mounts),
-    ),
-    "placement constraints": (CONSTRAINTS_MAX, lambda spec: len(_placement(spec).constraints)),
-    "placement preferences": (PREFERENCES_MAX, lambda spec: len(_placement(spec).preferences)),
-    "platforms": (PLATFORMS_MAX, lambda spec: len(_placement(spec).platforms)),
+_LIMITS: Final = {
+    "published ports": PORTS_MAX,
+    "mounts": MOUNTS_MAX,
+    "volumes": VOLUMES_MAX,
+    "placement constraints": CONSTRAINTS_MAX,
+    "placement preferences": PREFERENCES_MAX,
+    "platforms": PLATFORMS_MAX,
 }
 
 
 def check_lists(spec: ServiceSpec, stored: ServiceSpec | None) -> None:
     """Refuses, with ``InvalidInputError``, a list that is over its limit and longer than in the stored spec."""
-    for what, (limit, count_of) in _LISTS.items():
-        if (count := count_of(spec)) > limit and (stored is None or count > count_of(stored)):
-            raise _too_many(what, limit, count)
+    for what, count in _lengths(spec).items():
+        if count > _LIMITS[what] and (stored is None or count > _lengths(stored).get(what, 0)):
+            raise _too_many(what, _LIMITS[what], count)
+
+
+def _lengths(spec: ServiceSpec) -> dict[str, int]:
+    """The lengths of the limited lists; an empty one may be absent."""
+    container, placement = spec.task_template.container_spec, spec.task_template.placement
+    found = {}
+    if spec.endpoint_spec is not None:
+        found["published ports"] = len(spec.endpoint_spec.ports)
+    if container is not None and container.mounts:
+        found["mounts"] = len(container.mounts)
+        found["volumes"] = sum(mount.type is MountType.VOLUME for mount in container.mounts)
+    if placement is not None:
+        found["placement constraints"] = len(placement.constraints)
+        found["placement preferences"] = len(placement.preferences)
+        found["platforms"] = len(placement.platforms)
+    return found
 
 
 def check_placeholders(encoded: bytes, stored: ServiceSpec | None) -> None:

@@ -202,7 +202,8 @@ class RecordTable:
 
     def _see_service(self, service_id: str) -> None:
         service = self._state.services.get(service_id)
-        self._renew("service", service_id, _of_service(service, self._state))
+        if ("service", service_id) in self._keys_of or (service and _has_networks(service)):
+            self._renew("service", service_id, _of_service(service, self._state))
 
     def _see_known_tasks(self, tasks: Iterable[Task]) -> None:
         """Recomputes the records of known tasks.
@@ -299,6 +300,11 @@ def _of_network(network: Network | None, state: State) -> Iterator[Record]:
             network=replace(network, version=0, updated_at=0.0),
             data_path_port=cluster.data_path_port if cluster else DEFAULT_DATA_PATH_PORT,
         )
+
+
+def _has_networks(service: Service) -> bool:
+    spec = service.spec
+    return bool(spec.task_template.networks or spec.networks or service.endpoint.virtual_ips)
 
 
 def _of_service(service: Service | None, state: State) -> Iterator[Record]:
