@@ -299,7 +299,7 @@ def test_a_node_of_a_swarm_leads_to_tasks_of_others_while_swarmd_is_stopped(tmp_
             return WorkerNode(options, EventLog(lab.clock), lab.clock, random.Random(1))
 
         memory = StateFile(options.data_root / "agent/assignments")
-        memory.load()  # as its agent does
+        list(memory.load())  # as its agent does
         async with node() as first, first._cluster_networks.dataplane("n1") as dataplane:
             await asyncio.gather(dataplane.apply(records, set(records)), first._ports.sync([]))
             rules = sh("nft list ruleset")

@@ -3,10 +3,10 @@
 import asyncio
 import logging
 import random  # noqa: TID251 - only named as a type
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Never
+from typing import Final, Never
 
 from common.aio.doorbell import Doorbell
 from common.errors import SwarmdError
@@ -35,6 +35,10 @@ from worker.agent.task_runner import TaskDependencies, TaskRunner, save_task
 from worker.agent.volume_sync import VolumeSync
 from worker.containers.record import Container
 
+TURN_SECONDS: Final = 0.01
+"""How long tasks and records are restored or applied before the event loop's other tasks run."""
+STEPS_PER_TURN_MAX: Final = 100
+"""Also bounds the runners that start in one iteration of the event loop."""
 _log = logging.getLogger(__name__)
 
 
@@ -84,6 +88,12 @@ class Agent:
         self._secrets_and_configs = SecretsAndConfigs()
         self._knows_all = False
         """A manager has sent a full set: a container without a runner is a stray."""
+        self._assigned: Mapping[str, Task] = {}
+        self._present: dict[str, Container] = {}
+        """By task id, the containers of tasks that may have yet to get their runner."""
+        self._backlog: Iterator[None] = iter(())
+        """The steps that are left to apply the latest assignment set."""
+        self._has_backlog, self._backlog_done = asyncio.Event(), asyncio.Event()
         self._task_deps = TaskDependencies(
             node_id=node_id,
             describe=deps.describe,
@@ -125,12 +135,13 @@ class Agent:
                 group.create_task(self._follow_containers())
                 await asyncio.sleep(0)  # from here on every change of a container is seen
                 self._running = group
+                restoring = self._restore(group)
+                while not self._take_turn(restoring):  # noqa: ASYNC110 - works between the pauses
+                    await asyncio.sleep(0)
                 assignments = AssignmentSet(
-                    tasks=self._restore_tasks(), records=self._state_file.records()
+                    tasks=self._assigned, records=self._state_file.records()
                 )
-                self._dataplane_sync.set_records(
-                    assignments.records, assignments.records.keys(), assignments.number
-                )
+                group.create_task(self._work_off_backlog())
                 group.create_task(self._dataplane_sync.run())
                 group.create_task(self._table.run())
                 group.create_task(self._end_leases())
@@ -140,17 +151,51 @@ class Agent:
             self._state_file.close()
         raise AssertionError("unreachable")
 
-    def _restore_tasks(self) -> Mapping[str, Task]:
-        """Adopts the tasks of an earlier agent from the state file, without a manager."""
-        remembered = self._state_file.load()
+    def _restore(self, group: asyncio.TaskGroup) -> Iterator[None]:
+        """Adopts the tasks of an earlier agent from the state file, without a manager.
+
+        No runner starts before all exist: each must see which volumes and ports the others use.
+        """
+        yield from self._state_file.load()
         self._lease.load()
-        present = self._containers_of_tasks()
-        for container in present.values():  # also of tasks that are not in the state file
+        remembered, records = self._state_file.tasks(), self._state_file.records()
+        self._assigned = {entry.task.id: entry.task for entry in remembered}
+        self._dataplane_sync.set_records(records, records.keys(), 0)
+        self._present = self._containers_of_tasks()
+        for container in [*self._present.values()]:  # also of tasks that are not in the state file
             self._task_deps.exclusion.add(container)
+            yield
         for entry in remembered:
             task = entry.task
-            self._start_runner(task.id, task, entry.status, present.get(task.id))
-        return {entry.task.id: entry.task for entry in remembered}
+            self._add_runner(task.id, task, entry.status, self._present.get(task.id))
+            yield
+        self._present = {}
+        for runner in [*self._runners.values()]:
+            group.create_task(self._run(runner))
+            yield
+
+    def _take_turn(self, steps: Iterator[None]) -> bool:
+        """Takes a bounded number of steps; returns whether none is left."""
+        clock = self._deps.clock
+        ends = clock.monotonic() + TURN_SECONDS
+        return all(
+            count < STEPS_PER_TURN_MAX and clock.monotonic() < ends
+            for count, _ in enumerate(steps, 1)
+        )
+
+    async def _work_off_backlog(self) -> Never:
+        while True:
+            await self._has_backlog.wait()
+            await asyncio.sleep(0)
+            self._continue_backlog()
+
+    def _continue_backlog(self) -> None:
+        if self._take_turn(self._backlog):
+            self._has_backlog.clear()
+            self._backlog_done.set()
+        else:
+            self._backlog_done.clear()
+            self._has_backlog.set()
 
     async def _end_leases(self) -> Never:
         """Stops the tasks whose lease has expired, and keeps the time of the last contact on disk."""
@@ -196,6 +241,8 @@ class Agent:
             task_id = container.config.task_id
             if task_id in self._runners:
                 self._runners[task_id].container_changed(container)
+            elif task_id in self._assigned:
+                self._present[task_id] = container
             elif task_id and self._knows_all and self._exists(container):
                 self._start_runner(task_id, None, TaskStatus(), container)
             elif not task_id:
@@ -213,9 +260,50 @@ class Agent:
     # ------------------------------------------------------------------------ for the session
 
     def assign(self, assignments: AssignmentSet) -> None:
-        """Starts, changes and removes tasks to match the assignment set."""
-        self._knows_all = assignments.is_complete
-        self._apply_records(assignments)
+        """Starts, changes and removes tasks to match the assignment set; many of them in several turns."""
+        self._knows_all, self._assigned = assignments.is_complete, assignments.tasks
+        self._state_file.note_records(assignments.changed_records)
+        self._dataplane_sync.set_records(
+            assignments.records, assignments.changed_records, assignments.number
+        )
+        self._backlog = self._apply(assignments)
+        self._continue_backlog()
+
+    def _apply(self, assignments: AssignmentSet) -> Iterator[None]:
+        """Yields after each step. The next set may replace it at any of them, and plans what is left again."""
+        self._present = self._containers_of_tasks()
+        plan = reconcile(
+            self._without_attachments(assignments),
+            {task_id: runner.task for task_id, runner in self._runners.items()},
+            self._present.values(),
+            is_complete=assignments.is_complete,
+        )
+        for task in plan.change:
+            runner = self._runners[task.id]
+            save_task(self._state_file, task, runner.status)
+            runner.change(task)
+            yield
+        for task_id in plan.forget:
+            self._reporter.forget(task_id)
+            self._runners[task_id].change(None)
+            yield
+        # Only now: a task that has yet to learn that it must stop would fail for its missing secrets.
+        self._set_secrets_and_configs(assignments)
+        try:
+            yield from self._state_file.save_records(assignments.records)
+        except OSError:
+            _log.exception("cannot save the network records")
+        for task in plan.begin:
+            save_task(self._state_file, task, task.status)
+            self._start_runner(task.id, task, task.status, self._present.get(task.id))
+            yield
+        for container in plan.strays:
+            if container.config.task_id not in self._runners:
+                self._start_runner(container.config.task_id, None, TaskStatus(), container)
+                yield
+        self._present = {}
+
+    def _set_secrets_and_configs(self, assignments: AssignmentSet) -> None:
         self._secrets_and_configs = SecretsAndConfigs(
             secrets=assignments.secrets,
             configs=assignments.configs,
@@ -224,26 +312,6 @@ class Agent:
         for runner in self._runners.values():
             if runner.has_files:  # it may have waited for some
                 runner.wake()
-        known = {task_id: runner.task for task_id, runner in self._runners.items()}
-        present = self._containers_of_tasks()
-        plan = reconcile(
-            self._without_attachments(assignments),
-            known,
-            present.values(),
-            is_complete=assignments.is_complete,
-        )
-        for task in plan.begin:
-            save_task(self._state_file, task, task.status)
-            self._start_runner(task.id, task, task.status, present.get(task.id))
-        for task in plan.change:
-            runner = self._runners[task.id]
-            save_task(self._state_file, task, runner.status)
-            runner.change(task)
-        for task_id in plan.forget:
-            self._reporter.forget(task_id)
-            self._runners[task_id].change(None)
-        for container in plan.strays:
-            self._start_runner(container.config.task_id, None, TaskStatus(), container)
 
     def _without_attachments(self, assignments: AssignmentSet) -> Mapping[str, Task]:
         """Handles the tasks that stand for network attachments, and returns the others."""
@@ -261,15 +329,6 @@ class Agent:
             if task_id not in attachments
         }
 
-    def _apply_records(self, assignments: AssignmentSet) -> None:
-        try:
-            self._state_file.save_records(assignments.records, assignments.changed_records)
-        except OSError:
-            _log.exception("cannot save the network records")
-        self._dataplane_sync.set_records(
-            assignments.records, assignments.changed_records, assignments.number
-        )
-
     def statuses(self) -> Mapping[str, TaskStatus]:
         """The status of each task that a manager has assigned, as last seen by this agent."""
         statuses = {
@@ -281,6 +340,8 @@ class Agent:
 
     async def find_container(self, task_id: str, wait: bool) -> str | None:  # noqa: FBT001 - a plain callable
         """The container of a task; ``wait`` waits until there is one or there will be none."""
+        if task_id not in self._runners and self._has_backlog.is_set():
+            await self._backlog_done.wait()
         runner = self._runners.get(task_id)
         if runner is None:
             return None
@@ -295,11 +356,16 @@ class Agent:
         self, task_id: str, task: Task | None, status: TaskStatus, container: Container | None
     ) -> None:
         assert self._running is not None  # noqa: S101 - only reached from within run()
+        self._running.create_task(self._run(self._add_runner(task_id, task, status, container)))
+
+    def _add_runner(
+        self, task_id: str, task: Task | None, status: TaskStatus, container: Container | None
+    ) -> TaskRunner:
         runner = TaskRunner(task_id, task, status, container, self._task_deps)
         self._runners[task_id] = runner
         if runner.is_leased:
             self._leased.set()
-        self._running.create_task(self._run(runner))
+        return runner
 
     async def _run(self, runner: TaskRunner) -> None:
         await runner.run()

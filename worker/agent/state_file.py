@@ -10,10 +10,11 @@ import logging
 import os
 import struct
 import zlib
-from collections.abc import Collection, Iterator, Mapping
+from collections import deque
+from collections.abc import Collection, Generator, Iterator, Mapping
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Final, assert_never
+from typing import BinaryIO, Final, assert_never
 
 from common.encoding.codec import CodecError, decode, encode, tagged
 from common.model.task import Task, TaskStatus
@@ -24,6 +25,10 @@ COMPACT_RECORDS_MIN: Final = 1000
 """The file is compacted once it has this many obsolete entries, and more of them than current ones."""
 COMPACT_BYTES_MIN: Final = 16 * 1024 * 1024
 """The same for their size."""
+COPIED_BYTES_MAX: Final = 4 * 1024 * 1024
+"""How much of a compaction is done with one append. The old file stays in use until all is copied."""
+_ENTRY_BYTES_MIN: Final = 4096
+"""What a smaller entry counts for."""
 _HEAD: Final = struct.Struct(">II")
 _log = logging.getLogger(__name__)
 
@@ -66,17 +71,21 @@ class StateFile:
 
     def __init__(self, file: Path) -> None:
         self._file = file
+        self._new_file = file.with_name(file.name + NEW_SUFFIX)
         self._live: dict[str, Remembered] = {}
         self._known: dict[str, Record] = {}
         self._unsaved: set[str] = set()
-        """Keys of records that were to be saved and could not."""
+        """Keys of records that have yet to be saved."""
         self._spans: dict[tuple[bool, str], tuple[int, int]] = {}
         """The start and the length of each current entry, by whether it is a task and by its key."""
         self._records = self._bytes = self._live_bytes = 0
         self._descriptor: int | None = None
+        self._compaction: Generator[bool, None, None] | None = None
+        self._uncopied: deque[tuple[bool, str]] = deque()
+        """The entries that the compaction has yet to copy, or to copy again."""
 
-    def load(self) -> list[Remembered]:
-        """Everything remembered.
+    def load(self) -> Iterator[None]:
+        """Opens and reads the file. It yields after each entry, so that the caller can pause.
 
         Raises:
             OSError: the file cannot be read or written.
@@ -87,9 +96,14 @@ class StateFile:
         self._live.clear()
         self._known.clear()
         self._unsaved.clear()
-        for record, end in _records(self._file.read_bytes()):
-            self._note(record, end - self._bytes)
+        with self._file.open("rb") as file:
+            for record, end in _records(file):
+                self._note(record, end - self._bytes)
+                yield
         os.ftruncate(self._descriptor, self._bytes)
+
+    def tasks(self) -> list[Remembered]:
+        """All tasks."""
         return list(self._live.values())
 
     def save(self, task: Task, status: TaskStatus) -> None:
@@ -113,21 +127,28 @@ class StateFile:
         """All network records."""
         return dict(self._known)
 
-    def save_records(self, records: Mapping[str, Record], changed: Collection[str]) -> None:
-        """Saves network records; ``changed`` are the keys of those that may have changed.
+    def note_records(self, changed: Collection[str]) -> None:
+        """Notes the keys of network records that may have changed, for ``save_records``."""
+        self._unsaved.update(changed)
+
+    def save_records(self, records: Mapping[str, Record]) -> Iterator[None]:
+        """Saves the noted records, and yields after each. What is left is saved by the next call.
 
         Raises:
-            OSError: as ``save``; what could not be written is tried again with the next call.
+            OSError: as ``save``.
         """
-        self._unsaved.update(changed)
         for key in tuple(self._unsaved):
             record = records.get(key)
             if record != self._known.get(key):
                 self._append(Unknown(key=key) if record is None else Known(record=record))
             self._unsaved.discard(key)
+            yield
 
     def close(self) -> None:
-        """Closes the file."""
+        """Closes the file, and abandons a compaction."""
+        if self._compaction is not None:
+            self._compaction.close()
+            self._compaction = None
         if self._descriptor is not None:
             os.close(self._descriptor)
             self._descriptor = None
@@ -141,19 +162,28 @@ class StateFile:
         self._known.clear()
         self._unsaved.clear()
         self._file.unlink(missing_ok=True)
+        self._new_file.unlink(missing_ok=True)  # left by a crash during a compaction
 
     def _append(self, record: _Entry) -> None:
         assert self._descriptor is not None, "load() must be called first"  # noqa: S101
         data = _framed(record)
         _write_whole(self._descriptor, data)
-        self._note(record, len(data))
+        place = self._note(record, len(data))
+        compaction, self._compaction = self._compaction, None
+        if compaction is not None:
+            self._uncopied.append(place)
+        elif self._is_wasteful():
+            compaction = self._compact(self._descriptor)
+        if compaction is not None and next(compaction, False):
+            self._compaction = compaction
+
+    def _is_wasteful(self) -> bool:
         live, live_bytes = len(self._spans), self._live_bytes
         is_long = self._records - live > max(COMPACT_RECORDS_MIN, live)
-        if is_long or self._bytes - live_bytes > max(COMPACT_BYTES_MIN, live_bytes):
-            self._write_anew(self._descriptor)
+        return is_long or self._bytes - live_bytes > max(COMPACT_BYTES_MIN, live_bytes)
 
-    def _note(self, record: _Entry, length: int) -> None:
-        """Takes in the entry at the end of the file."""
+    def _note(self, record: _Entry, length: int) -> tuple[bool, str]:
+        """Takes in the entry at the end of the file; returns its key in ``_spans``."""
         match record:
             case Remembered(task=task):
                 place = True, task.id
@@ -177,22 +207,38 @@ class StateFile:
             self._spans.pop(place, None)
         self._records += 1
         self._bytes += length
+        return place
 
-    def _write_anew(self, source: int) -> None:
-        """Compacts the file to its current entries. They are copied: encoding large tasks again takes too long."""
-        new = self._file.with_name(self._file.name + NEW_SUFFIX)
+    def _compact(self, source: int) -> Generator[bool, None, None]:
+        """Copies the current entries to a new file, and yields True between parts. Encoding them takes too long."""
+        new = self._new_file
         new.touch(mode=0o600)  # environments hold secrets
-        spans, size = {}, 0
-        with new.open("wb") as target:
-            for place, (start, length) in self._spans.items():
-                target.write(os.pread(source, length, start))
-                spans[place] = size, length
-                size += length
-        new.replace(self._file)
-        self.close()
+        self._uncopied = deque(self._spans)
+        spans: dict[tuple[bool, str], tuple[int, int]] = {}
+        size = count = work = 0
+        try:
+            with new.open("wb", buffering=0) as target:
+                while self._uncopied:
+                    if work >= COPIED_BYTES_MAX:
+                        work = 0
+                        yield True
+                    is_task, key = place = self._uncopied.popleft()
+                    if place in self._spans:
+                        start, length = self._spans[place]
+                        data, spans[place] = os.pread(source, length, start), (size, length)
+                    else:
+                        data = _framed(Forgotten(task_id=key) if is_task else Unknown(key=key))
+                        spans.pop(place, None)
+                    _write_whole(target.fileno(), data)
+                    size, count = size + len(data), count + 1
+                    work += max(len(data), _ENTRY_BYTES_MIN)
+            new.replace(self._file)
+        finally:
+            new.unlink(missing_ok=True)
+        os.close(source)
+        self._descriptor = None  # should the next line fail
         self._descriptor = self._open(self._file)
-        self._spans, self._records = spans, len(spans)
-        self._bytes = self._live_bytes = size
+        self._spans, self._records, self._bytes = spans, count, size
 
     @staticmethod
     def _open(file: Path) -> int:
@@ -204,13 +250,13 @@ def _framed(record: _Entry) -> bytes:
     return _HEAD.pack(len(data), zlib.crc32(data)) + data
 
 
-def _records(data: bytes) -> Iterator[tuple[_Entry, int]]:
+def _records(file: BinaryIO) -> Iterator[tuple[_Entry, int]]:
     """Each entry with its end offset, up to the first damaged one."""
-    place = 0
-    while place < len(data):
+    place, size = 0, os.fstat(file.fileno()).st_size
+    while place < size:
         try:
-            length, checksum = _HEAD.unpack_from(data, place)
-            body = data[place + _HEAD.size : place + _HEAD.size + length]
+            length, checksum = _HEAD.unpack(file.read(_HEAD.size))
+            body = file.read(min(length, size - place))
             if len(body) != length or zlib.crc32(body) != checksum:
                 raise CodecError("checksum mismatch")  # noqa: TRY301 - one way to end
             record: _Entry = decode(_Entry, body)  # type: ignore[arg-type]  # a union is a kind, too

@@ -3,6 +3,7 @@
 import asyncio
 import logging
 import random  # noqa: TID251 - only named as a type
+from collections import deque
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Final, Never
@@ -514,14 +515,9 @@ def _with_given_ports(
     ports: tuple[PortConfig, ...], status: PortStatus | None
 ) -> tuple[PortConfig, ...]:
     """The task's ports, those of the host that an earlier agent chose filled in."""
-    given = [*status.ports, *status.at_addresses] if status else []
-    result = []
-    for port in ports:
-        same = (one for one in given if replace(one, published_port=port.published_port) == port)
-        known = next(same, None)
-        if known is not None and not port.published_port:
-            given.remove(known)
-            result.append(known)
-        else:
-            result.append(port)
-    return tuple(result)
+    given: dict[PortConfig, deque[PortConfig]] = {}
+    for one in (*status.ports, *status.at_addresses) if status else ():
+        given.setdefault(replace(one, published_port=0), deque()).append(one)
+    if not given:
+        return ports
+    return tuple(known.popleft() if (known := given.get(port)) else port for port in ports)

@@ -6,9 +6,12 @@ import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
-from common.model.task import Task, TaskState, TaskStatus
+from common.model.container_spec import ContainerSpec
+from common.model.task import Task, TaskSpec, TaskState, TaskStatus
 from common.protocol.network_records import NodeRecord, Record, record_key
-from worker.agent.state_file import COMPACT_RECORDS_MIN, StateFile
+from common.system.files import NEW_SUFFIX
+from tests.support.state_files import load, save_records
+from worker.agent.state_file import COMPACT_RECORDS_MIN, COPIED_BYTES_MAX, StateFile
 
 
 @pytest.fixture
@@ -18,7 +21,7 @@ def file(tmp_path: Path) -> Path:
 
 def loaded(file: Path) -> dict[str, TaskState]:
     memory = StateFile(file)
-    found = {entry.task.id: entry.status.state for entry in memory.load()}
+    found = {entry.task.id: entry.status.state for entry in load(memory)}
     memory.close()
     return found
 
@@ -29,7 +32,7 @@ def save(memory: StateFile, task_id: str, state: TaskState = TaskState.RUNNING) 
 
 def test_what_was_saved_last_is_remembered(file: Path) -> None:
     memory = StateFile(file)
-    assert memory.load() == []
+    assert load(memory) == []
     save(memory, "a")
     save(memory, "b")
     save(memory, "a", TaskState.FAILED)
@@ -50,40 +53,40 @@ def as_known(*records: NodeRecord) -> dict[str, Record]:
 
 def test_what_is_known_of_networks_is_remembered_as_it_was_last(file: Path) -> None:
     memory = StateFile(file)
-    memory.load()
+    load(memory)
     save(memory, "a")
-    memory.save_records(as_known(node_record("n1"), node_record("n2")), {"node/n1", "node/n2"})
+    save_records(memory, as_known(node_record("n1"), node_record("n2")), {"node/n1", "node/n2"})
     last = as_known(node_record("n2", 5), node_record("n3"))
-    memory.save_records(last, {"node/n1", "node/n2", "node/n3"})
+    save_records(memory, last, {"node/n1", "node/n2", "node/n3"})
     size = file.stat().st_size
-    memory.save_records(last, last.keys())
+    save_records(memory, last, last.keys())
     assert file.stat().st_size == size, "what is known already is not written again"
     memory.close()
     again = StateFile(file)
-    assert [entry.task.id for entry in again.load()] == ["a"]
+    assert [entry.task.id for entry in load(again)] == ["a"]
     assert again.records() == last
     again.close()
 
 
 def test_records_that_change_for_ever_fill_no_disk(file: Path) -> None:
     memory = StateFile(file)
-    memory.load()
+    load(memory)
     save(memory, "a")
-    memory.save_records(as_known(node_record("n1")), {"node/n1"})
+    save_records(memory, as_known(node_record("n1")), {"node/n1"})
     size = file.stat().st_size
     for number in range(2, 3 * COMPACT_RECORDS_MIN):
-        memory.save_records(as_known(node_record("n1", number)), {"node/n1"})
+        save_records(memory, as_known(node_record("n1", number)), {"node/n1"})
     assert file.stat().st_size < (COMPACT_RECORDS_MIN + 10) * size
     memory.close()
     again = StateFile(file)
-    assert len(again.load()) == 1
+    assert len(load(again)) == 1
     assert again.records() == as_known(node_record("n1", 3 * COMPACT_RECORDS_MIN - 1))
     again.close()
 
 
 def test_a_torn_end_is_dropped(file: Path, caplog: pytest.LogCaptureFixture) -> None:
     memory = StateFile(file)
-    memory.load()
+    load(memory)
     save(memory, "a")
     whole = file.stat().st_size
     save(memory, "b")
@@ -103,7 +106,7 @@ def test_a_torn_end_is_dropped(file: Path, caplog: pytest.LogCaptureFixture) -> 
 @given(st.integers(0, 10_000), st.integers(1, 255))
 def test_damage_never_makes_up_a_task(file: Path, place: int, flip: int) -> None:
     memory = StateFile(file)
-    memory.load()
+    load(memory)
     for task_id in "abc":
         save(memory, task_id)
     memory.close()
@@ -116,7 +119,7 @@ def test_damage_never_makes_up_a_task(file: Path, place: int, flip: int) -> None
 
 def test_the_file_stays_small(file: Path) -> None:
     memory = StateFile(file)
-    memory.load()
+    load(memory)
     save(memory, "a")
     one = file.stat().st_size
     for _ in range(3 * COMPACT_RECORDS_MIN):
@@ -128,7 +131,7 @@ def test_the_file_stays_small(file: Path) -> None:
 
 def test_clearing_leaves_nothing(file: Path) -> None:
     memory = StateFile(file)
-    memory.load()
+    load(memory)
     save(memory, "a")
     memory.clear()
     assert not file.exists()
@@ -137,7 +140,7 @@ def test_clearing_leaves_nothing(file: Path) -> None:
 @pytest.mark.skipif(not Path("/dev/full").exists(), reason="no /dev/full")
 def test_a_full_disk_is_an_error_that_leaves_what_stands(file: Path) -> None:
     memory = StateFile(file)
-    memory.load()
+    load(memory)
     save(memory, "a")
     memory.close()
     memory._descriptor = os.open("/dev/full", os.O_WRONLY)
@@ -150,16 +153,35 @@ def test_a_full_disk_is_an_error_that_leaves_what_stands(file: Path) -> None:
 @pytest.mark.skipif(not Path("/dev/full").exists(), reason="no /dev/full")
 def test_a_record_that_found_the_disk_full_is_written_with_the_next(file: Path) -> None:
     memory = StateFile(file)
-    memory.load()
+    load(memory)
     memory.close()
     memory._descriptor = os.open("/dev/full", os.O_WRONLY)
     with pytest.raises(OSError, match="No space left"):
-        memory.save_records(as_known(node_record("n1")), {"node/n1"})
+        save_records(memory, as_known(node_record("n1")), {"node/n1"})
     os.close(memory._descriptor)
     memory._descriptor = os.open(file, os.O_WRONLY | os.O_APPEND)
     both = as_known(node_record("n1"), node_record("n2"))
-    memory.save_records(both, {"node/n2"})
+    save_records(memory, both, {"node/n2"})
     memory.close()
-    memory.load()
+    load(memory)
     assert memory.records() == both
     memory.close()
+
+
+def test_a_large_file_is_compacted_in_parts_and_keeps_the_changes_in_between(file: Path) -> None:
+    memory, status = StateFile(file), TaskStatus(state=TaskState.RUNNING)
+    spec = TaskSpec(container_spec=ContainerSpec(env=("A=" + "a" * 1_000_000,)))
+    load(memory)
+    for number in range(12):
+        memory.save(Task(id=f"t{number}", spec=spec), status)
+    while not (new := file.with_name(file.name + NEW_SUFFIX)).exists():
+        memory.save(Task(id="t0", spec=spec), status)
+    assert new.stat().st_size < 2 * COPIED_BYTES_MAX
+    memory.forget("t1")  # it has been copied
+    save(memory, "t2", TaskState.FAILED)
+    save(memory, "t11", TaskState.COMPLETE)
+    assert not new.exists()
+    assert file.stat().st_size < 13_000_000
+    memory.close()
+    kept = {f"t{number}": TaskState.RUNNING for number in range(12) if number != 1}
+    assert loaded(file) == kept | {"t2": TaskState.FAILED, "t11": TaskState.COMPLETE}
