@@ -12,7 +12,7 @@ import dataclasses
 import types
 import typing
 from collections import OrderedDict
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from enum import Enum
 from functools import lru_cache
 from typing import Any, TypeVar
@@ -36,6 +36,7 @@ SHARED_LENGTH_MIN = 8
 REPEATED_MAX = 8
 """Size of the cache of decoded long maps and tuples."""
 REPEATED_LENGTH_MIN = 64
+_ONLY_STRINGS = frozenset({str})
 
 
 class CodecError(SwarmdError):
@@ -241,6 +242,8 @@ def _container_decoder(origin: Any, args: tuple[Any, ...]) -> _Decode:  # noqa: 
         item = decoder(args[0])
 
         def items(raw: Any) -> Any:  # noqa: ANN401
+            if args[0] is str and type(raw) is list and _are_strings(raw):
+                return origin(raw)
             return origin(map(item, raw) if type(raw) is list else _sequence(raw))
 
         is_repeated = origin is tuple and hasattr(args[0], "__repeated__")
@@ -250,7 +253,16 @@ def _container_decoder(origin: Any, args: tuple[Any, ...]) -> _Decode:  # noqa: 
     def mapping(raw: Any) -> Any:  # noqa: ANN401
         return {key(k): value(v) for k, v in _mapping(raw).items()}
 
-    return _sharing_decoder(mapping, dict) if origin is Mapping and args == (str, str) else mapping
+    def strings(raw: Any) -> Any:  # noqa: ANN401
+        is_valid = type(raw) is dict and _are_strings(raw) and _are_strings(raw.values())
+        return raw if is_valid else mapping(raw)
+
+    return _sharing_decoder(strings, dict) if origin is Mapping and args == (str, str) else mapping
+
+
+def _are_strings(items: Iterable[Any]) -> bool:
+    """Checks the types without a Python call per item."""
+    return _ONLY_STRINGS.issuperset(map(type, items))
 
 
 def _sharing_decoder(build: _Decode, container: type[list[Any] | dict[Any, Any]]) -> _Decode:

@@ -22,6 +22,9 @@ CONSTRAINTS_MAX: Final = 1024
 PREFERENCES_MAX: Final = 64
 """The scheduler recurses once per preference."""
 PLATFORMS_MAX: Final = 256
+LABELS_MAX: Final = 4096
+"""A follower decodes the labels of all revisions with each write of the service."""
+VARIABLES_MAX: Final = 10_000
 ADDED_VALUES_MAX: Final = 1000
 """JSON values that an update may add to a spec that is over the limit of a request; clients also add empty fields."""
 
@@ -39,6 +42,9 @@ _LISTS: Final[dict[str, tuple[int, Callable[[ServiceSpec], int]]]] = {
         PORTS_MAX,
         lambda spec: len(spec.endpoint_spec.ports) if spec.endpoint_spec else 0,
     ),
+    "labels": (LABELS_MAX, lambda spec: len(spec.labels)),
+    "container labels": (LABELS_MAX, lambda spec: len(_container(spec).labels)),
+    "environment variables": (VARIABLES_MAX, lambda spec: len(_container(spec).env)),
     "mounts": (MOUNTS_MAX, lambda spec: len(_container(spec).mounts)),
     "volumes": (
         VOLUMES_MAX,

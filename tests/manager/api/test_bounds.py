@@ -24,7 +24,8 @@ CONTAINER, PLACEMENT = "TaskTemplate.ContainerSpec", "TaskTemplate.Placement"
 LISTS: dict[str, tuple[str, int, Any]] = {
     "mounts": (f"{CONTAINER}.Mounts", 1024, lambda n: {"Type": "tmpfs", "Target": f"/m{n}"}),
     "volumes": (f"{CONTAINER}.Mounts", 256, lambda n: {"Source": f"v{n}", "Target": f"/m{n}"}),
-    "placeholders": (f"{CONTAINER}.Env", 10_000, lambda n: f"K{n}={{{{.Task.Slot}}}}"),
+    "placeholders": (f"{CONTAINER}.Args", 10_000, lambda n: f"K{n}={{{{.Task.Slot}}}}"),
+    "environment variables": (f"{CONTAINER}.Env", 10_000, lambda n: f"K{n}="),
     "placement constraints": (f"{PLACEMENT}.Constraints", 1024, lambda n: f"node.id!={n}"),
     "placement preferences": (
         f"{PLACEMENT}.Preferences",
@@ -48,7 +49,7 @@ async def test_the_lists_of_a_service_are_bounded(swarm: ApiSwarm, what: str) ->
     assert (await swarm.call("POST", "/services/create", json=most))[0] == 201
 
 
-async def stored_with(swarm: ApiSwarm, path: str, items: list[Any]) -> dict[str, Any]:
+async def stored_with(swarm: ApiSwarm, path: str, items: object) -> dict[str, Any]:
     """Stores a service of a stack without validation, as an earlier release would; returns it as the API shows it."""
     body = with_field({**service_body(), "Labels": {STACK_LABEL: "shop"}}, path, items)
     service = transitions.created("old", parse(ServiceSpec, body), 0.0)
@@ -73,6 +74,26 @@ async def test_a_stored_list_over_its_limit_may_stay_but_not_grow(
     refusal = f"a service can have at most {limit} {what}, not {limit + 2}"
     longer = with_field(spec, path, [*map(item, range(limit + 2))])
     assert await update(swarm, longer) == (400, refusal)
+
+
+@pytest.mark.parametrize(
+    ("what", "path"), [("labels", "Labels"), ("container labels", f"{CONTAINER}.Labels")]
+)
+async def test_labels_are_bounded_but_stored_ones_may_stay(
+    swarm: ApiSwarm, what: str, path: str
+) -> None:
+    def labels(count: int) -> dict[str, str]:
+        return {f"k{number}": "" for number in range(count)}
+
+    more, most = (with_field(service_body(), path, labels(count)) for count in (4097, 4096))
+    refusal = f"a service can have at most 4096 {what}, not 4097"
+    assert await swarm.call("POST", "/services/create", json=more) == (400, refusal)
+    assert (await swarm.call("POST", "/services/create", json=most))[0] == 201
+    await swarm.call("DELETE", f"/services/{most['Name']}")
+
+    spec = (await stored_with(swarm, path, labels(4097)))["Spec"]
+    assert (await update(swarm, {**spec, "Mode": {"Replicated": {"Replicas": 0}}}))[0] == 200
+    assert (await update(swarm, with_field(spec, path, labels(4098))))[0] == 400
 
 
 async def test_a_stored_service_with_too_many_values_can_be_scaled_and_rolled_back(
