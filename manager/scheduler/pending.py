@@ -39,6 +39,7 @@ class UnassignedTasks:
     def __init__(self) -> None:
         self._tasks: dict[GroupKey, dict[str, Task]] = {}
         self._group_of: dict[str, GroupKey] = {}
+        self._last_key: GroupKey | None = None
         self._ready: OrderedDict[GroupKey, None] = (
             OrderedDict()
         )  # popping the first item takes constant time
@@ -47,6 +48,9 @@ class UnassignedTasks:
     def add(self, task: Task, requirement: Requirement) -> None:
         """Adds or updates a task; a new one makes its group ready."""
         key = (task.service_id, task.spec_version, requirement)
+        if key == self._last_key:
+            key = self._last_key  # a tuple per task would prolong each full garbage collection
+        self._last_key = key
         is_new = self._group_of.get(task.id) != key
         if is_new:
             self.discard(task.id)

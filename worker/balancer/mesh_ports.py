@@ -7,6 +7,7 @@ from typing import NamedTuple
 from common.model.endpoint import PortConfig, Protocol, PublishMode
 from common.network.data_path import stand_in_text
 from common.protocol.network_records import EndpointRecord, NetworkRecord, Record, ServiceRecord
+from common.system.untracked import untrack
 from worker.balancer.table import INLINE_BACKENDS_MAX, Backend, PublishedPort, key_of
 from worker.balancer.unreachable_nodes import SuspectedEndpoint
 
@@ -138,7 +139,11 @@ def published(records: Collection[Record]) -> ServicePorts:
         for port in endpoint.ports
         if (place := (port.protocol, port.published_port)) not in has
     }
-    return ServicePorts(tuple(made(own)), tuple(made(former.values())))
+    result = ServicePorts(tuple(made(own)), tuple(made(former.values())))
+    if _backend_count(records) > INLINE_BACKENDS_MAX:
+        for one in result.own:
+            untrack((*one.backends, one.backends))
+    return result
 
 
 def _backends(

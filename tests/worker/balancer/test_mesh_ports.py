@@ -1,6 +1,7 @@
 """Ports of the routing mesh, kept up service by service."""
 
 import asyncio
+import gc
 from collections.abc import Mapping, Sequence
 
 from hypothesis import given, settings
@@ -89,3 +90,4 @@ async def test_the_backends_of_many_ports_are_computed_outside_of_the_event_loop
 
     await RoutingMesh(publish, asyncio.Event().wait).sync(records, records.keys())
     assert [len(port.backends) for port in found] == [20] * len(ports)
+    assert not any(gc.is_tracked(backend) for port in found for backend in port.backends)
