@@ -25,9 +25,9 @@ from manager.orchestrator.slots import (
 )
 from manager.orchestrator.steps import remove
 from manager.orchestrator.task_reaper import HistoryView
-from manager.orchestrator.views import INLINE_TASKS_MAX, decided
+from manager.orchestrator.views import decided
 from manager.store.state import State
-from manager.store.verdict import Deferred, NewId, Verdict
+from manager.store.verdict import INLINE_TASKS_MAX, Deferred, NewId, Verdict
 from manager.store.watch import Changed
 from manager.volumes.placed_tasks import PlacedTasks
 

@@ -22,11 +22,17 @@ from common.services.jobs import (
 )
 from common.services.revisions import current_revision, is_under_way
 from manager.orchestrator import global_services, jobs, replicated, runs
-from manager.orchestrator.changed_slots import ChangedSlots
+from manager.orchestrator.changed_slots import ChangedSlots, Key
 from manager.orchestrator.dependencies import awaits_completion
 from manager.orchestrator.job_progress import JobProgress
 from manager.orchestrator.node_loss import takes_no_tasks
-from manager.orchestrator.slots import has_ended, is_unschedulable, is_wanted, was_just_assigned
+from manager.orchestrator.slots import (
+    ServiceView,
+    has_ended,
+    is_unschedulable,
+    is_wanted,
+    was_just_assigned,
+)
 from manager.orchestrator.tasks import update_order
 from manager.orchestrator.views import ServiceViews, decided, needs_budget
 from manager.store.changes import Create, Update
@@ -90,11 +96,19 @@ class ServiceLoop:
             self._forget(key)
             return Verdict()
         slots = self._changed.take(key, now)
-        if (after := _as_migration(state, service, now)) is not service:
+        if _becomes_migration(state, service):
+            view = ServiceView(service=service, tasks=state.tasks_of_service(key), nodes={})
+            return decided(view, partial(_adopt_as_migration, now=now))
+        if (after := _with_dependents(state, service)) is not service:
             return Verdict(changes=(Update(object=after),))
         if service.job_status is not None:
             return self._reconcile_job(state, service, now, new_id)
-        view = self._views.of(state, service, now)
+        return self._reconcile_slots(state, service, slots, now, new_id)
+
+    def _reconcile_slots(
+        self, state: State, service: Service, slots: set[Key] | None, now: float, new_id: NewId
+    ) -> Verdict | Deferred:
+        key, view = service.id, self._views.of(state, service, now)
         is_global = is_per_node(service.spec.mode)
         if slots is not None and not is_under_way(service):
             node_ids = [slot for slot in slots if isinstance(slot, str)]
@@ -115,21 +129,28 @@ class ServiceLoop:
         self._changed.set_due(key, verdict.look_again_at)
         return verdict
 
-    def _reconcile_job(self, state: State, service: Service, now: float, new_id: NewId) -> Verdict:
-        run, progress = last_run(service), self._progress.get(service.id)
+    def _reconcile_job(
+        self, state: State, service: Service, now: float, new_id: NewId
+    ) -> Verdict | Deferred:
+        run, progress = last_run(service), self._progress.pop(service.id, None)
         if progress is None or not progress.is_of(run):
             progress = JobProgress(run, state.tasks_of_service(service.id))
-        view = replace(self._views.of(state, service, now), tasks=progress.open_tasks(state.tasks))
-        verdict = jobs.decide(view, progress, now, new_id)
-        # The next look may come before the watch has reported these tasks.
-        for change in verdict.changes:
-            if isinstance(change, Create):
-                progress.note(change.object.id)
         if pending_run(service) or service.id in self._per_node:
             self._progress[service.id] = progress
-        else:
-            self._progress.pop(service.id, None)
-        return verdict
+
+        def decide(view: ServiceView) -> Verdict:
+            progress.summarize(view.tasks)
+            return jobs.decide(view, progress, now, new_id)
+
+        def note_created(verdict: Verdict) -> Verdict:
+            # The next look may come before the watch has reported these tasks.
+            for change in verdict.changes:
+                if isinstance(change, Create):
+                    progress.note(change.object.id)
+            return verdict
+
+        view = replace(self._views.of(state, service, now), tasks=progress.open_tasks(state.tasks))
+        return decided(view, decide, note_created)
 
     # ------------------------------------------------------------------------------------ changes
 
@@ -208,31 +229,47 @@ class ServiceLoop:
         return touched
 
 
-def _as_migration(state: State, service: Service, now: float) -> Service:
+def _becomes_migration(state: State, service: Service) -> bool:
     """A service without the label is a migration while others wait for its completion.
 
     Not if it always restarts or has never ended: a wrong condition in another service must not stop a server.
     """
+    return (
+        service.job_status is None
+        and _is_awaited(state, service)
+        and _may_end(service)
+        and is_enabled(state.cluster(), JOBS)
+        and runs.runs_to_completion(service, state.tasks_of_service(service.id))
+    )
+
+
+def _adopt_as_migration(view: ServiceView, now: float) -> Verdict:
+    return Verdict(changes=(Update(object=runs.adopted(view.service, view.tasks, now)),))
+
+
+def _with_dependents(state: State, service: Service) -> Service:
+    """A job records whether others wait for it; an adopted migration may become a service again."""
     spec, status = service.spec, service.job_status
-    others = state.services_depending_on(spec.name)
-    if not others and status is None:
+    if status is None:
         return service
-    is_awaited = any(awaits_completion(one, spec.name) for one in others)
-    if status is not None and is_job_mode(spec.mode):
+    is_awaited = _is_awaited(state, service)
+    if is_job_mode(spec.mode):
         is_known = status.is_awaited == is_awaited
         return service if is_known else runs.awaited(service, is_awaited=is_awaited)
-    policy = spec.task_template.restart_policy
-    may_end = policy is not None and policy.condition is not RestartCondition.ANY
-    is_awaited &= may_end
-    if status is not None:
-        run, is_done = pending_run(service), current_revision(service).outcome is Outcome.SUCCEEDED
-        is_at_rest = may_end and (is_done or (run is not None and run.cause is RunCause.TRIGGER))
-        stays = is_awaited or is_at_rest or is_labelled_migration(spec.labels)
-        return service if stays else replace(service, job_status=None)
-    tasks = state.tasks_of_service(service.id)
-    if is_awaited and is_enabled(state.cluster(), JOBS) and runs.runs_to_completion(service, tasks):
-        return runs.adopted(service, tasks, now)
-    return service
+    run, is_done = pending_run(service), current_revision(service).outcome is Outcome.SUCCEEDED
+    is_at_rest = is_done or (run is not None and run.cause is RunCause.TRIGGER)
+    stays = (_may_end(service) and (is_awaited or is_at_rest)) or is_labelled_migration(spec.labels)
+    return service if stays else replace(service, job_status=None)
+
+
+def _is_awaited(state: State, service: Service) -> bool:
+    name = service.spec.name
+    return any(awaits_completion(one, name) for one in state.services_depending_on(name))
+
+
+def _may_end(service: Service) -> bool:
+    policy = service.spec.task_template.restart_policy
+    return policy is not None and policy.condition is not RestartCondition.ANY
 
 
 def _affects_service(state: State, changed: Changed) -> bool:

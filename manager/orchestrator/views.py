@@ -14,11 +14,9 @@ from manager.orchestrator.slots import ServiceView, is_wanted
 from manager.orchestrator.task_reaper import HistoryView
 from manager.store.indexes import dependencies_of
 from manager.store.state import State
-from manager.store.verdict import Deferred, Verdict
-from manager.volumes.placed_tasks import placed_tasks
+from manager.store.verdict import INLINE_TASKS_MAX, Deferred, Verdict
+from manager.volumes.placed_tasks import placed_tasks, work_per_task
 
-INLINE_TASKS_MAX = 2500
-"""A decision about more tasks is made in a thread."""
 View = TypeVar("View", ServiceView, HistoryView)
 _NETWORK_ID = re.compile(r"[0-9a-z]{25}")
 """Other targets are names of node-local networks."""
@@ -60,15 +58,15 @@ def decided(
     decide: Callable[[View], Verdict],
     then: Callable[[Verdict], Verdict] = lambda verdict: verdict,
 ) -> Verdict | Deferred:
-    """Decides now, or defers the decision about many tasks. Volumes are read from the live state, so never later."""
-    if len(view.tasks) <= INLINE_TASKS_MAX or _has_volumes(view):
+    """Decides now, or defers the decision about many tasks or volumes."""
+    volumes = view.volumes if isinstance(view, ServiceView) else None
+    work = len(view.tasks) * (1 if volumes is None else work_per_task(volumes.service))
+    if work <= INLINE_TASKS_MAX:
         return then(decide(view))
     copy = replace(view, tasks=list(view.tasks), nodes=dict(view.nodes))
+    if volumes is not None and isinstance(copy, ServiceView):
+        copy = replace(copy, volumes=volumes.detached())
     return Deferred(partial(decide, copy), then)
-
-
-def _has_volumes(view: ServiceView | HistoryView) -> bool:
-    return isinstance(view, ServiceView) and view.volumes is not None
 
 
 def needs_budget(view: ServiceView) -> bool:

@@ -37,6 +37,10 @@ class ObjectsByKey(Generic[S]):
         group = self._groups.get(key)
         return group.values() if group else ()
 
+    def copy_group(self, source: "ObjectsByKey[S]", key: str) -> None:
+        """Copies the objects with that key from another index."""
+        self._groups[key] = source._groups.get(key, {}).copy()  # noqa: SLF001 - the same class
+
     def note(self, old: S | None, new: S | None) -> None:
         """Takes in a created, changed or deleted object."""
         key = self._key_of(new) if new else ""
@@ -130,6 +134,10 @@ class ObjectsByKeys(Generic[Key, S]):
         """The objects with that key: a live view."""
         found = self._groups.get(key)
         return found.values() if found else ()
+
+    def copy_group(self, source: "ObjectsByKeys[Key, S]", key: Key) -> None:
+        """Copies the objects with that key from another index."""
+        self._groups[key] = source._groups.get(key, {}).copy()  # noqa: SLF001 - the same class
 
     def note(self, old: S | None, new: S | None) -> None:
         """Takes in a created, changed or deleted object."""

@@ -17,6 +17,7 @@ from common.model.service import Service
 from common.model.stack import Release, Stack
 from common.model.task import Task, TaskState, slot_name, task_name
 from common.model.volume import VolumeCopy, VolumeMove
+from common.system.untracked import untrack
 from common.text.matches import listed
 from manager.store.changes import StoredObject
 from manager.store.indexes import (
@@ -44,6 +45,8 @@ from manager.store.volume_tables import VolumeTables
 from manager.store.watch import Changed
 
 S = TypeVar("S", bound=Stored)
+TRACKED_TASKS_MAX = 10_000
+"""Further tasks are hidden from the garbage collector."""
 
 
 class State:
@@ -319,6 +322,16 @@ class State:
         }
         return known | {table: rows for table, rows in since.items() if rows}
 
+    def excerpt(self, service: Service) -> "State":
+        """A copy for a thread, with only the nodes, volume copies and moves, and the service's tasks and claims."""
+        part = State()
+        part._nodes.update(self._nodes)
+        part._copies.update(self._copies)
+        part._moves.update(self._moves)
+        part._tasks_by_service.copy_group(self._tasks_by_service, service.id)
+        part.volumes.copy_claims(self.volumes, service.spec.name)
+        return part
+
     def counts(self) -> dict[str, int]:
         """The number of objects by table."""
         return {
@@ -383,6 +396,9 @@ class State:
         self._attachment_tasks.note(old, new)
         self._task_ports.note(old, new)
         self._task_networks.note(old, new)
+        if new is not None and len(self._tasks) > TRACKED_TASKS_MAX:
+            status = new.status
+            untrack((new, status, status.container_status, new.networks, *new.networks))
 
     def _put_network(self, item: Changed) -> None:
         old, new = _put(self._networks, item)

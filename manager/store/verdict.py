@@ -10,6 +10,8 @@ NewId = Callable[[], str]
 
 NEVER = float("inf")
 """Never: only a change triggers the next decision."""
+INLINE_TASKS_MAX = 2500
+"""A decision about more tasks is ``Deferred``."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -68,6 +68,11 @@ class VolumeTables:
         """The moves of a volume, including those that have ended."""
         return self._moves_by_name.of(name)
 
+    def copy_claims(self, source: "VolumeTables", service_name: str) -> None:
+        """Copies what ``claimed`` and, for one service, ``of_service`` read."""
+        self._claims = source._claims.copy()  # noqa: SLF001 - the same class
+        self._by_service.copy_group(source._by_service, service_name)  # noqa: SLF001
+
     def note_copy(self, old: VolumeCopy | None, new: VolumeCopy | None) -> None:
         """Takes in a created, changed or deleted copy."""
         for index in (self._by_name, self._by_node, self._by_host, self._by_service):

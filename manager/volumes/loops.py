@@ -1,6 +1,7 @@
 """The controllers that keep claims and copies up to date: which keys a change touches."""
 
 from collections.abc import Iterable
+from functools import partial
 
 from common.model.cluster import Cluster
 from common.model.node import Node
@@ -9,10 +10,11 @@ from common.model.task import Task
 from common.model.volume import VolumeCopy
 from common.services.service_volumes import mounts_volumes, volumes_of_task
 from manager.store.state import State
-from manager.store.verdict import NewId, Verdict
+from manager.store.verdict import INLINE_TASKS_MAX, Deferred, NewId, Verdict
 from manager.store.watch import Changed
 from manager.volumes import adoption, upkeep
 from manager.volumes.claims import tracks_volumes
+from manager.volumes.placed_tasks import work_per_task
 
 _ALL = ""
 """The key of the first adoption, which covers all services."""
@@ -44,14 +46,20 @@ class AdoptionLoop:
             case _:
                 return ()
 
-    def reconcile(self, state: State, key: str, now: float, new_id: NewId) -> Verdict:  # noqa: ARG002 - a Loop's
+    def reconcile(self, state: State, key: str, now: float, new_id: NewId) -> Verdict | Deferred:  # noqa: ARG002 - a Loop's
         """Adopts the volumes of one service, or of all."""
         if not tracks_volumes(state):
             return Verdict()
         if key == _ALL:
             return adoption.adopt_all(state, now)
         service = state.services.get(key)
-        return Verdict() if service is None else adoption.follow_labels(state, service)
+        if service is None:
+            return Verdict()
+        claims = sum(len(copy.users) for copy in state.volumes.of_service(service.spec.name))
+        count = max(claims, len(state.tasks_of_service(key)))
+        if count * work_per_task(service) <= INLINE_TASKS_MAX:
+            return adoption.follow_labels(state, service)
+        return Deferred(partial(adoption.follow_labels, state.excerpt(service), service))
 
 
 class CopyLoop:

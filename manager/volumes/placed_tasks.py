@@ -2,6 +2,7 @@
 
 from collections.abc import Collection, Iterator
 from dataclasses import dataclass
+from functools import cached_property
 
 from common.model.service import Service
 from common.model.task import Task
@@ -23,13 +24,20 @@ from manager.volumes.claims import (
 )
 from manager.volumes.location import why_misplaced
 
+MOUNT_WORK = 4
+"""A decision spends as long on each mount of a task as on this many tasks without volumes."""
 
-@dataclass(frozen=True, slots=True)
+
+@dataclass(frozen=True)
 class PlacedTasks:
-    """Answers for the tasks of one service."""
+    """Answers for the tasks of one service, during one decision."""
 
     state: State
     service: Service
+
+    def detached(self) -> "PlacedTasks":
+        """The same answers from a copy of the state, for a thread."""
+        return PlacedTasks(self.state.excerpt(self.service), self.service)
 
     def first_slot(self) -> int:
         """The lowest slot number to fill. Scaling down removes the highest, so none goes below the oldest data."""
@@ -71,18 +79,19 @@ class PlacedTasks:
 
     def moved_at(self, now: float) -> float:
         """When the last move of one of its volumes completed; ``now`` during a move; 0.0 if there was none."""
-        moves = (move for move in self._moves() if not move.error)
+        moves = (move for move in self._moves if not move.error)
         return max((now if move.is_active else move.ended_at for move in moves), default=0.0)
 
     def is_moving(self) -> bool:
         """Whether one of its volumes is being moved."""
-        return any(move.is_active for move in self._moves())
+        return any(move.is_active for move in self._moves)
 
-    def _moves(self) -> Iterator[VolumeMove]:
-        tables = self.state.volumes
-        copies = tables.of_service(self.service.spec.name) if self.state.moves else ()
-        for name in {copy.name for copy in copies}:
-            yield from tables.moves_of(name)
+    @cached_property
+    def _moves(self) -> list[VolumeMove]:
+        state = self.state
+        copies = state.volumes.of_service(self.service.spec.name) if state.moves else ()
+        names = {copy.name for copy in copies}
+        return [move for move in state.moves.values() if not names.isdisjoint(move.volumes)]
 
     def _copies(self, task: Task) -> Iterator[VolumeCopy]:
         """The copies on the task's node that its slot has claimed."""
@@ -100,6 +109,12 @@ class PlacedTasks:
 def placed_tasks(state: State, service: Service) -> PlacedTasks | None:
     """The answers for a service; None if it has claimed no volume, which is the common case."""
     return PlacedTasks(state, service) if state.volumes.of_service(service.spec.name) else None
+
+
+def work_per_task(service: Service) -> int:
+    """The cost of checking the volumes of one task, in tasks without volumes."""
+    container = service.spec.task_template.container_spec
+    return 1 + MOUNT_WORK * len(container.mounts if container else ())
 
 
 def affected_users(state: State, changed: Changed) -> Collection[VolumeUser]:

@@ -1,32 +1,40 @@
 """The work of one step stays bounded for services with large specs, many ports or many replicas."""
 
 import asyncio
+import gc
+import sys
 import threading
 from dataclasses import replace
 
 import pytest
 
-from common.encoding.codec import decode, encode
+from common.encoding.codec import CodecError, decode, encode
 from common.model.container_spec import ContainerSpec
 from common.model.endpoint import PortConfig
-from common.model.service import Service
+from common.model.service import ReplicatedJob, Service
 from common.model.task import NetworkAttachment, Task, TaskSpec, TaskState, TaskStatus
+from common.model.volume import VolumeUser
 from common.protocol.network_records import EndpointRecord
 from manager.dispatcher.assignments.diffs import split_records
 from manager.dispatcher.assignments.network_records import RecordTable
 from manager.dispatcher.assignments.tasks import complete_messages
-from manager.orchestrator import replicated
+from manager.orchestrator import replicated, transitions
 from manager.orchestrator.loops import RemovedServicesLoop, TaskReaperLoop, VerificationLoop
 from manager.orchestrator.service_loop import ServiceLoop
 from manager.orchestrator.slots import ServiceView
-from manager.orchestrator.views import INLINE_TASKS_MAX
 from manager.scheduler.scheduler import EXAMINED_MAX, Scheduler
 from manager.store.changes import AllocateTask, Create
-from manager.store.verdict import Deferred, Verdict
+from manager.store.state import TRACKED_TASKS_MAX
+from manager.store.verdict import INLINE_TASKS_MAX, Deferred, Verdict
 from manager.store.watch import Changed
+from manager.volumes import adoption
+from manager.volumes.loops import AdoptionLoop
+from manager.volumes.placed_tasks import placed_tasks
 from tests.manager.control.test_loop import Probe, create, running
-from tests.support.builders import NOW, network, node, numbered_ids, service, state_of
+from tests.support.builders import NOW, network, node, numbered_ids, service, state_of, task
+from tests.support.state_files import load
 from tests.support.steps import steps
+from tests.support.volume_builders import copy, mounting, tracking
 from worker.agent.state_file import COMPACT_BYTES_MIN, StateFile
 
 PORTS = tuple(PortConfig(target_port=1 + one, published_port=1 + one) for one in range(4096))
@@ -117,6 +125,64 @@ def test_decisions_about_many_tasks_are_deferred_and_read_a_copy():
     assert deferred.decide() == replicated.decide(view, NOW, numbered_ids())
 
 
+def test_the_decision_about_a_large_job_is_deferred_and_misses_no_change():
+    count = INLINE_TASKS_MAX + 1
+    mode = ReplicatedJob(max_concurrent=count + 1, total_completions=count + 1)
+    job = transitions.created("web", replace(service().spec, mode=mode), NOW)
+    run = job.job_status.runs[-1].number
+    *many, last = (
+        task(slot, of=job, run=run, job_iteration=run, at=NOW) for slot in range(1, count + 2)
+    )
+    state, loop = state_of([node(), job, *many]), ServiceLoop()
+    deferred = loop.reconcile(state, "web", NOW, numbered_ids())
+    state.put(20, (Changed(None, last),))
+    loop.touched(state, Changed(None, last))
+    assert [change.object.slot for change in deferred.then(deferred.decide()).changes] == [
+        last.slot
+    ]
+    assert loop.reconcile(state, "web", NOW, numbered_ids()).decide().changes == ()
+
+
+def test_decisions_about_many_volumes_are_deferred_and_read_a_copy():
+    db = mounting(*(f"v{number}:/v{number}" for number in range(64)), replicas=10)
+    many = [task(slot, of=db) for slot in range(1, 11)]
+    elsewhere = copy("n2", VolumeUser(service="db", slot=1), name="v0")
+    state = tracking(db, elsewhere, *many)
+    view = ServiceView(
+        service=db, tasks=many, nodes=state.nodes, volumes=placed_tasks(state, db), leads_since=NOW
+    )
+    expected = [replicated.decide(view, NOW, numbered_ids()), adoption.follow_labels(state, db)]
+    deferred = [
+        loop.reconcile(state, "db", NOW, numbered_ids()) for loop in (ServiceLoop(), AdoptionLoop())
+    ]
+    state.put(20, tuple(Changed(one, None) for one in (elsewhere, *many)))
+    assert all(verdict.changes for verdict in expected)
+    assert [one.decide() for one in deferred] == expected
+
+
+def test_tasks_of_a_large_store_are_hidden_from_the_collector_and_still_freed():
+    first, *_, last = many = [Task(id=f"t{number}") for number in range(TRACKED_TASKS_MAX + 1)]
+    state, marker = state_of(many), {"key": "value"}
+    assert (gc.is_tracked(first), gc.is_tracked(last), gc.is_tracked(last.status)) == (
+        True,
+        False,
+        False,
+    )
+    references = sys.getrefcount(marker)
+    state.put(20, (Changed(last, replace(last, service_labels=marker)),))
+    state.put(21, (Changed(state.tasks[last.id], None),))
+    assert sys.getrefcount(marker) == references
+
+
+def test_long_lists_of_strings_are_decoded_in_few_steps_and_still_checked():
+    spec = ContainerSpec(env=tuple(LABELS), labels={**LABELS, "own": ""})
+    decode(ContainerSpec, encode(ContainerSpec()))
+    assert steps(lambda: decode(ContainerSpec, encode(spec))) < len(LABELS)
+    for fields in ({"env": ("a", 1)}, {"labels": {"a": 1}}, {"labels": {b"a": "b"}}):
+        with pytest.raises(CodecError, match="expected str"):
+            decode(ContainerSpec, encode(replace(spec, **fields)))
+
+
 async def test_the_loop_runs_during_a_deferred_decision_and_commits_it_before_the_next():
     may_end = threading.Event()
     verdict = Verdict(changes=(Create(object=tasks(1)[0]),))
@@ -145,8 +211,8 @@ def test_explaining_many_tasks_takes_bounded_turns():
     def longest_turn(count: int) -> int:
         scheduler = Scheduler()
         explained = TaskStatus(state=TaskState.PENDING, err="no suitable node")
-        for task in tasks(count, status=explained):
-            scheduler.observe(None, task)
+        for one in tasks(count, status=explained):
+            scheduler.observe(None, one)
         scheduler.next_decisions(NOW)
         turns = []
         while scheduler.has_work:
@@ -170,12 +236,12 @@ def test_tasks_that_share_many_ports_are_indexed_once():
 
 def test_the_state_file_of_large_tasks_stays_small_and_is_compacted_by_copying(tmp_path):
     file, (large,), (small,) = StateFile(tmp_path / "state"), tasks(1, **LARGE["spec"]), tasks(1)
-    file.load()
+    load(file)
     file.save(other := replace(small, id="other", ports=PORTS), small.status)
     turns = [steps(lambda: file.save(large, large.status)) for _ in range(40)]
     assert max(turns) < len(PORTS)
     assert (tmp_path / "state").stat().st_size < COMPACT_BYTES_MIN
-    assert [entry.task for entry in file.load()] == [other, large]
+    assert [entry.task for entry in load(file)] == [other, large]
     file.close()
 
 
