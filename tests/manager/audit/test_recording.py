@@ -20,6 +20,7 @@ from manager.audit.record import Client, Record, Result, line_of
 from manager.audit.trail import outcome_of
 from tests.support.api_swarm import NOW, service_body
 from tests.support.fake_swarm import standing
+from tests.support.local_node import until
 from tests.support.stream_pairs import stream_pair
 from worker.node import WorkerNode, WorkerOptions
 
@@ -224,8 +225,8 @@ async def test_without_a_writable_log_only_the_socket_makes_changes(audited, cap
     assert "cannot be written" in (await audited.records())[-1]["Error"]
 
     audited.log.directory.unlink()
-    assert ("service create", "web", "ok") in await audited.summary(count=4)
-    await audited.log.flush()
+    await until(lambda: not audited.log.fault)
+    assert ("service create", "web", "ok") in await audited.summary()
     assert (await audited.send("DELETE /services/web", who="root-ci"))[0] == 200
 
 
@@ -276,3 +277,11 @@ async def test_logs_are_merged_by_time_and_every_missing_one_is_reported(audited
         assert len(await audited.records(f"local=1&{query}")) == count, query
     for query in ("tail=-1", "since=never", 'filters={"result":["good"]}'):
         assert (await audited.send(f"GET /swarmd/audit?{query}"))[0] == 400
+
+
+async def test_a_node_that_has_left_keeps_its_log_and_stops_recording(audited):
+    await audited.send("POST /swarm/leave?force=1")
+    await audited.send("POST /volumes/create", {"Name": "data"})
+
+    assert (await audited.send("GET /swarmd/audit"))[0] == 503
+    assert [one["Action"] for one in await audited.records("local=1")] == ["swarm leave"]
