@@ -59,14 +59,18 @@ def decided(
     then: Callable[[Verdict], Verdict] = lambda verdict: verdict,
 ) -> Verdict | Deferred:
     """Decides now, or defers the decision about many tasks or volumes."""
-    volumes = view.volumes if isinstance(view, ServiceView) else None
-    work = len(view.tasks) * (1 if volumes is None else work_per_task(volumes.service))
-    if work <= INLINE_TASKS_MAX:
+    if _work(view) <= INLINE_TASKS_MAX:
         return then(decide(view))
     copy = replace(view, tasks=list(view.tasks), nodes=dict(view.nodes))
-    if volumes is not None and isinstance(copy, ServiceView):
-        copy = replace(copy, volumes=volumes.detached())
+    if isinstance(copy, ServiceView):
+        copy = replace(copy, volumes=copy.volumes and copy.volumes.detached())
     return Deferred(partial(decide, copy), then)
+
+
+def _work(view: ServiceView | HistoryView) -> int:
+    if isinstance(view, ServiceView) and view.volumes is not None:
+        return len(view.tasks) * work_per_task(view.service)
+    return len(view.tasks)
 
 
 def needs_budget(view: ServiceView) -> bool:
