@@ -133,7 +133,7 @@ def choose_rule(rules: Iterable[TrustRule], claims: Claims, name: str) -> TrustR
         named = f" named {printable(name)}" if name else ""
         return ForbiddenError(
             f"there is no trust rule{named} for repository id {printable(max(ids))!r}",
-            hint="an administrator creates one with `swarmctl access trust create`",
+            hint="ask an administrator to create one with `swarmctl access trust create`",
         )
     addressed = [rule for rule in own if claims.get("aud") in _audiences(rule.spec)]
     if not addressed:

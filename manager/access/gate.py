@@ -99,7 +99,7 @@ class Gate:
                 "a node's certificate is not a credential"
                 if connection.fingerprint
                 else "this request needs a credential",
-                hint="an administrator creates one with `swarmctl access create`",
+                hint="ask an administrator to create one with `swarmctl access create`",
             )
         is_recent = self._clock.monotonic() - self._confirmed_at < CONFIRM_SECONDS
         if not (is_recent and self._leads()):
@@ -135,7 +135,7 @@ class Gate:
         name = credential.name
         if credential.fingerprint != connection.fingerprint:
             raise UnauthorizedError(f"credential {name} was renewed", hint="use its new file")
-        renew = f"an administrator renews it with `swarmctl access renew {name}`"
+        renew = f"ask an administrator to renew it with `swarmctl access renew {name}`"
         hint = "log in again" if credential.trust_rule_id else renew
         match credential_state(credential, cluster.root_ca, self._clock.now()):
             case CredentialState.ACTIVE:

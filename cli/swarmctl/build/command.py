@@ -22,7 +22,6 @@ from cli.swarmctl.flags.declaration import (
     always_on,
     argument,
     command,
-    integer,
     option,
     repeatable,
     switch,
@@ -34,12 +33,21 @@ from cli.swarmctl.output.display import echo
 from cli.swarmctl.output.live import can_redraw
 from common.images.reference import parse_reference
 
+
+def _decimal(text: str) -> int:
+    """Unlike other numbers, these are decimal even with a leading 0, as in release 0.1.0."""
+    try:
+        return int(text)
+    except ValueError:
+        raise ValueError(f"invalid number {text!r}") from None
+
+
 _QUERY_FLAGS: Final = {
     "cgroupparent": option("--cgroup-parent CGROUP", "Set the parent cgroup for RUN instructions"),
     "cpuperiod": option(
         "--cpu-period N", "Limit the CPU CFS period, in microseconds", read=arguments.count
     ),
-    "cpuquota": option("--cpu-quota N", "Limit the CPU CFS quota, in microseconds", read=integer()),
+    "cpuquota": option("--cpu-quota N", "Limit the CPU CFS quota, in microseconds", read=_decimal),
     "cpusetcpus": option("--cpuset-cpus LIST", "CPUs in which to allow execution (0-3, 0,1)"),
     "cpusetmems": option("--cpuset-mems LIST", "MEMs in which to allow execution (0-3, 0,1)"),
     "isolation": option("--isolation default", "Container isolation technology"),
@@ -136,7 +144,7 @@ def _warn_about_compress(is_on: object) -> None:
     repeatable(
         "--ulimit NAME=SOFT[:HARD]", "Ulimit options for RUN instructions", read=arguments.ulimit
     ),
-    option("-c --cpu-shares N", "CPU shares (relative weight)", read=integer(), default=0),
+    option("-c --cpu-shares N", "CPU shares (relative weight)", read=_decimal, default=0),
     *_QUERY_FLAGS.values(),
     switch("--compress", "Accepted for compatibility; has no effect", action=_warn_about_compress),
     always_on("--force-rm", "Remove intermediate containers (always done)"),

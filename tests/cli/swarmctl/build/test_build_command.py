@@ -75,6 +75,7 @@ FLAGS = {
         "buildargs": '{"a": "1", "HOME_OF_NOBODY": null}'
     },
     ("--label", "a=b"): {"labels": '{"a": "b"}'},
+    ("--cpu-shares", "020", "--cpu-quota", "08"): {"cpushares": "20", "cpuquota": "8"},
     ("--target", "made", "--no-cache", "--pull"): {"target": "made", "nocache": "1", "pull": "1"},
     ("-m", "1g", "--memory-swap", "-1", "-c", "5"): {
         "memory": "1073741824",
