@@ -128,16 +128,17 @@ class Connections:
 
     def delay(self, connection: Connection, now: float) -> float:
         """How long a request must wait to keep the rate: Docker's clients do not retry a refused one."""
-        bucket = self._buckets.get(connection.holder)
+        holder = connection.holder
+        bucket = self._buckets.get(holder)
         if bucket is None:
-            bucket = self._buckets[connection.holder] = (
+            bucket = self._buckets[holder] = (
                 TokenBucket(REQUESTS_BURST, REQUESTS_PER_SECOND)
                 if connection.has_own_limits
                 else TokenBucket(ANONYMOUS_REQUESTS_BURST, ANONYMOUS_REQUESTS_PER_SECOND)
             )
             if len(self._buckets) > BUCKETS_MAX:
                 self._buckets.popitem(last=False)
-        self._buckets.move_to_end(connection.holder)
+        self._buckets.move_to_end(holder)
         return bucket.reserve(1, now)
 
     def _surplus(self, new: Connection) -> int:

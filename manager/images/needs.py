@@ -57,7 +57,9 @@ class Needs:
     def add(self, name: Reference, digest: str, placement: Placement) -> None:
         """Notes an image of the repository of ``name``."""
         self.digests.add(digest)
-        self.placements.setdefault(f"{name.name}@{digest}", []).append(placement)
+        known = self.placements.setdefault(f"{name.name}@{digest}", [])
+        if not known or known[-1] is not placement:  # a service adds its image several times
+            known.append(placement)
 
 
 async def needs_of(state: State, cached: CachedDigest) -> Needs:

@@ -8,7 +8,7 @@ from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from dataclasses import fields, is_dataclass
 from functools import cache
-from itertools import islice
+from itertools import compress, islice
 from typing import Any, Final, get_args, get_type_hints
 
 from common.access.caller import GRANT_HINT
@@ -202,10 +202,9 @@ def check_spec(subject: Subject, spec: object) -> None:
 def _refusals(subject: Subject, spec: object) -> Iterator[ForbiddenError]:
     """The refusals of a spec in the order of its fields; one may be repeated."""
     kind: Any = type(spec)
-    for name, shown, rule, has_objects in _rows(kind):
-        value = getattr(spec, name)
-        if not value:
-            continue
+    rows = _rows(kind)
+    for name in compress(rows, map(spec.__getattribute__, rows)):  # the fields that are set
+        value, (shown, rule, has_objects) = getattr(spec, name), rows[name]
         if rule is not allowed and (refusal := _refusal(rule, subject, value, shown)):
             yield refusal
             # A rule stops at the first item that it refuses.
@@ -232,17 +231,17 @@ def _items(value: object) -> Iterator[object]:
 
 
 @cache
-def _rows(kind: Any) -> list[tuple[str, str, Rule, bool]]:  # noqa: ANN401 - a dataclass
+def _rows(kind: Any) -> dict[str, tuple[str, Rule, bool]]:  # noqa: ANN401 - a dataclass
     """The fields that need a check or contain objects.
 
-    A row has the field, its name for messages (ContainerSpec.CapabilityAdd), its rule, and whether it contains objects.
+    A row has the field's name for messages (ContainerSpec.CapabilityAdd), its rule, and whether it contains objects.
     """
-    known, hints, rows = FIELDS.get(kind, {}), get_type_hints(kind), []
+    known, hints, rows = FIELDS.get(kind, {}), get_type_hints(kind), {}
     for name in (one.name for one in fields(kind)):
         rule, has_objects = known.get(name, only()), _has_objects(hints[name])
         if rule is not allowed or has_objects:
             shown = f"{kind.__name__}.{name.title().replace('_', '')}"
-            rows.append((name, shown, rule, has_objects))
+            rows[name] = shown, rule, has_objects
     return rows
 
 

@@ -34,7 +34,9 @@ _ONE_NODE_KEYS = ("node.id", "node.hostname")
 
 def service_warnings(state: State, service: Service) -> list[str]:
     """What the user may not expect of the service's volumes."""
-    volumes = volumes_of_service(service, 1) if tracks_volumes(state) else []
+    volumes = volumes_of_service(service, 1)
+    if volumes and not tracks_volumes(state):
+        volumes = []
     found = [text for volume in volumes for text in _about_volume(state, service, volume)]
     return [*_about_anonymous(state, service), *found][:WARNINGS_MAX]
 

@@ -21,10 +21,16 @@ CONSTRAINTS_MAX: Final = 1024
 PREFERENCES_MAX: Final = 64
 """The scheduler recurses once per preference."""
 PLATFORMS_MAX: Final = 256
+LABELS_MAX: Final = 4096
+"""A follower decodes the labels of all revisions with each write of the service."""
+VARIABLES_MAX: Final = 10_000
 ADDED_VALUES_MAX: Final = 1000
 """JSON values that an update may add to a spec that is over the limit of a request; clients also add empty fields."""
 _LIMITS: Final = {
     "published ports": PORTS_MAX,
+    "labels": LABELS_MAX,
+    "container labels": LABELS_MAX,
+    "environment variables": VARIABLES_MAX,
     "mounts": MOUNTS_MAX,
     "volumes": VOLUMES_MAX,
     "placement constraints": CONSTRAINTS_MAX,
@@ -43,9 +49,12 @@ def check_lists(spec: ServiceSpec, stored: ServiceSpec | None) -> None:
 def _lengths(spec: ServiceSpec) -> dict[str, int]:
     """The lengths of the limited lists; an empty one may be absent."""
     container, placement = spec.task_template.container_spec, spec.task_template.placement
-    found = {}
+    found = {"labels": len(spec.labels)}
     if spec.endpoint_spec is not None:
         found["published ports"] = len(spec.endpoint_spec.ports)
+    if container is not None:
+        found["container labels"] = len(container.labels)
+        found["environment variables"] = len(container.env)
     if container is not None and container.mounts:
         found["mounts"] = len(container.mounts)
         found["volumes"] = sum(mount.type is MountType.VOLUME for mount in container.mounts)
