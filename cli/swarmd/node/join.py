@@ -9,7 +9,7 @@ from dataclasses import dataclass, replace
 from typing import Any, Final, Protocol
 
 from cli.swarmd.node.lifecycle import Lifecycle, Running
-from cli.swarmd.node.manager_client import ask, ask_any
+from cli.swarmd.node.manager_client import ask, ask_after_election, ask_any
 from cli.swarmd.node.member_address import new_membership
 from cli.swarmd.node.state_directory import Membership
 from common.aio.backoff import delays
@@ -51,7 +51,9 @@ async def join(lifecycle: Lifecycle, request: JoinRequest) -> None:
     lifecycle.refuse_in_a_swarm()
     placed = await new_membership(lifecycle.deps, request, "", "")
     await lifecycle.forget()
-    issued = await request_identity(request, placed.address, lifecycle.describe())
+    issued = await request_identity(
+        request, placed.address, lifecycle.describe(), lifecycle.deps.clock
+    )
     membership = replace(
         placed,
         node_id=issued.node_id,
@@ -111,7 +113,7 @@ class JoinContext(Protocol):
 
 
 async def request_identity(
-    request: JoinRequest, address: str, description: NodeDescription
+    request: JoinRequest, address: str, description: NodeDescription, clock: Clock
 ) -> IssuedIdentity:
     """Gets a certificate for this node from the managers; writes nothing to disk.
 
@@ -153,7 +155,7 @@ async def request_identity(
         return found
 
     try:
-        given = await ask_any(request.remote_addrs, get_certificate)
+        given = await ask_after_election(request.remote_addrs, get_certificate, clock)
         return IssuedIdentity(
             node_id=str(given["NodeID"]),
             cluster_id=str(given["ClusterID"]),

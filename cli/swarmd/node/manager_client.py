@@ -6,9 +6,16 @@ from typing import Any, Final, TypeVar
 
 import aiohttp
 
-from common.errors import ForbiddenError, InvalidInputError, SwarmdError, UnavailableError
+from common.errors import (
+    ForbiddenError,
+    InvalidInputError,
+    NoLeaderError,
+    SwarmdError,
+    UnavailableError,
+)
 from common.pki.identity import MANAGER_NAME
 from common.protocol.upgrade import fields_of
+from common.system.clock import Clock
 from common.text.connection_errors import reason_of
 
 ANSWER_BYTES_MAX: Final = 256 * 1024
@@ -17,6 +24,8 @@ MISDIRECTED: Final = 421
 """The status of a manager that is not the leader."""
 REDIRECTS_MAX: Final = 4
 NO_MANAGER: Final = "could not reach any manager of the swarm"
+ELECTION_SECONDS_MAX: Final = 10.0
+ELECTION_PAUSE_SECONDS: Final = 0.25
 _TRY_AGAIN: Final = frozenset({429, 500, 502, 503, 504})
 
 T = TypeVar("T")
@@ -28,6 +37,10 @@ class RefusedError(SwarmdError):
     def __init__(self, status: int, message: str) -> None:
         super().__init__(message)
         self.status = status
+
+
+class LeaderlessError(UnavailableError):
+    """No manager could answer, and one of them has no leader."""
 
 
 class MisdirectedError(UnavailableError):
@@ -109,4 +122,18 @@ async def ask_any(managers: Sequence[str], request: Callable[[str], Awaitable[T]
             raise (ForbiddenError if error.status in (401, 403) else InvalidInputError)(
                 error.message
             ) from error
-    raise UnavailableError(f"{NO_MANAGER}: {'; '.join(dict.fromkeys(reasons))}")
+    kind = LeaderlessError if str(NoLeaderError()) in reasons else UnavailableError
+    raise kind(f"{NO_MANAGER}: {'; '.join(dict.fromkeys(reasons))}")
+
+
+async def ask_after_election(
+    managers: Sequence[str], request: Callable[[str], Awaitable[T]], clock: Clock
+) -> T:
+    """As ``ask_any``, but waits up to ``ELECTION_SECONDS_MAX`` for the managers to elect a leader."""
+    deadline = clock.monotonic() + ELECTION_SECONDS_MAX
+    while clock.monotonic() < deadline:
+        try:
+            return await ask_any(managers, request)
+        except LeaderlessError:
+            await clock.sleep(ELECTION_PAUSE_SECONDS)
+    return await ask_any(managers, request)

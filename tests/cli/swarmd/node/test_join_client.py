@@ -7,9 +7,20 @@ from pathlib import Path
 import pytest
 
 from cli.swarmd.node.join import RETRY_SECONDS_MAX, ask_any, join_raft
-from cli.swarmd.node.manager_client import MisdirectedError, RefusedError
+from cli.swarmd.node.manager_client import (
+    ELECTION_SECONDS_MAX,
+    MisdirectedError,
+    RefusedError,
+    ask_after_election,
+)
 from cli.swarmd.node.state_directory import Membership
-from common.errors import ForbiddenError, InvalidInputError, SwarmdError, UnavailableError
+from common.errors import (
+    ForbiddenError,
+    InvalidInputError,
+    NoLeaderError,
+    SwarmdError,
+    UnavailableError,
+)
 from common.pki.files import Tls
 from manager.raft.membership import Peer, RaftStatus
 from tests.support.fake_clock import FakeClock
@@ -69,6 +80,24 @@ REFUSED: dict[str, tuple[Answers, type[SwarmdError], str]] = {
 async def test_gives_up(answers: Answers, kind: type[SwarmdError], message: str) -> None:
     with pytest.raises(kind, match=message):
         await ask_any(list(answers), Managers(answers).ask)
+
+
+async def test_a_join_waits_for_an_election_but_not_for_ever():
+    clock, electing, lost = (
+        FakeClock(),
+        Managers({"a": NoLeaderError()}),
+        Managers({"a": NoLeaderError()}),
+    )
+    joins = [
+        asyncio.create_task(ask_after_election(["a"], one.ask, clock)) for one in (electing, lost)
+    ]
+    await clock.advance(2)
+    electing.answers["a"] = "yes"
+    await clock.advance(ELECTION_SECONDS_MAX)
+    assert joins[0].result() == "yes"
+    assert "does not have a leader" in str(joins[1].exception())
+    with pytest.raises(UnavailableError, match="cannot be reached"):
+        await ask_after_election(["a"], Managers({"a": DOWN}).ask, clock)
 
 
 ME = Peer(member_id="a" * 16, node_id="node", address="host:2377")
