@@ -47,7 +47,7 @@ class Anything:
 
 def all_routes() -> set[str]:
     every: Any = Anything()
-    both = [*node_routes(*[every] * 4), *cluster_routes(*[every] * 5)]
+    both = [*node_routes(*[every] * 4), *cluster_routes(*[every] * 6)]
     return {f"{one.method} {one.path.replace(':.+', '')}" for one in both}
 
 

@@ -114,8 +114,9 @@ def test_creating_services_is_measured(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv(QUICK_VARIABLE, "1")
     rows = {row.name: row.value for row in api.measure()}
     clients = ("1 client", "16 clients")
-    names = ("ping", "service create", "service create, 3 managers")
-    assert rows.keys() == {f"{name}, {number}" for name in names for number in clients}
+    names = ("ping", "service create", "service create, 3 managers", "service create by credential")
+    cpu = {f"{names[-1]}, {number}, CPU" for number in clients}
+    assert rows.keys() == {f"{name}, {number}" for name in names for number in clients} | cpu
     assert min(rows.values()) > 0
 
 

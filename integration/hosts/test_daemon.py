@@ -605,7 +605,7 @@ def test_a_client_that_says_nothing_or_too_much_is_cut_off(bare_host: Host) -> N
     patched(
         bare_host,
         "cli.swarmd.listeners",
-        "patched.KEEPALIVE_SECONDS = 5.0\npatched.CONNECTIONS_MAX = 20",
+        "import cli.swarmd.local_api as api\napi.KEEPALIVE_SECONDS = 5.0\npatched.CONNECTIONS_MAX = 20",
     )
     bare_host.start()
     with raw_connection(bare_host) as silent, raw_connection(bare_host) as slow:

@@ -26,7 +26,7 @@ def test_down_removes_containers_that_were_started_by_hand(host: PretendHost) ->
     host.run(BIN / "swarmctl", "network", "create", "mine")
     host.run(BIN / "swarmctl", "run", "-d", "--name", "byhand", "--network", "mine", "hello:1")
     done = host.run(QUICKSTART, "down", seconds=SECONDS_MAX).stdout
-    assert "started by hand: byhand" in done
+    assert "standalone containers: byhand" in done
     assert host.picture() ^ before == set()
     assert "nothing to undo" in host.run(QUICKSTART, "down").stdout
 

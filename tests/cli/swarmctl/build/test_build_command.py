@@ -109,7 +109,7 @@ def test_flags_become_parameters(
 REFUSED = {
     ("--secret", "id=a,src=/nowhere"): "file /nowhere not found",
     ("--secret", "id=a,env=NOT_THERE"): "environment variable NOT_THERE is not set",
-    ("--ssh", "default"): "no ssh agent runs",
+    ("--ssh", "default"): "no SSH agent is running",
     ("--output", "type=oci"): "type must be one of",
     ("--push",): "the image has no name",
     ("--build-context", "a=../nowhere"): "no such directory: ../nowhere",
