@@ -65,6 +65,7 @@ def without_kept_back(value: Any) -> Any:
                 spec_version=0,
                 has_abandoned_volumes=False,
                 drained_at=0.0,
+                was_manager=False,
             )
         case Task():
             ports = value.status.port_status and replace(value.status.port_status, at_addresses=())
