@@ -14,7 +14,7 @@ from dataclasses import dataclass
 from enum import IntEnum
 
 from common.errors import SystemFailureError
-from worker.containerfs.layer import LayerRules, pack_layer
+from worker.containerfs.layer import OLD_LAYER_HINT, LayerRules, pack_layer
 from worker.containerfs.pack import Write
 from worker.kernel.fs.directory_trees import open_beneath, walk
 
@@ -85,7 +85,7 @@ def _change(
             if _has(held, _REDIRECTED):
                 raise SystemFailureError(
                     f"{os.fsdecode(path)!r} was renamed with an overlayfs redirect, which is not supported",
-                    hint="disable the overlay module's redirect_dir option",
+                    hint=OLD_LAYER_HINT,
                 )
         finally:
             os.close(held)

@@ -28,6 +28,11 @@ _NUMBER_MAX: Final = 0o7777777
 _SIZE_MAX: Final = 0o77777777777
 _OPAQUE: Final = "trusted.overlay.opaque"
 _REDIRECT: Final = "trusted.overlay.redirect"
+_METACOPY: Final = "trusted.overlay.metacopy"
+OLD_LAYER_HINT: Final = (
+    "an earlier release wrote this container or its image: "
+    "recreate the container, rebuild the image with --no-cache, or use `docker export`"
+)
 _WHITEOUT: Final = b".wh."
 _HELD: Final = os.O_PATH | os.O_NOFOLLOW | os.O_CLOEXEC
 _READ: Final = os.O_RDONLY | os.O_NONBLOCK | os.O_NOCTTY | os.O_CLOEXEC
@@ -58,7 +63,7 @@ def pack_layer(upper: int, write: Callable[[bytes], object], rules: LayerRules) 
 
     Raises:
         InvalidInputError: the layer exceeds the limits of an image.
-        SystemFailureError: a file shrank, or the kernel keeps a renamed directory in a way of its own.
+        SystemFailureError: a file shrank, or the directory has an overlayfs redirect or metadata-only copy.
         OSError: the disk failed.
     """
     return _Packer(write, rules).pack(upper)
@@ -87,7 +92,7 @@ class _Packer:
         if _REDIRECT in attributes:
             raise SystemFailureError(
                 f"{os.fsdecode(path)!r} was renamed with an overlayfs redirect, which is not supported",
-                hint="disable the overlay module's redirect_dir option",
+                hint=OLD_LAYER_HINT,
             )
         seconds = self._seconds(found, directory, b".")
         self._header(path + b"/", found, seconds, _DIRECTORY, attributes=attributes)
@@ -157,6 +162,11 @@ class _Packer:
             file = os.open(f"/proc/self/fd/{held}", _READ)
         try:
             attributes = _attributes(file)
+            if _METACOPY in attributes:
+                raise SystemFailureError(
+                    f"{os.fsdecode(path)!r} is a metadata-only overlayfs copy and cannot be stored in an image",
+                    hint=OLD_LAYER_HINT,
+                )
             self._header(path, found, seconds, _FILE, size=found.st_size, attributes=attributes)
             left = found.st_size
             while left:
@@ -282,7 +292,7 @@ def _attributes(file: int) -> dict[str, bytes]:
         raise
     found = {}
     for name in names:
-        if name in (_OPAQUE, _REDIRECT) or _is_shown(name):
+        if name in (_OPAQUE, _REDIRECT, _METACOPY) or _is_shown(name):
             with suppress(OSError):  # one that this kernel lists and does not give
                 found[name] = os.getxattr(file, name)
     return found

@@ -2,6 +2,7 @@
 
 import os
 
+from worker.kernel.fs.overlay_features import feature_options
 from worker.kernel.syscalls import MS_RDONLY, mount
 
 TYPE_CHECKING = False
@@ -24,7 +25,7 @@ def mount_overlay(lower: "Sequence[str]", merged: str, *, upper: str = "", work:
     opened: list[int] = []
     try:
         opened += [os.open(path, _DIRECTORY) for path in lower]
-        options = "lowerdir=" + ":".join(map(str, opened))
+        options = f"{feature_options(lower, upper)},lowerdir=" + ":".join(map(str, opened))
         if upper:
             opened += [os.open(path, _DIRECTORY) for path in (upper, work)]
             options += f",upperdir={opened[-2]},workdir={opened[-1]}"
