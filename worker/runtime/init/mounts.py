@@ -33,7 +33,6 @@ if TYPE_CHECKING:
     from worker.runtime.order_types import FileOrder, MountOrder
 
 _PROPAGATIONS = {"slave": MS_SLAVE, "shared": MS_SHARED, "private": MS_PRIVATE}
-_PAGE_BYTES = 4096
 _SCRATCH = "/dev/.files"
 _OF_FILES = MOUNT_ATTR_RDONLY | MOUNT_ATTR_NOSUID | MOUNT_ATTR_NODEV | MOUNT_ATTR_NOEXEC
 
@@ -178,8 +177,11 @@ def make_files(mounts: "list[MountOrder]", scratch: str = _SCRATCH) -> dict[int,
     if not wanted:
         return {}
     os.mkdir(scratch, 0o700)
-    pages = sum(len(file["data"]) // _PAGE_BYTES + 1 for file in wanted.values())
-    options = f"mode=711,size={(pages + 1) * _PAGE_BYTES},nr_inodes={len(wanted) + 2}"
+    page_bytes = os.sysconf(
+        "SC_PAGE_SIZE"
+    )  # Each file takes whole pages: 16K or 64K on some ARM hosts.
+    pages = sum(len(file["data"]) // page_bytes + 1 for file in wanted.values())
+    options = f"mode=711,size={(pages + 1) * page_bytes},nr_inodes={len(wanted) + 2}"
     strict = MS_NOSUID | MS_NODEV | MS_NOEXEC
     syscalls.mount("tmpfs", scratch, "tmpfs", strict, options)
     trees = {}
