@@ -14,6 +14,7 @@ from common.model.placement import Platform
 from common.model.resources import GenericResource, Resources
 from worker.containers.log_drivers import DRIVERS, JOURNAL_SOCKET, JOURNALD
 from worker.kernel.cgroup.detect import cgroup_version
+from worker.kernel.cgroup.support import limit_support
 from worker.runtime.apparmor_profile import DEFAULT_PROFILE, AppArmor
 from worker.runtime.oci_runtimes import Runtimes
 
@@ -105,6 +106,9 @@ def machine_facts(
         generic_resources=description.resources.generic_resources,
         docker_root_dir=str(data_root),
         cgroup_version=cgroup_version(),
+        memory_limit=limit_support().memory,
+        swap_limit=limit_support().memory,
+        warnings=tuple(limit_support().warnings()),
         labels=tuple(f"{key}={value}" for key, value in sorted(description.engine.labels.items())),
         network_plugins=tuple(
             plugin.name for plugin in description.engine.plugins if plugin.type == "Network"

@@ -438,7 +438,8 @@ class WorkerNode:
             n_fd=_open_files(),
             cdi_directories=self._cdi.directories,
             cdi_devices=tuple(sorted((await asyncio.to_thread(self._cdi.registry)).found)),
-            warnings=tuple(
+            warnings=machine.warnings
+            + tuple(
                 f"WARNING: {fault}"
                 for fault in (
                     self._disk.fault,

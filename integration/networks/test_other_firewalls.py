@@ -24,6 +24,7 @@ from integration.support.network_lab import (
     sh,
 )
 from worker.balancer.table import Backend, PublishedPort
+from worker.kernel.cgroup.support import limit_support
 from worker.network.attachment import Join
 
 CONTAINER = "1" * 64
@@ -225,7 +226,7 @@ def test_published_ports_of_services_pass_or_it_is_said_why_not(host: Host) -> N
     host.inside("iptables-nft", "-P", "FORWARD", "DROP")
     host.create_hello("--replicas", "2")
     assert ask_service() == 0
-    assert "WARNING" not in host.ctl("info").stdout
+    assert (host.engine.get("/info")["Warnings"] or []) == limit_support().warnings()
     host.stop()
     host.options = ["--iptables=false"]
     host.start()

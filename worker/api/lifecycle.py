@@ -142,9 +142,10 @@ class Lifecycle:
         raw = await read_json(request)
         if not isinstance(raw, dict | None):
             raise InvalidInputError("invalid JSON: expected an object")
-        wanted = update_of(parse(WireUpdate, raw or {}, "config"), cpus=self._describe().cpus)
+        node = self._describe()
+        wanted = update_of(parse(WireUpdate, raw or {}, "config"), cpus=node.cpus)
         updated = await self._engine.update(container_id, wanted)
-        return json_response({"Warnings": list(update_warnings(wanted, updated.config))})
+        return json_response({"Warnings": list(update_warnings(wanted, updated.config, node))})
 
     async def wait(self, request: web.Request) -> web.StreamResponse:
         """``POST /containers/{id}/wait``: sends the headers at once, the body after the exit.

@@ -10,6 +10,7 @@ from worker.api.parse.node import Node
 from worker.containers.engine import LocalEngine
 from worker.containers.record import Container
 from worker.kernel.cgroup.detect import cgroup_version, has_realtime_limits
+from worker.kernel.cgroup.support import limit_support
 from worker.runtime.apparmor_profile import AppArmor
 
 SELINUX = "/sys/fs/selinux/enforce"
@@ -33,6 +34,7 @@ def node_of(engine: LocalEngine, network: NodeNetworks) -> Node:
         cpus=os.cpu_count() or 1,
         cgroup_version=_cgroup_version(),
         has_realtime=_has_realtime_limits(),
+        limit_support=limit_support(),
         has_apparmor=AppArmor().default_profile != "",
         has_selinux=Path(SELINUX).exists(),
     )

@@ -5,13 +5,16 @@ connection ends (``supervision``). Closing it leaves supervisor and containers a
 """
 
 import asyncio
+import logging
 from collections.abc import Mapping, Sequence
+from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Self
 
 from common.errors import InvalidInputError, NotFoundError, SystemFailureError, UnavailableError
 from common.system.clock import Clock, SystemClock
 from worker.kernel.cgroup.detect import open_cgroups
+from worker.kernel.cgroup.support import limit_support
 from worker.runtime import wire
 from worker.runtime.apparmor_profile import DEFAULT_PROFILE, AppArmor
 from worker.runtime.bundle import (
@@ -27,7 +30,13 @@ from worker.runtime.exec_client import Ends, SpawnedProcess
 from worker.runtime.exec_user import check_user
 from worker.runtime.init.hooks import seconds_of
 from worker.runtime.order_types import ExecOrder
-from worker.runtime.start_order import check_id, plain_limits, spawn_order, start_order
+from worker.runtime.start_order import (
+    check_id,
+    plain_limits,
+    spawn_order,
+    start_order,
+    supported_limits,
+)
 from worker.runtime.streams import AttachedStreams
 from worker.runtime.supervisor_process import SupervisorProcess
 from worker.runtime.usage import read_usage
@@ -100,7 +109,7 @@ class RuntimeClient:
 
     async def start(self, bundle: Bundle) -> int:
         """Runs the container's first process; returns its pid on the host once it has exec'd."""
-        order = start_order(bundle)
+        order = start_order(replace(bundle, limits=_supported(bundle.id, bundle.limits)))
         if bundle.apparmor == DEFAULT_PROFILE:
             await self._apparmor.load()
         seconds = REQUEST_SECONDS + sum(map(seconds_of, order["hooks"]))
@@ -274,6 +283,7 @@ class RuntimeClient:
     async def limit(self, container_id: str, limits: CgroupLimits) -> None:
         """Changes the limits of a running container: all of them, or none if the kernel refuses one."""
         check_id(container_id)
+        limits = _supported(container_id, limits)
         await self._supervision.ask_again(wire.LIMIT, (container_id, plain_limits(limits)))
 
     async def usage(self, container_id: str) -> Usage:
@@ -320,3 +330,13 @@ def _triple(answer: object) -> tuple[int, bool, float]:
             return code, oom_killed, at
         case _:
             raise SystemFailureError(f"invalid exit status from the supervisor: {answer!r}")
+
+
+def _supported(container_id: str, limits: CgroupLimits) -> CgroupLimits:
+    supported = supported_limits(limits, limit_support())
+    if supported != limits:
+        logging.getLogger(__name__).warning(
+            "container %s: discarded limits that the kernel does not support; see `swarmctl info`",
+            container_id,
+        )
+    return supported

@@ -2,11 +2,12 @@
 
 import resource
 from collections.abc import Sequence
-from dataclasses import asdict
+from dataclasses import asdict, replace
 
 from common.errors import InvalidInputError, NotImplementedHereError
 from worker.kernel.cgroup.device_rules import DeviceRuleError, Rule, parse_rule
 from worker.kernel.cgroup.parent import parent_path
+from worker.kernel.cgroup.support import LimitSupport
 from worker.runtime.bundle import (
     Bundle,
     BundleMount,
@@ -389,6 +390,22 @@ def _namespaces(bundle: Bundle) -> NamespacesOrder:
     if bool(requested.uid_mappings) != bool(requested.gid_mappings):
         raise InvalidInputError("UID and GID mappings must be specified together")
     return modes
+
+
+def supported_limits(limits: CgroupLimits, support: LimitSupport) -> CgroupLimits:
+    """The limits without those that the kernel lacks."""
+    if not support.io_weight:
+        limits = replace(limits, blkio_weight=0)
+    if support.memory:
+        return limits
+    return replace(
+        limits,
+        memory_bytes=0,
+        memory_swap_bytes=0,
+        memory_reservation_bytes=0,
+        memory_swappiness=-1,
+        oom_kill_disable=False,
+    )
 
 
 def plain_limits(limits: CgroupLimits) -> dict[str, int | str]:

@@ -17,8 +17,10 @@ import pytest
 from common.model.container_spec import BindOptions, HealthConfig, TmpfsOptions, VolumeOptions
 from common.model.engine_json import json_name
 from tests.support.local_node import Node, local_node
+from worker.api import machine
 from worker.api.parse import wire
 from worker.containers.record import DeviceRequest, RestartPolicy
+from worker.kernel.cgroup.support import LimitSupport
 
 MB = 1024 * 1024
 MAC = "02:00:00:00:00:42"
@@ -330,7 +332,8 @@ class RefusedError(Exception):
 
 
 @pytest.fixture
-async def node(tmp_path: Path) -> AsyncIterator[Node]:
+async def node(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Node]:
+    monkeypatch.setattr(machine, "limit_support", LimitSupport)
     async with local_node(tmp_path) as made:
         await made.load(Cmd=["serve"])
         await create(made, {"Volumes": {"/of-other": {}}}, name="other")
@@ -430,3 +433,17 @@ async def test_a_field_warns_in_a_mode_where_it_has_no_effect(node: Node) -> Non
     assert "Endpoint settings are discarded" in warning
     updated = await post(node, "/containers/other/update", {"MemorySwap": 64 * MB})
     assert updated == {"Warnings": ["MemorySwap has no effect without a memory limit."]}
+
+
+async def test_limits_that_the_kernel_lacks_warn(
+    node: Node, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(
+        machine, "limit_support", lambda: LimitSupport(memory=False, io_weight=False)
+    )
+    limits = {"Memory": 64 * MB, "MemoryReservation": 32 * MB, "BlkioWeight": 70}
+    created = (await create(node, host(**limits)))["warnings"]
+    updated = await post(node, "/containers/other/update", limits | {"MemorySwap": -1})
+    assert updated["Warnings"] == created
+    for warning, words in zip(created, ("memory limit", "soft limit", "I/O weight"), strict=True):
+        assert words in warning

@@ -1,10 +1,11 @@
 """The facts about the node that the parsers of container requests need."""
 
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 from worker.api.parse.joins import FindNetwork
 from worker.containers.record import Container
+from worker.kernel.cgroup.support import LimitSupport
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -19,5 +20,6 @@ class Node:
     cgroup_version: str = "1"
     has_realtime: bool = False
     """Whether its kernel limits real-time processes."""
+    limit_support: LimitSupport = field(default_factory=LimitSupport)
     has_apparmor: bool = False
     has_selinux: bool = False

@@ -28,7 +28,9 @@ def create_warnings(wire: WireCreate, config: ContainerConfig, node: Node) -> tu
     return tuple(found)
 
 
-def update_warnings(wanted: ContainerUpdate, config: ContainerConfig) -> tuple[str, ...]:
+def update_warnings(
+    wanted: ContainerUpdate, config: ContainerConfig, node: Node
+) -> tuple[str, ...]:
     """The warnings for an update that has resulted in ``config``."""
     found = {
         "MemorySwap has no effect without a memory limit.": (
@@ -38,7 +40,24 @@ def update_warnings(wanted: ContainerUpdate, config: ContainerConfig) -> tuple[s
             wanted.restart is not None and config.task_id
         ),
     }
-    return tuple(_true(found))
+    unsupported = _unsupported(
+        node, wanted.memory_bytes, wanted.memory_reservation_bytes, wanted.blkio_weight
+    )
+    return (*_true(found), *_true(unsupported))
+
+
+def _unsupported(
+    node: Node, memory: int | None, reservation: int | None, weight: int | None
+) -> Mapping[str, object]:
+    support = node.limit_support
+    return {
+        "Your kernel does not support memory limit capabilities or the cgroup is not mounted. "
+        "Limitation discarded.": memory and not support.memory,
+        "Your kernel does not support memory soft limit capabilities or the cgroup is not mounted. "
+        "Limitation discarded.": reservation and not support.memory,
+        "Your kernel does not support Block I/O weight or the cgroup is not mounted. "
+        "Weight discarded.": weight and not support.io_weight,
+    }
 
 
 def _true(conditions: Mapping[str, object]) -> Iterator[str]:
@@ -46,17 +65,24 @@ def _true(conditions: Mapping[str, object]) -> Iterator[str]:
 
 
 def _resources(config: ContainerConfig, node: Node) -> Mapping[str, object]:
-    host, on_v2 = config.host, node.cgroup_version == "2"
+    host, resources = config.host, config.resources
+    has_v1_memory = node.cgroup_version == "1" and node.limit_support.memory
     return {
+        **_unsupported(
+            node,
+            resources.limits.memory_bytes,
+            resources.reservations.memory_bytes,
+            host.blkio_weight,
+        ),
         "OOM killer is disabled for the container, but no memory limit is set, this can result in "
         "the system running out of resources.": (
             host.oom_kill_disable and not config.resources.limits.memory_bytes
         ),
         "Your kernel does not support OomKillDisable. OomKillDisable discarded.": (
-            host.oom_kill_disable and on_v2
+            host.oom_kill_disable and not has_v1_memory
         ),
         "Your kernel does not support memory swappiness capabilities or the cgroup is not mounted. "
-        "Memory swappiness discarded.": host.memory_swappiness >= 0 and on_v2,
+        "Memory swappiness discarded.": host.memory_swappiness >= 0 and not has_v1_memory,
         "Device request options are discarded: the CDI specification configures the devices.": (
             any(request.options for request in host.device_requests)
         ),
