@@ -5,7 +5,8 @@
 # shellcheck disable=SC2034 # for those who source this
 requirements="python3 ip nft ps libnftables.so.1 libseccomp.so.2"
 python_least=3.11
-kernel_least=5.16
+# System calls and their numbers, which are the same on every architecture. Linux 5.12 has them all.
+kernel_calls="clone3=435 close_range=436 openat2=437 mount_setattr=442"
 apt_tries=30
 
 # The first Python that is new enough and can make environments; the distribution's before others.
@@ -118,7 +119,16 @@ need() {
     [ -z "$missing" ] || die "still missing after installing $packages:$missing. This release of the distribution may be too old"
 }
 
+# Distributions backport features, so the version says little. Each call gets invalid arguments and has no effect.
 need_kernel() {
-    [ "$(printf '%s\n%s\n' "$kernel_least" "$(uname -r)" | sort -V | head -n 1)" = "$kernel_least" ] ||
-        die "swarmd needs Linux $kernel_least or newer; this is $(uname -r)"
+    python=$(find_python) || die "swarmd needs Python $python_least or newer"
+    # shellcheck disable=SC2086 # a list of words
+    missing=$("$python" -I -c '
+import ctypes, errno, sys
+libc = ctypes.CDLL(None, use_errno=True)
+for name, number in (call.split("=") for call in sys.argv[1:]):
+    if libc.syscall(*map(ctypes.c_long, (int(number), -1, 0, 0, 0, 0))) < 0 and ctypes.get_errno() == errno.ENOSYS:
+        print("", name, end="")
+' $kernel_calls) || die "cannot check the kernel's system calls"
+    [ -z "$missing" ] || die "this kernel ($(uname -r)) lacks system calls that swarmd needs:$missing. Use Linux 5.14 or newer"
 }

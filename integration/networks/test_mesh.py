@@ -25,6 +25,7 @@ from integration.support.mesh_lab import (
 from integration.support.network_lab import ask, ask_by_datagram, open_in, serving, sh
 from worker.balancer.unreachable_nodes import EffectiveRecords, as_suspected
 from worker.balancer.userland_proxy.tcp import header
+from worker.dataplane import return_path
 from worker.dataplane.failure_detector import EchoRequests
 from worker.kernel.namespaces import in_network_namespace_at
 from worker.kernel.net.stray_segment import packet
@@ -194,6 +195,23 @@ def test_every_node_leads_to_every_task_and_shows_the_client_as_asked(tmp_path: 
             assert await clean(world)
 
     in_world(tmp_path, 3, body)
+
+
+def test_published_ports_work_without_the_egress_hook(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def body(world: World) -> None:
+        await the_ingress(world)
+        async with service(world, 1, INGRESS) as made:
+            await world.tell(MESH, *made.tasks)
+            for host in world.hosts:
+                found = await answers(world.client, host.address, HIDDEN, 1)
+                assert found == {f"s0 169.254.0.{host.number}": 1}
+
+    unknown_hook = "add chain netdev swarmd-mesh out { type filter hook unknown priority 0; }"
+    monkeypatch.setattr(return_path, "_egress_chain", lambda _: unknown_hook)
+    monkeypatch.setattr(return_path, "has_egress_hook", return_path.has_egress_hook.__wrapped__)
+    in_world(tmp_path, 2, body)
 
 
 def test_a_client_of_a_published_port_stays_with_its_task_where_asked(tmp_path: Path) -> None:

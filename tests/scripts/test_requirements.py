@@ -59,14 +59,17 @@ need {THINGS}
 
 
 @pytest.mark.parametrize("shell", SHELLS, ids=" ".join)
-@pytest.mark.parametrize(
-    ("release", "is_enough"),
-    [("5.16.0", True), ("6.1.0-28-amd64", True), ("5.4.0-200-generic", False), ("5.15.9", False)],
-)
-def test_looks_at_the_kernel(shell: list[str], release: str, *, is_enough: bool) -> None:
-    done = script(shell, f"uname() {{ echo {release}; }}\nneed_kernel")
-    assert (done.returncode == 0) is is_enough
-    assert is_enough or f"needs Linux 5.16 or newer; this is {release}" in done.stderr
+def test_probes_the_kernel_whatever_its_version(shell: list[str]) -> None:
+    text = """
+uname() { echo 5.14.0; }
+need_kernel
+echo accepted
+kernel_calls="$kernel_calls unknown=1023"
+need_kernel
+"""
+    done = script(shell, text)
+    assert (done.returncode, done.stdout) == (1, "accepted\n")
+    assert "(5.14.0) lacks system calls that swarmd needs: unknown." in done.stderr
 
 
 @pytest.mark.parametrize("shell", SHELLS, ids=" ".join)

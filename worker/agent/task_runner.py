@@ -49,6 +49,7 @@ from worker.agent.task_machine import (
 )
 from worker.balancer.table import Backend
 from worker.containers.record import Container, ContainerFile, ContainerState
+from worker.dataplane.return_path import check_client_addresses
 
 WORK_AT_ONCE: Final = 16
 """Containers being made or started at the same time on one node."""
@@ -429,6 +430,7 @@ class TaskRunner:
         if self.task is None:
             return
         deps = self._deps
+        check_client_addresses(self.task)
         await self._wait_for_networks()
         names = deps.dataplane_sync.network_name
         config = container_of(self.task, deps.node_id, deps.describe(), names)

@@ -3,17 +3,24 @@
 Each node's link into the ingress network has a MAC address that ends in the node's mesh address. The task's namespace
 stores these four bytes as the connection mark, routes replies with such a mark to an unused gateway address, and writes
 the mark back into the destination MAC. So a task needs no configuration for each node, and sees the clients' addresses.
+
+This needs the nftables egress hook (Linux 5.16). Without it, tasks can only reply to a node's mesh address.
 """
 
 import asyncio
 import ipaddress
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
+from concurrent.futures import ThreadPoolExecutor
+from functools import cache
 from pathlib import Path
 from typing import Final
 
 from common.errors import SystemFailureError
+from common.model.endpoint import ClientAddress, PortConfig, PublishMode
+from common.model.task import Task
 from common.network.data_path import NODE_NUMBER_MAX, mesh_address
+from common.services.service_labels import client_address_of
 from worker.kernel.namespaces import in_network_namespace
 from worker.kernel.net import links, neighbours, policy_routes
 from worker.kernel.net.interface_name import in_nft
@@ -21,6 +28,7 @@ from worker.kernel.net.neighbours import Entry, Table
 from worker.kernel.net.netns import NetworkNamespace
 from worker.kernel.nft.mac_from_mark import append_rule
 from worker.kernel.nft.nftables import Netfilter, NetfilterError
+from worker.kernel.syscalls import CLONE_NEWNET, unshare
 from worker.network.attachment import Sandbox
 
 TABLE: Final = "swarmd-mesh"
@@ -55,14 +63,69 @@ def return_rules(interface: str) -> str:
             f"add chain inet {TABLE} {MARK} {{ type route hook output priority -150; }}",
             f"add rule inet {TABLE} {MARK} ct direction reply {is_marked} meta mark set ct mark",
             f"add table netdev {TABLE}",
-            f"add chain netdev {TABLE} {OUT} {{ type filter hook egress device {in_nft(interface)} priority 0; }}",
+            _egress_chain(interface),
             "",
         ]
     )
 
 
+def _egress_chain(interface: str) -> str:
+    return f"add chain netdev {TABLE} {OUT} {{ type filter hook egress device {in_nft(interface)} priority 0; }}"
+
+
+@cache
+def has_egress_hook() -> bool:
+    """Whether the kernel and libnftables support the egress hook; probed once, in a temporary network namespace.
+
+    Raises:
+        SystemFailureError: the kernel refused the namespace, or nftables does not work at all.
+    """
+
+    def probe() -> bool:
+        unshare(CLONE_NEWNET)
+        netfilter = Netfilter()
+        try:
+            netfilter.run(f"add table inet {TABLE}")
+            try:
+                netfilter.run(f"add table netdev {TABLE}\n{_egress_chain('lo')}")
+            except NetfilterError:
+                return False
+            return True
+        finally:
+            netfilter.close()
+
+    try:
+        with ThreadPoolExecutor(1) as thread:
+            return thread.submit(probe).result()
+    except OSError as error:
+        raise SystemFailureError(f"cannot probe for the nftables egress hook: {error}") from error
+
+
+def check_client_addresses(task: Task) -> None:
+    """Rejects a task that could not reply to its clients from this node.
+
+    Raises:
+        SystemFailureError: a port preserves client addresses, and the kernel has no egress hook.
+    """
+    for port in task.ports:
+        if _is_preserved(port, task.service_labels) and not has_egress_hook():
+            raise SystemFailureError(
+                f"port {port.published_port}: preserve-source-ip needs the nftables egress hook (Linux 5.16)",
+                hint="upgrade this node's kernel, or use proxy-protocol or mode=host",
+            )
+
+
+def _is_preserved(port: PortConfig, labels: Mapping[str, str]) -> bool:
+    if port.publish_mode is not PublishMode.INGRESS:
+        return False
+    try:
+        return client_address_of(port, labels) is ClientAddress.PRESERVED
+    except ValueError:  # An invalid label in an old spec selects the default.
+        return False
+
+
 def ensure_return_path(namespace: Path, interface: str) -> None:
-    """Sets up the return path in a task's namespace; an intact one is left as it is.
+    """Sets up the return path in a task's namespace; an intact one is left as it is. Needs ``has_egress_hook``.
 
     Args:
         namespace: the file that stands for the task's network namespace.
@@ -72,6 +135,8 @@ def ensure_return_path(namespace: Path, interface: str) -> None:
         SystemFailureError: the kernel refused.
     """
     try:
+        if not has_egress_hook():
+            return
         with NetworkNamespace(namespace) as inside:
             index = links.index_of(inside.socket, interface)
             gateway = Entry(Table.NEIGHBOURS, index, GATEWAY.packed, GATEWAY_MAC)
