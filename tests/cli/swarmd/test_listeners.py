@@ -5,11 +5,13 @@ import json
 import os
 import socket
 from collections.abc import Iterator
+from contextlib import AsyncExitStack
 from pathlib import Path
 
 import pytest
-from aiohttp import ClientSession, UnixConnector, web
+from aiohttp import ClientConnectionError, ClientSession, UnixConnector, web
 
+from cli.swarmd import listeners
 from cli.swarmd.listeners import Listeners, all_addresses
 from cli.swarmd.local_api import LocalApi
 from cli.swarmd.options import Options
@@ -83,6 +85,23 @@ async def test_a_given_socket_whose_file_is_gone_is_made_anew(
     options = Options(exec_root=tmp_path, host=(f"unix://{path}",))
     async with Listeners(application, options, LocalApi(), {path: bound}):
         assert await ask(path) == "here"
+
+
+async def test_a_full_listener_does_not_lock_out_another(tmp_path, monkeypatch):
+    monkeypatch.setattr(listeners, "CONNECTIONS_MAX", 3)
+    full, other = tmp_path / "full.sock", tmp_path / "other.sock"
+    application = web.Application()
+    application.router.add_get("/", answer)
+    options = Options(exec_root=tmp_path, host=(f"unix://{full}", f"unix://{other}"))
+    async with Listeners(application, options, LocalApi()), AsyncExitStack() as stack:
+        for _ in range(3):
+            reader, writer = await asyncio.open_unix_connection(str(full))
+            stack.callback(writer.close)
+            writer.write(b"GET / HTTP/1.1\r\nHost: a\r\n\r\n")
+            await reader.readuntil(b"here")
+        with pytest.raises(ClientConnectionError):
+            await ask(full)
+        assert await ask(other) == "here"
 
 
 MALFORMED = {

@@ -1,19 +1,26 @@
 """Authentication on the API port, and the limits of its connections."""
 
 import asyncio
+import random
 import ssl
 from contextlib import AsyncExitStack, suppress
 from dataclasses import replace
+from types import SimpleNamespace
 
 import aiohttp
 import pytest
+from aiohttp import web
 
+from cli.swarmd.applications import Applications
+from cli.swarmd.local_api import api_runner
 from common.errors import UnauthorizedError
 from common.model.cluster import RootCa, RootRotation
 from common.model.node import Role
+from common.pki.api_certificates import api_server_context
 from common.pki.authority import Root, cross_sign, new_request, new_root, sign
 from common.pki.identity import MANAGER_NAME, PeerIdentity, identity_in
 from manager.access import connections, gate
+from manager.audit.log import AuditLog
 from manager.store.changes import Update
 from tests.support.api_swarm import NOW
 from tests.support.fake_swarm import CLUSTER_ID
@@ -62,6 +69,27 @@ async def test_a_nodes_certificate_is_no_credential(port, role):
     context = port.context(sign(root_of(port), request, node, NOW, 20 * 365 * 86400), key)
     status, message = await port.call(context, "GET", SELF)
     assert (status, message.split(" (")[0]) == (401, "a node's certificate is not a credential")
+
+
+async def test_a_credential_is_not_root_on_a_tlsverify_listener_that_trusts_the_swarm(port):
+    swarm, root = port.swarm, root_of(port)
+    worker = SimpleNamespace(routes=list, find_container=None)
+    log = AuditLog(port.directory / "audit", swarm.clock)
+    made = Applications(swarm.node, worker, swarm.events, log, swarm.clock, random.Random(1))
+    runner = api_runner(made.unrestricted(has_tls=True))
+    await runner.setup()
+    context = api_server_context(root, root.certificate, ["127.0.0.1"], CLUSTER_ID, NOW)
+    await web.TCPSite(runner, "127.0.0.1", 0, ssl_context=context).start()
+    url = f"https://127.0.0.1:{runner.addresses[0][1]}/swarm"
+    try:
+        async with (
+            aiohttp.ClientSession() as session,
+            session.get(url, ssl=await port.create("anna", "view")) as answer,
+        ):
+            assert answer.status == 401
+            assert "only on the swarm's API port" in await answer.text()
+    finally:
+        await runner.cleanup()
 
 
 async def test_the_server_cannot_pass_as_a_manager(port):

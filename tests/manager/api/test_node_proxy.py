@@ -11,10 +11,11 @@ from aiohttp import ClientPayloadError, web
 from aiohttp.test_utils import TestClient, TestServer
 from aiohttp.typedefs import Handler
 
-from common.access.caller import ROOT
+from common.access.caller import ROOT, Caller
 from common.access.rulings import CALLER
 from common.engine_api.application import engine_application
 from common.engine_api.http import json_response
+from common.model.access import AccessRole, Rights
 from common.model.node import Node, NodeDescription, NodeState, NodeStatus
 from common.protocol.byte_stream import AHEAD_BYTES_MAX, BOUNDS, ByteStream
 from manager.api.node_proxy import NODE, node_proxy
@@ -254,3 +255,20 @@ async def test_one_credential_cannot_take_all_tunnels_to_a_node(
         for end in ends:
             await end.write(ANSWER)
             await end.end()
+
+
+async def test_a_node_that_cannot_enforce_a_role_gets_no_request_of_it(swarm):
+    @web.middleware
+    async def viewer(request, handler):
+        request[CALLER] = Caller(rights=Rights(role=AccessRole.VIEW), credential_id="id")
+        return await handler(request)
+
+    await _add(swarm, "old")
+    await _far_end(swarm, "id-old")
+    application = engine_application(
+        [], server="test", middlewares=[viewer, node_proxy(swarm.node)]
+    )
+    async with TestClient(TestServer(application)) as client:
+        status, text = await _ask(client, "GET", "/containers/json", {NODE: "old"})
+    assert (status, "cannot enforce the role view" in text) == (403, True)
+    swarm.manager.tunnels.streams.pop("id-old").close()  # it was not opened
