@@ -32,6 +32,7 @@ SOURCES = (
     "kernel/cgroup/parent.py",
     "kernel/cgroup/v[12]*.py",
     "kernel/fs/overlay.py",
+    "kernel/fs/overlay_features.py",
     "kernel/syscalls.py",
     "kernel/user_namespaces.py",
 )
