@@ -12,6 +12,8 @@ import signal
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from pathlib import Path
 
+from common.system.pidfd import pidfd_open, pidfd_send_signal
+
 DETACHED_PROGRAMS = (
     "supervisor/main.py",
     "userland_proxy/main.py",
@@ -103,7 +105,7 @@ class Handle:
     def send(self, number: signal.Signals) -> None:
         """Sends a signal; does nothing if the process has exited."""
         with contextlib.suppress(ProcessLookupError):
-            signal.pidfd_send_signal(self._descriptor, number)
+            pidfd_send_signal(self._descriptor, number)
 
     def ends_within(self, seconds: float) -> bool:
         """Waits for the process to exit; returns whether it did."""
@@ -116,7 +118,7 @@ class Handle:
 def opened(pid: int, is_it: Callable[[int], bool]) -> Iterator[Handle | None]:
     """Opens a process if ``is_it`` accepts it; None otherwise, or if it has exited."""
     try:
-        descriptor = os.pidfd_open(pid)
+        descriptor = pidfd_open(pid)
     except ProcessLookupError:
         yield None
         return

@@ -58,7 +58,7 @@ def _refuse_passphrase() -> bytes:
 def _private_file(data: bytes) -> Iterator[str]:
     """Python loads a key only from a file. On Linux that file is in memory; elsewhere it is removed at once."""
     if hasattr(os, "memfd_create") and Path("/proc/self/fd").is_dir():
-        with open(os.memfd_create("key"), "wb", buffering=0) as file:  # noqa: PTH123 - of a descriptor
+        with open(os.memfd_create("key"), "wb", buffering=0) as file:  # noqa: PTH123, TID251 - of a descriptor; checked above
             file.write(data)
             yield f"/proc/self/fd/{file.fileno()}"
         return

@@ -395,16 +395,19 @@ def _copy_content(source: int, new: int, size: int) -> None:
         if data:
             os.write(new, data)
         return
-    try:
-        while os.copy_file_range(source, new, 1 << 30):
-            pass
-    except OSError as error:
-        if error.errno not in (errno.EXDEV, errno.EINVAL, errno.EOPNOTSUPP):
-            raise
-        while data := os.read(source, _COPY_BYTES * 8):
-            left = memoryview(data)
-            while left:
-                left = left[os.write(new, left) :]
+    if hasattr(os, "copy_file_range"):  # missing if Python was built with an old C library
+        try:
+            while os.copy_file_range(source, new, 1 << 30):
+                pass
+        except OSError as error:
+            if error.errno not in (errno.EXDEV, errno.EINVAL, errno.EOPNOTSUPP):
+                raise
+        else:
+            return
+    while data := os.read(source, _COPY_BYTES * 8):
+        left = memoryview(data)
+        while left:
+            left = left[os.write(new, left) :]
 
 
 def _copy_attributes(source: int | str, new: int | str) -> None:

@@ -202,6 +202,8 @@ def _on_disk(path: Path, progress: DownloadProgress | None) -> ReadableBlob | No
 
 def _is_cached(descriptor: int, offset: int, count: int) -> bool:
     """Whether the kernel has these bytes in memory, as far as the first and the last tell: no thread is needed then."""
+    if not hasattr(os, "RWF_NOWAIT"):  # Python was built with an old C library
+        return False
     try:
         return all(
             os.preadv(descriptor, [bytearray(1)], place, os.RWF_NOWAIT)

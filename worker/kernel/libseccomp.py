@@ -14,6 +14,7 @@ from enum import IntEnum
 
 from common.errors import InvalidInputError
 from worker.kernel.libraries import load_library
+from worker.kernel.syscalls import memfd_create
 
 LIBRARY = "libseccomp.so.2"
 PACKAGE = "libseccomp2"
@@ -195,7 +196,7 @@ def _comparison(condition: Condition) -> _Comparison:
 
 
 def _export(library: ctypes.CDLL, context: int) -> bytes:
-    file = os.memfd_create("seccomp", os.MFD_CLOEXEC)
+    file = memfd_create("seccomp")
     try:
         _check(library.seccomp_export_bpf(context, file), "export")
         return os.pread(file, os.fstat(file).st_size, 0)

@@ -43,6 +43,7 @@ CLONE_NEWPID = 0x20000000
 CLONE_NEWNET = 0x40000000
 _CLONE_INTO_CGROUP = 0x200000000
 _SIGCHLD = 17
+_MFD_CLOEXEC = 1
 
 MS_RDONLY = 1
 MS_NOSUID = 2
@@ -129,6 +130,12 @@ def clone(flags: int, *, cgroup_fd: int = -1) -> int:
 def pidfd_open(pid: int) -> int:
     """A descriptor that stands for a process."""
     return _check(_LIBC.syscall(_SYS_PIDFD_OPEN, pid, 0), "pidfd_open")
+
+
+def memfd_create(name: str, *, inheritable: bool = False) -> int:
+    """Creates an anonymous file in memory. Not every build of Python has ``os.memfd_create``."""
+    flags = 0 if inheritable else _MFD_CLOEXEC
+    return _check(_LIBC.memfd_create(name.encode(), flags), "memfd_create")
 
 
 def setns(fd: int, kinds: int) -> None:

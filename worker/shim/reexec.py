@@ -6,6 +6,7 @@ Its children stay its children and its descriptors stay open, so all that is han
 import marshal
 import os
 
+from worker.kernel.syscalls import memfd_create
 from worker.shim.frames import TAKE_OVER
 
 TYPE_CHECKING = False
@@ -18,7 +19,7 @@ _READ_BYTES = 1 << 20
 
 def write_memory(content: object, inherited: list[int]) -> int:
     """Writes plain values to a memfd, and keeps it and the descriptors open across ``execve``."""
-    memory = os.memfd_create("handover", 0)
+    memory = memfd_create("handover", inheritable=True)
     left = memoryview(marshal.dumps(content, _MARSHAL_VERSION))  # type: ignore[arg-type]  # checked by marshal itself
     while left:
         left = left[os.write(memory, left) :]

@@ -14,6 +14,7 @@ from typing import Final
 
 from common.errors import SystemFailureError
 from common.system.clock import Clock
+from common.system.pidfd import pidfd_open, pidfd_send_signal
 from worker.kernel.net import links
 from worker.kernel.net.netlink_socket import Message, NetlinkSocket, u32
 from worker.network.encryption.keys import public_of
@@ -104,11 +105,11 @@ class UserspaceDevice:
         """Ends the program, and with it the link."""
         if self.is_alive() or self._adopt():
             with contextlib.suppress(ProcessLookupError):
-                signal.pidfd_send_signal(self._process, signal.SIGTERM)
+                pidfd_send_signal(self._process, signal.SIGTERM)
             end = self._clock.monotonic() + START_SECONDS_MAX
             while self.is_alive():
                 if self._clock.monotonic() > end:
-                    signal.pidfd_send_signal(self._process, signal.SIGKILL)
+                    pidfd_send_signal(self._process, signal.SIGKILL)
                 await self._clock.sleep(_LOOK_SECONDS)
         self._socket.unlink(missing_ok=True)
         self._log.unlink(missing_ok=True)
@@ -130,7 +131,7 @@ class UserspaceDevice:
             raw = probe.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _CREDENTIALS.size)
         self._id = _CREDENTIALS.unpack(raw)[0]
         try:
-            self._process = os.pidfd_open(self._id)
+            self._process = pidfd_open(self._id)
         except ProcessLookupError:
             return False
         return True
@@ -163,7 +164,7 @@ class UserspaceDevice:
         finally:
             os.close(log)
             os.close(null)
-        self._process = os.pidfd_open(self._id)
+        self._process = pidfd_open(self._id)
         await self._wait_until_up()
 
     def _see_that_port_is_free(self) -> None:
