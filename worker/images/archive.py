@@ -235,18 +235,30 @@ class Meter:
 class _Header(tarfile.TarInfo):
     """A header, also of GNU tar, which has times where others have the beginning of a long name."""
 
-    @classmethod
-    @override
-    def frombuf(cls, buf: bytes | bytearray, encoding: str, errors: str) -> Self:
-        found = super().frombuf(buf, encoding, errors)
+    if hasattr(tarfile.TarInfo, "_frombuf"):  # newer releases of tarfile no longer call frombuf
+
+        @classmethod
+        def _frombuf(cls, buf: bytes, encoding: str, errors: str, **options: bool) -> Self:
+            found: Self = super()._frombuf(buf, encoding, errors, **options)  # type: ignore[misc]  # private in tarfile
+            return found.corrected(buf, encoding, errors)
+
+    else:
+
+        @classmethod
+        @override
+        def frombuf(cls, buf: bytes | bytearray, encoding: str, errors: str) -> Self:
+            return super().frombuf(buf, encoding, errors).corrected(buf, encoding, errors)
+
+    def corrected(self, buf: bytes | bytearray, encoding: str, errors: str) -> Self:
+        """Corrects the name and type that tarfile has parsed from ``buf``."""
         if buf[257:265] == _GNU_MAGIC and buf[345]:
             times = bytes(buf[345:500]).partition(b"\0")[0].decode(encoding, errors)
-            found.name = found.name.removeprefix(f"{times}/")
-        if found.type == tarfile.XGLTYPE:  # Go's reader applies it to no entry: skip it
-            found.type = _VOLUME_LABEL
-        elif found.isdir() and buf[156] == 0:  # a long name may replace this one: see _next
-            found.type, found.name = tarfile.AREGTYPE, f"{found.name}/"
-        return found
+            self.name = self.name.removeprefix(f"{times}/")
+        if self.type == tarfile.XGLTYPE:  # Go's reader applies it to no entry: skip it
+            self.type = _VOLUME_LABEL
+        elif self.isdir() and buf[156] == 0:  # a long name may replace this one: see _next
+            self.type, self.name = tarfile.AREGTYPE, f"{self.name}/"
+        return self
 
     def _apply_pax_info(self, pax_headers: dict[str, str], encoding: str, errors: str) -> None:
         """An empty record leaves the header's field as it is."""
