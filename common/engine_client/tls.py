@@ -9,6 +9,8 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
 
+from common.pki.web_tls import client_context
+
 READ_BYTES = 64 * 1024
 RECORD_BYTES = 16 * 1024
 
@@ -21,7 +23,7 @@ def secured(
     Raises:
         OSError: a certificate is missing or invalid.
     """
-    context = ssl.create_default_context(cafile=f"{directory}/ca.pem")
+    context = client_context(cafile=f"{directory}/ca.pem")
     context.load_cert_chain(f"{directory}/cert.pem", f"{directory}/key.pem")
     if half_close:
         return lambda sock: TlsSocket(sock, context, name)
@@ -35,7 +37,7 @@ def context_from_memory(ca: bytes, certificate: bytes, key: bytes) -> ssl.SSLCon
         ValueError: a certificate or the key is invalid.
     """
     try:
-        context = ssl.create_default_context(cadata=ca.decode("utf-8-sig") if ca else None)
+        context = client_context(cadata=ca.decode("utf-8-sig") if ca else None)
     except (ssl.SSLError, ValueError, TypeError):
         raise ValueError("ca.pem is not a valid certificate") from None
     if not certificate:

@@ -18,6 +18,7 @@ from yarl import URL
 
 from common.errors import InvalidInputError, UnauthorizedError, UnavailableError
 from common.model.access import TrustSpec
+from common.pki.web_tls import client_context
 from common.system.clock import Clock
 from manager.access.identity_token import ALGORITHM
 from manager.access.trust_rules import is_loopback
@@ -114,7 +115,7 @@ def tls_context(ca: str) -> ssl.SSLContext:
         InvalidInputError: they are invalid.
     """
     try:
-        return ssl.create_default_context(cadata=ca or None)
+        return client_context(cadata=ca or None)
     except (ssl.SSLError, ValueError, TypeError):
         raise InvalidInputError("the issuer's CA is not a PEM certificate") from None
 

@@ -11,6 +11,7 @@ from collections.abc import Callable, Mapping
 from typing import Final
 
 from cli.swarmctl.errors import failure
+from common.pki.web_tls import client_context
 
 TOKEN_VARIABLE: Final = "SWARM_ID_TOKEN"  # noqa: S105 - its name
 GITHUB_URL: Final = "ACTIONS_ID_TOKEN_REQUEST_URL"
@@ -57,7 +58,9 @@ def _from_github(url: str, bearer: str, audience: str) -> str:
     try:
         request = urllib.request.Request(url + query)  # noqa: S310 - its scheme was checked
         request.add_unredirected_header("Authorization", f"Bearer {bearer}")
-        with urllib.request.urlopen(request, timeout=REQUEST_SECONDS_MAX) as response:  # noqa: S310
+        with urllib.request.urlopen(  # noqa: S310
+            request, timeout=REQUEST_SECONDS_MAX, context=client_context()
+        ) as response:
             return str(json.loads(response.read(2 * TOKEN_BYTES_MAX))["value"])
     except urllib.error.HTTPError as error:
         error.close()

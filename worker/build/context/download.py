@@ -1,10 +1,13 @@
 """Downloads a file by its URL."""
 
+import asyncio
 import os
 import re
+import ssl
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from dataclasses import dataclass
+from functools import cache
 from http import HTTPStatus
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
@@ -14,6 +17,7 @@ import aiohttp
 from yarl import URL
 
 from common.errors import InvalidInputError, UnavailableError
+from common.pki.web_tls import client_context
 from common.text.connection_errors import reason_of
 from common.version import VERSION
 from worker.images.registry.trust import proxy_for
@@ -76,6 +80,11 @@ async def download(
         ) from error
 
 
+@cache
+def _tls_context() -> ssl.SSLContext:
+    return client_context()
+
+
 def _session(connector: aiohttp.TCPConnector, *, trust_env: bool) -> aiohttp.ClientSession:
     return aiohttp.ClientSession(
         connector=connector,
@@ -90,8 +99,9 @@ def _session(connector: aiohttp.TCPConnector, *, trust_env: bool) -> aiohttp.Cli
 
 @asynccontextmanager
 async def _get(url: str) -> AsyncIterator[aiohttp.ClientResponse]:
+    tls = await asyncio.to_thread(_tls_context)
     async with (
-        _session(aiohttp.TCPConnector(), trust_env=True) as session,
+        _session(aiohttp.TCPConnector(ssl=tls), trust_env=True) as session,
         session.get(url, max_redirects=REDIRECTS_MAX) as response,
     ):
         yield response
@@ -103,12 +113,15 @@ async def _get_filtered(
 ) -> AsyncIterator[aiohttp.ClientResponse]:
     """Checks each redirect, and does not use the daemon's ``.netrc``."""
     url = http_url(text)
+    tls = await asyncio.to_thread(_tls_context)
     for _ in range(REDIRECTS_MAX + 1):
         proxy = proxy_of(url)
         await address_filter.check(url.raw_host or "", is_proxied=bool(proxy))
         factory = None if proxy else address_filter.open_socket
         async with (
-            _session(aiohttp.TCPConnector(socket_factory=factory), trust_env=False) as session,
+            _session(
+                aiohttp.TCPConnector(ssl=tls, socket_factory=factory), trust_env=False
+            ) as session,
             session.get(url, allow_redirects=False, proxy=proxy or None) as response,
         ):
             location = response.headers.get("Location")

@@ -7,6 +7,7 @@ from pathlib import Path
 from typing import Final
 
 from common.errors import InvalidInputError
+from common.pki.web_tls import client_context
 from common.system.clock import Clock
 from worker.images.registry.bounded_cache import BoundedCache
 from worker.images.registry.hosts import HOSTS_FILE, Host, Tls, hosts_of
@@ -85,7 +86,7 @@ class HostFiles:
 
 
 def _context(tls: Tls) -> ssl.SSLContext:
-    context = ssl.create_default_context()
+    context = client_context()
     context.set_alpn_protocols(["http/1.1"])
     if tls.skip_verify:
         context.check_hostname = False
