@@ -86,7 +86,19 @@ class Swarm:
                 raise UnavailableError(_NOT_A_MANAGER)
         node_id = await self._node.init(requested)
         await self._until_ready(node_id)
+        if requested.force_new_cluster and requested.spec.encryption_config.auto_lock_managers:
+            await self._enable_autolock(request, requested.spec)
         return json_response(node_id)
+
+    async def _enable_autolock(self, request: web.Request, requested: ClusterSpec) -> None:
+        """For a forced cluster, which starts with its previous spec. An existing unlock key stays valid."""
+        store = ClientStore(self._node, request)
+        cluster = _cluster(store.state)
+        spec = replace(cluster.spec, encryption_config=requested.encryption_config)
+        if spec != cluster.spec:
+            changed = replace(cluster, spec=spec)
+            changed = replace(changed, unlock_key=_unlock_key(changed, rotates=False))
+            await store.propose([Update(object=changed)])
 
     async def _until_ready(self, node_id: str) -> None:
         """Waits until the node is ready, as Docker does, so that a service created next can run."""

@@ -14,6 +14,7 @@ from cli.swarmctl.commands.swarm_keys import (
 from cli.swarmctl.errors import failure
 from cli.swarmctl.flags import arguments
 from cli.swarmctl.flags.declaration import (
+    Parameter,
     argument,
     boolean,
     command,
@@ -39,7 +40,6 @@ _SPEC_FIELDS = {
 """The field of the spec that each flag sets."""
 _NOT_CONFIGURABLE = ("max_snapshots", "snapshot_interval")
 _OF_A_NEW_SWARM = (
-    "autolock",
     "cert_expiry",
     "data_path_port",
     "default_addr_pool",
@@ -47,7 +47,15 @@ _OF_A_NEW_SWARM = (
     "dispatcher_heartbeat",
     "task_history_limit",
 )
+_SAME_AS_OMITTED = {
+    "autolock": (False, 'run "swarmctl swarm update --autolock=false"'),
+    "availability": ("active", 'run "swarmctl node update --availability active NODE"'),
+    "listen_addr": (LISTEN_ADDR.default, "to reset the address, use --listen-addr 0.0.0.0"),
+}
+"""Values that the daemon cannot tell from an omitted flag, and what to do instead."""
 _INIT_DEFAULTS: dict[str, Any] = {
+    "availability": "active",
+    "listen_addr": LISTEN_ADDR.default,
     "data_path_port": 0,
     "default_addr_pool_mask_length": 24,
     "dispatcher_heartbeat": 5 * arguments.NANO,
@@ -68,14 +76,20 @@ _SPEC_FLAGS = (
 )
 
 
+def _without_default(flag: Parameter) -> Parameter:
+    """Leaves a flag's default to ``_INIT_DEFAULTS``, but still shows it in help."""
+    if flag.name not in _INIT_DEFAULTS:
+        return flag
+    return flag._replace(default=None, help=f"{flag.help} (default {flag.default})")
+
+
 def _yes_or_no(text: str) -> bool:
     word = text.strip().lower()
     return word in ("yes", "y", "on") or (word not in ("no", "n", "off", "") and boolean(word))
 
 
 @command(
-    *ADDRESS_FLAGS,
-    LISTEN_ADDR,
+    *map(_without_default, (*ADDRESS_FLAGS, LISTEN_ADDR)),
     *_SPEC_FLAGS,
     option(
         "--data-path-port PORT",
@@ -114,10 +128,19 @@ def init(**flags: Any) -> None:  # noqa: ANN401 - the options
     node_id = client.post("/swarm/init", body)
     _warn_about_flags(flags, _NOT_CONFIGURABLE, "swarmd's Raft snapshots are not configurable")
     if given["force_new_cluster"]:
-        _warn_about_flags(flags, _OF_A_NEW_SWARM, "--force-new-cluster keeps the swarm's settings")
+        _warn_about_kept_settings(flags)
     print_new_swarm(client, "initialized", node_id)
-    if given["autolock"] and not given["force_new_cluster"]:
+    if given["autolock"]:
         print_unlock_key(client)
+
+
+def _warn_about_kept_settings(flags: dict[str, Any]) -> None:
+    """Warns about the flags that ``--force-new-cluster`` does not apply."""
+    _warn_about_flags(flags, _OF_A_NEW_SWARM, "--force-new-cluster keeps the swarm's settings")
+    for name, (value, instead) in _SAME_AS_OMITTED.items():
+        if flags[name] == value:
+            flag = f"--{name.replace('_', '-')}={str(value).lower()}"
+            echo(f"WARNING: {flag} has no effect with --force-new-cluster: {instead}", err=True)
 
 
 def _warn_about_flags(given: dict[str, Any], names: tuple[str, ...], reason: str) -> None:

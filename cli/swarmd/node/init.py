@@ -18,6 +18,7 @@ from common.model.cluster import (
     DEFAULT_DATA_PATH_PORT,
     Cluster,
     ClusterSpec,
+    EncryptionConfig,
     RootCa,
 )
 from common.model.node import (
@@ -120,6 +121,8 @@ def only_manager_changes(state: State, own: Node) -> Sequence[Sequence[Change]]:
     first: Change = Create(object=own)
     if known is not None:
         spec = replace(known.spec, role=Role.MANAGER)
+        if own.spec.availability is not Availability.ACTIVE:  # the default of a request
+            spec = replace(spec, availability=own.spec.availability)
         status = replace(known.status, addr=own.status.addr)
         first = Update(object=replace(known, spec=spec, status=status))
     changes = [first]
@@ -243,7 +246,7 @@ async def _force_new_cluster(lifecycle: Lifecycle, before: Membership, request: 
     await lifecycle.stop()
     lifecycle.failure = "failed to force a new cluster; restart swarmd"
     running = await lifecycle.start(after, ReplicatedLog.force_new_cluster)
-    if request.spec != ClusterSpec():
+    if replace(request.spec, encryption_config=EncryptionConfig()) != ClusterSpec():
         log.warning("the requested Spec has no effect: a forced cluster keeps its settings")
 
     def first_entries(manager: Manager) -> Sequence[Sequence[Change]]:

@@ -11,6 +11,7 @@ from cli.swarmd.node.member import MemberDependencies
 from cli.swarmd.node.state_directory import Membership
 from common.errors import ConflictError
 from manager.api.interfaces import InitRequest, JoinRequest
+from manager.api.parse.cluster_spec import DEFAULT_LISTEN_ADDR
 from manager.raft.membership import MEMBER_ID_DIGITS
 
 
@@ -77,14 +78,19 @@ async def with_new_address(
     Raises:
         InvalidInputError: an address that this machine does not have.
     """
-    if not (request.advertise_addr or request.data_path_addr):
+    has_listen_addr = request.listen_addr != DEFAULT_LISTEN_ADDR
+    if not (request.advertise_addr or request.data_path_addr or has_listen_addr):
         return before
-    own = await deps.addresses()
-    after = replace(before, data_path_address=_data_path_address(request, own))
+    own, after = await deps.addresses(), before
+    if has_listen_addr:
+        host, port = listening(request.listen_addr, own)
+        after = replace(after, listen_host=host, listen_port=port, port=port)
+    if request.advertise_addr or request.data_path_addr:
+        after = replace(after, data_path_address=_data_path_address(request, own))
     if not request.advertise_addr:
         return after
     return replace(
         after,
         address=advertised(request.advertise_addr, own),
-        port=port_of(request.advertise_addr, before.port),
+        port=port_of(request.advertise_addr, after.port),
     )

@@ -317,6 +317,16 @@ async def test_starts_anew_from_what_is_here_only_on_a_manager(swarm: ApiSwarm) 
     assert swarm.node.requests[-1].force_new_cluster
 
 
+async def test_a_forced_cluster_enables_autolock_and_keeps_its_key(swarm: ApiSwarm) -> None:
+    keys = []
+    for locks in (False, True, True, False):
+        body = {"ForceNewCluster": True, "AutoLockManagers": locks}
+        assert await swarm.call("POST", "/swarm/init", json=body) == (200, NODE_ID)
+        keys.append(await unlock_key(swarm))
+    assert keys == ["", *[Lock.parse(keys[1]).text] * 3]
+    assert (await swarm.get("/swarm"))["Spec"]["EncryptionConfig"]["AutoLockManagers"]
+
+
 JOIN = {"RemoteAddrs": ["192.0.2.7"], "JoinToken": "SWMTKN-1-a-b"}
 
 

@@ -52,6 +52,31 @@ def test_init_shows_the_key(api: UnixApi, run: Run) -> None:
     assert sent["Spec"]["EncryptionConfig"] == {"AutoLockManagers": True}
 
 
+FORCED = {
+    "--autolock": False,
+    "--availability=drain": False,
+    "--listen-addr=eth0": False,
+    "--autolock=false": True,
+    "--availability=active": True,
+    "--listen-addr=0.0.0.0:2377": True,
+    "--task-history-limit=5": True,
+}
+
+
+@pytest.mark.parametrize(("flag", "warns"), FORCED.items())
+def test_a_forced_cluster_warns_about_flags_that_it_does_not_apply(
+    api: UnixApi, run: Run, *, flag: str, warns: bool
+) -> None:
+    stand(api, "active")
+    api.answer("GET /nodes/n1", {"ManagerStatus": {"Addr": "10.0.0.1:2377"}})
+    api.answer("POST /swarm/init", "n1")
+    code, out, err = run("swarm", "init", "--force-new-cluster", flag)
+    assert (code, out.endswith(HOW)) == (0, flag == "--autolock")
+    assert [line.split()[1].partition("=")[0] for line in err.splitlines()] == (
+        [flag.partition("=")[0]] if warns else []
+    )
+
+
 def test_unlock_key(run: Run) -> None:
     assert run("swarm", "unlock-key") == (0, HOW, "")
     assert run("swarm", "unlock-key", "-q") == (0, f"{KEY}\n", "")

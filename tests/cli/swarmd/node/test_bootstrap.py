@@ -7,7 +7,7 @@ from cli.swarmd.node.init import (
     only_manager_changes,
 )
 from cli.swarmd.node.state_directory import Membership
-from common.model.node import Node, NodeSpec, NodeStatus, Role
+from common.model.node import Availability, Node, NodeSpec, NodeStatus, Role
 from common.pki.tokens import parse_token
 from manager.store.changes import Create
 from manager.store.store import memory_store
@@ -43,3 +43,13 @@ async def test_after_a_disaster_one_manager_is_left_and_all_others_are_workers()
         assert managers == ["own"]
     assert store.state.nodes["w"].spec.name == "kept"
     assert store.state.nodes["own"].status.addr == MEMBERSHIP.address
+
+
+async def test_a_forced_cluster_applies_an_availability_other_than_the_default() -> None:
+    store = memory_store(FakeClock(), random.Random(1))
+    await store.propose([Create(object=Node(id="own"))])
+    for requested in (Availability.DRAIN, Availability.ACTIVE):
+        own = Node(id="own", spec=NodeSpec(role=Role.MANAGER, availability=requested))
+        for changes in only_manager_changes(store.state, own):
+            await store.propose(changes)
+        assert store.state.nodes["own"].spec.availability is Availability.DRAIN

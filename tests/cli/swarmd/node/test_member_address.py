@@ -59,3 +59,11 @@ async def test_a_node_that_moves_keeps_what_is_not_said_anew() -> None:
     assert await with_new_address(deps(), before, parse_init_request({})) == before
     after = await with_new_address(deps(), before, parse_init_request({"DataPathAddr": "eth0"}))
     assert (after.address, after.data_path_address) == ("192.0.2.1", "192.0.2.1")
+
+
+async def test_a_forced_cluster_applies_a_listen_address() -> None:
+    first = parse_init_request({"AdvertiseAddr": "eth0", "DataPathAddr": "eth1"})
+    before = await new_membership(deps(), first, "c", "n")
+    after = await with_new_address(deps(), before, parse_init_request({"ListenAddr": "eth0:2400"}))
+    assert (after.listen_host, after.listen_port, after.port) == ("192.0.2.1", 2400, 2400)
+    assert (after.address, after.data_path_address) == (before.address, before.data_path_address)
