@@ -11,6 +11,7 @@ from common.system.pidfd import pidfd_open, pidfd_send_signal
 from worker.build.copy_files import _copy_content
 from worker.images.readable import _is_cached
 from worker.kernel.syscalls import memfd_create
+from worker.network.encryption.userspace import _spawn_detached
 from worker.shim.reexec import read_memory, write_memory
 
 
@@ -50,3 +51,17 @@ def test_a_blob_is_read_in_a_thread(tmp_path):
     (tmp_path / "blob").write_bytes(b"data")
     with (tmp_path / "blob").open("rb") as blob:
         assert not _is_cached(blob.fileno(), 0, 4)
+
+
+def test_a_program_is_detached_without_setsid(monkeypatch):
+    spawn = os.posix_spawn
+
+    def without_setsid(*arguments, **options):
+        if options.get("setsid"):
+            raise NotImplementedError("posix_spawn: setsid unavailable on this platform")
+        return spawn(*arguments, **options)
+
+    monkeypatch.setattr(os, "posix_spawn", without_setsid)
+    pid = _spawn_detached(["/bin/true"], {}, (0, 1, 2))
+    assert os.getpgid(pid) == pid
+    assert os.waitpid(pid, 0) == (pid, 0)

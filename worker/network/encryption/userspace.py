@@ -150,16 +150,10 @@ class UserspaceDevice:
         null = os.open(os.devnull, os.O_RDONLY | os.O_CLOEXEC)
         try:
             # In the host's namespace: its UDP socket stays there when the link is moved.
-            self._id = os.posix_spawn(  # noqa: ASYNC221 - not waited for
-                program,
+            self._id = _spawn_detached(
                 [program, "-f", self._name],
                 {"PATH": os.defpath, "LOG_LEVEL": "error", "WG_PROCESS_FOREGROUND": "1"},
-                file_actions=[
-                    (os.POSIX_SPAWN_DUP2, null, 0),
-                    (os.POSIX_SPAWN_DUP2, log, 1),
-                    (os.POSIX_SPAWN_DUP2, log, 2),
-                ],
-                setsid=True,
+                (null, log, log),
             )
         finally:
             os.close(log)
@@ -301,3 +295,12 @@ def _meaning(code: int) -> str:
     if code == errno.EADDRINUSE:
         return "its UDP port is in use"
     return os.strerror(code)
+
+
+def _spawn_detached(command: list[str], env: dict[str, str], stdio: tuple[int, int, int]) -> int:
+    """Starts a program that signals to swarmd's process group do not reach; returns its pid."""
+    actions = [(os.POSIX_SPAWN_DUP2, source, target) for target, source in enumerate(stdio)]
+    try:
+        return os.posix_spawn(command[0], command, env, file_actions=actions, setsid=True)
+    except NotImplementedError:  # Python was built with an old C library
+        return os.posix_spawn(command[0], command, env, file_actions=actions, setpgroup=0)
