@@ -9,6 +9,7 @@ from common.errors import NotFoundError, SwarmdError, UnauthorizedError
 from common.events import EventLog
 from common.images.reference import parse_reference
 from common.images.registry_auth import ANONYMOUS, Credentials, encode_credentials
+from common.model.placement import Platform
 from common.protocol.image_messages import NOT_FOR_WORKERS, ImageFound
 from common.system.clock import SystemClock
 from tests.support.archives import chunks, digest, docker_archive, file, tar
@@ -257,3 +258,11 @@ async def test_a_second_pull_finds_it_up_to_date(world: World) -> None:
         tell=lambda message: told.append(message["status"]),
     )
     assert told[-1] == f"Status: Image is up to date for {NAME}"
+
+
+async def test_an_image_that_only_another_node_has_reports_its_platform(world: World) -> None:
+    world.know(is_local=True, is_on_manager=False)
+    arm = Platform(os="linux", architecture="arm64")
+    world.managers.image = replace(world.managers.image, platforms=(arm,))
+    found = await world.images.distribution(parse_reference(NAME))
+    assert [str(platform) for platform in found.platforms] == ["linux/arm64"]
