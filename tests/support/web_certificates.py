@@ -47,6 +47,7 @@ class WebAuthority:
         if wants_certificate:
             context.load_verify_locations(self.file)
             context.verify_mode = ssl.CERT_REQUIRED
+            context.verify_flags &= ~ssl.VERIFY_X509_STRICT  # the default since Python 3.13
         return context
 
     def _builder(

@@ -7,6 +7,7 @@ from typing import Any, cast
 
 import pytest
 
+from worker.kernel.syscalls import memfd_create
 from worker.runtime.order_types import ProcessOrder
 from worker.runtime.supervisor.attached_client import Attached
 from worker.runtime.supervisor.attachments import Attachments
@@ -36,7 +37,7 @@ class Former:
 
 
 def in_memory(content: Any) -> int:
-    memory = os.memfd_create("handover", 0)
+    memory = memfd_create("handover")
     os.write(memory, marshal.dumps(content, 2))
     return memory
 
