@@ -1,6 +1,7 @@
 #!/bin/sh
 # swarmd on this host as a service of systemd: installs, upgrades, goes back, and removes itself.
 set -eu
+unset PYTHONPATH # else pip and the checks of a new release would see the caller's packages
 
 here=$(cd "$(dirname "$0")" && pwd)
 root=
@@ -153,7 +154,7 @@ build_release() {
     mkdir -p "$directory"
     # Nothing that runs is touched before the new release is whole.
     trap 'rm -rf "$directory"' EXIT
-    "$(find_python)" -m venv "$directory"
+    "$(find_python)" -P -m venv "$directory"
     # From a copy: what an earlier build has left in the source's own directory must not come along.
     mkdir "$directory/source"
     for part in pyproject.toml README.md LICENSE manager worker common cli; do cp -r "$here/$part" "$directory/source/"; done
@@ -163,7 +164,7 @@ build_release() {
     mkdir -p "$directory/share/doc/swarmd"
     cp "$here/README.md" "$here/CHANGELOG.md" "$here/LICENSE" "$here"/docs/*.md "$directory/share/doc/swarmd/"
     cp "$here"/examples/host/* "$directory/share/"
-    "$directory/bin/python" -m cli.swarmd.main --version >/dev/null || die "the new release does not start"
+    "$directory/bin/python" -P -m cli.swarmd.main --version >/dev/null || die "the new release does not start"
     "$directory/bin/python" -I -c 'from common.features import SUPPORTED; print(*SUPPORTED, sep="\n")' >"$directory/share/features"
     can_manage "$release" || die "not installed: nothing was changed"
     warn_of_lost_features "$release"

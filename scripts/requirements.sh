@@ -12,7 +12,7 @@ apt_tries=30
 # The first Python that is new enough and can make environments; the distribution's before others.
 find_python() {
     for python in /usr/bin/python3 /usr/bin/python3.1[1-9] python3 python3.1[1-9]; do
-        "$python" -c "import sys, ensurepip, venv; sys.exit(sys.version_info < ($(echo $python_least | tr . ,)))" \
+        "$python" -I -c "import sys, ensurepip, venv; sys.exit(sys.version_info < ($(echo $python_least | tr . ,)))" \
             2>/dev/null || continue
         command -v "$python"
         return
@@ -23,7 +23,7 @@ find_python() {
 has() {
     case $1 in
         python3) find_python >/dev/null ;;
-        lib*) python=$(find_python) && "$python" -c 'import ctypes, sys; ctypes.CDLL(sys.argv[1])' "$1" 2>/dev/null ;;
+        lib*) python=$(find_python) && "$python" -I -c 'import ctypes, sys; ctypes.CDLL(sys.argv[1])' "$1" 2>/dev/null ;;
         busybox) has_static_busybox ;;
         ps) ps --version >/dev/null 2>&1 ;; # not that of busybox, which lacks the options for `docker top`
         *) command -v "$1" >/dev/null || [ -x "/usr/sbin/$1" ] || [ -x "/sbin/$1" ] ;;
