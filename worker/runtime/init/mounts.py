@@ -177,9 +177,7 @@ def make_files(mounts: "list[MountOrder]", scratch: str = _SCRATCH) -> dict[int,
     if not wanted:
         return {}
     os.mkdir(scratch, 0o700)
-    page_bytes = os.sysconf(
-        "SC_PAGE_SIZE"
-    )  # Each file takes whole pages: 16K or 64K on some ARM hosts.
+    page_bytes = os.sysconf("SC_PAGE_SIZE")  # each file takes whole pages
     pages = sum(len(file["data"]) // page_bytes + 1 for file in wanted.values())
     options = f"mode=711,size={(pages + 1) * page_bytes},nr_inodes={len(wanted) + 2}"
     strict = MS_NOSUID | MS_NODEV | MS_NOEXEC
