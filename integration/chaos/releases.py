@@ -500,6 +500,10 @@ def crash_leader(run: Run, pipeline: Pipeline, **fixed: Any) -> None:
     swarm.note(f"  SIGKILL for swarmd on the leader, {leader}")
     cluster.kill(leader)
     cluster.start(leader)
+    if not release.victim:
+        # A deploy can end while this node has no session and still routes to the old tasks (docs/limits.md).
+        command.wait()
+        cluster[swarm.manager(but=[leader])].wait_networks()
     pipeline.finish(release, command)
     _wait_for_all_nodes(run)
 
