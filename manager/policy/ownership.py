@@ -67,11 +67,12 @@ class Ownership:
 
     def sees(self, item: StoredObject) -> bool:
         """Whether the caller may read an object."""
+        kind = type(item)  # the frequent kinds skip the class patterns, which are slow
+        if kind is Service or kind is Task:
+            return self.owns(item)
+        if kind is Cluster or kind is Node:
+            return True
         match item:
-            case Cluster() | Node():
-                is_seen = True
-            case Service() | Task():
-                is_seen = self.owns(item)
             case ImageTag():
                 is_seen = self.may_use_image(parse_reference(item.id))
             case Network() if item.spec.ingress:  # its published ports depend on it
