@@ -39,6 +39,7 @@ CLIENTS, SAMPLES = (1, 16), 5
 REQUESTS, QUICK_REQUESTS = 400, 32
 """Of one sample."""
 WARM_CLIENTS = 16
+PAIRED_SAMPLES, PAIRED_REQUESTS = 40, 48
 PREFIX = "swarmd-bench-api-"
 MANAGERS = ("m1", "m2", "m3")
 STACK, API_PORT, TLS_PORT = "bench", 2376, 2375
@@ -79,26 +80,32 @@ def _rows(name: str, request: Callable[[], bytes], sockets: Sequence[str]) -> It
 
 
 def _credential_rows(host: Host) -> Iterator[Row]:
-    """Each sample has a new credential, and so stays within the burst of its rate limit."""
+    """Short samples in turn over open connections, so that both sides meet the same load of the machine.
+
+    Each number of clients has a new credential, and so stays within the burst of its rate limit.
+    """
     assert host.process is not None
     daemon = [host.process.pid]
-    count = QUICK_REQUESTS if os.environ.get(QUICK_VARIABLE) else REQUESTS // 4
+    samples = SAMPLES if os.environ.get(QUICK_VARIABLE) else PAIRED_SAMPLES
     _post(host, "/swarmd/access/port", {"Port": API_PORT})
     host.ctl("tag", "hello:1", f"{STACK}-web:1")
-    request = partial(_creation, STACK)
     certificate = partial(_tls, host, TLS_PORT, _context(host.directory / "client"))
-    for connect in (_credential(host), certificate):
-        _rate(connect, WARM_CLIENTS, count, request)
     for clients in CLIENTS:
         rates: list[list[float]] = [[], []]
         cpu: list[list[float]] = [[], []]
-        for sample in range(4 * SAMPLES):
-            sides = list(enumerate((_credential(host), certificate)))
-            for side, connect in reversed(sides) if sample % 2 else sides:
-                connections = [connect() for _ in range(clients)]
-                before = cpu_seconds(daemon)
-                rates[side].append(_rate(connections.pop, clients, count, request))
-                cpu[side].append((cpu_seconds(daemon) - before) / count * 1000)
+        with contextlib.ExitStack() as stack:
+            sides = [
+                [stack.enter_context(connect()) for _ in range(clients)]
+                for connect in (_credential(host), certificate)
+            ]
+            for sample in range(1 + samples):
+                for side in (0, 1) if sample % 2 else (1, 0):
+                    requests = [_creation(STACK) for _ in range(PAIRED_REQUESTS)]
+                    before = cpu_seconds(daemon)
+                    seconds = _exchange(sides[side], requests)
+                    if sample:  # the first one warms up
+                        rates[side].append(PAIRED_REQUESTS / seconds)
+                        cpu[side].append((cpu_seconds(daemon) - before) / PAIRED_REQUESTS * 1000)
         title = f"service create by credential, {clients} client{'s' if clients > 1 else ''}"
         yield row("api", title, "requests/s", rates[0], Peer(name="tlsverify", samples=rates[1]))
         yield row("api", f"{title}, CPU", "ms", cpu[0], Peer(name="tlsverify", samples=cpu[1]))
@@ -110,14 +117,19 @@ def _rate(connect: Connect, clients: int, count: int, request: Callable[[], byte
 
 
 def _seconds(connect: Connect, clients: int, requests: list[bytes]) -> float:
-    """How long the requests take over so many connections at a time.
+    """How long the requests take over so many new connections at a time."""
+    with contextlib.ExitStack() as stack:
+        return _exchange([stack.enter_context(connect()) for _ in range(clients)], requests)
+
+
+def _exchange(connections: Sequence[socket.socket], requests: list[bytes]) -> float:
+    """Sends the requests, one at a time on each connection; returns how long that took.
 
     Raises:
         EngineError: one failed.
     """
     count = len(requests)
-    with contextlib.ExitStack() as stack, selectors.DefaultSelector() as selector:
-        connections = [stack.enter_context(connect()) for _ in range(clients)]
+    with selectors.DefaultSelector() as selector:
         for connection in connections:
             selector.register(connection, selectors.EVENT_READ, connection)
         began = perf_counter()
