@@ -140,6 +140,7 @@ warn_of_lost_features() {
             rollouts) lost="tasks on this node may run an older image that has the same tag" ;;
             jobs) lost="this node gets no tasks of replicated jobs or one-off commands" ;;
             access) lost="only admin credentials can reach the engine of this node" ;;
+            backups) lost="volumes on this node are no longer backed up" ;;
             *) lost="tasks that need it no longer run on this node" ;;
         esac
         say "warning: $1 lacks the feature $feature: $lost"

@@ -16,10 +16,12 @@ JOBS: Final = "jobs"
 """Managers run jobs, migrations, schedules and one-off commands; agents count the slots of a job from 0."""
 ACCESS: Final = "access"
 """Managers store credentials and serve the API port; agents enforce the rights of forwarded requests."""
+BACKUPS: Final = "backups"
+"""Managers store backup settings, backups and restores; agents save and restore volumes with restic."""
 
-SUPPORTED: Final = (VOLUMES, ROLLOUTS, JOBS, ACCESS)
+SUPPORTED: Final = (VOLUMES, ROLLOUTS, JOBS, ACCESS, BACKUPS)
 """The features of this release."""
-_FEATURES_BY_VERSION: Final = {"0.2.0": (VOLUMES, ROLLOUTS, JOBS, ACCESS)}
+_FEATURES_BY_VERSION: Final = {"0.2.0": (VOLUMES, ROLLOUTS, JOBS, ACCESS, BACKUPS)}
 
 
 def reported_features(node: Node) -> tuple[str, ...]:

@@ -9,6 +9,7 @@ from typing import Any, Final, Generic, TypeVar
 
 from common.errors import ConflictError, InvalidInputError, NotFoundError, StaleVersionError
 from common.model.access import Credential, TrustRule
+from common.model.backup import CONFIG_ID, Backup, BackupConfig, BackupPart
 from common.model.cluster import Cluster
 from common.model.config import Config
 from common.model.copy import changed
@@ -92,6 +93,9 @@ _TABLE_NAMES: Final[Mapping[type, str]] = {
     ImageTag: "image_tags",
     Credential: "credentials",
     TrustRule: "trust_rules",
+    BackupConfig: "backup_configs",
+    Backup: "backups",
+    BackupPart: "backup_parts",
 }
 """The attributes of ``State``, in the order in which an entry reports its changes."""
 
@@ -208,6 +212,8 @@ def _create(draft: _Draft, change: Create) -> None:
     kind = type(new)
     if draft.get(kind, new.id) is not None:
         raise ConflictError(f"{_word(kind)} {new.id} already exists")
+    if isinstance(new, BackupConfig):
+        _check_backup_secrets(draft, new)
     stamp = {"version": draft.index, "created_at": draft.at, "updated_at": draft.at}
     if isinstance(new, Service):
         _take_name(draft, new)
@@ -250,6 +256,8 @@ def _update(draft: _Draft, change: Update) -> None:
         _only_forward(old, new)
     elif isinstance(new, (Secret, Config)):
         _only_labels(old, new)
+    elif isinstance(new, BackupConfig):
+        _check_backup_secrets(draft, new)
     draft.put(changed(new, **stamp))
 
 
@@ -317,7 +325,19 @@ def _only_labels(old: StoredObject, new: Secret | Config) -> None:
         raise InvalidInputError("only updates to Labels are allowed")
 
 
+def _check_backup_secrets(draft: _Draft, config: BackupConfig) -> None:
+    for key in config.spec.secret_ids:
+        if draft.get(Secret, key) is None:
+            raise InvalidInputError(f"secret not found: {key}")
+
+
 def _refuse_in_use(draft: _Draft, item: Secret | Config) -> None:
+    backups = draft.get(BackupConfig, CONFIG_ID)
+    if isinstance(backups, BackupConfig) and item.id in backups.spec.secret_ids:
+        raise InvalidInputError(
+            f"secret '{item.spec.name}' is in use by the backup settings: "
+            "change them with swarmctl backup configure, or run swarmctl backup disable"
+        )
     names = sorted(service.spec.name for service in draft.users(item))
     if names:
         services = "service" if len(names) == 1 else "services"

@@ -10,6 +10,7 @@ from dataclasses import dataclass
 
 from common.encoding.codec import tagged
 from common.model.access import Credential, TrustRule
+from common.model.backup import Backup, BackupConfig, BackupPart
 from common.model.cluster import Cluster
 from common.model.config import Config
 from common.model.endpoint import PortConfig
@@ -39,6 +40,9 @@ StoredObject = (
     | ImageTag
     | Credential
     | TrustRule
+    | BackupConfig
+    | Backup
+    | BackupPart
 )
 KINDS: Mapping[str, type[StoredObject]] = {
     "cluster": Cluster,
@@ -55,6 +59,9 @@ KINDS: Mapping[str, type[StoredObject]] = {
     "image_tag": ImageTag,
     "credential": Credential,
     "trust_rule": TrustRule,
+    "backup_config": BackupConfig,
+    "backup": Backup,
+    "backup_part": BackupPart,
 }
 """The class of the objects in each table."""
 
@@ -85,7 +92,7 @@ class Update:
 class Delete:
     """Deletes an object; ``basis`` 0 takes any version. A secret, config or network in use by a service is kept.
 
-    So is a network with a standalone container.
+    So is a network with a standalone container, and a secret that the backup settings name.
     """
 
     table: str
@@ -200,3 +207,4 @@ tagged(Create, Update, Delete, AllocateTask, AssignTask, ExplainTask, SetDesired
 tagged(VolumeCopy, VolumeMove, ClaimVolume)
 tagged(Stack, Release, ImageTag)
 tagged(Credential, TrustRule)
+tagged(BackupConfig, Backup, BackupPart)

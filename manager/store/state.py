@@ -5,6 +5,7 @@ from typing import TypeVar
 
 from common.errors import InvalidInputError, NotFoundError
 from common.model.access import Credential, TrustRule
+from common.model.backup import Backup, BackupConfig, BackupPart
 from common.model.cluster import Cluster
 from common.model.config import Config
 from common.model.endpoint import Protocol
@@ -19,6 +20,7 @@ from common.model.task import Task, TaskState, slot_name, task_name
 from common.model.volume import VolumeCopy, VolumeMove
 from common.system.untracked import untrack
 from common.text.matches import listed
+from manager.store.backup_tables import BackupTables
 from manager.store.changes import StoredObject
 from manager.store.indexes import (
     MANY_LABELS,
@@ -77,6 +79,14 @@ class State:
         self.credentials: Mapping[str, Credential] = self._credentials
         self._trust_rules: dict[str, TrustRule] = {}
         self.trust_rules: Mapping[str, TrustRule] = self._trust_rules
+        self._backup_configs: dict[str, BackupConfig] = {}
+        self.backup_configs: Mapping[str, BackupConfig] = self._backup_configs
+        self._backups: dict[str, Backup] = {}
+        self.backups: Mapping[str, Backup] = self._backups
+        self._backup_parts: dict[str, BackupPart] = {}
+        self.backup_parts: Mapping[str, BackupPart] = self._backup_parts
+        self.backup = BackupTables(self._backup_configs, self._backups)
+        """Queries of the backup settings, backups and their parts."""
         self.stacks: Mapping[str, Stack] = self._stacks
         self.releases: Mapping[str, Release] = self._releases
         self.image_tags: Mapping[str, ImageTag] = self._image_tags
@@ -319,6 +329,9 @@ class State:
             "image_tag": [*self._image_tags.values()],
             "credential": [*self._credentials.values()],
             "trust_rule": [*self._trust_rules.values()],
+            "backup_config": [*self._backup_configs.values()],
+            "backup": [*self._backups.values()],
+            "backup_part": [*self._backup_parts.values()],
         }
         return known | {table: rows for table, rows in since.items() if rows}
 
@@ -367,14 +380,14 @@ class State:
                 case VolumeMove():
                     self.volumes.note_move(*_put(self._moves, item))
                 case _:
-                    self._put_unindexed(item)
+                    self._put_other(item)
         self.index = index
 
     def become(self, other: "State") -> None:
         """Takes over the content of ``other``, which must not be used afterwards. Only the state machine calls this."""
         self.__dict__.update(other.__dict__)
 
-    def _put_unindexed(self, item: Changed) -> None:
+    def _put_other(self, item: Changed) -> None:
         match item.new or item.old:
             case Stack():
                 _put(self._stacks, item)
@@ -386,6 +399,12 @@ class State:
                 _put(self._credentials, item)
             case TrustRule():
                 _put(self._trust_rules, item)
+            case BackupConfig():
+                _put(self._backup_configs, item)
+            case Backup():
+                _put(self._backups, item)
+            case BackupPart():
+                self.backup.note_part(*_put(self._backup_parts, item))
             case _:
                 _put(self._clusters, item)
 
