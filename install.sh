@@ -8,13 +8,15 @@ root=
 start=yes
 purge=no
 force=no
+prepared=no
 docker_socket=auto
 kept_releases=2
 answer_seconds=60
 
 usage() {
     cat <<END_USAGE
-usage: ./install.sh [install] [--no-start] [--docker-socket | --no-docker-socket] [--root DIR]
+usage: ./install.sh [install] [--prepared] [--no-start] [--docker-socket | --no-docker-socket] [--root DIR]
+       ./install.sh prepare [--root DIR]
        ./install.sh rollback
        ./install.sh uninstall [--force] [--purge] [--root DIR]
        ./install.sh status
@@ -23,6 +25,7 @@ usage: ./install.sh [install] [--no-start] [--docker-socket | --no-docker-socket
              /etc/swarmd/swarmd.yaml (unless it exists), and swarmd and swarmctl in /usr/local/bin. Run it from a newer
              release to upgrade: containers keep running, and if the new release does not respond within
              $answer_seconds seconds, the previous one is restored.
+  prepare    Only build this release, for a later install --prepared. The running release is not touched.
   rollback   Return to the previous release. Refused on a manager whose swarm has enabled a feature that the previous
              release lacks.
   uninstall  Stop swarmd, remove the installed files, and revert swarmd's changes to this host. Refused while containers
@@ -32,6 +35,7 @@ usage: ./install.sh [install] [--no-start] [--docker-socket | --no-docker-socket
 
   --docker-socket      Also listen on /var/run/docker.sock, for the group docker (default unless Docker is installed).
   --no-docker-socket   Do not listen on /var/run/docker.sock. Later upgrades keep this choice.
+  --prepared           Use the release that prepare has built.
   --no-start           Install without starting anything.
   --root DIR           Put all files under DIR and change nothing else on this host.
 END_USAGE
@@ -148,6 +152,7 @@ warn_of_lost_features() {
 }
 
 build_release() {
+    [ -e "$here/common/version.py" ] || die "$here has no source code: use a checkout, or swarmctl cluster upgrade"
     version=$(sed -n 's/^VERSION = "\(.*\)"$/\1/p' "$here/common/version.py")
     release=releases/$version-$(date +%Y%m%d%H%M%S)
     directory=$(opt)/$release
@@ -158,7 +163,9 @@ build_release() {
     "$(find_python)" -P -m venv "$directory"
     # From a copy: what an earlier build has left in the source's own directory must not come along.
     mkdir "$directory/source"
-    for part in pyproject.toml README.md LICENSE manager worker common cli; do cp -r "$here/$part" "$directory/source/"; done
+    for part in pyproject.toml README.md CHANGELOG.md LICENSE install.sh scripts docs examples manager worker common cli; do
+        cp -r "$here/$part" "$directory/source/"
+    done
     "$directory/bin/pip" install --quiet --disable-pip-version-check --no-warn-script-location "$directory/source" \
         >"$directory/pip.log" 2>&1 || { cat "$directory/pip.log" >&2; die "pip could not install swarmd"; }
     rm -rf "$directory/source"
@@ -238,8 +245,8 @@ END_OTHER
     fi
 }
 
-install() {
-    need_root install
+check_host() {
+    need_root "$what"
     if [ "$docker_socket" = yes ] && has_docker; then die "Docker is installed: /var/run/docker.sock belongs to it"; fi
     if [ -z "$root" ]; then
         # shellcheck disable=SC2086 # a list of words
@@ -251,9 +258,31 @@ install() {
     else
         need python3
     fi
+}
+
+prepare() {
+    check_host
+    unused=$(release_of prepared)
+    rm -f "$(opt)/prepared"
+    case $unused in '' | "$(release_of current)" | "$(release_of previous)") ;; *) rm -rf "$(opt)/${unused:?}" ;; esac
+    build_release
+    ln -s "$release" "$(opt)/prepared"
+    say "built $release; start it with: ./install.sh --prepared"
+}
+
+take_prepared() {
+    release=$(release_of prepared)
+    directory=$(opt)/$release
+    if [ -z "$release" ] || [ ! -d "$directory" ]; then die "no release is prepared: run ./install.sh prepare"; fi
+    can_manage "$release" || die "not installed: nothing was changed"
+    rm "$(opt)/prepared"
+}
+
+install() {
+    check_host
     was=$(release_of current)
     before_that=$(release_of previous)
-    build_release
+    if [ "$prepared" = yes ]; then take_prepared; else build_release; fi
     switch_to "$release"
     if ! has_systemd; then
         forget_old_releases
@@ -389,12 +418,13 @@ status() {
 
 what=install
 case ${1:-} in
-    install | rollback | uninstall | status) what=$1; shift ;;
+    install | prepare | rollback | uninstall | status) what=$1; shift ;;
     -h | --help | help) usage; exit 0 ;;
 esac
 while [ $# -gt 0 ]; do
     case $1 in
         --root) [ $# -gt 1 ] || die "--root needs a directory"; root=${2%/}; shift ;;
+        --prepared) prepared=yes ;;
         --no-start) start=no ;;
         --docker-socket) docker_socket=yes ;;
         --no-docker-socket) docker_socket=no ;;

@@ -2,14 +2,22 @@
 # Names the ports between nodes that a firewall of this host does not let in. The firewall itself is not changed.
 # Sourced by install.sh, which defines say.
 
-show_closed_ports() {
-    if rules=$(LC_ALL=C ufw status 2>/dev/null) && [ "${rules#Status: active}" != "$rules" ]; then
-        firewall=ufw
-    elif rules=$(firewall-cmd --list-all-zones 2>/dev/null); then
-        firewall=firewalld
-    else
-        return 0
+# Prints ufw, firewalld or nothing.
+active_firewall() {
+    if LC_ALL=C ufw status 2>/dev/null | grep -q '^Status: active'; then
+        echo ufw
+    elif firewall-cmd --state >/dev/null 2>&1; then
+        echo firewalld
     fi
+}
+
+show_closed_ports() {
+    firewall=$(active_firewall)
+    case $firewall in
+        ufw) rules=$(ufw status) || return 0 ;;
+        firewalld) rules=$(firewall-cmd --list-all-zones) || return 0 ;;
+        *) return 0 ;;
+    esac
     # One of them stands for all: it is the newest, and nodes join without it.
     case $rules in *7946* | *docker-swarm*) return 0 ;; esac
     say "$firewall has no rule for the ports between nodes. In a swarm of several hosts, open them on each:"
