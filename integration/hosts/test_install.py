@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 
+from cli.swarmctl.cluster.release import own_release
 from common.features import SUPPORTED
 from integration.support.host import REPOSITORY
 from integration.support.links import run
@@ -50,6 +51,12 @@ def test_its_programs_run_from_where_they_will_be(root: Path) -> None:
     python = root / "opt/swarmd/current/bin/python"
     for module in ("cli.swarmd.main", "cli.swarmctl.main"):
         assert "usage" in run(python, "-m", module, "--help", cwd="/").stdout.lower()
+
+
+def test_its_swarmctl_ships_the_same_release_as_the_checkout(root: Path) -> None:
+    program = "from cli.swarmctl.cluster.release import own_release; print(own_release().digest)"
+    shipped = run(root / "opt/swarmd/current/bin/python", "-I", "-c", program).stdout.strip()
+    assert shipped == own_release().digest
 
 
 def test_settings_that_are_there_are_kept(root: Path) -> None:

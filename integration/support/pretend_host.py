@@ -50,7 +50,7 @@ class PretendHost:
         self, *command: str | Path, check: bool = True, seconds: float = 120
     ) -> subprocess.CompletedProcess[str]:
         """Runs a program there."""
-        enter = ("nsenter", "-t", str(self._pid), "-m", "-n", "-p", "--")
+        enter = ("nsenter", "-t", str(self._pid), "-m", "-n", "-p", "-u", "--")
         return run(*enter, *command, check=check, seconds=seconds)
 
     def picture(self) -> frozenset[str]:
@@ -79,16 +79,20 @@ def pretend_host() -> Iterator[PretendHost]:
 
     There is one at a time: its swarmd has the control group /swarmd of the machine.
     """
-    with one_at_a_time("pretend-host"), _made() as host:
-        yield host
+    with one_at_a_time("pretend-host"):
+        if _control_groups():
+            pytest.skip("containers of a swarmd run on this machine, in the control group /swarmd")
+        with started("unshare", "-n") as host:
+            yield host
+        for group in _control_groups():
+            run("find", group, "-depth", "-type", "d", "-exec", "rmdir", "{}", "+")
 
 
 @contextlib.contextmanager
-def _made() -> Iterator[PretendHost]:
-    if _control_groups():
-        pytest.skip("containers of a swarmd run on this machine, in the control group /swarmd")
-    unshare = ("unshare", "-m", "-n", "-p", "--fork", "--kill-child", "--mount-proc", "sh", "-c")
-    with subprocess.Popen([*unshare, _SET_UP]) as starter:
+def started(*enter_network: str) -> Iterator[PretendHost]:
+    """A host in the network namespace that this command enters. The caller removes its cgroups."""
+    unshare = ("unshare", "-m", "-u", "-p", "--fork", "--kill-child", "--mount-proc", "sh", "-c")
+    with subprocess.Popen([*enter_network, *unshare, _SET_UP]) as starter:
         try:
             children = Path(f"/proc/{starter.pid}/task/{starter.pid}/children")
             pid = int(wait_for("the host's first process", lambda: children.read_text().split())[0])
@@ -102,8 +106,6 @@ def _made() -> Iterator[PretendHost]:
             yield host
         finally:
             starter.kill()
-    for group in _control_groups():
-        run("find", group, "-depth", "-type", "d", "-exec", "rmdir", "{}", "+")
 
 
 def _control_groups() -> list[Path]:

@@ -1,0 +1,1 @@
+"""``swarmctl cluster``: installs, joins and upgrades hosts over ssh."""

@@ -1,0 +1,80 @@
+"""What the commands do on a single host: inspect it, run the installer, and read its swarm."""
+
+import shlex
+from dataclasses import replace
+from typing import Final
+
+from cli.swarmctl.cluster.facts import (
+    Facts,
+    Membership,
+    Swarm,
+    read_facts,
+    read_membership,
+    read_swarm,
+)
+from cli.swarmctl.cluster.release import REMOTE, Release
+from cli.swarmctl.cluster.ssh import HostError, Session
+from common.system.stopwatch import now
+
+INSTALL_SECONDS_MAX: Final = 3600.0
+_FACTS: Final = (
+    "scripts/requirements.sh",
+    "scripts/leftovers.sh",
+    "scripts/firewalls.sh",
+    f"{REMOTE}/facts.sh",
+)
+
+
+def inspect_host(session: Session, release: Release) -> Facts:
+    """Reads the facts of a host, after any running installer has finished. Changes nothing."""
+    script = "\n".join(map(release.text, _FACTS))
+    try:
+        facts = read_facts(session.run_script(script, seconds=INSTALL_SECONDS_MAX))
+        before, seconds = now(), int(session.run("date +%s").rpartition("\n")[2])
+    except ValueError as error:
+        raise HostError(f"cannot inspect the host: {error}") from None
+    facts = replace(facts, clock=(seconds - now(), seconds + 1 - before))
+    if facts.release and facts.daemon:
+        return replace(facts, membership=fetch_membership(session))
+    return facts
+
+
+def fetch_membership(session: Session) -> Membership:
+    """Asks the host's swarmd which swarm it is in."""
+    with session.api() as client:
+        return read_membership(client.get("/info"))
+
+
+def fetch_swarm(session: Session) -> Swarm:
+    """Asks a manager for the current state of its swarm."""
+    with session.api() as client:
+        return read_swarm(client.get("/swarm"), client.get("/nodes"))
+
+
+def check_quorum(session: Session) -> None:
+    """Fails unless this manager has caught up with a leader that has a quorum."""
+    with session.api() as client:
+        client.get("/swarm")
+
+
+def prepare(session: Session, release: Release) -> None:
+    """Builds the release beside the one that is running."""
+    _run_installer(session, release, "prepare")
+
+
+def activate(session: Session, release: Release) -> None:
+    """Starts the release, after building it if necessary."""
+    _run_installer(session, release, "activate")
+
+
+def _run_installer(session: Session, release: Release, goal: str) -> None:
+    arguments = shlex.join([release.digest, goal])
+    line = (
+        "source=$(mktemp -d) || exit; "
+        f'tar -xzmf - -C "$source" && sh "$source/{REMOTE}/run_installer.sh" "$source" {arguments}; '
+        'code=$?; rm -rf "$source"; exit $code'
+    )
+    try:
+        session.run(line, release.archive, seconds=INSTALL_SECONDS_MAX)
+    except HostError as error:
+        raise HostError(f"the installer failed:\n{error}") from error

@@ -1,0 +1,1 @@
+"""Programs that swarmctl sends to the hosts and runs there, as root."""

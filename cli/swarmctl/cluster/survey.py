@@ -1,0 +1,95 @@
+"""Inspects all hosts of a command in parallel, and finds their swarm. Changes nothing."""
+
+from collections.abc import Collection, Mapping, Sequence
+from dataclasses import dataclass
+from typing import Final
+
+from cli.swarmctl.cluster.checks import Problem
+from cli.swarmctl.cluster.facts import Swarm, Target
+from cli.swarmctl.cluster.fleet import Fleet
+from cli.swarmctl.cluster.host_steps import fetch_swarm, inspect_host
+from cli.swarmctl.cluster.inventory import Inventory
+from cli.swarmctl.cluster.release import Release
+from cli.swarmctl.cluster.selection import current_hosts, own_managers
+from cli.swarmctl.cluster.ssh import HostError
+
+LEADER_SECONDS_MAX: Final = 30.0
+
+
+@dataclass(frozen=True, kw_only=True)
+class Survey:
+    """The hosts and their swarm at the start of a command."""
+
+    targets: Sequence[Target]
+    swarm: Swarm | None
+    managers: Sequence[str]
+    """The hosts that are managers of that swarm."""
+    hosts: Mapping[str, str]
+    """Node IDs by ssh destination, also of saved hosts that could not be inspected."""
+    problems: Sequence[Problem]
+    """Of the swarm, and of hosts on the command line that could not be inspected."""
+    unreached: Sequence[Problem]
+    """Of saved hosts that could not be inspected."""
+
+
+def survey(
+    fleet: Fleet, release: Release, inventory: Inventory, roles: Mapping[str, str]
+) -> Survey:
+    """``roles`` has the hosts on the command line; the fleet's other hosts come from the inventory."""
+    failed = fleet.connect()
+    reached = [name for name in fleet.sessions if name not in dict(failed)]
+
+    def inspect(name: str) -> Target:
+        fleet.show(name, "checking")
+        session = fleet.sessions[name]
+        return Target(
+            host=session.host, facts=inspect_host(session, release), role=roles.get(name, "")
+        )
+
+    inspected, more = fleet.attempt(reached, inspect)
+    failed += more
+    targets = list(inspected.values())
+    managers = [
+        target.name for target in own_managers(targets, inventory.cluster_id, inventory.hosts)
+    ]
+    problems = [problem for problem in failed if problem.host in roles]
+    swarm, hosts = None, dict(inventory.hosts)
+    if managers:
+        try:
+            swarm = fleet.retry(lambda: ask_managers(fleet, managers), LEADER_SECONDS_MAX)
+        except HostError as error:
+            problems.append(Problem("swarm", str(error)))
+            targets = [
+                target for target in targets if target.is_new
+            ]  # the others' swarm is unknown
+    if swarm:
+        hosts = current_hosts(inventory.hosts, targets, swarm)
+        for name in [name for name in fleet.sessions if name not in roles and name not in hosts]:
+            fleet.show(name, "skipped: no longer a node, or listed under another name")
+        targets = [target for target in targets if target.name in roles or target.name in hosts]
+    unreached = [
+        problem for problem in failed if problem.host in hosts and problem.host not in roles
+    ]
+    return Survey(
+        targets=targets,
+        swarm=swarm,
+        managers=managers,
+        hosts=hosts,
+        problems=problems,
+        unreached=unreached,
+    )
+
+
+def ask_managers(fleet: Fleet, managers: Collection[str]) -> Swarm:
+    """The swarm, from the first of these managers that responds.
+
+    Raises:
+        HostError: none does.
+    """
+    reason = "there is no manager"
+    for name in managers:
+        try:
+            return fetch_swarm(fleet.sessions[name])
+        except HostError as error:
+            reason = f"{name}: {error}"
+    raise HostError(f"cannot read the state of the swarm: {reason}")

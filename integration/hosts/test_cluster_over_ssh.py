@@ -1,0 +1,173 @@
+"""``swarmctl cluster`` over real ssh, with the real installer and real daemons. Each test continues from the last."""
+
+import json
+import stat
+import subprocess
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+
+from integration.support.host import wait_for
+from integration.support.ssh_hosts import (
+    BUILDS,
+    FAIL_START,
+    HOLD_BUILD,
+    SshHosts,
+    ssh_hosts,
+)
+
+MANAGERS = ("m1", "m2", "m3")
+CREATE = ("cluster", "create", *(f"--manager=root@{name}" for name in MANAGERS))
+CLUSTERS = "/run/home/.config/swarmctl/clusters"
+INPUT = "add table inet test; add chain inet test in { type filter hook input priority -10; }; add rule inet test in"
+WITHOUT_WAITING = (
+    "from cli.swarmctl.cluster import overlay_test; overlay_test.CONVERGE_SECONDS_MAX = 0; "
+    "from cli.swarmctl.main import main; main()"
+)
+
+
+@pytest.fixture(scope="module")
+def lab() -> Iterator[SshHosts]:
+    with ssh_hosts((*MANAGERS, "w1")) as made:
+        yield made
+
+
+def output(done: subprocess.CompletedProcess[str], exit_code: int = 0) -> str:
+    assert done.returncode == exit_code, done.stdout + done.stderr
+    text = done.stdout + done.stderr
+    assert "SWMTKN" not in text
+    return text
+
+
+def on(lab: SshHosts, name: str, *words: str) -> str:
+    return lab[name].run("/usr/local/bin/swarmctl", *words).stdout.strip()
+
+
+def test_all_problems_are_reported_together_and_nothing_changes(lab: SshHosts) -> None:
+    lab["m2"].run(
+        "nft",
+        f"{INPUT} tcp dport 2377 reject with tcp reset; add rule inet test in udp dport 4789 drop",
+    )
+    lab["m3"].run(
+        "sh",
+        "-c",
+        "hostname m1; mount -o remount,size=100m /opt; ip link add v up type vxlan id 1 dstport 4789",
+    )
+
+    report = output(lab.swarmctl(*CREATE, "--worker=guest@w1", "--worker=root@stranger"), 1)
+
+    lab["m2"].run("nft", "delete table inet test")
+    lab["m3"].run("sh", "-c", "hostname m3; mount -o remount,size=2g /opt; ip link del v")
+    for text in (
+        f"2377/tcp, 4789/udp at {lab.addresses['m2']} cannot be reached from root@m1, root@m3",
+        "has the same host name as root@m1",
+        "only 100 MiB are free for /opt/swarmd",
+        "uses 4789/udp",
+        "log in as root, or as a user with sudo",
+        "Host key verification failed",
+        "6 problems",
+        "Nothing was changed.",
+    ):
+        assert text in report
+    assert not any(host.path("/opt/swarmd").exists() for host in lab.hosts.values())
+
+
+def test_a_dry_run_prints_the_plan(lab: SshHosts) -> None:
+    plan = output(lab.swarmctl(*CREATE, "--dry-run"))
+    assert f"create the swarm at {lab.addresses['m1']}" in plan
+    assert f"join as a manager at {lab.addresses['m3']}" in plan
+    assert not any(host.path("/opt/swarmd").exists() for host in lab.hosts.values())
+    assert not lab.workstation.path(CLUSTERS).exists()
+
+
+def test_create_resumes_after_an_interrupt(lab: SshHosts) -> None:
+    lab["m2"].path(HOLD_BUILD).touch()
+    with ThreadPoolExecutor() as pool:
+        running = pool.submit(lab.swarmctl, *CREATE)
+        wait_for(
+            "the builds",
+            lambda: running.done() or all(lab[name].path(BUILDS).exists() for name in MANAGERS),
+        )
+        pid = lab.workstation.run("pgrep", "-f", "cluster create").stdout.strip()
+        lab.workstation.run("kill", "-INT", pid)
+        assert "Run the same command again to resume" in output(running.result(), 130)
+    lab["m2"].path(HOLD_BUILD).unlink()
+
+    report = output(lab.swarmctl(*CREATE))
+
+    assert "carries TCP and 1450-byte packets between 3 nodes" in report
+    assert "export DOCKER_HOST=ssh://root@m1" in report
+    assert sorted(lab.take_starts()) == list(MANAGERS), (
+        "each installer finished once, without swarmctl"
+    )
+    nodes = output(
+        lab.swarmctl(
+            "-H", "ssh://root@m1", "node", "ls", "--format", "{{.Status}} {{.ManagerStatus}}"
+        )
+    )
+    assert sorted(nodes.splitlines()) == ["Ready Leader", "Ready Reachable", "Ready Reachable"]
+
+
+def test_add_reports_a_path_that_drops_full_size_packets(lab: SshHosts) -> None:
+    lab["w1"].run(
+        "nft", f"{INPUT} ip saddr {lab.addresses['m2']} udp dport 4789 meta length gt 1499 drop"
+    )
+    report = output(lab.python("-c", WITHOUT_WAITING, "cluster", "add", "--worker=root@w1"), 1)
+    lab["w1"].run("nft", "delete table inet test")
+
+    assert "small overlay packets from root@m2 arrive, but those of 1450 bytes do not" in report
+    assert lab.take_starts() == ["w1"]
+    assert (
+        on(lab, "m1", "node", "inspect", "-f", "{{.Spec.Role}} {{.Status.State}}", "w1")
+        == "worker ready"
+    )
+    assert "overlay-test" not in on(lab, "m1", "network", "ls")
+    assert not on(lab, "w1", "ps", "-aq") + on(lab, "w1", "images", "-q")
+
+
+def test_another_swarm_is_left_alone(lab: SshHosts) -> None:
+    report = output(
+        lab.swarmctl("cluster", "create", "--name=other", "--manager=root@m1", "--worker=root@w1"),
+        1,
+    )
+    assert report.count("is a member of another swarm") == 2
+
+
+def test_upgrade_stops_at_the_first_failure_and_resumes(lab: SshHosts) -> None:
+    on(lab, "m1", "swarm", "update", "--autolock")
+    for host in lab.hosts.values():
+        host.run("rm", "/opt/swarmd/current/share/digest")  # as after running install.sh by hand
+    listed = on(lab, "m1", "node", "ls", "--format", "{{.ManagerStatus}} {{.Hostname}}")
+    leader = next(line.split()[1] for line in listed.splitlines() if line.startswith("Leader"))
+    first, second = (name for name in MANAGERS if name != leader)
+
+    lab[first].path(FAIL_START).touch()
+    assert "is running again" in output(lab.swarmctl("cluster", "upgrade"), 1)
+    assert lab.take_starts() == [first]
+
+    report = output(lab.swarmctl("cluster", "upgrade"))
+    assert "upgraded nodes: 4 of 4" in report
+    assert lab.take_starts() == [first, second, "w1", leader]
+    snapshots = sorted(lab.workstation.path(CLUSTERS).glob("default-*.snapshot"))
+    assert [stat.S_IMODE(path.stat().st_mode) for path in snapshots] == [0o600, 0o600]
+    saved = output(
+        lab.swarmctl(
+            "swarm", "snapshot", "inspect", "--format=json", f"{CLUSTERS}/{snapshots[0].name}"
+        )
+    )
+    assert json.loads(saved)["Objects"]["node"] == 4
+
+
+def test_no_token_or_key_is_in_a_command_line_or_a_log(lab: SshHosts) -> None:
+    commands = (lab.shared / "commands").read_text()
+    assert "dial-stdio" in commands
+    logs = [
+        path.read_text()
+        for host in lab.hosts.values()
+        for path in host.path("/var/log").glob("*.log")
+    ]
+    saved = lab.workstation.path(f"{CLUSTERS}/default.json").read_text()
+    for text in (commands, saved, *logs):
+        assert "SWMTKN" not in text
+        assert "SWMKEY" not in text
