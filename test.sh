@@ -95,7 +95,7 @@ lint() {
     "$venv/bin/lint-imports" --no-cache >/tmp/lint-imports.$$ 2>&1 || { cat /tmp/lint-imports.$$; rm -f /tmp/lint-imports.$$; exit 1; }
     rm -f /tmp/lint-imports.$$
     shellcheck -x quickstart.sh test.sh install.sh scripts/*.sh .ci/run examples/hello/*.sh examples/hello/serve \
-        integration/real_hosts/traces.sh
+        cli/swarmctl/cluster/remote/*.sh integration/real_hosts/traces.sh
 }
 
 names_a_test() {

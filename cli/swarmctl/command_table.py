@@ -23,6 +23,7 @@ GROUPS: Final[Mapping[str, Mapping[str, str]]] = {
     "access": {"access.commands": "create inspect ls port renew revoke whoami", "access.login": "login"},
     "access trust": {"access.trust": "setup create export inspect ls rm"},
     "builder": {"build.builder": "prune", "build.command": "build"},
+    "cluster": {"cluster.commands": "setup add create upgrade"},
     "compose": {"commands.compose": "setup build config down exec logs ps pull run up"},
     "config": {"commands.config": "create inspect ls rm"},
     "container": {
@@ -138,6 +139,7 @@ OVERVIEW: Final[Mapping[str, Mapping[str, str]]] = {
         "secret": "Manage Swarm secrets",
         "config": "Manage Swarm configs",
         "swarm": "Manage Swarm",
+        "cluster": "Install, join and upgrade hosts over ssh",
         "access": "Manage credentials for the API port",
         "system": "Manage swarmd",
         "lab": "Manage a multi-host test cluster on this machine",
