@@ -7,7 +7,7 @@ import time
 import traceback
 from collections.abc import Callable
 
-from integration.real_hosts import containers, firewalls, lifecycle
+from integration.real_hosts import cluster, containers, firewalls, lifecycle
 from integration.real_hosts.machines import Machines
 
 Case = Callable[[Machines], str | None]
@@ -17,6 +17,7 @@ CASES: dict[str, Case] = {
         lifecycle.install, lifecycle.reboot, lifecycle.power_cut, firewalls.ufw, firewalls.dockerd,
         firewalls.firewalld, firewalls.ufw_swarm, firewalls.firewalld_swarm, containers.own_cgroups,
         containers.traefik, containers.apparmor, lifecycle.uninstall, lifecycle.quickstart,
+        cluster.cluster_create, cluster.cluster_upgrade,
     )
 }  # fmt: skip
 
@@ -29,20 +30,26 @@ def main() -> None:
     parser.add_argument("names", nargs="*", metavar="NAME", help="a case (default: all)")
     parser.add_argument("--list", action="store_true", help="show the cases")
     given = parser.parse_args()
-    if unknown := set(given.names) - set(CASES):
+    if unknown := {name for name in given.names if not _cases(name)}:
         parser.error(f"no such case: {', '.join(sorted(unknown))}; --list shows them")
     if given.list:
         for name, case in CASES.items():
             print(f"{name:15} {_sentence(case)}")
         return
+    names = [case for name in given.names for case in _cases(name)]
     signal.signal(signal.SIGTERM, lambda number, _frame: sys.exit(128 + number))  # cleans up first
     with Machines() as machines:
-        rows = [_run(name, machines) for name in given.names or CASES]
+        rows = [_run(name, machines) for name in names or CASES]
     print()
     for name, outcome, seconds, remark in rows:
         print(f"{name:15} {outcome:6} {seconds:5.0f} s  {remark}")
     if any(outcome == "FAILED" for _, outcome, _, _ in rows):
         sys.exit(1)
+
+
+def _cases(name: str) -> list[str]:
+    """The case with this name, or else those whose names start with this word."""
+    return [name] if name in CASES else [case for case in CASES if case.startswith(f"{name}-")]
 
 
 def _run(name: str, machines: Machines) -> tuple[str, str, float, str]:

@@ -10,6 +10,7 @@ import tomllib
 from pathlib import Path
 
 from integration.real_hosts.image import SUITE
+from integration.support.former_release import PREVIOUS
 from integration.support.host import REPOSITORY
 from integration.support.links import run
 
@@ -60,8 +61,8 @@ def pack(directory: Path) -> Path:
                 archive.add(REPOSITORY / path, path)
         with tarfile.open(disk_root / "installed.tar", "w") as archive:
             archive.add(_installed(directory), ".")
-        for image in (_hello(directory), _redis(directory)):
-            shutil.copy(image, disk_root)
+        for archive_file in (_hello(directory), _redis(directory), _previous(directory)):
+            shutil.copy(archive_file, disk_root)
         shutil.copytree(_wheels(directory), disk_root / "wheels")
         if traefik := _traefik(directory):
             shutil.copy(traefik, disk_root)
@@ -108,6 +109,22 @@ def _installed(directory: Path) -> Path:
         run(REPOSITORY / "install.sh", "--root", made, seconds=MAKE_SECONDS_MAX)
         made.rename(place)
     return place
+
+
+def _previous(directory: Path) -> Path:
+    """What the installer of the previous release puts onto a host."""
+    archive = directory / PREVIOUS[:7] / "previous.tar"
+    if not archive.exists():
+        print("==> installing the previous release into a directory", flush=True)
+        archive.parent.mkdir(exist_ok=True)
+        with tempfile.TemporaryDirectory(prefix="previous-", dir=directory) as name:
+            place = Path(name)
+            run("git", "archive", "--output", place / "source.tar", PREVIOUS, cwd=REPOSITORY)
+            run("tar", "-xf", "source.tar", cwd=place)
+            run(place / "install.sh", "--root", place / "root", seconds=MAKE_SECONDS_MAX)
+            run("tar", "-cf", "previous.tar", "-C", "root", ".", cwd=place)
+            (place / "previous.tar").rename(archive)
+    return archive
 
 
 def _hello(directory: Path) -> Path:

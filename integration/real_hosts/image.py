@@ -19,7 +19,8 @@ BUILD_SECONDS_MAX = 1800.0
 PACKAGES_PLACE = "srv/packages"
 INSTALLED = (
     "apparmor", "ca-certificates", "curl", "dbus", "initramfs-tools", "iproute2", "iputils-ping", "kmod",
-    "linux-image-cloud-amd64", "nftables", "openssh-server", "procps", "python3", "systemd", "systemd-sysv", "udev",
+    "linux-image-cloud-amd64", "nftables", "openssh-server", "procps", "python3", "sudo", "systemd",
+    "systemd-sysv", "udev",
 )  # fmt: skip
 """What a Debian server has before anybody thinks of containers."""
 OFFERED = (

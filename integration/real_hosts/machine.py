@@ -1,10 +1,10 @@
 """One machine: qemu with a disk of its own, asked through ssh.
 
 ```
- h1 ──── eth1, 10.77.0.0/24, a cable between the two ──── h2
+ h2 ──── h1 ──── h3        eth1, 10.77.0.0/24; the hub is in h1's qemu
 ```
 
-eth0 leads to this process only: qemu lets nothing else out. Nothing is bound on this host but a port on loopback.
+eth0 leads to this process only: qemu lets nothing else out. Nothing is bound on this host but two ports on loopback.
 """
 
 import contextlib
@@ -23,6 +23,8 @@ from integration.support.host import wait_for
 from integration.support.links import run
 
 NETWORK = "10.77.0"
+NUMBERS = (1, 2, 3)
+WEB_PORT = 8080
 SAVED_NUMBER = 1
 """Of the machine that is saved. Copies get a name and address of their own, but keep eth0's: qemu has learnt it."""
 MAC = "52:54:00:4d:%02x:%02x"
@@ -42,10 +44,15 @@ class CommandFailedError(AssertionError):
     """A command in a machine ended with another code than 0."""
 
 
-def accelerator() -> list[str]:
-    """KVM on real hardware. Where it is emulated itself, qemu's own emulation is faster."""
+def has_kvm() -> bool:
+    """Whether KVM has hardware support. A /dev/kvm without it may not even boot Debian's kernel."""
     flags = Path("/proc/cpuinfo").read_text().split()
-    if os.access("/dev/kvm", os.W_OK) and {"vmx", "svm"} & set(flags):
+    return os.access("/dev/kvm", os.W_OK) and bool({"vmx", "svm"} & set(flags))
+
+
+def accelerator() -> list[str]:
+    """KVM, or else qemu's own emulation."""
+    if has_kvm():
         return ["-accel", "kvm", "-cpu", "host"]
     return ["-accel", "tcg,thread=multi,tb-size=512", "-cpu", "max,la57=off"]
 
@@ -65,7 +72,8 @@ class Machine:
         self.name, self.address = f"h{number}", f"{NETWORK}.{number}"
         self.disk = image.directory / f"{self.name}.qcow2"
         self._number, self._image, self._directory = number, image, directory
-        self._port = 0
+        self.ssh_port = self.web_port = 0
+        """Ports on this host's loopback that lead to its sshd and to its ``WEB_PORT``."""
         self._process: subprocess.Popen[bytes] | None = None
 
     def boot(self, files: Path) -> None:
@@ -125,9 +133,11 @@ class Machine:
         for former in (self.disk, self._directory / f"{self.name}.qmp"):
             former.unlink(missing_ok=True)
         run("qemu-img", "create", "-q", "-f", "qcow2", "-b", backing, "-F", kind, self.disk)
-        with socket.socket() as free:
-            free.bind(("127.0.0.1", 0))
-            self._port = free.getsockname()[1]
+        with (
+            socket.create_server(("127.0.0.1", 0)) as one,
+            socket.create_server(("127.0.0.1", 0)) as other,
+        ):
+            self.ssh_port, self.web_port = one.getsockname()[1], other.getsockname()[1]
         with (self._directory / f"{self.name}.log").open("wb") as log:
             self._process = subprocess.Popen(
                 [str(word) for word in (*self._command(files), *more)], stdin=subprocess.DEVNULL,
@@ -136,12 +146,11 @@ class Machine:
 
     def _command(self, files: Path) -> list[str | Path]:
         number, place = self._number, self._directory
-        other = 3 - number
         kernel = (
             f"root=/dev/vda rw console=ttyS0 net.ifnames=0 systemd.hostname={self.name} {FASTER}"
         )
         networks = f"ip=10.0.2.15::10.0.2.2:255.255.255.0::eth0:off ip={self.address}:::255.255.255.0::eth1:off"
-        cable = f"local.type=unix,local.path={place}/cable{number},remote.type=unix,remote.path={place}/cable{other}"
+        forwards = f"hostfwd=tcp:127.0.0.1:{self.ssh_port}-:22,hostfwd=tcp:127.0.0.1:{self.web_port}-:{WEB_PORT}"
         return [
             "qemu-system-x86_64", *accelerator(), "-name", self.name, "-machine", "q35", "-smp", str(PROCESSORS),
             "-m", str(MEMORY_MIB), "-nodefaults", "-no-user-config", "-display", "none", "-vga", "none",
@@ -149,13 +158,31 @@ class Machine:
             "-append", f"{kernel} {networks}",
             "-drive", f"file={self.disk},if=virtio,format=qcow2,cache=unsafe,discard=unmap",
             "-drive", f"file={files},if=virtio,format=raw,readonly=on",
-            "-netdev", f"user,id=control,restrict=on,hostfwd=tcp:127.0.0.1:{self._port}-:22",
+            "-netdev", f"user,id=control,restrict=on,{forwards}",
             "-device", f"virtio-net-pci,netdev=control,romfile=,mac={MAC % (SAVED_NUMBER, 0)}",
-            "-netdev", f"dgram,id=cable,{cable}",
+            *(word for backend in self._cables() for word in ("-netdev", backend)),
             "-device", f"virtio-net-pci,netdev=cable,romfile=,mac={MAC % (number, 1)}",
             "-device", "virtio-rng-pci", "-serial", f"file:{place}/{self.name}.console",
             "-qmp", f"unix:{place}/{self.name}.qmp,server=on,wait=off",
         ]  # fmt: skip
+
+    def _cables(self) -> list[str]:
+        """The network backends of eth1."""
+
+        def cable(name: str, here: int, there: int) -> str:
+            local, remote = (
+                f"{self._directory}/cable{ends}" for ends in (f"{here}{there}", f"{there}{here}")
+            )
+            return f"dgram,id={name},local.type=unix,local.path={local},remote.type=unix,remote.path={remote}"
+
+        hub, *others = NUMBERS
+        if self._number != hub:
+            return [cable("cable", self._number, hub)]
+        return [
+            "hubport,id=cable,hubid=0",
+            *(cable(f"to{other}", hub, other) for other in others),
+            *(f"hubport,id=port{other},hubid=0,netdev=to{other}" for other in others),
+        ]
 
     def run(self, script: str, *, check: bool = True, seconds: float = COMMAND_SECONDS_MAX) -> str:
         """Runs a command as root, shows it with what it said, and gives its output."""
@@ -199,7 +226,7 @@ class Machine:
     def _ssh(self, script: str, seconds: float) -> subprocess.CompletedProcess[str]:
         return subprocess.run(
             [
-                "ssh", "-q", "-i", self._image.key, "-p", str(self._port), "-o", "StrictHostKeyChecking=no",
+                "ssh", "-q", "-i", self._image.key, "-p", str(self.ssh_port), "-o", "StrictHostKeyChecking=no",
                 "-o", "UserKnownHostsFile=/dev/null", "-o", "IdentitiesOnly=yes", "-o", "ConnectTimeout=60",
                 "-o", "ServerAliveInterval=10", "-o", "ControlMaster=auto", "-o", "ControlPersist=300",
                 "-o", f"ControlPath={self._directory}/{self.name}.ssh", "root@127.0.0.1",

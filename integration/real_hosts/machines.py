@@ -6,13 +6,14 @@ Booting takes minutes where the processor is emulated: a machine boots once and 
 import fcntl
 import tempfile
 import time
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from types import TracebackType
 from typing import Self
 
 from integration.real_hosts import carried
 from integration.real_hosts.image import Image
-from integration.real_hosts.machine import Machine, Saved
+from integration.real_hosts.machine import NUMBERS, Machine, Saved, has_kvm
 from integration.support.host import REPOSITORY
 
 PLACE = REPOSITORY / ".venv/real-hosts"
@@ -29,6 +30,12 @@ UNIT = "/etc/systemd/system/swarmd.service"
 TRACES = Path(__file__).with_name("traces.sh").read_text()
 
 
+def allow_slow_start(machine: Machine) -> None:
+    """With an emulated CPU on a busy host, swarmd takes longer to start than its unit allows."""
+    machine.run(f"mkdir {UNIT}.d")
+    machine.write(f"{UNIT}.d/slow.conf", f"[Service]\nTimeoutStartSec={START_SECONDS_MAX:.0f}\n")
+
+
 class Machines:
     """Each case has the first machine to itself; the host without swarmd stays for all of them."""
 
@@ -39,7 +46,7 @@ class Machines:
         self._files, self._release = Path(), ""
         self._first: Machine | None = None
         self._outside: Machine | None = None
-        self._second: Machine | None = None
+        self._others: list[Machine] = []
 
     def __enter__(self) -> Self:
         self._place.mkdir(parents=True, exist_ok=True)
@@ -78,12 +85,8 @@ class Machines:
             machine = self.fresh()
             machine.run("tar -xf /mnt/installed.tar -C /")
             # install.sh takes the release that is there, and sets up the units as after building one.
-            # A busy host with an emulated processor exceeds both the unit's patience and that of install.sh.
             machine.run("mv -T /opt/swarmd/current /opt/swarmd/previous")
-            machine.run(f"mkdir {UNIT}.d")
-            machine.write(
-                f"{UNIT}.d/patience.conf", f"[Service]\nTimeoutStartSec={START_SECONDS_MAX:.0f}\n"
-            )
+            allow_slow_start(machine)
             machine.run("/root/swarmd/install.sh rollback", check=False)
             machine.run_until("swarmctl version", seconds=START_SECONDS_MAX)
             self.make_swarm(machine)
@@ -94,11 +97,51 @@ class Machines:
     def second(self) -> Machine:
         """A host with swarmd, in no swarm and without images, in place of the one without swarmd."""
         self._remove_outside()
-        host = self._second = self._resumed(2, self._saved(f"installed-{self._release}"))
+        host = self._resumed(2, self._saved(f"installed-{self._release}"))
+        self._others.append(host)
         # It is a copy: with the first one's data it would have its keys, too.
         host.run("swarmctl swarm leave --force && systemctl stop swarmd && rm -r /var/lib/swarmd")
         host.run("systemctl start swarmd && swarmctl version", seconds=START_SECONDS_MAX)
         return host
+
+    def three_bare(self) -> list[Machine]:
+        """Three hosts as Debian has installed them; pip finds swarmd's libraries there."""
+        return self._three(self._booted(), "true")
+
+    def three_previous(self) -> list[Machine]:
+        """Three hosts that run the previous release, in no swarm."""
+        saved = self._saved(f"debian/{carried.PREVIOUS[:7]}")
+        if not saved.disk.exists():
+            machine = self.fresh()
+            machine.run("apt-get update -qq && apt-get install -qq -y python3-venv >/dev/null")
+            machine.run("tar -xf /mnt/previous.tar -C / && umount /mnt")
+            allow_slow_start(machine)
+            machine.run("systemctl daemon-reload")
+            machine.save(saved)
+        return self._three(saved, "systemctl enable --now --quiet swarmd.socket swarmd.service")
+
+    def _three(self, saved: Saved, script: str) -> list[Machine]:
+        self._remove_outside()
+        hosts = [self._made(number) for number in NUMBERS]
+        self._others += hosts[1:]
+
+        def start(host: Machine) -> None:
+            host.resume(saved, self._files)
+            self.mount_carried(host)
+            host.run("ln -sfn /mnt/wheels /srv/wheels")
+            if not has_kvm():  # pip would spend minutes on modules that are never imported
+                host.run("echo 'compile = false' >>/etc/pip.conf")
+            host.run(script, seconds=START_SECONDS_MAX)
+            host.run(f"date -s @{time.time():.1f}")
+
+        with ThreadPoolExecutor() as pool:
+            list(pool.map(start, hosts))
+        return hosts
+
+    @property
+    def key(self) -> Path:
+        """The ssh key of root on all machines."""
+        return self._image.key
 
     def mount_carried(self, machine: Machine) -> None:
         """Has a machine see what this host has prepared, in /mnt."""
@@ -125,9 +168,8 @@ class Machines:
     def end_case(self) -> None:
         """Ends the machines that a case had to itself."""
         self._remove_first()
-        if self._second:
-            self._second.remove()
-            self._second = None
+        while self._others:
+            self._others.pop().remove()
 
     def _remove_first(self) -> None:
         if self._first:
