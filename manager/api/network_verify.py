@@ -20,10 +20,10 @@ from common.engine_api.http import json_response
 from common.engine_api.network_report import REPORT_PATH, NetworkReport, from_json
 from common.errors import SwarmdError, UnavailableError
 from common.model.node import Node, NodeState
-from common.protocol.byte_stream import ByteStream
 from common.system.clock import Clock
 from manager.api.interfaces import ExpectedRecords, LocalEngine, RunningManager, SwarmNode
 from manager.api.manager_access import manager_of
+from manager.forwarding.node_request import get_from_node
 
 AT_A_TIME: Final = 32
 """Nodes that are queried at the same time."""
@@ -35,9 +35,6 @@ ANSWER_BYTES_MAX: Final = 32 * 1024 * 1024
 """A record takes about 80 bytes."""
 PROBLEMS_MAX: Final = 100
 """The most reported problems per node."""
-_REQUEST: Final = (
-    f"GET {REPORT_PATH} HTTP/1.1\r\nHost: swarmd\r\nConnection: close\r\n\r\n".encode()
-)
 Json = dict[str, Any]
 
 
@@ -99,12 +96,8 @@ class NetworkVerify:
             return await self._engine.network_report()
         try:
             async with asyncio.timeout(ANSWER_SECONDS_MAX):
-                stream = await manager.tunnels.open(node_id)
-                try:
-                    await stream.write(_REQUEST)
-                    return _report(await _read(stream))
-                finally:
-                    stream.close()
+                opening = manager.tunnels.open(node_id)
+                return _report(await get_from_node(opening, REPORT_PATH, ANSWER_BYTES_MAX))
         except TimeoutError:
             raise UnavailableError("no response") from None
 
@@ -126,22 +119,7 @@ def differences(expected: Mapping[str, str], known: Mapping[str, str]) -> Iterat
         yield "", f"{len(wrong) - PROBLEMS_MAX} more records differ from the store"
 
 
-async def _read(stream: ByteStream) -> bytes:
-    answer = bytearray()
-    while piece := await stream.read():
-        answer += piece
-        if len(answer) > ANSWER_BYTES_MAX:
-            raise UnavailableError("the response is too large")
-    return bytes(answer)
-
-
-def _report(answer: bytes) -> NetworkReport:
-    head, _, body = answer.partition(b"\r\n\r\n")
-    status = head.split(b"\r\n", 1)[0].split(b" ")
-    if len(status) < 2 or status[1] != b"200":  # noqa: PLR2004 - version and code
-        raise UnavailableError(
-            f"unexpected status {b' '.join(status[1:]).decode(errors='replace')!r}"
-        )
+def _report(body: bytes) -> NetworkReport:
     try:
         return from_json(json.loads(body))
     except ValueError as error:

@@ -8,6 +8,7 @@ from functools import partial
 from pathlib import Path
 
 from common.errors import ConflictError, InvalidInputError
+from common.metrics.activity import Activity
 from common.model.container_spec import Mount, MountType
 from common.model.task import SHORT_ID_LENGTH
 from common.network.etc_text import check_etc_text
@@ -67,6 +68,8 @@ class EngineBackends:
     runtimes: Runtimes = field(default_factory=Runtimes)
     """Which runtimes can make a container's process."""
     hardware: Hardware = THIS_HOST
+    activity: Activity = field(default_factory=Activity)
+    """Counts operations for the metrics."""
 
 
 class Assembler:
@@ -139,9 +142,10 @@ class Assembler:
         config = container.config
         if config.network == HOST or joined(config.network):
             return None
-        return await self._backends.networks.attach(
-            container.id, joins_with_hostname(config), name=config.name
-        )
+        with self._backends.activity.timed("allocate"):
+            return await self._backends.networks.attach(
+                container.id, joins_with_hostname(config), name=config.name
+            )
 
     async def run(
         self,
@@ -268,7 +272,8 @@ class Assembler:
     async def disconnect(self, container_id: str) -> None:
         """Releases a container's published ports and its networks."""
         await self.port_publisher.close(container_id)
-        await self._backends.networks.detach(container_id)
+        with self._backends.activity.timed("release"):
+            await self._backends.networks.detach(container_id)
 
     async def teardown(self, container_id: str) -> None:
         """Releases what only a running container needs: ports, network, cgroup, mounts of volumes, files of /etc."""

@@ -68,7 +68,7 @@ class LocalEngine:
     ) -> None:
         self._assembler = Assembler(data_root, exec_root, backends)
         self._runtime, self._clock = backends.runtime, dependencies.clock
-        self._background = BackgroundTasks()
+        self._background, self._activity = BackgroundTasks(), backends.activity
         registry = ContainerRegistry(
             self._assembler.records, dependencies.clock, dependencies.events
         )
@@ -255,7 +255,8 @@ class LocalEngine:
             InvalidInputError: the spec asks for something that cannot be.
             SystemFailureError: the machine refused; nothing is left of it.
         """
-        return await self._background.finish(self._creator.create(config))
+        with self._activity.timed("create"):
+            return await self._background.finish(self._creator.create(config))
 
     async def start(self, container_id: str, files: Sequence[ContainerFile] = ()) -> Container:
         """Starts a container, with a file for each secret and config of its spec; does nothing if it runs.
@@ -357,7 +358,8 @@ class LocalEngine:
             SwarmdError: it cannot; all is as it was.
         """
         live = self._known(container_id)
-        return await self._background.finish(self._connector.connect(live, join))
+        with self._activity.timed("connect"):
+            return await self._background.finish(self._connector.connect(live, join))
 
     async def disconnect(self, container_id: str, network: str) -> Container:
         """Disconnects a container from a network, given its id or name; see ``NetworkConnector``.
@@ -391,7 +393,10 @@ class LocalEngine:
         """
         live = self._registry.get(container_id)
         if live is not None:
-            await self._background.finish(self._remover.remove(live, force=force, volumes=volumes))
+            with self._activity.timed("delete"):
+                await self._background.finish(
+                    self._remover.remove(live, force=force, volumes=volumes)
+                )
 
     async def prune(self, wanted: Callable[[Container], bool]) -> Pruned:
         """Removes stopped containers for which ``wanted`` is true; keeps their volumes.

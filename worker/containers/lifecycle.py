@@ -51,6 +51,7 @@ class Lifecycle:
     ) -> None:
         self._registry, self._assembler, self._background = registry, assembler, background
         self._runtime, self._images = backends.runtime, backends.images
+        self._activity = backends.activity
         self._probe_backends = ProbeBackends(
             runtime=backends.runtime, network=backends.network_probe
         )
@@ -85,7 +86,8 @@ class Lifecycle:
                 live.container, restart_count=0, restart_delay_seconds=0.0, is_stopped_by_user=False
             )
             try:
-                await self._run(live, started_by_daemon, files)
+                with self._activity.timed("start"):
+                    await self._run(live, started_by_daemon, files)
                 await self._registry.flush(live)
             except SwarmdError:
                 if not live.has_process:
@@ -202,6 +204,7 @@ class Lifecycle:
     def _report_health(self, live: LiveContainer, status: HealthStatus) -> None:
         if live.container.state is not ContainerState.RUNNING:
             return
+        self._activity.count_health_check(has_failed=status.log[-1].exit_code != 0)
         before, container = live.container.health.state, replace(live.container, health=status)
         if status.state is before:
             live.container = container  # only the log of probes: not worth the disk

@@ -290,19 +290,19 @@ class RuntimeClient:
         """Resource usage of a running container."""
         check_id(container_id)
         try:
-            return await asyncio.to_thread(read_usage, self._cgroups(), container_id)
+            return await asyncio.to_thread(read_usage, self.cgroups(), container_id)
         except OSError as error:
             raise NotFoundError(f"container {container_id} is not running") from error
 
     async def processes(self, container_id: str) -> Sequence[int]:
         """Pids of all its processes, on the host."""
         check_id(container_id)
-        pids = await asyncio.to_thread(self._cgroups().processes, container_id)
+        pids = await asyncio.to_thread(self.cgroups().processes, container_id)
         if not pids:
             raise NotFoundError(f"container {container_id} is not running")
         return pids
 
-    def _cgroups(self) -> "Cgroups":
+    def cgroups(self) -> "Cgroups":
         """The cgroups of the daemon, opened at first use."""
         if self._groups is None:
             links = str(self._exec_root / wire.GROUPS)

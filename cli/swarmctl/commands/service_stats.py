@@ -1,0 +1,49 @@
+"""swarmctl service stats."""
+
+from typing import Any
+
+from cli.swarmctl.client import current_client
+from cli.swarmctl.flags.declaration import argument, command, switch
+from cli.swarmctl.flags.list_flags import FORMAT
+from cli.swarmctl.output.display import echo
+from cli.swarmctl.output.table import show_list
+from cli.swarmctl.usage import COLUMNS, SINCE, Json, exit_on, history, usage_fields
+
+
+@command(
+    argument("services", "SERVICE..."),
+    switch("-a --all", "Also show tasks that ended in the period", to="shows_all"),
+    SINCE,
+    FORMAT,
+)
+def stats(
+    services: tuple[str, ...], since: int | None, format_: str | None, *, shows_all: bool
+) -> None:
+    """Show the resource usage of the tasks of one or more services.
+
+    100% is one CPU. Exits with 1 if a node does not report.
+    """
+    client, rows, errors = current_client(), [], []
+    for name in services:
+        found = history(client, f"services/{name}", since)
+        tasks = [task for task in found["Tasks"] if shows_all or task["Running"]]
+        rows += map(_task_row, tasks)
+        if len(tasks) > 1 and format_ in (None, "table"):
+            rows.append({"Name": f"{name} (total)", "Node": "", **usage_fields(found["Total"], 0)})
+        if found["TasksOmitted"]:
+            echo(f"{found['TasksOmitted']} more tasks of {name} are not shown", err=True)
+        errors += [
+            f"the usage of {name} on node {error['Hostname']} is missing: {error['Error']}"
+            for error in found["Errors"]
+        ]
+    show_list(rows, {"Name": "NAME", "Node": "NODE", **COLUMNS}, format_=format_, key="Name")
+    exit_on(errors)
+
+
+def _task_row(task: Json) -> dict[str, Any]:
+    return {
+        "ID": task["ID"],
+        "Name": task["Name"] if task["Running"] else f"{task['Name']} (ended)",
+        "Node": task["Hostname"],
+        **usage_fields(task, task["MemoryLimit"]),
+    }

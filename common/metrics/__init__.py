@@ -1,0 +1,1 @@
+"""What nodes report about their resource usage, and the arithmetic of time series."""

@@ -1,0 +1,58 @@
+"""The handlers of metrics, usage and the webhook. Each is imported and created by its first request."""
+
+from collections.abc import Callable
+from functools import cached_property
+from typing import TYPE_CHECKING
+
+from aiohttp import web
+from aiohttp.typedefs import Handler
+
+from common.system.clock import Clock
+from manager.api.interfaces import LocalEngine, SwarmNode
+from manager.api.manager_access import manager_of
+
+if TYPE_CHECKING:
+    from manager.api.reports import OwnReports
+    from manager.api.usage import Usage
+    from manager.metrics.node_reports import NodeReports
+
+
+def lazily(find: Callable[[], Handler]) -> Handler:
+    """A handler that is looked up when a request arrives."""
+
+    async def handle(request: web.Request) -> web.StreamResponse:
+        return await find()(request)
+
+    return handle
+
+
+class Monitoring:
+    """Creates the handlers on first use."""
+
+    def __init__(self, node: SwarmNode, engine: LocalEngine, clock: Clock) -> None:
+        self._node, self._engine, self._clock = node, engine, clock
+
+    @cached_property
+    def reports(self) -> "OwnReports":
+        """This node's reports."""
+        from manager.api.reports import OwnReports  # noqa: PLC0415
+
+        return OwnReports(self._node, self._engine)
+
+    @cached_property
+    def usage(self) -> "Usage":
+        """The usage of nodes, services and stacks."""
+        from manager.api.usage import Usage  # noqa: PLC0415
+
+        return Usage(self._node, self._node_reports, self._clock)
+
+    @cached_property
+    def _node_reports(self) -> "NodeReports":
+        from manager.metrics.node_reports import NodeReports  # noqa: PLC0415
+
+        node = self._node
+        return NodeReports(
+            lambda: node.node_id,
+            self.reports,
+            lambda node_id: manager_of(node).tunnels.open(node_id),  # noqa: PLW0108 - the manager changes
+        )

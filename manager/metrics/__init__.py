@@ -1,0 +1,1 @@
+"""Prometheus metrics, resource usage across nodes, and the webhook (README.md)."""

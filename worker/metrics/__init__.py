@@ -1,0 +1,1 @@
+"""Samples the resource usage of this node and its containers (README.md)."""
