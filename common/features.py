@@ -18,10 +18,12 @@ ACCESS: Final = "access"
 """Managers store credentials and serve the API port; agents enforce the rights of forwarded requests."""
 BACKUPS: Final = "backups"
 """Managers store backup settings, backups and restores; agents save and restore volumes with restic."""
+METRICS: Final = "metrics"
+"""Managers store the webhook and what it has announced; nodes report their resource usage."""
 
-SUPPORTED: Final = (VOLUMES, ROLLOUTS, JOBS, ACCESS, BACKUPS)
+SUPPORTED: Final = (VOLUMES, ROLLOUTS, JOBS, ACCESS, BACKUPS, METRICS)
 """The features of this release."""
-_FEATURES_BY_VERSION: Final = {"0.2.0": (VOLUMES, ROLLOUTS, JOBS, ACCESS, BACKUPS)}
+_FEATURES_BY_VERSION: Final = {"0.2.0": (VOLUMES, ROLLOUTS, JOBS, ACCESS, BACKUPS, METRICS)}
 
 
 def reported_features(node: Node) -> tuple[str, ...]:

@@ -22,6 +22,7 @@ from common.ids import container_id_source, id_source
 from common.images.lookup import ImageLookup
 from common.images.reference import Reference
 from common.images.registry_auth import decode_credentials
+from common.metrics.activity import Activity
 from common.model.network import Network
 from common.model.node import NodeDescription, TlsInfo
 from common.model.resources import GenericResource
@@ -76,6 +77,7 @@ from worker.images.store import Image, ImageStore
 from worker.kernel.net import netlink
 from worker.kernel.net.established import Established
 from worker.kernel.nft.nftables import Netfilter
+from worker.metrics.sampler import Sampler
 from worker.network.bridge import is_ours
 from worker.network.encryption.encryption import Encryption
 from worker.network.ipam import DEFAULT_POOLS, AddressPool
@@ -90,6 +92,7 @@ from worker.volumes.local import LocalVolumes
 
 if TYPE_CHECKING:
     from common.access.rulings import Rulings
+    from common.metrics.reports import NodeMonitor
     from worker.images.registry.address_filter import AddressFilter
     from worker.volumes.moves.target import SourceLinks
 
@@ -228,6 +231,7 @@ class WorkerNode:
             remap=options.remap,
             runtimes=self._runtimes,
             hardware=Hardware(self._cdi),
+            activity=self._activity,
         )
         self._engine = LocalEngine(
             str(options.data_root),
@@ -264,6 +268,22 @@ class WorkerNode:
         """Reports the volumes to the managers, and moves them."""
         return VolumeSync(self._volumes, self._image_supply, self._clock)
 
+    @cached_property
+    def _activity(self) -> Activity:
+        return Activity(self._clock)
+
+    @cached_property
+    def _sampler(self) -> Sampler:
+        data_root = self._options.data_root
+        return Sampler(self._engine.all, self._runtime.cgroups, data_root, self._clock)
+
+    @cached_property
+    def monitor(self) -> "NodeMonitor":
+        """Reports this node's metrics and resource usage."""
+        from worker.metrics.monitor import Monitor  # noqa: PLC0415 - only when they are read
+
+        return Monitor(self._sampler, self._activity, self.facts, self._clock)
+
     def _has_service(self, service_id: str) -> bool:
         return (self._agent is not None and self._agent.has_service(service_id)) or any(
             found.config.labels.get(SERVICE_ID_LABEL) == service_id for found in self._engine.all()
@@ -299,6 +319,7 @@ class WorkerNode:
             await stack.enter_async_context(self._engine)
             await stack.enter_async_context(self.builder)
             await stack.enter_async_context(self._disk.watched())
+            await stack.enter_async_context(self._sampler.sampling())
             await self._names.begin(self._clock)
             self._network_events.begin()
             self._stack = stack.pop_all()

@@ -45,7 +45,11 @@ GROUPS: Final[Mapping[str, Mapping[str, str]]] = {
     },
     "lab": {"commands.lab": "setup cut down exec heal kill load logs ls pause restart resume start stop up"},
     "network": {"commands.network": "connect create disconnect inspect ls prune rm verify"},
-    "node": {"commands.node": "demote inspect ls promote ps rm update", "commands.node_drain": "drain"},
+    "node": {
+        "commands.node": "demote inspect ls promote ps rm update",
+        "commands.node_drain": "drain",
+        "commands.node_stats": "stats",
+    },
     "secret": {"commands.secret": "create inspect ls rm"},
     "service": {
         "commands.service": "diff inspect logs ls ps rm",
@@ -54,6 +58,7 @@ GROUPS: Final[Mapping[str, Mapping[str, str]]] = {
         "commands.service_rebalance": "rebalance",
         "commands.service_rollouts": "history pause promote restart resume rollback",
         "commands.service_run": "run",
+        "commands.service_stats": "stats",
     },
     "stack": {
         "commands.stack": "history ls ps services",

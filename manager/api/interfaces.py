@@ -1,9 +1,17 @@
 """The interfaces that the API needs: this node, its manager, its engine."""
 
-from collections.abc import AsyncGenerator, Callable, Collection, Iterator, Mapping, Sequence
+from collections.abc import (
+    AsyncGenerator,
+    Callable,
+    Collection,
+    Coroutine,
+    Iterator,
+    Mapping,
+    Sequence,
+)
 from dataclasses import dataclass
 from enum import StrEnum
-from typing import Any, Protocol
+from typing import TYPE_CHECKING, Any, Protocol
 
 from common.engine_api.facts import EngineFacts
 from common.engine_api.filters import Filters
@@ -14,12 +22,16 @@ from common.images.reference import Reference
 from common.model.cluster import ClusterSpec, RootCa
 from common.model.network import Network
 from common.model.node import Availability, ManagerStatus
+from common.pki.renewal import CertificateFacts
 from common.protocol.byte_stream import ByteStream
 from common.protocol.messages import LogLine
 from manager.images.listing import SwarmImages
 from manager.store.changes import StoredObject
 from manager.store.state import State
 from manager.store.watch import Watch
+
+if TYPE_CHECKING:
+    from common.metrics.reports import NodeMonitor
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -207,6 +219,15 @@ class SwarmNode(Protocol):
         """The manager on this node; None on a worker and outside of a swarm."""
         ...
 
+    @property
+    def certificate(self) -> CertificateFacts | None:
+        """This node's certificate; None outside of a swarm."""
+        ...
+
+    def spawn(self, work: Coroutine[Any, Any, None]) -> None:
+        """Runs work that outlives a request. An exception in it stops the daemon."""
+        ...
+
     def local_state(self) -> LocalState:
         """The state of this node in a swarm."""
         ...
@@ -303,6 +324,11 @@ class LocalEngine(Protocol):
     @property
     def own_networks(self) -> "OwnNetworks":
         """The node-local networks."""
+        ...
+
+    @property
+    def monitor(self) -> "NodeMonitor":
+        """This node's metrics and resource usage."""
         ...
 
     def cluster_networks(self) -> Collection[Network]:

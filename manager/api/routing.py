@@ -16,6 +16,7 @@ from manager.api.interfaces import LocalEngine, SwarmNode
 from manager.api.jobs import Jobs
 from manager.api.logs import Logs
 from manager.api.manager_access import takes_stale
+from manager.api.monitoring import Monitoring, lazily
 from manager.api.network_verify import NetworkVerify
 from manager.api.networks import Networks
 from manager.api.nodes import Nodes
@@ -56,6 +57,7 @@ def routes(
     access = Access(node, clock, rng)
     trust = Trust(node, clock, rng)
     jobs = Jobs(node, clock)
+    monitoring = Monitoring(node, engine, clock)
     stacks = Stacks(node, clock, rng)
     volumes = Volumes(node, clock, rng)
     networks = Networks(node, engine, clock, rng)
@@ -90,6 +92,9 @@ def routes(
         # brings the state up to date itself, if it has to
         web.post("/services/create", services.create),
         web.get("/swarmd/problems", Problems(node, clock).list),
+        web.get("/swarmd/reports/metrics", lazily(lambda: monitoring.reports.get_metrics)),
+        web.get("/swarmd/reports/usage", lazily(lambda: monitoring.reports.get_usage)),
+        web.get("/swarmd/reports/history", lazily(lambda: monitoring.reports.get_history)),
         web.get("/swarmd/audit", read_audit),
         *about_the_cluster(
             node,
@@ -100,6 +105,11 @@ def routes(
                 web.get("/swarm/snapshot", snapshots.save),
                 web.get("/swarmd/networks/verify", NetworkVerify(node, engine, clock).verify),
                 web.get("/swarmd/images", Images(node).list),
+                # monitoring
+                web.get("/swarmd/usage", lazily(lambda: monitoring.usage.of_nodes)),
+                web.get("/swarmd/usage/nodes/{id}", lazily(lambda: monitoring.usage.of_node)),
+                web.get("/swarmd/usage/services/{id}", lazily(lambda: monitoring.usage.of_service)),
+                web.get("/swarmd/usage/stacks/{name}", lazily(lambda: monitoring.usage.of_stack)),
                 # credentials
                 web.get("/swarmd/access/port", access.inspect_port),
                 web.post("/swarmd/access/port", access.update_port),

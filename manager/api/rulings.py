@@ -31,6 +31,14 @@ _RULINGS: Final[Rulings] = {
     ("GET", "/plugins"): ANY_ROLE,
     ("GET", "/swarmd/problems"): ANY_ROLE,
     ("GET", "/swarmd/images"): ANY_ROLE,
+    # monitoring
+    ("GET", "/swarmd/reports/metrics"): ADMIN_ONLY,
+    ("GET", "/swarmd/reports/usage"): ADMIN_ONLY,
+    ("GET", "/swarmd/reports/history"): ADMIN_ONLY,
+    ("GET", "/swarmd/usage"): ANY_ROLE,
+    ("GET", "/swarmd/usage/nodes/{id}"): ANY_ROLE,
+    ("GET", "/swarmd/usage/services/{id}"): ANY_ROLE,
+    ("GET", "/swarmd/usage/stacks/{name}"): Ruling(view=True, deploy=_own_stack),
     # the swarm
     ("GET", "/swarm"): ANY_ROLE,
     ("POST", "/swarm/init"): ADMIN_ONLY,

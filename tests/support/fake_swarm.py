@@ -1,7 +1,8 @@
 """A node as the API sees it: a store in memory, an engine that says what it is told, logs out of a list."""
 
+import asyncio
 import random
-from collections.abc import AsyncGenerator, Collection, Mapping, Sequence
+from collections.abc import AsyncGenerator, Collection, Coroutine, Mapping, Sequence
 from typing import Any
 
 from typing_extensions import override
@@ -32,6 +33,7 @@ from common.model.node import (
     Reachability,
     Role,
 )
+from common.pki.renewal import CertificateFacts
 from common.protocol.byte_stream import ByteStream
 from common.protocol.messages import LogLine
 from common.system.clock import Clock
@@ -43,6 +45,7 @@ from manager.raft.log import REQUEST_ID_BYTES, Applied
 from manager.store.changes import Change, Create, Entry
 from manager.store.replica import Replica
 from manager.store.store import MemoryLog, Store
+from tests.support.fake_monitor import FakeMonitor
 
 NODE_ID = "n" * 25
 CLUSTER_ID = "c" * 25
@@ -74,6 +77,7 @@ class FakeEngine:
         self.resolved: list[tuple[str, str]] = []
         self.own_networks = FakeOwnNetworks()
         self.report = NetworkReport()
+        self.monitor = FakeMonitor()
         self.told: list[Network] = []
 
     async def facts(self) -> EngineFacts:
@@ -229,6 +233,8 @@ class FakeNode:
         self._store = Store(replica, self.log, clock, random.Random(1))
         self.node_id = ""
         self.node_addr = ""
+        self.certificate: CertificateFacts | None = None
+        self.spawned: list[asyncio.Task[None]] = []
         self.manager: FakeManager | None = None
         self.state = LocalState.INACTIVE
         self.requests: list[InitRequest] = []
@@ -236,6 +242,9 @@ class FakeNode:
         self.restored: list[tuple[InitRequest, SavedState, list[bytes]]] = []
         self.left: list[bool] = []
         self.unlocked: list[str] = []
+
+    def spawn(self, work: Coroutine[Any, Any, None]) -> None:
+        self.spawned.append(asyncio.get_running_loop().create_task(work))
 
     def local_state(self) -> LocalState:
         return self.state

@@ -2,8 +2,9 @@
 
 import asyncio
 import logging
+from collections.abc import Coroutine
 from types import TracebackType
-from typing import Self
+from typing import Any, Self
 
 from cli.swarmd.node import init as init_swarm
 from cli.swarmd.node import join as join_swarm
@@ -14,6 +15,7 @@ from cli.swarmd.node.member import LEAVE, MemberDependencies
 from cli.swarmd.node.role_change import follow_role, start_member
 from common.errors import ConflictError, InvalidInputError, SystemFailureError, UnavailableError
 from common.pki.lock import Lock, WrongKeyError
+from common.pki.renewal import CertificateFacts
 from manager.api.interfaces import InitRequest, JoinRequest, LocalState, SavedState
 from manager.features import downgrade_refusal
 from manager.node import Manager
@@ -58,6 +60,16 @@ class SwarmNode:
         if running is None or running.is_stopping or running.member.membership.is_joining:
             return None
         return running.member.manager
+
+    @property
+    def certificate(self) -> CertificateFacts | None:
+        """This node's certificate; None if the node is not in a swarm."""
+        running = self._lifecycle.running
+        return running.member.renewal.facts if running else None
+
+    def spawn(self, work: Coroutine[Any, Any, None]) -> None:
+        """Runs work that outlives a request, at most until the daemon stops."""
+        self._lifecycle.background.spawn(work)
 
     def local_state(self) -> LocalState:
         """The ``LocalNodeState`` of ``docker info``."""
