@@ -23,7 +23,8 @@ def stats(
 
     100% is one CPU. Exits with 1 if a node does not report.
     """
-    client, rows, errors = current_client(), [], []
+    client, errors = current_client(), []
+    rows: list[dict[str, Any]] = []
     for name in services:
         found = history(client, f"services/{name}", since)
         tasks = [task for task in found["Tasks"] if shows_all or task["Running"]]

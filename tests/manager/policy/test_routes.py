@@ -37,7 +37,7 @@ OBJECTS = {
 def requests(swarm, stack):
     """Each route with each of its actions, aimed at the objects of a stack."""
     for route in swarm.root.routes():
-        kind = route.path.removeprefix("/swarmd").split("/")[1]
+        kind = route.path.removeprefix("/swarmd").replace("/usage/", "/").split("/")[1]
         ids = [swarm.ids[f"{stack}_{one}"] for one in OBJECTS.get(kind, ())] or [NODE_ID]
         actions = re.search(r"\{action:(.*?)\}", route.path)
         paths = set()
