@@ -141,6 +141,7 @@ warn_of_lost_features() {
             jobs) lost="this node gets no tasks of replicated jobs or one-off commands" ;;
             access) lost="only admin credentials can reach the engine of this node" ;;
             backups) lost="volumes on this node are no longer backed up" ;;
+            metrics) lost="this node reports no metrics and no resource usage" ;;
             *) lost="tasks that need it no longer run on this node" ;;
         esac
         say "warning: $1 lacks the feature $feature: $lost"
