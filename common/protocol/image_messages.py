@@ -5,7 +5,7 @@
        ── ChangeTags ──────────▶             tags that were built, loaded, set, pushed or removed here
        ◀─ TagsChanged
        ── ImagesReported ──────▶             the first report of images and tags is complete
-       ── FindNeeded ──────────▶             before a prune: which of these images do services need?
+       ── FindNeeded ──────────▶             before a prune or a garbage collection: which images do services need?
        ◀─ NeededFound
        ── FindImage, FindBlob ─▶             for a task of this node: which bytes it needs, and which nodes have them
        ◀─ ImageFound, BlobFound
@@ -117,6 +117,8 @@ class FindNeeded:
 
     request_id: str
     images: tuple[HeldImage, ...]
+    is_automatic: bool = False
+    """For garbage collection: also those of every kept revision and release, and the last copies of tagged images."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

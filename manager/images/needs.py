@@ -27,6 +27,7 @@ from manager.store.state import State
 
 SERVICES_PER_TURN: Final = 500
 """Services that are looked at before the event loop's other tasks run: some milliseconds."""
+HISTORIES_PER_TURN: Final = 50
 NAMES_CACHED_MAX: Final = 50_000
 SHORT_ID_LENGTH: Final = 12
 _ANYWHERE: Final = Placement()
@@ -45,6 +46,8 @@ class Needs:
     """Those of ``placements``, and of workers' builds that wait for a deploy: these are not copied to other nodes."""
     names: set[str] = field(default_factory=set)
     """The tags and short image ids of revisions without a digest."""
+    tagged_on: dict[str, set[str]] = field(default_factory=dict)
+    """By digest, the nodes on which an image got a tag that was not pushed or removed. Only ``with_history``."""
 
     def include(self, image: HeldImage) -> bool:
         """Whether a prune must leave an image."""
@@ -52,6 +55,13 @@ class Needs:
         return not (
             self.digests.isdisjoint((image.id, *digests_of(image)))
             and self.names.isdisjoint((short_id, *image.names))
+        )
+
+    def is_last_copy(self, image: HeldImage, node_id: str, has: Callable[[str, str], bool]) -> bool:
+        """Whether a tag depends on this node's image: it was set there, or on a node that no longer ``has`` it."""
+        return any(
+            origin == node_id or not has(origin, image.manifest)
+            for origin in self.tagged_on.get(image.manifest, ())
         )
 
     def add(self, name: Reference, digest: str, placement: Placement) -> None:
@@ -62,19 +72,24 @@ class Needs:
             known.append(placement)
 
 
-async def needs_of(state: State, cached: CachedDigest) -> Needs:
-    """Looks at all services."""
+async def needs_of(state: State, cached: CachedDigest, *, with_history: bool = False) -> Needs:
+    """Looks at all services; ``with_history``: at every revision and release that ``rollback --to`` can name."""
     needs, newest = Needs(), _newest_by_repository(state)
     for number, service in enumerate([*state.services.values()], 1):
-        for revision in _needed_revisions(state, service):
+        for revision in (
+            revisions_of(service) if with_history else _needed_revisions(state, service)
+        ):
             _add_revision(needs, service, revision, cached)
         if newest:
             _add_next_builds(needs, state, service, newest)
-        if number % SERVICES_PER_TURN == 0:
+        if number % (HISTORIES_PER_TURN if with_history else SERVICES_PER_TURN) == 0:
             await asyncio.sleep(0)
     for name in [*state.stacks]:
-        _add_releases(needs, state, name)
+        _add_releases(needs, state, name, with_history=with_history)
         await asyncio.sleep(0)
+    for tag in state.image_tags.values() if with_history else ():
+        if not tag.is_released:
+            needs.tagged_on.setdefault(tag.digest, set()).add(tag.node_id)
     return needs
 
 
@@ -117,25 +132,33 @@ def _add_revision(needs: Needs, service: Service, revision: Revision, cached: Ca
     name = _parsed(image)
     digest = (name.digest if name else "") or revision.image.digest
     if not digest:
-        needs.names.add(name.key if name else image)
-        needs.names.add((id_prefix(image) or image)[:SHORT_ID_LENGTH])
+        _add_names(needs, image)
         digest = cached(service.id, revision.version)
     if name is not None and digest:
         needs.add(name, digest, template.placement or _ANYWHERE)
 
 
-def _add_releases(needs: Needs, state: State, stack: str) -> None:
+def _add_names(needs: Needs, image: str) -> None:
+    name = _parsed(image)
+    needs.names.add(name.key if name else image)
+    needs.names.add((id_prefix(image) or image)[:SHORT_ID_LENGTH])
+
+
+def _add_releases(needs: Needs, state: State, stack: str, *, with_history: bool) -> None:
     """A stack rollback may create a removed service again, or go back further than the last good revision."""
     history = history_of(state, stack)
     if not history:
         return
     targets = last_good(history), previous_good(history), numbered(history, history[-1].previous)
-    for release in {one.id: one for one in targets if one is not None}.values():
+    releases = history if with_history else {one.id: one for one in targets if one}.values()
+    for release in releases:
         for member in release.members:
             spec = saved_spec(state, member)
             name = _parsed(image_of(spec)) if spec else None
             if spec and name and (digest := name.digest or member.image.digest):
                 needs.add(name, digest, spec.task_template.placement or _ANYWHERE)
+            elif spec and with_history:
+                _add_names(needs, image_of(spec))
 
 
 def _add_next_builds(

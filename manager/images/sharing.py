@@ -94,7 +94,7 @@ class ImageSharing:
         self.catalog = Catalog()
         self._take_over = TakeOver(store.state.nodes, clock)
         self._downloads = Downloads(self.catalog.layers, rng)
-        self._resolver = ImageResolver(
+        self.resolver = ImageResolver(
             self.catalog,
             lambda: store.state.nodes,
             ask_registry,
@@ -103,8 +103,8 @@ class ImageSharing:
             lambda: store.state.image_tags,
         )
         self._locks = KeyLocks()
-        self._needs = -1, Needs()
-        """The needs of services for prunes, with the Raft index that they cover."""
+        self._needs = dict.fromkeys((False, True), (-1, Needs()))
+        """The needs of services without and with their history, each with the Raft index that it covers."""
         self._sessions: dict[str, AgentSession] = {}
         self._keeping = ImageKeeping(
             lambda: store.state,
@@ -117,7 +117,7 @@ class ImageSharing:
         self._kept: Kept | None = None
         """What nodes are to keep; None: this leader has not decided yet."""
         self._finder = ImageFinder(
-            store, self.catalog, self._resolver, self._take_over, self._keeping.may_get, clock
+            store, self.catalog, self.resolver, self._take_over, self._keeping.may_get, clock
         )
         self.grants = self._finder.grants
         self._kept_told: dict[str, tuple[str, ...]] = {}
@@ -283,9 +283,8 @@ class ImageSharing:
             case ChangeTags():
                 async with self._locks.one(session.node_id):  # a node's reports keep their order
                     return await self._change_tags(session.node_id, request)
-            case FindNeeded(images=images):
-                needs = await self._present_needs()
-                needed = tuple(image.id for image in images if needs.include(image))
+            case FindNeeded():
+                needed = await self._needed_ids(session.node_id, request)
                 return NeededFound(request_id=request.request_id, image_ids=needed)
 
     # -------------------------------------------------------------------------------------- tags
@@ -299,7 +298,7 @@ class ImageSharing:
             for change in request.changes
             if node.spec.role is Role.MANAGER
             or not change.digest
-            or await self._resolver.is_shown_by(node_id, change.digest)
+            or await self.resolver.is_shown_by(node_id, change.digest)
         ]
         async with self._locks.one("tags"):
             tags = self._store.state.image_tags
@@ -382,22 +381,41 @@ class ImageSharing:
             in_spec = image_of(written.spec).partition("@")[2]
             self._keeping.note_needed(in_spec or current_revision(written).image.digest)
 
-    async def _present_needs(self) -> Needs:
+    async def _needed_ids(self, node_id: str, request: FindNeeded) -> tuple[str, ...]:
+        """A prune may remove the image of an earlier revision only if a rollback can pull it again."""
+        history, has = await self.present_needs(with_history=True), self.catalog.has
+        if request.is_automatic:
+            return tuple(
+                image.id
+                for image in request.images
+                if history.include(image) or history.is_last_copy(image, node_id, has)
+            )
+        current = await self.present_needs(with_history=False)
+        return tuple(
+            image.id
+            for image in request.images
+            if (history if image.is_local else current).include(image)
+        )
+
+    async def present_needs(self, *, with_history: bool = False) -> Needs:
         """Covers every service that was written before this call; concurrent calls share the work."""
         await self._store.up_to_date()
         index = self._store.state.index
         async with self._locks.one("needs"):
-            if self._needs[0] < index:
-                state = self._store.state
-                self._needs = state.index, await needs_of(state, self._finder.pins.cached)
-            return self._needs[1]
+            if self._needs[with_history][0] < index:
+                state, cached = self._store.state, self._finder.pins.cached
+                self._needs[with_history] = (
+                    state.index,
+                    await needs_of(state, cached, with_history=with_history),
+                )
+            return self._needs[with_history][1]
 
     async def _local_needs(self) -> Needs:
         """Waits for the nodes' reports: a new leader would make needless copies, and drop needed ones."""
         while not self._take_over.is_over():
             await self._clock.sleep(LOOK_AGAIN_SECONDS)
         needs = await needs_of(self._store.state, self._finder.pins.cached)
-        is_local = self._resolver.is_local
+        is_local = self.resolver.is_local
         local = {image: places for image, places in needs.placements.items() if is_local(image)}
         return replace(needs, placements=local)
 

@@ -174,7 +174,9 @@ class ImageRequests:
         except UnavailableError:
             return False
 
-    async def find_needed(self, images: Sequence[HeldImage]) -> Collection[str] | None:
+    async def find_needed(
+        self, images: Sequence[HeldImage], *, is_automatic: bool = False
+    ) -> Collection[str] | None:
         """The ids of those images that services need; None: the leader is of a release that does not say.
 
         Raises:
@@ -184,7 +186,9 @@ class ImageRequests:
         for part in _parts([*images], IMAGES_PER_MESSAGE_MAX):
             if self._protocol < PROTOCOL_OF_TAGS:
                 return None
-            request = FindNeeded(request_id=self._new_id(), images=tuple(part))
+            request = FindNeeded(
+                request_id=self._new_id(), images=tuple(part), is_automatic=is_automatic
+            )
             found = await self._ask(request, NeededFound, STORE_SECONDS_MAX)
             if found.image_ids is None:
                 raise UnavailableError("the leader cannot determine which images services need")

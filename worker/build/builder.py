@@ -197,6 +197,18 @@ class ImageBuilder:
         going = prunable(await self.cache(), options, now=self._clock.now())
         return [one.id for one in going], await self._remove(going)
 
+    async def expire_cache(self, unused_seconds: float, wanted_bytes: int | None) -> int:
+        """Removes entries that were unused for so long: all, or the oldest until ``wanted_bytes`` are freed.
+
+        Returns the bytes freed.
+        """
+        records = await self._listed(measured_within_seconds=MEASURED_SECONDS)
+        total = sum(one.size_bytes for one in records if not one.is_shared)
+        keep = 0 if wanted_bytes is None else max(total - wanted_bytes, 0)
+        options = PruneOptions(unused_for_seconds=unused_seconds, keep_bytes=keep)
+        going = prunable(records, options, now=self._clock.now())
+        return await self._remove(going) if going else 0
+
     async def _shrink(self) -> None:
         """Removes the oldest entries of a cache that has become too large."""
         records = await self._listed(measured_within_seconds=MEASURED_SECONDS)

@@ -152,6 +152,30 @@ class ImagePruner:
         self._events.tell("image", "prune", "", {"reclaimed": str(freed)})
         return Pruned(removed=tuple(removed), bytes_freed=freed)
 
+    async def collect(self, choose: Callable[[], Sequence[str]]) -> Pruned:
+        """Removes images with all their names in one write. ``choose`` gives their ids once the index is locked.
+
+        Raises:
+            SystemFailureError: the disk failed.
+        """
+        async with self._catalog.lock:
+            index, names = self._catalog.index, self._catalog.lookup.references_of
+            going = {key: names(key) for key in choose()}
+            if not going:
+                return Pruned()
+            gone = [str(name) for known in going.values() for name in known]
+            pending = with_removals(index.pending_tags, gone, self._clock.now())
+            left = index.only(index.images.keys() - going.keys())
+            await self._writer.withdraw(replace(left, pending_tags=pending))
+            removed: list[Removed] = []
+            for key, known in going.items():
+                items = [*(Removed(untagged=name.familiar) for name in known), Removed(deleted=key)]
+                await self._tell(key, items)
+                await asyncio.sleep(0)
+                removed += items
+            await self._drop_released()
+            return Pruned(removed=tuple(removed), bytes_freed=await self._staging.sweep_locked())
+
     async def _forget(self, stored: StoredImage, removed: Sequence[Removed]) -> None:
         untagged = {item.untagged for item in removed}
         index, known = self._catalog.index, self._catalog.lookup.references_of(stored.id)
@@ -164,8 +188,11 @@ class ImagePruner:
                 images[stored.id] = replace(stored, is_removed=True)
         pending = with_removals(index.pending_tags, gone, self._clock.now())
         await self._writer.withdraw(Index(images=images, names=names, pending_tags=pending))
+        await self._tell(stored.id, removed)
+
+    async def _tell(self, image_id: str, removed: Sequence[Removed]) -> None:
         for count, item in enumerate(removed, 1):
             action = "untag" if item.untagged else "delete"
-            self._events.tell("image", action, stored.id, {"name": stored.id})
+            self._events.tell("image", action, image_id, {"name": image_id})
             if count % EVENTS_PER_TURN == 0:
                 await asyncio.sleep(0)

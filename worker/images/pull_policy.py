@@ -72,6 +72,8 @@ class ImageSupply:
         self._read_ahead = ReadAhead()
         self.swarm: Swarm | None = None
         """Set while this node is in a swarm."""
+        self.on_supplied: Callable[[str], None] = lambda _: None
+        """Called with each image that ``ensure`` has made available for a task."""
         self.received_bytes = 0
         """What has come from other nodes since swarmd started."""
         self._closed: Collection[str] = ()
@@ -128,17 +130,21 @@ class ImageSupply:
             SwarmdError: the registry refuses, or has nothing that could run here; the disk is full.
         """
         async with self._turn(image, tell) as tell_all:
-            if self._will_do(image, policy):
-                return ""
             wanted = _Wanted(image=image, policy=policy, auth=auth, tell=tell_all)
-            if not task_id or self.swarm is None or policy is PullPolicy.ALWAYS:
-                # "always" asks for what the tag is now
-                return await self._pull(wanted, self._registries)
-            try:
-                return await self._pull_for(task_id, wanted, self._registries)
-            except UnavailableError as error:
-                # Nodes that reach the registry have taken over meanwhile, if there are any.
-                return await self._pull_for(task_id, wanted, NoRegistry(error))
+            origin = "" if self._will_do(image, policy) else await self._fetch(wanted, task_id)
+        if task_id and self.has(image):
+            self.on_supplied(image)
+        return origin
+
+    async def _fetch(self, wanted: _Wanted, task_id: str) -> str:
+        if not task_id or self.swarm is None or wanted.policy is PullPolicy.ALWAYS:
+            # "always" asks for what the tag is now
+            return await self._pull(wanted, self._registries)
+        try:
+            return await self._pull_for(task_id, wanted, self._registries)
+        except UnavailableError as error:
+            # Nodes that reach the registry have taken over meanwhile, if there are any.
+            return await self._pull_for(task_id, wanted, NoRegistry(error))
 
     @asynccontextmanager
     async def _turn(

@@ -78,6 +78,10 @@ class Staging:
             if not manifests.keys() <= self._catalog.index.images.keys():
                 await self.sweep()
 
+    def in_transit(self) -> frozenset[str]:
+        """The layers and blobs that running builds, pulls, loads, pushes and saves use."""
+        return frozenset[str]().union(*self._arriving.values())
+
     async def sweep(self) -> int:
         """Removes content that nothing needs any more; gives the bytes freed."""
         async with self._catalog.lock:
@@ -88,7 +92,7 @@ class Staging:
 
         Gives the bytes that this has freed. The caller holds the catalog's lock.
         """
-        arriving = self._kept().union(*self._arriving.values())
+        arriving = self._kept() | self.in_transit()
         freed = await in_thread(self._content.sweep, self._catalog.index, arriving)
         forget = partial(
             self._content.blobs.forget_downloads, keep=arriving, seconds_max=downloads_seconds_max

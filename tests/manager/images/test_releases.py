@@ -285,19 +285,28 @@ def with_history(*outcomes: Outcome) -> Service:
     return replace(app, revisions=tuple(revisions))
 
 
-async def needed(swarm: Swarm, *images: HeldImage) -> tuple[str, ...]:
-    return (await swarm.ask("w1", FindNeeded(request_id="r", images=images))).image_ids
+async def needed(
+    swarm: Swarm, *images: HeldImage, node: str = "w1", is_automatic: bool = False
+) -> tuple[str, ...]:
+    request = FindNeeded(request_id="r", images=images, is_automatic=is_automatic)
+    return (await swarm.ask(node, request)).image_ids
+
+
+LOCAL = [replace(image, names=()) for image in (V1, V2, V3, V4)]
+PULLED = [replace(image, is_local=False) for image in LOCAL]
 
 
 def test_a_prune_leaves_the_current_the_last_good_and_running_revisions() -> None:
     async def test(swarm: Swarm) -> None:
-        untagged = [replace(image, names=()) for image in (V1, V2, V3, V4)]
-        assert await needed(swarm, *untagged) == ()
+        assert await needed(swarm, *LOCAL) == ()
         app = with_history(Outcome.SUCCEEDED, Outcome.SUCCEEDED, Outcome.FAILED, Outcome.PENDING)
         await swarm.leader.propose([Create(object=app)])
-        assert await needed(swarm, *untagged) == (V2.id, V4.id)
+        assert await needed(swarm, *PULLED) == (V2.id, V4.id)
         await swarm.leader.propose([Create(object=replace(task(of=app), spec_version=3))])
-        assert await needed(swarm, *untagged) == (V2.id, V3.id, V4.id)
+        assert await needed(swarm, *PULLED) == (V2.id, V3.id, V4.id)
+        every = V1.id, V2.id, V3.id, V4.id
+        assert await needed(swarm, *LOCAL) == every
+        assert await needed(swarm, *PULLED, is_automatic=True) == every
 
     Swarm().run(test)
 
@@ -325,8 +334,22 @@ def test_a_prune_leaves_the_images_that_a_stack_rollback_needs() -> None:
         ]
         stack = Stack(id="shop", release_ids=tuple(one.id for one in releases))
         await swarm.leader.propose([Create(object=one) for one in (stack, *releases)])
-        untagged = [replace(image, names=()) for image in (V1, V2, V3, V4)]
-        assert await needed(swarm, *untagged) == (V2.id, V3.id)
+        assert await needed(swarm, *PULLED) == (V2.id, V3.id)
+        assert await needed(swarm, *LOCAL) == (V1.id, V2.id, V3.id)
+        assert await needed(swarm, *PULLED, is_automatic=True) == (V1.id, V2.id, V3.id)
+
+    Swarm().run(test)
+
+
+def test_garbage_collection_leaves_the_last_copy_of_a_tagged_image() -> None:
+    async def test(swarm: Swarm) -> None:
+        await swarm.build("m1", V1)
+        assert await needed(swarm, V1, node="m1", is_automatic=True) == (V1.id,)
+        assert await needed(swarm, LOCAL[0], is_automatic=True) == ()
+        swarm.leader.sharing.close(swarm.agents["m1"])
+        assert await needed(swarm, LOCAL[0], is_automatic=True) == (V1.id,)
+        await swarm.build("m2", V1, is_pushed=True)
+        assert await needed(swarm, V1, node="m2", is_automatic=True) == ()
 
     Swarm().run(test)
 
