@@ -1,9 +1,9 @@
 """The ``prune`` commands of containers, images, networks and volumes."""
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import Any, NamedTuple
 
-from cli.swarmctl.client import current_client
+from cli.swarmctl.client import Client, current_client
 from cli.swarmctl.flags.declaration import repeatable, switch
 from cli.swarmctl.flags.list_flags import query
 from cli.swarmctl.output import formatting
@@ -38,28 +38,34 @@ PRUNE_FLAGS = (
 )
 
 
-def ask(warnings: Sequence[str]) -> bool:
+def ask(warnings: Sequence[str], where: str = "") -> bool:
     """Asks for confirmation."""
     import click  # noqa: PLC0415 - slow to load
 
     text = (
-        f"This will remove {warnings[0]}."
+        f"This will remove {warnings[0]}{where}."
         if len(warnings) == 1
-        else "This will remove:\n" + "".join(f"  - {item}\n" for item in warnings)
+        else f"This will remove{where}:\n" + "".join(f"  - {item}\n" for item in warnings)
     )
     echo(f"WARNING! {text}")
     return click.confirm("Are you sure you want to continue?", default=False)
 
 
-def prune(kind: str, filters: Sequence[str], **more: Sequence[str]) -> int:
-    """Removes unused objects of a kind, prints their names, and returns the reclaimed bytes."""
-    answer = current_client().post(f"/{kind}/prune", **query(filters, **more)) or {}
+def prune(
+    client: Client,
+    show: Callable[[str], None],
+    kind: str,
+    filters: Sequence[str],
+    **more: Sequence[str],
+) -> int:
+    """Removes unused objects of a kind, shows their names, and returns the reclaimed bytes."""
+    answer = client.post(f"/{kind}/prune", **query(filters, **more)) or {}
     gone = answer.get(KINDS[kind].key) or []
     if gone:
-        echo(KINDS[kind].heading)
+        show(KINDS[kind].heading)
         for item in gone:
-            echo(_line(item))
-        echo()
+            show(_line(item))
+        show("")
     return int(answer.get("SpaceReclaimed") or 0)
 
 
@@ -80,6 +86,6 @@ def prune_one(
     """The ``prune`` command of a kind."""
     if not (force or ask([warning or KINDS[kind].warning])):
         return
-    freed = prune(kind, filters, **more)
+    freed = prune(current_client(), echo, kind, filters, **more)
     if kind != "networks":  # networks take no disk space
         echo(f"Total reclaimed space: {formatting.size(freed)}")

@@ -4,7 +4,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import Any
 
 from cli.swarmctl.all_nodes import NODE_COLUMN, ask_nodes
-from cli.swarmctl.client import ApiError, current_client
+from cli.swarmctl.client import ApiError, Client, current_client
 from cli.swarmctl.commands.volume import row as volume_row
 from cli.swarmctl.errors import wrong_usage
 from cli.swarmctl.flags.declaration import NODE, command, switch
@@ -197,9 +197,12 @@ def _cache_line(item: Mapping[str, Any], moment: float) -> list[str]:
     switch("-a --all", "Remove all unused images, not just dangling ones", to="all_"),
     switch("--volumes", "Prune anonymous volumes"),
     *PRUNE_FLAGS,
+    switch("--all-nodes", "Prune every node of the swarm"),
     NODE,
 )
-def prune_(filters: tuple[str, ...], *, all_: bool, volumes: bool, force: bool) -> None:
+def prune_(
+    filters: tuple[str, ...], *, all_: bool, volumes: bool, force: bool, all_nodes: bool
+) -> None:
     """Remove unused data.
 
     Removes stopped containers, unused networks, dangling images and build cache.
@@ -213,15 +216,45 @@ def prune_(filters: tuple[str, ...], *, all_: bool, volumes: bool, force: bool) 
         else KINDS["images"].warning
     )
     warnings = [images if kind == "images" else KINDS[kind].warning for kind in kinds]
-    if not force and not ask(warnings):
+    if not force and not ask(warnings, where=" on every node" if all_nodes else ""):
+        return
+    dangling = {"dangling": ["false" if all_ else "true"]}
+    requests = {kind: dangling if kind == "images" else {} for kind in kinds}
+    if all_nodes:
+        _prune_all_nodes(requests, filters)
         return
     freed = 0
-    for kind in kinds:
-        more = {"dangling": ["false" if all_ else "true"]} if kind == "images" else {}
+    for kind, more in requests.items():
         try:
-            freed += prune(kind, filters, **more)
+            freed += prune(current_client(), echo, kind, filters, **more)
         except ApiError as error:
             if error.status not in _NOT_BUILT or kind not in ("networks", "images", "build"):
                 raise
             echo(f"WARNING: failed to prune {kind}: {error}", err=True)
     echo(f"Total reclaimed space: {formatting.size(freed)}")
+
+
+def _prune_all_nodes(
+    requests: Mapping[str, Mapping[str, Sequence[str]]], filters: Sequence[str]
+) -> None:
+    """Prunes the nodes concurrently. A node stops at its first error; what it removed until then is still listed."""
+
+    def prune_node(client: Client) -> tuple[list[str], int, ApiError | None]:
+        lines: list[str] = []
+        freed = 0
+        try:
+            for kind, more in requests.items():
+                freed += prune(client, lines.append, kind, filters, **more)
+        except ApiError as error:
+            return lines, freed, error
+        return lines, freed, None
+
+    answers, failed = ask_nodes(prune_node, all_nodes=True)
+    for node, (lines, freed, error) in answers:
+        if lines or error is None:
+            echo("\n".join([f"{node}:", *lines, f"Reclaimed space: {formatting.size(freed)}", ""]))
+        if error is not None:
+            failed.append((node, error))
+    total = sum(freed for _, (_, freed, _) in answers)
+    echo(f"Total reclaimed space: {formatting.size(total)}")
+    exit_on_failure(failed, named=True)
