@@ -12,7 +12,7 @@ Managers = Mapping[str, ManagerStatus]
 
 
 def node_problems(node: Node, tasks: Iterable[Task], managers: Managers) -> Iterator[Problem]:
-    """A node that is down, faulty, unreachable as a manager, or drained and not yet empty.
+    """A node that is down, faulty, unreachable or without snapshots as a manager, or drained and not yet empty.
 
     The state ``unknown`` is not a problem: every node has it for a few seconds after a leader change.
     """
@@ -24,6 +24,8 @@ def node_problems(node: Node, tasks: Iterable[Task], managers: Managers) -> Iter
     manager = managers.get(node.id)
     if manager is not None and manager.reachability is not Reachability.REACHABLE:
         yield _problem(node, "unreachable", "manager unreachable", "")
+    if manager is not None and state is NodeState.READY and node.description.snapshot_fault:
+        yield _problem(node, "snapshot-failed", "snapshot failed", node.description.snapshot_fault)
     if node.spec.availability is Availability.DRAIN and state is not NodeState.DOWN:
         names = sorted(
             f"{task.service_name}.{task.slot or hostname(node)}"

@@ -76,10 +76,11 @@ def unlock() -> None:
         raise failure("this node is not part of a swarm")
     if state != "locked":
         raise failure("swarm is not locked")
-    client.post("/swarm/unlock", {"UnlockKey": _read_key()})
+    client.post("/swarm/unlock", {"UnlockKey": read_key()})
 
 
-def _read_key() -> str:
+def read_key() -> str:
+    """Prompts for the unlock key, or reads it from STDIN if that is not a terminal."""
     if sys.stdin.isatty():
         key: str = click.prompt("Enter unlock key", hide_input=True, err=True)
         return key.strip()

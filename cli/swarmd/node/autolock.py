@@ -7,6 +7,7 @@ import threading
 from collections.abc import Callable
 from typing import Final, Never
 
+from cli.swarmd.node.snapshot_directory import SnapshotDirectory, StagedSnapshot
 from common.aio.backoff import delays
 from common.errors import SwarmdError, SystemFailureError
 from common.model.cluster import Cluster
@@ -28,10 +29,14 @@ class NodeKeys:
     Only the log's key is encrypted with the unlock key; the certificate's key is encrypted with a key derived from the
     log's. So one file decides, and it is replaced atomically: after a crash at any moment both keys open with the old
     unlock key or with the new one. While the log's key is locked, the certificate's key is never on disk unencrypted.
+
+    The keys of local snapshots are encrypted with the unlock key itself, so that they do not depend on the log's files.
     """
 
-    def __init__(self, log_key: KeyFile, certificates: NodeFiles) -> None:
-        self.log_key = log_key
+    def __init__(
+        self, log_key: KeyFile, certificates: NodeFiles, snapshots: SnapshotDirectory
+    ) -> None:
+        self.log_key, self.snapshots = log_key, snapshots
         self._mutex = threading.RLock()
         self._certificates = certificates
 
@@ -91,11 +96,22 @@ class NodeKeys:
         """
         with self._mutex:
             self.log_key.keeps_all = True
+            # First: after a crash the log's lock still differs from the cluster's, so this is repeated.
+            self.snapshots.relock(self.lock, lock)
             if lock is not None and self._certificates.lock is None:
                 self._certificates.relock(self._certificate_lock())
             self.log_key.relock(lock)
             self._certificates.relock(self._certificate_lock() if lock is not None else None)
             self.log_key.keeps_all = False
+
+    def publish_snapshot(self, staged: StagedSnapshot) -> None:
+        """Completes a local snapshot under the current lock.
+
+        Raises:
+            OSError: the disk failed.
+        """
+        with self._mutex:
+            self.snapshots.publish(staged, self.lock)
 
     def release(self) -> None:
         """Decrypts the certificate's key on disk: the node becomes a worker, and its log will be removed.
@@ -168,7 +184,7 @@ async def apply_autolock(store: Store, node_keys: NodeKeys) -> Cluster | None:
     if cluster is None or not _differs(cluster, node_keys):
         return cluster
     lock = lock_of(cluster)
-    await _finish_in_thread(lambda: node_keys.relock(lock))
+    await finish_in_thread(lambda: node_keys.relock(lock))
     log.info("this manager's keys are %s", "locked" if lock is not None else "unlocked")
     return cluster
 
@@ -196,7 +212,7 @@ async def _until_changed(store: Store, watch: Watch, seen: Cluster | None) -> No
             return
 
 
-async def _finish_in_thread(work: Callable[[], None]) -> None:
+async def finish_in_thread(work: Callable[[], None]) -> None:
     """Runs blocking work in a thread and waits for its end even if cancelled: the keys must not be used meanwhile."""
     future = asyncio.get_running_loop().run_in_executor(None, work)
     try:

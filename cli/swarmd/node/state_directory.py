@@ -7,8 +7,9 @@ from pathlib import Path
 
 from cli.swarmd.node.addresses import with_port
 from cli.swarmd.node.autolock import NodeKeys
+from cli.swarmd.node.snapshot_directory import SnapshotDirectory
 from common.encoding.codec import CodecError, decode, encode
-from common.errors import SystemFailureError
+from common.errors import SystemFailureError, UnavailableError
 from common.pki.files import NodeFiles
 from common.system.files import replace_durably, sync_directory
 from manager.raft.storage.key_file import KEY_NAME, KeyFile
@@ -167,7 +168,21 @@ class NodePaths:
         self.log = directory / "raft"
         self.features = FeaturesFile(self.log / "features")
         self.membership = MembershipFile(directory / "node", self.features)
-        self.node_keys = NodeKeys(KeyFile(self.log / KEY_NAME), self.certificates)
+        self.snapshots = SnapshotDirectory(directory / "snapshots")
+        self.node_keys = NodeKeys(KeyFile(self.log / KEY_NAME), self.certificates, self.snapshots)
+
+    def manager_membership(self) -> Membership:
+        """The stored membership of a manager, also of one that cannot start.
+
+        Raises:
+            UnavailableError: this node is not a manager.
+        """
+        membership = self.membership.read()
+        if membership is None or not membership.member_id:
+            raise UnavailableError(
+                "This node is not a swarm manager: only managers store the swarm state"
+            )
+        return membership
 
     def has_log(self) -> bool:
         """Whether there is a Raft log, even an empty one; a manager's first start creates it."""
@@ -189,17 +204,29 @@ class NodePaths:
             SystemFailureError: something could not be removed; the next start or swarm tries again.
         """
         try:
-            self.forget_log()
+            self.forget_all_but_snapshots()
+        finally:
+            _remove(self.snapshots.path)
+
+    def forget_all_but_snapshots(self) -> None:
+        """Removes the Raft log and the certificates.
+
+        Raises:
+            SystemFailureError: something could not be removed.
+        """
+        try:
+            _remove(self.log)
         finally:
             _remove(self._directory / "certificates")
             self.node_keys.forget()
 
     def forget_log(self) -> None:
-        """Removes the Raft log.
+        """Removes the Raft log and the local snapshots: only managers may hold the swarm's secrets.
 
         Raises:
             SystemFailureError: something could not be removed.
         """
+        _remove(self.snapshots.path)
         _remove(self.log)
         self.node_keys.log_key.forget()
 

@@ -128,7 +128,9 @@ async def test_a_change_under_way_is_finished_before_anybody_else_may_touch_the_
             assert set_running.wait(SECONDS_MAX)
             super().relock(lock)
 
-    node_keys = SlowVault(scene.paths.node_keys.log_key, scene.paths.certificates)
+    node_keys = SlowVault(
+        scene.paths.node_keys.log_key, scene.paths.certificates, scene.paths.snapshots
+    )
     async with scene.kept(node_keys):
         await scene.say(ONE)
         assert await asyncio.to_thread(begun.wait, SECONDS_MAX)
