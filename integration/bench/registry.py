@@ -21,6 +21,7 @@ MODULES: Mapping[str, str] = {
     "stacks": "integration.bench.stacks",
     "swarmctl": "integration.bench.swarmctl",
     "growth": "integration.bench.growth",
+    "deploys": "integration.bench.deploys",
     "build": "integration.bench.build",
     "sharing": "integration.bench.sharing",
     "volumes": "integration.bench.volumes",
