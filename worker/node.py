@@ -59,6 +59,8 @@ from worker.dataplane.network_events import NetworkEvents
 from worker.dataplane.return_path import ReturnPathHook
 from worker.dns.name_servers import NameServers
 from worker.facts import describe, machine_facts
+from worker.images.collector import CollectorDependencies, ImageCollector, disk_usage
+from worker.images.gc_policy import GcPolicy
 from worker.images.held import HeldContent
 from worker.images.kept import KeptImages
 from worker.images.named_images import NamedImages
@@ -69,6 +71,7 @@ from worker.images.pull_policy import ImageSupply, Swarm
 from worker.images.push import Pusher
 from worker.images.registry.client import LOOKUP_LIMITED_SECONDS_MAX, Registries
 from worker.images.registry.settings import RegistrySettings
+from worker.images.service_use import ServiceUse
 from worker.images.sharing.interfaces import NodeBlobs
 from worker.images.sharing.rate import ShareRate
 from worker.images.sharing.server import BlobServer
@@ -125,6 +128,7 @@ class WorkerOptions:
     """Directories with CDI specifications."""
     build_cache_size: str = DEFAULT_SIZE
     """Of the build cache, without what images have as well: "20GB", or "10%" of the disk."""
+    image_gc: GcPolicy = field(default_factory=GcPolicy)
     share_rate: int = 0
     """Bytes a second that this node gives to others of images; 0: no limit."""
     remap: Remap | None = None
@@ -139,6 +143,7 @@ class WorkerNode:
     """
 
     _image_port = 0
+    _snapshot_fault = ""
     _trust: TlsInfo | None = None
     _agent: Agent | None = None
 
@@ -207,7 +212,7 @@ class WorkerNode:
         held = HeldContent(self._images, puller.readable, self._kept_images.keep)
         self.image_requests = ImageRequests(held, clock, id_source(rng), self._tags)
         """Asks the managers about images, and tells them what is here."""
-        self._images.writer.on_change = puller.readable.on_change = self.image_requests.changed.ring
+        puller.readable.on_change = self.image_requests.changed.ring
         self._share_rate = ShareRate(options.share_rate, clock)
         self.blob_server = BlobServer(puller.readable, self.image_requests, self._share_rate, clock)
         """Gives layers to other nodes."""
@@ -264,6 +269,28 @@ class WorkerNode:
         """Reports the volumes to the managers, and moves them."""
         return VolumeSync(self._volumes, self._image_supply, self._clock)
 
+    @cached_property
+    def image_collector(self) -> ImageCollector:
+        """Removes images that services no longer need."""
+        root = self._options.data_root / "images"
+        deps = CollectorDependencies(
+            find_needed=partial(self.image_requests.find_needed, is_automatic=True),
+            is_in_use=self._is_used_by_service,
+            expire_cache=self.builder.expire_cache,
+            disk_usage=partial(disk_usage, root),
+            clock=self._clock,
+        )
+        use = ServiceUse(root / "service-use", self._clock)
+        return ImageCollector(self._images, use, self._options.image_gc, deps)
+
+    def _on_images_changed(self) -> None:
+        self.image_requests.changed.ring()
+        self.image_collector.changed.ring()
+
+    def _is_used_by_service(self, image: Image) -> bool:
+        containers = filter(None, map(self._engine.get, image.container_ids))
+        return self._kept_images.is_kept(image) or any(one.config.task_id for one in containers)
+
     def _has_service(self, service_id: str) -> bool:
         return (self._agent is not None and self._agent.has_service(service_id)) or any(
             found.config.labels.get(SERVICE_ID_LABEL) == service_id for found in self._engine.all()
@@ -275,6 +302,8 @@ class WorkerNode:
         self._engine_id = self._load_engine_id()
         pruner, tagger = self._images.pruner, self._images.tagger
         pruner.find_needed = self._needed_images
+        self._images.writer.on_change = self._on_images_changed
+        self._image_supply.on_supplied = self.image_collector.note_supplied
         tagger.share_tags, tagger.warn_of_tags = self._share_tags, self._tag_warning
         async with contextlib.AsyncExitStack() as stack:
             stack.callback(self._netfilter.close)
@@ -518,6 +547,7 @@ class WorkerNode:
             wireguard_key=self._encryption.public_keys,
             disk_fault=self._disk.fault,
             image_port=self._image_port,
+            snapshot_fault=self._snapshot_fault,
         )
 
     def redescribe(
@@ -536,6 +566,12 @@ class WorkerNode:
         """Sets the port at which other nodes get layers from here; 0: only through the managers."""
         self._image_port = port
         self._description_changed.ring()
+
+    def show_snapshot_fault(self, fault: str) -> None:
+        """Reports why this manager's last local snapshot failed; "" if it did not."""
+        if fault != self._snapshot_fault:
+            self._snapshot_fault = fault
+            self._description_changed.ring()
 
     def show_trust(self, trust: TlsInfo | None) -> None:
         """Sets the node's trusted roots and certificate issuer, and reports them to the managers."""
@@ -581,6 +617,7 @@ class WorkerNode:
             try:
                 async with asyncio.TaskGroup() as group:
                     group.create_task(self._kept_images.run())
+                    group.create_task(self.image_collector.run())
                     group.create_task(self.volume_sync.run(sources))
                     await agent.run()
             finally:

@@ -64,7 +64,10 @@ GROUPS: Final[Mapping[str, Mapping[str, str]]] = {
         "commands.swarm_ca": "ca",
         "commands.swarm_keys": "unlock unlock-key",
     },
-    "swarm snapshot": {"commands.swarm_snapshot": "setup inspect restore save"},
+    "swarm snapshot": {
+        "commands.local_snapshots": "export ls rollback",
+        "commands.swarm_snapshot": "setup inspect restore save",
+    },
     "system": {
         "commands.dial_stdio": "dial-stdio",
         "commands.events": "events",

@@ -13,6 +13,7 @@ from cli.swarmd.applications import Applications
 from cli.swarmd.listeners import Listeners
 from cli.swarmd.local_api import LocalApi
 from cli.swarmd.node.member import MemberDependencies
+from cli.swarmd.node.snapshot_schedule import SnapshotSchedule
 from cli.swarmd.node.swarm_node import SwarmNode
 from cli.swarmd.options import RELOADABLE, Options, parse_arguments
 from cli.swarmd.pidfile import PidFile
@@ -22,6 +23,7 @@ from common.events import EventLog
 from common.ids import system_random
 from common.system.clock import SystemClock
 from common.system.log import set_up_logging
+from common.text.numbers import seconds
 from common.version import VERSION
 from manager.audit.log import AuditLog
 from worker.images.sharing.rate import bytes_per_second
@@ -91,6 +93,10 @@ class Daemon:
                 worker=worker,
                 api=api,
                 share_port=options.share_port,
+                snapshots=SnapshotSchedule(
+                    interval_seconds=seconds(options.snapshot_interval),
+                    kept=options.snapshot_retention,
+                ),
                 addresses=worker.addresses,
                 events=self._events,
                 clock=self._clock,
@@ -134,6 +140,7 @@ class Daemon:
         set_up_logging(fresh.log_level)
         if self._worker is not None:
             self._worker.redescribe(fresh.labels, fresh.generic_resources)
+            self._worker.image_collector.policy = fresh.image_gc
         self._options = replace(
             self._options, **{name: getattr(fresh, name) for name in RELOADABLE}
         )
@@ -164,6 +171,7 @@ def _worker_options(options: Options) -> WorkerOptions:
         cdi_directories=options.cdi_spec_dir,
         registries=options.registries,
         build_cache_size=options.build_cache_size,
+        image_gc=options.image_gc,
         share_rate=bytes_per_second(options.share_rate),
         remap=remap_of(options.userns_remap),
         version=VERSION,

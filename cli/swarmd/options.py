@@ -10,6 +10,7 @@ from typing import Any
 
 import yaml
 
+from cli.swarmd import retention_options
 from cli.swarmd.registry_options import (
     ATTEMPTS_MAX,
     TRANSFERS_MAX,
@@ -27,9 +28,10 @@ from common.model.resources import GenericResource
 from common.network.addresses import ip_network
 from common.services.generic_resources import generic_resources
 from common.system.log import LEVELS
-from common.text.numbers import digits, whole
+from common.text.numbers import digits, seconds, whole
 from common.version import VERSION
 from worker.build.cache import DEFAULT_SIZE, cache_size
+from worker.images.gc_policy import HIGH_PERCENT, LOW_PERCENT, GcPolicy
 from worker.images.registry.settings import (
     CONFIG_PATH,
     MAX_CONCURRENT_DOWNLOADS,
@@ -45,7 +47,7 @@ DEFAULT_CONFIG_FILE = Path("/etc/swarmd/swarmd.yaml")
 MAX_CONFIG_BYTES = 1024 * 1024
 SHARE_PORT = 7946
 """People who come from Docker Swarm have it open between their hosts."""
-RELOADABLE = frozenset({"log_level", "label", "node_generic_resource"})
+RELOADABLE = frozenset({"log_level", "label", "node_generic_resource", *retention_options.IMAGE_GC})
 """Settings that SIGHUP reloads; others need a restart."""
 _STRINGS = (
     *("tlscacert", "tlscert", "tlskey", "log_level"),
@@ -109,6 +111,12 @@ class Options:
     max_download_attempts: int = MAX_DOWNLOAD_ATTEMPTS
     build_cache_size: str = DEFAULT_SIZE
     """How much disk the build cache may take: "20GB", or "10%" of the disk."""
+    image_gc_high_threshold: int = HIGH_PERCENT
+    image_gc_low_threshold: int = LOW_PERCENT
+    image_gc_max_age: str = "0"
+    snapshot_interval: str = retention_options.SNAPSHOT_INTERVAL
+    """The time between a manager's local snapshots; 0 disables them."""
+    snapshot_retention: int = retention_options.SNAPSHOTS_KEPT
     share_port: int = SHARE_PORT
     """TCP port at which other nodes get images from this one; 0: only through the managers."""
     share_rate: str = DEFAULT_RATE
@@ -132,6 +140,15 @@ class Options:
     def generic_resources(self) -> tuple[GenericResource, ...]:
         """The generic resources, parsed."""
         return generic_resources(self.node_generic_resource)
+
+    @property
+    def image_gc(self) -> GcPolicy:
+        """The settings of image garbage collection."""
+        return GcPolicy(
+            high_percent=self.image_gc_high_threshold,
+            low_percent=self.image_gc_low_threshold,
+            age_seconds_max=seconds(self.image_gc_max_age),
+        )
 
     @property
     def registries(self) -> RegistrySettings:
@@ -291,6 +308,7 @@ def _parser() -> argparse.ArgumentParser:
         help="rate limit in bytes per second for sharing images with other nodes (default "
         f"{DEFAULT_RATE}; 0 for no limit)",
     )
+    retention_options.add_flags(parser)
     add_flags(parser)
     return parser
 
@@ -389,6 +407,7 @@ def _checked(raw: Options) -> Options:
         build_cache_size=raw.build_cache_size,
         share_port=raw.share_port,
         share_rate=str(raw.share_rate),
+        **retention_options.checked(raw),
         **_registries(raw),
     )
     _check_tls(options)

@@ -97,6 +97,8 @@ class NodeDescription:
     """TCP port at which other nodes get layers from it; 0: only through the managers."""
     features: tuple[str, ...] = field(default=(), metadata=NOT_IN_JSON)
     """What its release supports (``common.features``)."""
+    snapshot_fault: str = field(default="", metadata=NOT_IN_JSON)
+    """Why this manager's last local snapshot failed; "" if it did not."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

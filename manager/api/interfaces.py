@@ -66,6 +66,18 @@ class SavedState:
     """The parts from ``Replica.snapshot``. Call and iterate in a thread: it reads a file."""
 
 
+@dataclass(frozen=True, slots=True, kw_only=True)
+class LocalSnapshot:
+    """A snapshot that this manager has taken by itself."""
+
+    id: str
+    created_at: float
+    size_bytes: int
+    is_locked: bool
+    needs_key: bool
+    """It is locked, and this node does not know its unlock key."""
+
+
 class LocalState(StrEnum):
     """The state of this node in a swarm (Engine API ``LocalNodeState``)."""
 
@@ -248,6 +260,19 @@ class SwarmNode(Protocol):
             InvalidInputError: an address that this machine does not have, or several to choose from, or the saved state
                 cannot be read.
             UnavailableError: it is part of a swarm already.
+        """
+        ...
+
+    async def local_snapshots(self) -> Sequence[LocalSnapshot]:
+        """This node's local snapshots, newest first."""
+        ...
+
+    async def roll_back(self, snapshot_id: str, key: str, *, force: bool) -> str:
+        """Replaces the Raft log by a local snapshot, with this node as the only manager; returns the node id.
+
+        Raises:
+            ConflictError: other managers are running, or there is a log and ``force`` is false.
+            InvalidInputError: the snapshot is damaged, or ``key`` does not unlock it; nothing was changed.
         """
         ...
 

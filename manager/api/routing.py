@@ -14,6 +14,7 @@ from manager.api.events import Events
 from manager.api.images import Images
 from manager.api.interfaces import LocalEngine, SwarmNode
 from manager.api.jobs import Jobs
+from manager.api.local_snapshots import LocalSnapshots
 from manager.api.logs import Logs
 from manager.api.manager_access import takes_stale
 from manager.api.network_verify import NetworkVerify
@@ -49,7 +50,7 @@ def routes(
     system = System(node, engine, events, audit, clock)
     swarm, nodes, tasks = Swarm(node, clock), Nodes(node, clock), Tasks(node)
     logs = Logs(node, clock)
-    snapshots = Snapshots(node, clock)
+    snapshots, local_snapshots = Snapshots(node, clock), LocalSnapshots(node)
     services = Services(node, engine, clock, rng)
     rollouts = Rollouts(node, clock)
     one_offs = OneOffs(node, engine, clock, rng)
@@ -77,6 +78,8 @@ def routes(
         web.post("/swarm/leave", swarm.leave),
         web.post("/swarm/unlock", swarm.unlock),
         web.post("/swarm/snapshot", snapshots.restore),
+        web.get("/swarmd/snapshots", local_snapshots.list),
+        web.post("/swarmd/snapshots/{id}/rollback", local_snapshots.roll_back),
         # networks, also node-local ones
         web.get("/networks", networks.list),
         web.get("/networks/", networks.list),

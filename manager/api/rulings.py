@@ -41,6 +41,8 @@ _RULINGS: Final[Rulings] = {
     ("GET", "/swarm/unlockkey"): ADMIN_ONLY,
     ("GET", "/swarm/snapshot"): ADMIN_ONLY,
     ("POST", "/swarm/snapshot"): ADMIN_ONLY,
+    ("GET", "/swarmd/snapshots"): ADMIN_ONLY,
+    ("POST", "/swarmd/snapshots/{id}/rollback"): ADMIN_ONLY,
     # credentials
     ("GET", "/swarmd/audit"): ADMIN_ONLY,
     ("GET", "/swarmd/access/self"): ANY_ROLE,

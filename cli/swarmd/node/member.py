@@ -4,7 +4,7 @@ import asyncio
 import logging
 import random  # noqa: TID251 - only named as a type
 from collections.abc import Awaitable, Callable, Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from functools import partial
 from pathlib import Path
 from typing import Never
@@ -28,6 +28,7 @@ from cli.swarmd.node.manager_connection import (
 )
 from cli.swarmd.node.node_tunnel import NodeTunnel
 from cli.swarmd.node.peer_links import PeerLinks, SourceDialer
+from cli.swarmd.node.snapshot_schedule import SnapshotSchedule, take_snapshots
 from cli.swarmd.node.state_directory import Membership, NodePaths
 from common.aio.doorbell import Doorbell
 from common.errors import (
@@ -78,6 +79,7 @@ class MemberDependencies:
     rng: random.Random
     share_port: int = 0
     """Where other nodes get images and volumes from this one; 0: only through the managers."""
+    snapshots: SnapshotSchedule = field(default_factory=SnapshotSchedule)
 
 
 class Member:
@@ -197,6 +199,15 @@ class Member:
         tasks = [
             group.create_task(follow_autolock(manager.store, node_keys, deps.clock, deps.rng)),
             group.create_task(follow_features(manager.store, self._paths, deps.clock)),
+            group.create_task(
+                take_snapshots(
+                    manager.store,
+                    node_keys,
+                    deps.snapshots,
+                    deps.worker.show_snapshot_fault,
+                    deps.clock,
+                )
+            ),
             group.create_task(follow_api_port(manager, self.membership, deps.api, deps.clock)),
             group.create_task(manager.run()),
             group.create_task(tell_swarm_events(manager.store, self._deps.events)),

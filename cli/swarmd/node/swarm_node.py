@@ -14,12 +14,13 @@ from cli.swarmd.node.member import LEAVE, MemberDependencies
 from cli.swarmd.node.role_change import follow_role, start_member
 from common.errors import ConflictError, InvalidInputError, SystemFailureError, UnavailableError
 from common.pki.lock import Lock, WrongKeyError
-from manager.api.interfaces import InitRequest, JoinRequest, LocalState, SavedState
+from manager.api.interfaces import InitRequest, JoinRequest, LocalSnapshot, LocalState, SavedState
 from manager.features import downgrade_refusal
 from manager.node import Manager
 
 NOT_IN_SWARM = "This node is not part of a swarm"
 LOG_GONE = f"this manager's Raft log is missing: remove the node on another manager; {LEAVE}"
+SNAPSHOTS_LEFT = "If no other manager is left, see `swarmctl swarm snapshot ls` first: leaving deletes the snapshots"
 NOT_LOCKED = "swarm is not locked"
 WRONG_KEY = "swarm could not be unlocked: invalid key provided"
 
@@ -159,6 +160,29 @@ class SwarmNode:
 
         await self._lifecycle.background.finish(work())
 
+    # ------------------------------------------------------------------------ local snapshots
+
+    async def local_snapshots(self) -> list[LocalSnapshot]:
+        """This node's local snapshots, newest first.
+
+        Raises:
+            UnavailableError: it is not a manager.
+            SystemFailureError: the disk failed.
+        """
+        paths = self._lifecycle.paths
+        await asyncio.to_thread(paths.manager_membership)
+        return await asyncio.to_thread(paths.snapshots.listed, paths.node_keys.lock)
+
+    async def roll_back(self, snapshot_id: str, key: str, *, force: bool) -> str:
+        """As ``manager.api.interfaces.SwarmNode.roll_back``."""
+        from cli.swarmd.node.snapshot_rollback import roll_back  # noqa: PLC0415 - rarely needed
+
+        async def work() -> str:
+            async with self._lifecycle.change_lock:
+                return await roll_back(self._lifecycle, snapshot_id, key, force=force)
+
+        return await self._lifecycle.background.finish(work())
+
     # ------------------------------------------------------------------------ leave
 
     async def leave(self, *, force: bool) -> None:
@@ -203,7 +227,8 @@ async def _resume(lifecycle: Lifecycle) -> None:
     if membership.member_id and not membership.is_joining and not lifecycle.paths.has_log():
         # With an empty log it could elect a leader that lacks entries which this manager has acknowledged.
         log.error(LOG_GONE)
-        lifecycle.failure = LOG_GONE
+        has_snapshots = await asyncio.to_thread(lifecycle.paths.snapshots.names)
+        lifecycle.failure = f"{LOG_GONE}. {SNAPSHOTS_LEFT}" if has_snapshots else LOG_GONE
         return
     if membership.member_id:
         if reason := downgrade_refusal(lifecycle.paths.features.read()):

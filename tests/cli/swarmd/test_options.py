@@ -4,6 +4,7 @@ import pytest
 
 from cli.swarmd.options import AddressPool, Options, parse_arguments
 from common.errors import InvalidInputError
+from worker.images.gc_policy import GcPolicy
 from worker.images.registry.settings import RegistrySettings
 
 
@@ -152,3 +153,27 @@ def test_refuses(tmp_path: Path, yaml: str, message: str) -> None:
 def test_a_named_file_must_exist() -> None:
     with pytest.raises(InvalidInputError, match="does not exist"):
         parse_arguments(["--config-file", "/nonexistent/swarmd.yaml"])
+
+
+def test_image_gc_and_snapshots_are_set_in_the_file_or_by_flags(tmp_path: Path) -> None:
+    got = options(
+        tmp_path, "image-gc-max-age: 1h30m\nsnapshot-interval: 0", "--image-gc-low-threshold", "50"
+    )
+    assert got.image_gc == GcPolicy(high_percent=85, low_percent=50, age_seconds_max=5400)
+    assert got.snapshot_interval == "0"
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "image-gc-max-age: 7",
+        "image-gc-max-age: 1ms",
+        "image-gc-high-threshold: 80",
+        "image-gc-high-threshold: 101",
+        "snapshot-interval: -1h",
+        "snapshot-retention: 0",
+    ],
+)
+def test_an_invalid_retention_setting_is_named(tmp_path: Path, text: str) -> None:
+    with pytest.raises(InvalidInputError, match=text.partition(":")[0]):
+        options(tmp_path, text)

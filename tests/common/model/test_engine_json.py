@@ -55,6 +55,7 @@ def without_kept_back(value: Any) -> Any:
                 data_path_address="",
                 wireguard_key=b"",
                 disk_fault="",
+                snapshot_fault="",
                 image_port=0,
                 features=(),
             )
