@@ -14,8 +14,10 @@ from manager.api.events import Events
 from manager.api.images import Images
 from manager.api.interfaces import LocalEngine, SwarmNode
 from manager.api.jobs import Jobs
+from manager.api.local_snapshots import LocalSnapshots
 from manager.api.logs import Logs
 from manager.api.manager_access import takes_stale
+from manager.api.monitoring import Monitoring, lazily
 from manager.api.network_verify import NetworkVerify
 from manager.api.networks import Networks
 from manager.api.nodes import Nodes
@@ -49,13 +51,14 @@ def routes(
     system = System(node, engine, events, audit, clock)
     swarm, nodes, tasks = Swarm(node, clock), Nodes(node, clock), Tasks(node)
     logs = Logs(node, clock)
-    snapshots = Snapshots(node, clock)
+    snapshots, local_snapshots = Snapshots(node, clock), LocalSnapshots(node)
     services = Services(node, engine, clock, rng)
     rollouts = Rollouts(node, clock)
     one_offs = OneOffs(node, engine, clock, rng)
     access = Access(node, clock, rng)
     trust = Trust(node, clock, rng)
     jobs = Jobs(node, clock)
+    monitoring = Monitoring(node, engine, clock)
     stacks = Stacks(node, clock, rng)
     volumes = Volumes(node, clock, rng)
     networks = Networks(node, engine, clock, rng)
@@ -77,6 +80,8 @@ def routes(
         web.post("/swarm/leave", swarm.leave),
         web.post("/swarm/unlock", swarm.unlock),
         web.post("/swarm/snapshot", snapshots.restore),
+        web.get("/swarmd/snapshots", local_snapshots.list),
+        web.post("/swarmd/snapshots/{id}/rollback", local_snapshots.roll_back),
         # networks, also node-local ones
         web.get("/networks", networks.list),
         web.get("/networks/", networks.list),
@@ -90,6 +95,9 @@ def routes(
         # brings the state up to date itself, if it has to
         web.post("/services/create", services.create),
         web.get("/swarmd/problems", Problems(node, clock).list),
+        web.get("/swarmd/reports/metrics", lazily(lambda: monitoring.reports.get_metrics)),
+        web.get("/swarmd/reports/usage", lazily(lambda: monitoring.reports.get_usage)),
+        web.get("/swarmd/reports/history", lazily(lambda: monitoring.reports.get_history)),
         web.get("/swarmd/audit", read_audit),
         *about_the_cluster(
             node,
@@ -100,6 +108,11 @@ def routes(
                 web.get("/swarm/snapshot", snapshots.save),
                 web.get("/swarmd/networks/verify", NetworkVerify(node, engine, clock).verify),
                 web.get("/swarmd/images", Images(node).list),
+                # monitoring
+                web.get("/swarmd/usage", lazily(lambda: monitoring.usage.of_nodes)),
+                web.get("/swarmd/usage/nodes/{id}", lazily(lambda: monitoring.usage.of_node)),
+                web.get("/swarmd/usage/services/{id}", lazily(lambda: monitoring.usage.of_service)),
+                web.get("/swarmd/usage/stacks/{name}", lazily(lambda: monitoring.usage.of_stack)),
                 # credentials
                 web.get("/swarmd/access/port", access.inspect_port),
                 web.post("/swarmd/access/port", access.update_port),
