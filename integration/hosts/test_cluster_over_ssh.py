@@ -136,19 +136,19 @@ def test_another_swarm_is_left_alone(lab: SshHosts) -> None:
 
 def test_upgrade_stops_at_the_first_failure_and_resumes(lab: SshHosts) -> None:
     on(lab, "m1", "swarm", "update", "--autolock")
-    for host in lab.hosts.values():
-        host.run("rm", "/opt/swarmd/current/share/digest")  # as after running install.sh by hand
     listed = on(lab, "m1", "node", "ls", "--format", "{{.ManagerStatus}} {{.Hostname}}")
     leader = next(line.split()[1] for line in listed.splitlines() if line.startswith("Leader"))
-    first, second = (name for name in MANAGERS if name != leader)
+    first = next(name for name in MANAGERS if name != leader)
+    for name in (first, "w1", leader):
+        lab[name].run("rm", "/opt/swarmd/current/share/digest")  # as after install.sh by hand
 
     lab[first].path(FAIL_START).touch()
     assert "is running again" in output(lab.swarmctl("cluster", "upgrade"), 1)
     assert lab.take_starts() == [first]
 
     report = output(lab.swarmctl("cluster", "upgrade"))
-    assert "upgraded nodes: 4 of 4" in report
-    assert lab.take_starts() == [first, second, "w1", leader]
+    assert "upgraded nodes: 3 of 4" in report
+    assert lab.take_starts() == [first, "w1", leader]
     snapshots = sorted(lab.workstation.path(CLUSTERS).glob("default-*.snapshot"))
     assert [stat.S_IMODE(path.stat().st_mode) for path in snapshots] == [0o600, 0o600]
     saved = output(

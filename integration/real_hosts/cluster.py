@@ -11,6 +11,7 @@ import threading
 import time
 from collections.abc import Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 from pathlib import Path
 
 from integration.real_hosts.firewalls import SETUP_FIREWALLD, SETUP_UFW
@@ -35,7 +36,7 @@ def cluster_create(machines: Machines) -> str:
     hosts = machines.three_bare()
     with ThreadPoolExecutor() as pool:
         scripts = ("true", SETUP_UFW, f"{SETUP_FIREWALLD} && {ADD_USER}")
-        list(pool.map(Machine.run, hosts, scripts))
+        list(pool.map(partial(Machine.run, seconds=INSTALL_SECONDS_MAX), hosts, scripts))
     for host in hosts:
         allow_slow_start(host)
     users = ("root", "root", "admin")

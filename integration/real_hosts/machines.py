@@ -118,7 +118,8 @@ class Machines:
             allow_slow_start(machine)
             machine.run("systemctl daemon-reload")
             machine.save(saved)
-        return self._three(saved, "systemctl enable --now --quiet swarmd.socket swarmd.service")
+        start = "systemctl enable --now --no-block --quiet swarmd.socket swarmd.service"
+        return self._three(saved, f"{start} && until swarmctl version; do sleep 1; done")
 
     def _three(self, saved: Saved, script: str) -> list[Machine]:
         self._remove_outside()

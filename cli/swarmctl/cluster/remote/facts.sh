@@ -26,6 +26,9 @@ fact free_kib_programs "$(free_kib /opt/swarmd)"
 fact free_kib_data "$(free_kib "$data")"
 fact data_root "$data"
 
+# shellcheck disable=SC2218 # that of requirements.sh
+usable_python=$(find_python)
+find_python() { [ -n "$usable_python" ] && echo "$usable_python"; } # several checks call it
 any_python=$(find_python || command -v python3)
 fact python "$any_python"
 if [ -n "$any_python" ]; then
@@ -39,7 +42,7 @@ fact install_command "$(install_command)"
 # shellcheck disable=SC2086 # a list of words
 fact missing_packages "$(for thing in $(missing_of $requirements); do package_of "$thing"; done | sort -u | xargs)"
 fact missing_tools "$(missing_of flock gzip tar)"
-fact has_usable_python "$(! has python3 || echo yes)"
+fact has_usable_python "$usable_python"
 
 release=$(readlink /opt/swarmd/current)
 fact release "${release#releases/}"
