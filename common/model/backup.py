@@ -56,6 +56,10 @@ class BackupConfig(Stored):
     """When the last ``backup check`` ended."""
     check_error: str = ""
     """The damage that it found."""
+    is_damage_in_data: bool = False
+    """It was found with ``--read-data``, so only such a check can clear it."""
+    is_paused: bool = False
+    """The schedule starts nothing: the swarm was restored, and the original may still use the repository."""
 
 
 class Consistency(StrEnum):
@@ -129,7 +133,7 @@ class PartPhase(StrEnum):
     """The state of a part; written by the leader."""
 
     WAITING = "waiting"
-    """Its node is busy with another part, is down, or the volumes are being moved. The agent does not know it yet."""
+    """Its node is busy or disconnected, or the volumes are being moved. The agent does not know it yet."""
     COPYING = "copying"
     """The agent works while the services run. Without services to stop, it also makes the final pass."""
     STOPPING = "stopping"
@@ -227,11 +231,11 @@ class BackupPhase(StrEnum):
     """The state of a backup; written by the leader."""
 
     PREPARING = "preparing"
-    """The leader opens the repository, so that a wrong password or an outage holds no service."""
+    """The leader writes the state and the images. A wrong password or an outage therefore holds no service."""
     VOLUMES = "volumes"
     """The nodes work on the parts."""
-    STATE = "state"
-    """The leader confirms the snapshots of the volumes, and writes the state, the images and the manifest."""
+    COMMITTING = "committing"
+    """The leader confirms the snapshots of the volumes, and writes the manifest."""
     RETENTION = "retention"
     """The outcome is final. The leader removes expired backups."""
     ENDED = "ended"
@@ -268,10 +272,12 @@ class Backup(Stored):
     state_snapshot_id: str = ""
     state_bytes: int = 0
     volumes: tuple[VolumeBackup, ...] = ()
-    """Written with the outcome."""
+    """The plan from the phase VOLUMES on; the results are added with the outcome."""
     images: tuple[ImageBackup, ...] = ()
     retention_error: str = ""
     """Why expired backups could not be removed afterwards."""
+    is_expired: bool = False
+    """Its snapshots are being removed; then the record is deleted."""
 
     @property
     def is_active(self) -> bool:
@@ -281,4 +287,5 @@ class Backup(Stored):
     @property
     def is_restorable(self) -> bool:
         """Whether it has a manifest."""
-        return self.outcome in (BackupOutcome.COMPLETE, BackupOutcome.PARTIAL)
+        has_manifest = self.outcome in (BackupOutcome.COMPLETE, BackupOutcome.PARTIAL)
+        return has_manifest and not self.is_expired

@@ -1,4 +1,4 @@
-"""Cron schedules of jobs: reads their labels, and computes the next instant. Pure."""
+"""Cron schedules of jobs and backups: computes the next instant. Pure."""
 
 from collections.abc import Mapping
 from datetime import UTC, datetime, tzinfo
@@ -29,15 +29,21 @@ def next_instant(labels: Mapping[str, str], after: float) -> float:
     Raises:
         ValueError: the expression or the time zone is invalid, or the expression matches no date.
     """
+    text, zone = labels[SCHEDULE.name], labels.get(SCHEDULE_TIMEZONE.name, "")
+    return next_cron_instant(text, zone, after, (SCHEDULE.name, SCHEDULE_TIMEZONE.name))
+
+
+def next_cron_instant(text: str, zone: str, after: float, names: tuple[str, str]) -> float:
+    """As ``next_instant``; ``names`` are those of the expression and of the time zone in messages."""
     from cronsim import CronSim, CronSimError  # noqa: PLC0415 - only schedules need it
 
-    text = labels[SCHEDULE.name].strip()
-    invalid = f'{SCHEDULE.name}: invalid cron expression "{text[:100]}"'
+    text = text.strip()
+    invalid = f'{names[0]}: invalid cron expression "{text[:100]}"'
     if len(text) > EXPRESSION_LENGTH_MAX:
         raise ValueError(f"{invalid}: longer than {EXPRESSION_LENGTH_MAX} characters")
     if text.startswith(("TZ=", "CRON_TZ=")):
-        raise ValueError(f"{invalid}: set the time zone with {SCHEDULE_TIMEZONE.name}")
-    start = datetime.fromtimestamp(int(after), _zone(labels.get(SCHEDULE_TIMEZONE.name, "")))
+        raise ValueError(f"{invalid}: set the time zone with {names[1]}")
+    start = datetime.fromtimestamp(int(after), time_zone(zone, names[1]))
     try:
         instants = CronSim(_NICKNAMES.get(text.lower(), text), start)
         for instant in islice(instants, _PAST_INSTANTS_MAX):
@@ -49,7 +55,7 @@ def next_instant(labels: Mapping[str, str], after: float) -> float:
 
 
 @lru_cache(maxsize=64)
-def _zone(name: str) -> tzinfo:
+def time_zone(name: str, setting: str) -> tzinfo:
     """From the package ``tzdata`` and not from the host, so that all managers know the same zones and rules."""
     if name in ("", "UTC"):
         return UTC
@@ -59,7 +65,7 @@ def _zone(name: str) -> tzinfo:
     package = files("tzdata")
     if name not in package.joinpath("zones").read_text().split():
         raise ValueError(
-            f'{SCHEDULE_TIMEZONE.name}: unknown time zone "{name[:100]}"; use a name such as Europe/Berlin'
+            f'{setting}: unknown time zone "{name[:100]}"; use a name such as Europe/Berlin'
         )
     with package.joinpath(f"zoneinfo/{name}").open("rb") as file:
         return ZoneInfo.from_file(file, name)

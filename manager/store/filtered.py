@@ -7,6 +7,7 @@ from typing_extensions import override
 
 from common.model.cluster import Cluster
 from common.model.service import Service
+from manager.store.backup_tables import BackupTables
 from manager.store.changes import StoredObject
 from manager.store.indexes import AttachmentTasks, Names, ObjectsByKey, ObjectsByKeys
 from manager.store.state import State
@@ -26,6 +27,8 @@ class FilteredState(State):
         """The queries of ``State`` run over filtered tables and indexes."""
         if name == "subnets":  # it has the names of their networks
             return Taken(used for network in self.networks.values() for used in in_use(network))
+        if name == "backup":  # no credential with a filter may see backups
+            return BackupTables({}, {})
         return _filtered(getattr(self._actual, name), self._shows)
 
     @override
