@@ -1,0 +1,48 @@
+"""Bounds restic's cache, which has one directory of encrypted metadata for each repository."""
+
+import fcntl
+import os
+import shutil
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from pathlib import Path
+from typing import Final
+
+CACHE_BYTES_MAX: Final = 1024**3
+"""What stays in the cache while no command runs."""
+
+
+@contextmanager
+def cache_in_use(directory: Path) -> Iterator[bool]:
+    """Keeps ``trim_cache`` away; yields False if it is at work now."""
+    directory.mkdir(mode=0o700, parents=True, exist_ok=True)
+    with _try_lock(directory, fcntl.LOCK_SH) as is_locked:
+        yield is_locked
+
+
+def trim_cache(directory: Path, bytes_max: int = CACHE_BYTES_MAX) -> None:
+    """Removes the least recently used caches beyond the limit, unless a command is running. Blocks."""
+    with _try_lock(directory, fcntl.LOCK_EX) as is_locked:
+        if not is_locked:
+            return
+        caches = [path for path in directory.iterdir() if path.is_dir()]
+        total = 0
+        for cache in sorted(caches, key=lambda path: path.stat().st_mtime, reverse=True):
+            size = sum(path.stat().st_size for path in cache.rglob("*"))
+            if total + size > bytes_max:
+                shutil.rmtree(cache)
+            else:
+                total += size
+
+
+@contextmanager
+def _try_lock(directory: Path, kind: int) -> Iterator[bool]:
+    descriptor = os.open(directory, os.O_RDONLY | os.O_DIRECTORY)
+    try:
+        is_locked = False
+        with suppress(BlockingIOError):
+            fcntl.flock(descriptor, kind | fcntl.LOCK_NB)
+            is_locked = True
+        yield is_locked
+    finally:
+        os.close(descriptor)

@@ -1,0 +1,307 @@
+"""One restic process: its pipes, its watchdog, and the detection of stalls.
+
+A command has no overall deadline, since its duration depends on the data. It fails when it makes no progress.
+"""
+
+import asyncio
+import json
+import os
+import re
+import sys
+from asyncio.subprocess import DEVNULL, PIPE, Process
+from collections import deque
+from collections.abc import AsyncIterable, AsyncIterator, Awaitable, Callable, Mapping, Sequence
+from contextlib import ExitStack, asynccontextmanager, suppress
+from dataclasses import dataclass
+from pathlib import Path
+from typing import BinaryIO, Final
+
+from common.aio.gather import gather_all, run_alongside
+from common.aio.isolated_task import run_whole
+from common.restic.errors import Failure, classify
+from common.system.pidfd import pidfd_open
+
+INTERRUPT_SECONDS: Final = 5.0
+"""The time that an interrupted restic gets to remove its lock."""
+ERROR_LINES_MAX: Final = 20
+LINE_BYTES_MAX: Final = 64 * 1024
+_SAMPLE_SECONDS: Final = 0.5
+_ACTIVE_BYTES: Final = 32 * 1024
+_ACTIVE_CPU_TICKS: Final = 100
+"""Less I/O and CPU time than this is what an idle restic spends on retries and status lines."""
+_REFUSALS_MAX: Final = 3
+"""Attempts of one request that fail because the storage is full or denies access."""
+_RETRIED_MAX: Final = 1000
+_RETRY: Final = re.compile(r"(.{1,200}?) returned error, retrying after [^:]*: (.*)")
+_WATCHDOG: Final = Path(__file__).with_name("watchdog_main.py")
+
+
+class FailedError(Exception):
+    """restic failed or was given up; ``lines`` may contain secrets."""
+
+    def __init__(self, failure: Failure, lines: Sequence[str]) -> None:
+        super().__init__(failure.value)
+        self.failure, self.lines = failure, lines
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Command:
+    """The arguments and streams of a restic command."""
+
+    arguments: Sequence[str]
+    on_output: Callable[[bytes], Awaitable[None]] | None = None
+    stdin: AsyncIterable[bytes] | None = None
+    directory: Path | None = None
+    gate: Callable[[], Awaitable[None]] | None = None
+    """For ``backup``: awaited after restic has opened the repository, and before it reads any file."""
+    on_written: Callable[[int], None] | None = None
+    """Called regularly with the number of bytes that restic has written."""
+
+
+class LineSplitter:
+    """Splits a stream into lines; drops the excess of those beyond ``LINE_BYTES_MAX``."""
+
+    def __init__(self) -> None:
+        self._rest = b""
+
+    def feed(self, data: bytes) -> list[bytes]:
+        """The lines that ``data`` completes."""
+        *lines, rest = (self._rest + data).split(b"\n")
+        self._rest = rest[:LINE_BYTES_MAX]
+        return lines
+
+
+class Execution:
+    """Runs a command once."""
+
+    def __init__(self, command: Command, stall_seconds: float) -> None:
+        self._command, self._stall_seconds = command, stall_seconds
+        self._errors: deque[str] = deque(maxlen=ERROR_LINES_MAX)
+        self._retried: dict[str, tuple[float, int]] = {}
+        """When each request first failed, and how often."""
+        self._seconds = 0.0
+        """Counted in samples, so that a suspended host or a blocked event loop does not look like a stall."""
+        self._output_bytes = 0
+        self._waits = 0
+        """Positive while restic waits for our caller, not for the storage."""
+
+    async def run(self, program: Sequence[str], environment: Mapping[str, str]) -> None:
+        """Returns if restic succeeds. It has exited in any case.
+
+        Raises:
+            FailedError: it failed or stalled.
+            OSError: it could not be started.
+        """
+        command = self._command
+        with ExitStack() as files:
+            arguments, inherited, gate = list(command.arguments), [], None
+            if command.gate is not None or command.stdin is not None:
+                # restic reads its exclude file to the end before it starts, but after the slow key derivation.
+                theirs, ours = os.pipe()
+                files.callback(os.close, theirs)
+                gate = files.enter_context(os.fdopen(ours, "wb", buffering=0))
+                arguments.insert(1, f"--exclude-file=/proc/self/fd/{theirs}")
+                inherited.append(theirs)
+            arguments[:0] = program
+            async with _start(arguments, environment, command, inherited) as (process, out, err):
+                async with (
+                    run_alongside(self._watch(process.pid)),
+                    run_alongside(self._supply(process, gate)),
+                ):
+                    await gather_all([self._read_output(out), self._read_errors(err)])
+                    code = await process.wait()
+        if code != 0:
+            lines = list(self._errors) or [f"exit code {code}"]
+            raise FailedError(classify("\n".join(lines), code), lines)
+
+    async def _supply(self, process: Process, gate: BinaryIO | None) -> None:
+        """Opens the gate once restic waits at it, then writes its input. So a command that fails earlier can be repeated."""
+        if gate is None:
+            return
+        pipe = f"pipe:[{os.fstat(gate.fileno()).st_ino}]"
+        while _count_open(process.pid, pipe) < 2:  # noqa: ASYNC110, PLR2004 - inherited, and opened by name
+            await asyncio.sleep(0.02)
+        if self._command.gate is not None:
+            await self._for_caller(self._command.gate())
+        gate.close()
+        await self._feed(process)
+
+    async def _for_caller(self, work: Awaitable[None]) -> None:
+        self._waits += 1
+        try:
+            await work
+        finally:
+            self._waits -= 1
+
+    async def _feed(self, process: Process) -> None:
+        if self._command.stdin is None or process.stdin is None:
+            return
+        self._waits += 1
+        async for (
+            data
+        ) in self._command.stdin:  # an error leaves the pipe open: restic saves nothing
+            self._waits -= 1
+            try:
+                process.stdin.write(data)
+                await process.stdin.drain()
+            except ConnectionError:
+                return  # its exit code reports why
+            self._waits += 1
+        self._waits -= 1
+        process.stdin.close()
+
+    async def _read_output(self, stream: asyncio.StreamReader) -> None:
+        while data := await stream.read(LINE_BYTES_MAX):
+            self._output_bytes += len(data)
+            if self._command.on_output is not None:
+                await self._for_caller(self._command.on_output(data))
+
+    async def _read_errors(self, stream: asyncio.StreamReader) -> None:
+        splitter = LineSplitter()
+        while True:
+            data = await stream.read(LINE_BYTES_MAX)
+            self._output_bytes += len(data)
+            for raw in splitter.feed(data or b"\n"):
+                self._note_error(_error_text(raw))
+            if not data:
+                return
+
+    def _note_error(self, line: str) -> None:
+        """Gives up early: restic retries a request for up to 15 minutes, even if the storage is full."""
+        if not line:
+            return
+        self._errors.append(line)
+        if (match := _RETRY.match(line)) is None:
+            return
+        if len(self._retried) >= _RETRIED_MAX:
+            self._retried.clear()
+        since, count = self._retried.get(match[1], (self._seconds, 0))
+        self._retried[match[1]] = since, count + 1
+        failure = classify(match[2])
+        is_refused = failure in (Failure.FULL, Failure.DENIED) and count + 1 >= _REFUSALS_MAX
+        if is_refused or self._seconds - since >= self._stall_seconds:
+            raise FailedError(failure, [match[2]])
+
+    async def _watch(self, pid: int) -> None:
+        active_at, active_bytes, active_ticks = 0.0, 0, 0
+        while True:
+            await asyncio.sleep(_SAMPLE_SECONDS)
+            self._seconds += _SAMPLE_SECONDS
+            read, written, ticks = _usage(pid)
+            if written and self._command.on_written is not None:
+                self._command.on_written(written)
+            moved = read + written - self._output_bytes
+            is_active = (
+                moved - active_bytes >= _ACTIVE_BYTES or ticks - active_ticks >= _ACTIVE_CPU_TICKS
+            )
+            if is_active or self._waits:
+                active_at, active_bytes, active_ticks = self._seconds, moved, ticks
+            elif self._seconds - active_at >= self._stall_seconds:
+                last = list(self._errors)[-1:]
+                failure = classify("".join(last))
+                raise FailedError(
+                    Failure.UNREACHABLE if failure is Failure.OTHER else failure,
+                    [f"no progress for {self._stall_seconds:g} s", *last],
+                )
+
+
+@asynccontextmanager
+async def _start(
+    arguments: Sequence[str],
+    environment: Mapping[str, str],
+    command: Command,
+    inherited: Sequence[int],
+) -> AsyncIterator[tuple[Process, asyncio.StreamReader, asyncio.StreamReader]]:
+    """Starts restic and its watchdog; on exit both have ended."""
+    with ExitStack() as files:
+        read_ends: list[int] = []
+        with ExitStack() as write_ends:
+            out, out_end = await _output_pipe(files, write_ends, read_ends)
+            err, err_end = await _output_pipe(files, write_ends, read_ends)
+            process = await asyncio.create_subprocess_exec(
+                *arguments,
+                stdin=DEVNULL if command.stdin is None else PIPE,
+                stdout=out_end,
+                stderr=err_end,
+                cwd=command.directory or "/",
+                env=environment,
+                pass_fds=inherited,
+                start_new_session=True,
+            )
+        watchdog = None
+        try:
+            with suppress(ProcessLookupError):  # it has exited already
+                pidfd = pidfd_open(process.pid)
+                files.callback(os.close, pidfd)
+                watchdog = await asyncio.create_subprocess_exec(
+                    *(sys.executable, "-I", "-S", _WATCHDOG, str(pidfd), str(INTERRUPT_SECONDS)),
+                    stdin=PIPE,
+                    stdout=DEVNULL,
+                    env={},
+                    pass_fds=(pidfd, *read_ends),
+                    start_new_session=True,
+                )
+            yield process, out, err
+        finally:
+            await run_whole(_end(process, watchdog))
+
+
+async def _output_pipe(
+    files: ExitStack, write_ends: ExitStack, read_ends: list[int]
+) -> tuple[asyncio.StreamReader, int]:
+    ours, theirs = os.pipe()
+    write_ends.callback(os.close, theirs)
+    read_ends.append(ours)
+    reader = asyncio.StreamReader()
+    transport, _ = await asyncio.get_running_loop().connect_read_pipe(
+        lambda: asyncio.StreamReaderProtocol(reader), os.fdopen(os.dup(ours), "rb", buffering=0)
+    )
+    files.callback(os.close, ours)
+    files.callback(transport.close)
+    return reader, theirs
+
+
+async def _end(process: Process, watchdog: Process | None) -> None:
+    if watchdog is not None and watchdog.stdin is not None:
+        watchdog.stdin.close()
+        await watchdog.wait()
+    if watchdog is None or watchdog.returncode != 0:
+        with suppress(ProcessLookupError):
+            process.kill()
+    if process.stdin is not None and not process.stdin.is_closing():
+        process.stdin.transport.abort()
+    with suppress(TimeoutError):  # a dead network filesystem can block even a killed process
+        async with asyncio.timeout(INTERRUPT_SECONDS):
+            await process.wait()
+
+
+def _error_text(raw: bytes) -> str:
+    """The message of a line on standard error, which is JSON for some commands and versions."""
+    text = raw.decode(errors="replace").strip()
+    with suppress(ValueError):
+        if isinstance(fields := json.loads(text), dict):
+            error = fields.get("error")
+            cause = error.get("message") or error.get("Op") if isinstance(error, dict) else error
+            parts = (fields.get("item"), cause, fields.get("message"))
+            return ": ".join(str(part) for part in parts if part)
+    return text
+
+
+def _count_open(pid: int, target: str) -> int:
+    count = 0
+    with suppress(FileNotFoundError, ProcessLookupError, PermissionError):  # it has exited
+        for path in Path(f"/proc/{pid}/fd").iterdir():
+            with suppress(FileNotFoundError):
+                count += str(path.readlink()) == target
+    return count
+
+
+def _usage(pid: int) -> tuple[int, int, int]:
+    """The bytes read, the bytes written and the CPU ticks of a process, as far as the kernel reports them."""
+    read = written = ticks = 0
+    with suppress(OSError):
+        fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
+        ticks = int(fields[11]) + int(fields[12])
+        counters = Path(f"/proc/{pid}/io").read_text().split()
+        read, written = int(counters[1]), int(counters[3])
+    return read, written, ticks

@@ -1,0 +1,119 @@
+"""Validates storage locations and their environment variables. Pure.
+
+restic runs as root on every node, so neither may make it run a command.
+"""
+
+import re
+from collections.abc import Iterator, Mapping
+from typing import Final
+from urllib.parse import unquote
+
+from common.errors import InvalidInputError
+
+LOCATION_CHARS_MAX: Final = 1024
+ENVIRONMENT_BYTES_MAX: Final = 32 * 1024
+_NAMES: Final = """
+    AWS_ACCESS_KEY_ID AWS_SECRET_ACCESS_KEY AWS_SESSION_TOKEN AWS_DEFAULT_REGION AWS_REGION
+    AZURE_ACCOUNT_NAME AZURE_ACCOUNT_KEY AZURE_ACCOUNT_SAS AZURE_ENDPOINT_SUFFIX
+    B2_ACCOUNT_ID B2_ACCOUNT_KEY
+    GOOGLE_PROJECT_ID GOOGLE_APPLICATION_CREDENTIALS GOOGLE_ACCESS_TOKEN
+    RESTIC_REST_USERNAME RESTIC_REST_PASSWORD RESTIC_COMPRESSION RESTIC_PACK_SIZE
+    SSL_CERT_FILE SSL_CERT_DIR HTTP_PROXY HTTPS_PROXY NO_PROXY http_proxy https_proxy no_proxy
+"""
+ALLOWED_VARIABLES: Final = frozenset(_NAMES.split())
+_SECRET_VARIABLE: Final = re.compile(r"KEY$|TOKEN|PASSWORD|SAS")
+_CREDENTIALS: Final = {
+    "s3": (("AWS_ACCESS_KEY_ID",), ("AWS_SECRET_ACCESS_KEY",)),
+    "b2": (("B2_ACCOUNT_ID",), ("B2_ACCOUNT_KEY",)),
+    "azure": (("AZURE_ACCOUNT_NAME",), ("AZURE_ACCOUNT_KEY", "AZURE_ACCOUNT_SAS")),
+    "gs": (("GOOGLE_APPLICATION_CREDENTIALS", "GOOGLE_ACCESS_TOKEN"),),
+}
+"""One variable of each group is required. Without them restic would look for the host's own cloud identity."""
+_BUCKET: Final = r"[A-Za-z0-9][A-Za-z0-9_.-]{2,}"
+_FORMS: Final = {
+    "s3": (rf"(https?://)?[^/\s@]+/{_BUCKET}(/[^\s?#]*)?", "s3:https://HOST/BUCKET[/PATH]"),
+    "rest": (r"https?://[^/\s]+(/[^\s?#]*)?", "rest:https://HOST[/PATH]"),
+    "b2": (rf"{_BUCKET}(:\S*)?", "b2:BUCKET[:PATH]"),
+    "azure": (rf"{_BUCKET}(:/\S*)?", "azure:CONTAINER[:/PATH]"),
+    "gs": (rf"{_BUCKET}(:/\S*)?", "gs:BUCKET[:/PATH]"),
+}
+_URL_PASSWORD: Final = re.compile(r"(://[^/\s:@]*:)([^/\s]*)@")
+
+
+def parse_location(text: str) -> str:
+    """A valid location: an absolute directory, or the address of an object store or REST server."""
+    location = text.strip()
+    if location.startswith("local:"):
+        location = location.removeprefix("local:")
+    if len(location) > LOCATION_CHARS_MAX or not location.isprintable():
+        raise InvalidInputError("invalid repository: it is too long or has control characters")
+    scheme, _, rest = location.partition(":")
+    if scheme in _FORMS:
+        pattern, form = _FORMS[scheme]
+        if not re.fullmatch(pattern, rest):
+            hint = "" if scheme == "rest" else "; a bucket name has at least 3 characters"
+            raise InvalidInputError(
+                f"invalid repository {public_location(location)!r}", hint=f"expected {form}{hint}"
+            )
+    elif not location.startswith("/") or not location.strip("/"):
+        raise InvalidInputError(
+            f"unsupported repository {public_location(location)!r}",
+            hint="use s3:, rest:, b2:, azure:, gs: or an absolute directory that all nodes share",
+        )
+    return location
+
+
+def public_location(location: str) -> str:
+    """The location without the password of its URL."""
+    return _URL_PASSWORD.sub(r"\1***@", location)
+
+
+def parse_environment(data: bytes) -> dict[str, str]:
+    """The variables in a file or secret with lines of ``NAME=value``. Errors never quote its content."""
+    if len(data) > ENVIRONMENT_BYTES_MAX:
+        raise InvalidInputError(f"the storage environment exceeds {ENVIRONMENT_BYTES_MAX} bytes")
+    try:
+        text = data.decode("utf-16" if data[:2] in (b"\xff\xfe", b"\xfe\xff") else "utf-8-sig")
+    except UnicodeDecodeError:
+        raise InvalidInputError("the storage environment is not text") from None
+    variables = {}
+    for number, line in enumerate(map(str.strip, text.splitlines()), 1):
+        if not line or line.startswith("#"):
+            continue
+        match = re.fullmatch(r"(?:export\s+)?([A-Z][A-Z0-9_]*|[a-z]+_proxy)\s*=\s*([^\0]*)", line)
+        if match is None:
+            raise InvalidInputError(f"line {number} of the storage environment is not NAME=value")
+        name, value = match.groups()
+        is_quoted = len(value) > 1 and value[0] == value[-1] and value[0] in "'\""
+        variables[name] = value[1:-1] if is_quoted else value
+    _check_names(variables)
+    return variables
+
+
+def check_storage(location: str, environment: Mapping[str, str]) -> None:
+    """Refuses an unsupported location or variable, and missing credentials."""
+    scheme = parse_location(location).partition(":")[0]
+    _check_names(environment)
+    for names in _CREDENTIALS.get(scheme, ()):
+        if not any(environment.get(name) for name in names):
+            raise InvalidInputError(
+                f"a repository of type {scheme} needs {' or '.join(names)}",
+                hint="add it to the storage environment as a line NAME=value",
+            )
+
+
+def secrets_in(location: str, environment: Mapping[str, str]) -> Iterator[str]:
+    """The values that must not appear in messages."""
+    yield from (value for name, value in environment.items() if _SECRET_VARIABLE.search(name))
+    for text in (location, *environment.values()):
+        for match in _URL_PASSWORD.finditer(text):
+            yield from (match[2], unquote(match[2]))
+
+
+def _check_names(environment: Mapping[str, str]) -> None:
+    for name in environment:
+        if name not in ALLOWED_VARIABLES:
+            raise InvalidInputError(
+                f"the storage environment must not set {name[:64]}",
+                hint=f"allowed: {', '.join(sorted(filter(str.isupper, ALLOWED_VARIABLES)))}",
+            )
