@@ -22,6 +22,7 @@ from manager.orchestrator.loops import (
 )
 from manager.orchestrator.service_loop import ServiceLoop
 from manager.rebalance.loop import RebalanceLoop
+from manager.restores.loop import RestoreLoop
 from manager.scheduler.loop import run_scheduler
 from manager.stacks.loop import ReleaseLoop
 from manager.store.store import Store
@@ -47,6 +48,7 @@ async def run_loops(store: Store, clock: Clock, rng: random.Random) -> Never:
         EvacuationLoop(),
         GatheringLoop(),
         MoveLoop(),
+        RestoreLoop(),
         ReleaseLoop(),
         RebalanceLoop(),
         OneOffLoop(),

@@ -40,6 +40,7 @@ from manager.store.indexes import dependencies_of
 from manager.store.state import State
 from manager.store.verdict import Deferred, NewId, Verdict
 from manager.store.watch import Changed
+from manager.volumes.holds import HOLD_KINDS, held_services, why_held
 from manager.volumes.placed_tasks import affected_users
 
 _EMPTY = Replicated(replicas=0)
@@ -53,7 +54,7 @@ class ServiceLoop:
     """
 
     name = "service orchestrator"
-    kinds = (Cluster, Node, Service, Task, VolumeCopy, VolumeMove)
+    kinds = (Cluster, Node, Service, Task, VolumeCopy, VolumeMove, *HOLD_KINDS)
     settle_seconds = 0.0
 
     def __init__(self) -> None:
@@ -86,8 +87,13 @@ class ServiceLoop:
                 old = changed.old
                 is_news = isinstance(old, Cluster) and old.features != cluster.features
                 return self.keys(state) if is_news else ()
-            case _:
+            case VolumeCopy() | VolumeMove():
                 return self._note_users(state, affected_users(state, changed))
+            case _:
+                held = list(held_services(state, changed))
+                for service_id in held:
+                    self._changed.note_service(service_id)
+                return held
 
     def reconcile(self, state: State, key: str, now: float, new_id: NewId) -> Verdict | Deferred:
         """Reconciles a service or some of its slots."""
@@ -282,15 +288,18 @@ def _affects_service(state: State, changed: Changed) -> bool:
             ):
                 return False
             waits_for_writer = new.waits_for_writers and bool(new.status.err)
-            if waits_for_writer or (
-                was_just_assigned(old, new) and takes_no_tasks(state.nodes.get(new.node_id))
-            ):
+            if waits_for_writer or (was_just_assigned(old, new) and _is_too_late(state, new)):
                 return True
             return _is_step(old, new, service)
         case Task() as gone, None:
             return is_wanted(gone)
         case _:
             return True
+
+
+def _is_too_late(state: State, task: Task) -> bool:
+    """Whether the scheduler has assigned the task before it knew of a drain, a lost node or a hold."""
+    return takes_no_tasks(state.nodes.get(task.node_id)) or bool(why_held(state, task))
 
 
 def _is_step(old: Task, new: Task, service: Service) -> bool:

@@ -11,6 +11,7 @@ from manager.scheduler.cluster import Cluster
 from manager.scheduler.decide import decide, decide_preassigned, decide_preferred
 from manager.scheduler.explain import Explanation, explain, explain_preassigned
 from manager.scheduler.filters import all_filters
+from manager.scheduler.held_tasks import HeldTasks
 from manager.scheduler.node_load import NodeLoad
 from manager.scheduler.pending import Group, GroupKey, PreassignedTasks, UnassignedTasks
 from manager.scheduler.requirements import Requirement, located
@@ -54,6 +55,7 @@ class Scheduler:
         self.cluster = Cluster()
         state = state or State()
         self._with_volumes = VolumeTasks(state)
+        self._held = HeldTasks(state)
         self._successors = Successors(state, self.cluster)
         self.awaits_commit = False
         """The last decisions affect where other tasks may run: commit them before deciding again."""
@@ -75,7 +77,7 @@ class Scheduler:
 
     def ignores(self, item: StoredObject | None) -> bool:
         """Whether ``observe`` would do nothing: other objects matter only to pending tasks with volumes."""
-        return not (isinstance(item, (Task, Node)) or self._with_volumes.tasks)
+        return not (isinstance(item, (Task, Node)) or self._held.tasks)
 
     def observe(self, old: StoredObject | None, new: StoredObject | None) -> None:
         """Takes in a committed object; ``old`` is its former version."""
@@ -88,6 +90,8 @@ class Scheduler:
             )
         if self._with_volumes.tasks:
             self._with_volumes.observe(old, new)
+        if self._held.tasks:
+            self._held.observe(old, new)
 
     def refused(self, decision: Decision, stored: Task | None) -> None:
         """Reverts a decision that was not committed, and retries the task as it is stored now."""
@@ -103,17 +107,25 @@ class Scheduler:
 
     def _classify(self, old: Task | None, new: Task | None) -> None:
         if new is not None and new.status.state == PENDING and new.desired_state <= COMPLETE:
-            if new.node_id:
+            has_volumes = mounts_volumes(new.spec)
+            if has_volumes and self._held.add(new):
+                self._dequeue(new)
+            elif new.node_id:
                 self._preassigned.add(new)
-            elif mounts_volumes(new.spec):
+            elif has_volumes:
                 self._with_volumes.add(new)
             else:
                 self._unassigned.add(new, self.cluster.requirement_of(new))
         elif old is not None and old.status.state == PENDING:
-            self._unassigned.discard(old.id)
-            self._preassigned.discard(old)
-            if self._with_volumes.tasks:
-                self._with_volumes.discard(old.id)
+            self._dequeue(old)
+            if self._held.tasks:
+                self._held.discard(old.id)
+
+    def _dequeue(self, task: Task) -> None:
+        self._unassigned.discard(task.id)
+        self._preassigned.discard(task)
+        if self._with_volumes.tasks:
+            self._with_volumes.discard(task.id)
 
     # ------------------------------------------------------------------------------ what to do next
 
@@ -125,6 +137,7 @@ class Scheduler:
             or self._unexplained
             or self._explaining
             or self._unconfirmed
+            or self._held.unexplained
             or self._seen_gains != self.cluster.gains.end
         )
 
@@ -135,11 +148,12 @@ class Scheduler:
             self._unassigned.has_ready
             or self._preassigned.has_ready
             or self._with_volumes.has_unlocated
+            or self._held.is_outdated
         )
 
     def look_again_at(self) -> float | None:
         """When explanations are outdated, if there are any."""
-        waits_in_vain = len(self._unassigned) or len(self._preassigned)
+        waits_in_vain = len(self._unassigned) or len(self._preassigned) or self._held.reasons
         is_old = self.cluster.stamp != self._refreshed_stamp
         return self._refreshed_at + REFRESH_SECONDS if waits_in_vain and is_old else None
 
@@ -149,6 +163,7 @@ class Scheduler:
         The decisions count as made: propose them, and call ``refused`` for those that were not committed.
         """
         self.awaits_commit = False
+        self._follow_holds()
         self._wake_fitting()
         if self._with_volumes.tasks:
             self._locate()
@@ -175,7 +190,7 @@ class Scheduler:
     def next_explanations(self, now: float) -> list[ExplainTask]:
         """Explains tasks that cannot be scheduled, if their explanation changed."""
         self._refresh(now)
-        changes: list[ExplainTask] = []
+        changes = self._explain_held()
         while self._unconfirmed and len(changes) < EXPLANATIONS_MAX:
             _, task = self._unconfirmed.popitem()
             why = explain_preassigned(task, self.cluster)
@@ -203,6 +218,19 @@ class Scheduler:
 
     # ------------------------------------------------------------------------------------- inside
 
+    def _follow_holds(self) -> None:
+        for task in self._held.recheck() if self._held.is_outdated else ():
+            self._classify(task, task)
+
+    def _explain_held(self) -> list[ExplainTask]:
+        held, changes = self._held, list[ExplainTask]()
+        while held.unexplained and len(changes) < EXPLANATIONS_MAX:
+            task = held.tasks[held.unexplained.popitem()[0]]
+            self._unconfirmed.pop(task.id, None)
+            if task.status.err != (reason := held.reasons[task.id]):
+                changes.append(ExplainTask(task_id=task.id, basis=task.version, err=reason))
+        return changes
+
     def _expect_all(self, group: Group, changes: Sequence[AssignTask]) -> list[Decision]:
         decisions = []
         for task, change in zip(group.tasks, changes, strict=False):
@@ -212,6 +240,7 @@ class Scheduler:
             if found is None:
                 decisions.append(Decision(task, change))
                 continue
+            self._held.discard(task.id)
             self.awaits_commit |= found.affects_others
             claims = tuple(replace(claim, node_id=change.node_id) for claim in found.claims)
             decisions.append(Decision(task, change, claims))
@@ -238,6 +267,7 @@ class Scheduler:
                 continue
             self.cluster.expect(task, change, self.cluster.requirement_of(task))
             self._preassigned.discard(task)
+            self._held.discard(task.id)
             decisions.append(Decision(task, change))
         return decisions
 
@@ -261,6 +291,7 @@ class Scheduler:
         self._refreshed_at, self._refreshed_stamp = now, self.cluster.stamp
         self._unexplained.update(dict.fromkeys(self._unassigned.parked()))
         self._unconfirmed.update((task.id, task) for task in self._preassigned.all())
+        self._held.unexplained.update(dict.fromkeys(self._held.reasons))
 
     def _append(
         self,

@@ -17,6 +17,7 @@ from common.model.image_tag import ImageTag
 from common.model.meta import Stored
 from common.model.network import Network
 from common.model.node import Node, node_name
+from common.model.restore import Restore, VolumeRestore
 from common.model.secret import Secret
 from common.model.service import Revision, Service
 from common.model.stack import Release, Stack
@@ -96,6 +97,8 @@ _TABLE_NAMES: Final[Mapping[type, str]] = {
     BackupConfig: "backup_configs",
     Backup: "backups",
     BackupPart: "backup_parts",
+    Restore: "restores",
+    VolumeRestore: "volume_restores",
 }
 """The attributes of ``State``, in the order in which an entry reports its changes."""
 

@@ -19,6 +19,7 @@ from common.model.image_tag import ImageTag
 from common.model.network import Network
 from common.model.node import Node
 from common.model.resources import GenericResource
+from common.model.restore import Restore, VolumeRestore
 from common.model.secret import Secret
 from common.model.service import Service
 from common.model.stack import Release, Stack
@@ -43,6 +44,8 @@ StoredObject = (
     | BackupConfig
     | Backup
     | BackupPart
+    | Restore
+    | VolumeRestore
 )
 KINDS: Mapping[str, type[StoredObject]] = {
     "cluster": Cluster,
@@ -62,6 +65,8 @@ KINDS: Mapping[str, type[StoredObject]] = {
     "backup_config": BackupConfig,
     "backup": Backup,
     "backup_part": BackupPart,
+    "restore": Restore,
+    "volume_restore": VolumeRestore,
 }
 """The class of the objects in each table."""
 
@@ -207,4 +212,4 @@ tagged(Create, Update, Delete, AllocateTask, AssignTask, ExplainTask, SetDesired
 tagged(VolumeCopy, VolumeMove, ClaimVolume)
 tagged(Stack, Release, ImageTag)
 tagged(Credential, TrustRule)
-tagged(BackupConfig, Backup, BackupPart)
+tagged(BackupConfig, Backup, BackupPart, Restore, VolumeRestore)

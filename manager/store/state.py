@@ -13,6 +13,7 @@ from common.model.image_tag import ImageTag
 from common.model.meta import Stored
 from common.model.network import Network
 from common.model.node import Node
+from common.model.restore import Restore, VolumeRestore
 from common.model.secret import Secret
 from common.model.service import Service
 from common.model.stack import Release, Stack
@@ -42,6 +43,7 @@ from manager.store.indexes import (
     ports_of_task,
     secrets_of,
 )
+from manager.store.restore_tables import RestoreTables
 from manager.store.taken import Taken, in_use
 from manager.store.volume_tables import VolumeTables
 from manager.store.watch import Changed
@@ -87,6 +89,12 @@ class State:
         self.backup_parts: Mapping[str, BackupPart] = self._backup_parts
         self.backup = BackupTables(self._backup_configs, self._backups)
         """Queries of the backup settings, backups and their parts."""
+        self._restores: dict[str, Restore] = {}
+        self.restores: Mapping[str, Restore] = self._restores
+        self._volume_restores: dict[str, VolumeRestore] = {}
+        self.volume_restores: Mapping[str, VolumeRestore] = self._volume_restores
+        self.restore = RestoreTables()
+        """Queries of the volumes of restores."""
         self.stacks: Mapping[str, Stack] = self._stacks
         self.releases: Mapping[str, Release] = self._releases
         self.image_tags: Mapping[str, ImageTag] = self._image_tags
@@ -332,6 +340,8 @@ class State:
             "backup_config": [*self._backup_configs.values()],
             "backup": [*self._backups.values()],
             "backup_part": [*self._backup_parts.values()],
+            "restore": [*self._restores.values()],
+            "volume_restore": [*self._volume_restores.values()],
         }
         return known | {table: rows for table, rows in since.items() if rows}
 
@@ -399,14 +409,23 @@ class State:
                 _put(self._credentials, item)
             case TrustRule():
                 _put(self._trust_rules, item)
+            case Cluster():
+                _put(self._clusters, item)
+            case _:
+                self._put_backup_object(item)
+
+    def _put_backup_object(self, item: Changed) -> None:
+        match item.new or item.old:
             case BackupConfig():
                 _put(self._backup_configs, item)
             case Backup():
                 _put(self._backups, item)
             case BackupPart():
                 self.backup.note_part(*_put(self._backup_parts, item))
+            case Restore():
+                _put(self._restores, item)
             case _:
-                _put(self._clusters, item)
+                self.restore.note(*_put(self._volume_restores, item))
 
     def _put_task(self, item: Changed) -> None:
         old, new = _put(self._tasks, item)

@@ -5,9 +5,9 @@ from dataclasses import dataclass
 from functools import cached_property
 
 from common.model.service import Service
-from common.model.task import Task
+from common.model.task import Task, TaskState
 from common.model.volume import VolumeCopy, VolumeMove, VolumeUser
-from common.services.service_volumes import volumes_of_service
+from common.services.service_volumes import volumes_of_service, volumes_of_task
 from manager.store.state import State
 from manager.store.watch import Changed
 from manager.volumes.claims import (
@@ -22,6 +22,7 @@ from manager.volumes.claims import (
     user_of,
     why_unusable,
 )
+from manager.volumes.holds import Holds, holds_of
 from manager.volumes.location import why_misplaced
 
 MOUNT_WORK = 4
@@ -34,10 +35,11 @@ class PlacedTasks:
 
     state: State
     service: Service
+    held: Holds | None = None
 
     def detached(self) -> "PlacedTasks":
         """The same answers from a copy of the state, for a thread."""
-        return PlacedTasks(self.state.excerpt(self.service), self.service)
+        return PlacedTasks(self.state.excerpt(self.service), self.service, self.held)
 
     def first_slot(self) -> int:
         """The lowest slot number to fill. Scaling down removes the highest, so none goes below the oldest data."""
@@ -67,6 +69,10 @@ class PlacedTasks:
     def eviction(self, task: Task) -> str:
         """Why the task must stop now for the sake of a volume; "" if it need not."""
         state = self.state
+        if self.held is not None and self.held.stops and task.status.state >= TaskState.ASSIGNED:
+            for volume in volumes_of_task(task):
+                if reason := self.held.stops.get((volume.name, task.node_id)):
+                    return reason
         for volume in pinned_volumes(self.service, task) if task.node_id else ():
             here = state.volumes.copy(volume.name, task.node_id)
             move = None if here is None else active_move(state, here)
@@ -78,9 +84,11 @@ class PlacedTasks:
         return ""
 
     def moved_at(self, now: float) -> float:
-        """When the last move of one of its volumes completed; ``now`` during a move; 0.0 if there was none."""
+        """When the last move or hold of one of its volumes ended; ``now`` during one; 0.0 if there was none."""
+        held = self.held
+        held_at = 0.0 if held is None else now if held.stops else held.ended_at
         moves = (move for move in self._moves if not move.error)
-        return max((now if move.is_active else move.ended_at for move in moves), default=0.0)
+        return max((held_at, *(now if move.is_active else move.ended_at for move in moves)))
 
     def is_moving(self) -> bool:
         """Whether one of its volumes is being moved."""
@@ -107,8 +115,11 @@ class PlacedTasks:
 
 
 def placed_tasks(state: State, service: Service) -> PlacedTasks | None:
-    """The answers for a service; None if it has claimed no volume, which is the common case."""
-    return PlacedTasks(state, service) if state.volumes.of_service(service.spec.name) else None
+    """The answers for a service; None if it has neither claims nor holds, which is the common case."""
+    held = holds_of(state, service)
+    if held is None and not state.volumes.of_service(service.spec.name):
+        return None
+    return PlacedTasks(state, service, held)
 
 
 def work_per_task(service: Service) -> int:

@@ -1,0 +1,1 @@
+"""Restores of volumes and of whole swarms from backups."""

@@ -1,0 +1,175 @@
+"""Which new node gets the volumes of a node that was lost.
+
+A node with the name of a lost one is its successor: it inherits its labels and its volumes. Other volumes wait for a
+node of their own, so that they do not all go to the first manager; when that wait is over, any suitable node will do.
+"""
+
+from collections import Counter, defaultdict
+from collections.abc import Collection, Sequence
+from dataclasses import dataclass, replace
+
+from common.features import BACKUPS, supports
+from common.model.node import Node, NodeState, is_open, node_name
+from common.model.restore import LostNode, Restore, RestorePhase, VolumeRestore
+from common.model.service import Service
+from common.text.wording import and_more
+from manager.store.changes import Change, Update
+from manager.store.state import State
+from manager.volumes.claims import suits
+from manager.volumes.groups import suits_all
+
+SUCCESSORS_PER_ENTRY_MAX = 100
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Placed:
+    """The node of a group of volumes, or why it has none."""
+
+    node_id: str = ""
+    waits_for: str = ""
+    is_blocked: bool = False
+
+
+def recognize_successors(state: State, restore: Restore) -> tuple[Change, ...]:
+    """Records the nodes that have joined under the name of a lost one, and gives them its labels, once."""
+    ready = (node for node in state.nodes.values() if node.status.state is NodeState.READY)
+    by_name = {node_name(node): node for node in ready}
+    lost_nodes, heirs = [], dict[str, Node]()
+    for lost in restore.lost_nodes:
+        node = by_name.get(lost.successor_name)
+        if (
+            node is None
+            or lost.successor_id in state.nodes
+            or len(heirs) >= SUCCESSORS_PER_ENTRY_MAX
+        ):
+            lost_nodes.append(lost)
+            continue
+        node = heirs.get(node.id, node)
+        labels = {**lost.labels, **node.spec.labels}
+        heirs[node.id] = replace(node, spec=replace(node.spec, labels=labels))
+        lost_nodes.append(replace(lost, successor_id=node.id))
+    if not heirs:
+        return ()
+    recorded = Update(object=replace(restore, lost_nodes=tuple(lost_nodes)))
+    return recorded, *(Update(object=node) for node in heirs.values())
+
+
+def node_wait_ends_at(state: State, restore: Restore) -> float:
+    """When volumes stop waiting for a node of their own: some time after the last join, or once enough have joined."""
+    ready = [node for node in state.nodes.values() if node.status.state is NodeState.READY]
+    if len(ready) >= len(restore.lost_nodes):
+        return 0.0
+    joined_at = max((node.created_at for node in state.nodes.values()), default=0.0)
+    return max(joined_at, restore.created_at) + restore.node_wait_seconds
+
+
+class Placement:
+    """Places the groups of one restore, one after the other."""
+
+    def __init__(self, state: State, restore: Restore, volumes: Collection[VolumeRestore]) -> None:
+        self._state, self._restore = state, restore
+        self._lost = {lost.id: lost for lost in restore.lost_nodes}
+        self._nodes = [node for node in state.nodes.values() if can_restore(node)]
+        self._origins: dict[str, set[str]] = defaultdict(set)
+        """By node: the lost nodes that it succeeds, or whose volumes it has."""
+        self._names: dict[tuple[str, str], str] = {}
+        """By node and name: the volume that is restored there."""
+        self._bytes = Counter[str]()
+        for lost in restore.lost_nodes:
+            self._origins[lost.successor_id].add(lost.id)
+        for volume in volumes:
+            if volume.node_id in state.nodes:
+                self._note(volume, volume.node_id)
+        for volume in volumes:  # a successor keeps the name free for its own copy
+            lost = self._lost.get(volume.lost_node_id)
+            if lost is not None and not volume.is_finished and volume.node_id not in state.nodes:
+                self._names.setdefault((lost.successor_id, volume.name), volume.id)
+
+    def place(self, group: Sequence[VolumeRestore]) -> Placed:
+        """The node for the volumes of a group that have none."""
+        placed = self._choose(group)
+        for volume in group if placed.node_id else ():
+            if volume.node_id not in self._state.nodes and not volume.is_finished:
+                self._names = {key: one for key, one in self._names.items() if one != volume.id}
+                self._note(volume, placed.node_id)
+        return placed
+
+    def _note(self, volume: VolumeRestore, node_id: str) -> None:
+        if volume.phase is not RestorePhase.SKIPPED:
+            self._origins[node_id].add(volume.lost_node_id)
+            self._names[node_id, volume.name] = volume.id
+            self._bytes[node_id] += 1 + (volume.source.size_bytes if volume.source else 0)
+
+    def _choose(self, group: Sequence[VolumeRestore]) -> Placed:
+        state, lost = self._state, self._lost[group[0].lost_node_id]
+        if node_id := next((one.node_id for one in group if one.node_id in state.nodes), ""):
+            return Placed(node_id=node_id)
+        names = sorted({name for volume in group for name in volume.services})
+        services = list(filter(None, map(state.service_named, names)))
+        suitable = [node for node in self._nodes if suits_all(services, node)]
+        free = [node for node in suitable if self._can_take(node, group, lost)]
+        best = min(free, key=lambda node: self._rank(node, lost), default=None)
+        is_waiting = bool(self._restore.node_wait_seconds)
+        if best is not None and (not is_waiting or self._is_its_own(best, lost)):
+            return Placed(node_id=best.id)
+        if is_waiting:
+            return Placed(waits_for=f"waiting for a node to join in place of {lost.name}")
+        return Placed(waits_for=self._why_nowhere(group, lost, services, suitable), is_blocked=True)
+
+    def _can_take(self, node: Node, group: Sequence[VolumeRestore], lost: LostNode) -> bool:
+        return all(
+            self._names.get((node.id, volume.name), volume.id) == volume.id
+            and (not volume.is_named_after_node or node.description.hostname == lost.name)
+            for volume in group
+            if not volume.is_finished
+        )
+
+    def _is_its_own(self, node: Node, lost: LostNode) -> bool:
+        """Whether the node stands for the lost one, or is still vacant and has its role."""
+        origins = self._origins[node.id]
+        is_chosen = lost.successor_name != lost.name
+        return lost.id in origins or not (origins or is_chosen or node.spec.role is not lost.role)
+
+    def _rank(self, node: Node, lost: LostNode) -> tuple[bool, bool, bool, int, str]:
+        origins = self._origins[node.id]
+        return (
+            node.id != lost.successor_id,
+            lost.id not in origins,
+            not self._is_its_own(node, lost),
+            self._bytes[node.id],
+            node.id,
+        )
+
+    def _why_nowhere(
+        self,
+        group: Sequence[VolumeRestore],
+        lost: LostNode,
+        services: Sequence[Service],
+        suitable: Collection[Node],
+    ) -> str:
+        if not self._nodes:
+            return "no node is ready and active"
+        if any(volume.is_named_after_node for volume in group):
+            return f"it is named after its node: join a node with the host name {lost.name}"
+        if suitable:
+            return (
+                f"it is the copy from {lost.name}, and every suitable node has another copy of that "
+                "name: join another node"
+            )
+        unsuited = [
+            one
+            for one in services
+            if not any(suits(one.spec.task_template, n) for n in self._nodes)
+        ] or services
+        placements = (one.spec.task_template.placement for one in unsuited)
+        constraints = sorted({text for one in placements if one for text in one.constraints})
+        return (
+            f"no node satisfies the constraints of {and_more([one.spec.name for one in unsuited])} "
+            f"({and_more(constraints) or 'the platform'}): join or label such a node, or update the "
+            "constraints"
+        )
+
+
+def can_restore(node: Node) -> bool:
+    """Whether the node can be given a volume."""
+    return is_open(node) and supports(node, BACKUPS) and not node.description.disk_fault
