@@ -119,7 +119,7 @@ class VolumeRestore(Stored):
     services: tuple[str, ...] = ()
     """The names of the services that use it."""
     is_named_after_node: bool = False
-    """Its services derive its name from the node's, so it is of use only on a node with the same name."""
+    """Its services derive its name from the node's, so all their tasks wait for it."""
     phase: RestorePhase = RestorePhase.WAITING
     may_be_installed: bool = False
     """An attempt has reached the phase INSTALLING, so the volume may have changed."""

@@ -1,7 +1,7 @@
 """The interfaces that the API needs: this node, its manager, its engine."""
 
 from collections.abc import AsyncGenerator, Callable, Collection, Iterator, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from enum import StrEnum
 from typing import Any, Protocol
 
@@ -64,6 +64,8 @@ class SavedState:
     """The root CA; without a key if it was saved without one."""
     parts: Callable[[], Iterator[bytes]]
     """The parts from ``Replica.snapshot``. Call and iterate in a thread: it reads a file."""
+    unlock_key: str = field(default="", repr=False)
+    """Empty without autolock."""
 
 
 class LocalState(StrEnum):

@@ -2,6 +2,7 @@
 
 from collections.abc import Iterable
 
+from common.model.backup import BackupPart
 from common.model.node import Node
 from common.model.restore import Restore, VolumeRestore
 from common.model.service import Service
@@ -16,7 +17,7 @@ class RestoreLoop:
     """Advances restores; its key is the id of a restore."""
 
     name = "restores"
-    kinds = (Node, Service, Task, VolumeCopy, Restore, VolumeRestore)
+    kinds = (Node, Service, Task, VolumeCopy, BackupPart, Restore, VolumeRestore)
     settle_seconds = 0.0
 
     def keys(self, state: State) -> Iterable[str]:
@@ -39,6 +40,8 @@ class RestoreLoop:
             case Service(spec=spec):
                 volumes = state.restore.of_service(spec.name)
                 return [one.restore_id for one in volumes if not one.is_finished]
+            case BackupPart(node_id=node_id):
+                return [one.restore_id for one in state.restore.assigned_to(node_id)]
             case _:
                 return list(state.restores)
 

@@ -81,16 +81,18 @@ class Placement:
             if volume.node_id in state.nodes:
                 self._note(volume, volume.node_id)
         for volume in volumes:  # a successor keeps the name free for its own copy
-            lost = self._lost.get(volume.lost_node_id)
-            if lost is not None and not volume.is_finished and volume.node_id not in state.nodes:
-                self._names.setdefault((lost.successor_id, volume.name), volume.id)
+            if not volume.is_finished and volume.node_id not in state.nodes:
+                successor_id = self._lost[volume.lost_node_id].successor_id
+                self._names.setdefault((successor_id, volume.name), volume.id)
 
     def place(self, group: Sequence[VolumeRestore]) -> Placed:
         """The node for the volumes of a group that have none."""
         placed = self._choose(group)
         for volume in group if placed.node_id else ():
             if volume.node_id not in self._state.nodes and not volume.is_finished:
-                self._names = {key: one for key, one in self._names.items() if one != volume.id}
+                reserved = self._lost[volume.lost_node_id].successor_id, volume.name
+                if self._names.get(reserved) == volume.id:
+                    del self._names[reserved]
                 self._note(volume, placed.node_id)
         return placed
 
@@ -107,19 +109,18 @@ class Placement:
         names = sorted({name for volume in group for name in volume.services})
         services = list(filter(None, map(state.service_named, names)))
         suitable = [node for node in self._nodes if suits_all(services, node)]
-        free = [node for node in suitable if self._can_take(node, group, lost)]
+        free = [node for node in suitable if self._can_take(node, group)]
         best = min(free, key=lambda node: self._rank(node, lost), default=None)
         is_waiting = bool(self._restore.node_wait_seconds)
         if best is not None and (not is_waiting or self._is_its_own(best, lost)):
             return Placed(node_id=best.id)
         if is_waiting:
             return Placed(waits_for=f"waiting for a node to join in place of {lost.name}")
-        return Placed(waits_for=self._why_nowhere(group, lost, services, suitable), is_blocked=True)
+        return Placed(waits_for=self._why_nowhere(lost, services, suitable), is_blocked=True)
 
-    def _can_take(self, node: Node, group: Sequence[VolumeRestore], lost: LostNode) -> bool:
+    def _can_take(self, node: Node, group: Sequence[VolumeRestore]) -> bool:
         return all(
             self._names.get((node.id, volume.name), volume.id) == volume.id
-            and (not volume.is_named_after_node or node.description.hostname == lost.name)
             for volume in group
             if not volume.is_finished
         )
@@ -142,15 +143,12 @@ class Placement:
 
     def _why_nowhere(
         self,
-        group: Sequence[VolumeRestore],
         lost: LostNode,
         services: Sequence[Service],
         suitable: Collection[Node],
     ) -> str:
         if not self._nodes:
             return "no node is ready and active"
-        if any(volume.is_named_after_node for volume in group):
-            return f"it is named after its node: join a node with the host name {lost.name}"
         if suitable:
             return (
                 f"it is the copy from {lost.name}, and every suitable node has another copy of that "

@@ -66,7 +66,13 @@ def fail(restore: Restore, error: str, now: float) -> Change:
 def finished(volume: VolumeRestore, phase: RestorePhase) -> VolumeRestore:
     """The volume in a final phase, without its key."""
     source = volume.source and replace(volume.source, key="")
+    volume = replace(volume, may_be_installed=_may_have_changed(volume))
     return replace(volume, phase=phase, source=source, waits_for="", is_blocked=False)
+
+
+def _may_have_changed(volume: VolumeRestore) -> bool:
+    """An agent that reports an error has not installed the volume."""
+    return volume.may_be_installed and not volume.progress.error
 
 
 def _after_the_end(
@@ -111,10 +117,11 @@ class _Look:
     def decide_together(self) -> Verdict:
         """Stages all volumes, then stops their users, then installs them."""
         restore, now = self._restore, self._now
-        is_committed = any(volume.may_be_installed for volume in self._volumes)
+        is_committed = any(map(_may_have_changed, self._volumes))
         for volume in self._open:
             is_lost = volume.node_id not in self._state.nodes
-            if (error := self._failure(volume)) and (is_lost or not is_committed):
+            error = self._failure(volume) or self._relocation(volume)
+            if error and (is_lost or not is_committed):
                 return Verdict(changes=(fail(restore, f"volume {volume.name}: {error}", now),))
         if is_committed:
             return self.decide()
@@ -128,7 +135,9 @@ class _Look:
         return self._wait_for(users[0], restore.stopped_at, "has not stopped")
 
     def _stop(self, users: Collection[Task]) -> Verdict:
-        """A job is not interrupted: it may be a migration."""
+        """Neither a job, which may be a migration, nor a backup of the volume is interrupted."""
+        if any(map(self._is_being_saved, self._open)):
+            return Verdict()  # the backup has its own deadlines
         if job := next((task for task in users if self._is_job(task)), None):
             staged_at = max(volume.updated_at for volume in self._open)
             return self._wait_for(job, staged_at, "is still running")
@@ -148,6 +157,15 @@ class _Look:
             names = {task.service_name for task in self._users(volume)}.union(volume.services)
             if len(names) > len(volume.services):
                 yield Update(object=replace(volume, services=tuple(sorted(names))))
+
+    def _relocation(self, volume: VolumeRestore) -> str:
+        copy = self._state.volumes.copy(volume.name, volume.node_id)
+        is_moved = copy is not None and bool(copy.stale or copy.move_id)
+        return "it has been moved to another node meanwhile" if is_moved else ""
+
+    def _is_being_saved(self, volume: VolumeRestore) -> bool:
+        parts = self._state.backup.assigned_to(volume.node_id)
+        return any(saved.name == volume.name for part in parts for saved in part.volumes)
 
     def _is_job(self, task: Task) -> bool:
         service = self._state.services.get(task.service_id)
@@ -214,6 +232,7 @@ class _Look:
             failures=volume.failures + 1,
             retry_at=self._now + delay,
             error=error,
+            may_be_installed=_may_have_changed(volume),
             progress=RestoreProgress(),
         )
         return self._after_failure(failed)
@@ -258,7 +277,8 @@ class _Look:
         if copy is None or not is_reported or volume.progress.stage is not RestoreStage.INSTALLED:
             return
         users = (user for user in volume.users if state.volumes.claimed(copy.name, user) is None)
-        yield Update(object=replace(copy, users=(*copy.users, *users), stale=None))
+        if self._restore.is_swarm:
+            yield Update(object=replace(copy, users=(*copy.users, *users), stale=None))
         yield Update(object=replace(finished(volume, RestorePhase.DONE), error=""))
 
 

@@ -7,7 +7,6 @@ from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 
 from common.model.backup import BackupPart
-from common.model.node import node_name
 from common.model.restore import Restore, RestorePhase, VolumeRestore
 from common.model.service import Service
 from common.model.task import Task
@@ -80,7 +79,7 @@ def why_held(state: State, task: Task) -> str:
             if is_saved and _destination(state, task, volume) in ("", part.node_id):
                 return _backup_text(volume.name)
     for one in state.restore.of_service(task.service_name):
-        if one.is_named_after_node and is_held(state, one) and _may_be_its_node(state, task, one):
+        if one.is_named_after_node and is_held(state, one):
             return _restore_text(state, one)
     return ""
 
@@ -140,15 +139,6 @@ def _awaits(state: State, task: Task, volume: NamedVolume, restored: VolumeResto
     others = state.restore.named(volume.name)
     is_served = any(one.node_id == node_id and one.is_finished for one in others)
     return bool(task.node_id) and not is_served
-
-
-def _may_be_its_node(state: State, task: Task, restored: VolumeRestore) -> bool:
-    """False for a task on a node that had another name, and so another volume, before the restore too."""
-    node = state.nodes.get(task.node_id)
-    lost = state.restores[restored.restore_id].lost_nodes
-    return node is None or not any(
-        one.name == node_name(node) and one.id != restored.lost_node_id for one in lost
-    )
 
 
 def _backup_text(name: str) -> str:

@@ -1,4 +1,4 @@
-"""Staging directories for moves and imports, and their atomic installation as volumes."""
+"""Staging directories for moves, imports and restores, and their atomic installation as volumes."""
 
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
@@ -44,7 +44,26 @@ class Staging:
             finally:
                 await run_whole(on_disk(self._disk.unstage, key))
 
-    async def check_install(self, volume: Volume) -> None:
+    def check_replaceable(self, volume: Volume) -> None:
+        """The checks of ``check_install`` that depend neither on the users nor on the content of the existing volume.
+
+        Raises:
+            InvalidInputError: the name is invalid.
+            ConflictError: the existing volume of that name cannot be replaced.
+        """
+        name = volume.name
+        check_name(name)
+        if not volume.move_id:
+            self._records.refuse_moving(name, "restore" if volume.restore_id else "import")
+        existing = self._records.find(name)
+        if existing is None:
+            return
+        if existing.move_id:
+            raise ConflictError(f"volume {name} belongs to a move whose outcome is not known yet")
+        if existing.options:
+            raise ConflictError(f"volume {name} already exists and has driver options")
+
+    async def check_install(self, volume: Volume, *, replaces: bool = False) -> None:
         """Checks that ``install`` would accept the volume now.
 
         Raises:
@@ -53,30 +72,24 @@ class Staging:
             SystemFailureError: the disk failed.
         """
         name = volume.name
-        check_name(name)
-        if not volume.move_id:
-            self._records.refuse_moving(name, "import")
-        existing = self._records.find(name)
-        if existing is None:
+        self.check_replaceable(volume)
+        if self._records.find(name) is None:
             return
-        if existing.move_id:
-            raise ConflictError(f"volume {name} belongs to a move whose outcome is not known yet")
-        if existing.options:
-            raise ConflictError(f"volume {name} already exists and has driver options")
         if not self._users.is_idle(name):
             raise ConflictError(
                 f"volume {name} is in use - [{', '.join(self._users.running(name))}]"
             )
-        if volume.move_id and self._records.assigned.is_replaceable(name):
+        if replaces or (volume.move_id and self._records.assigned.is_replaceable(name)):
             return
         if (await on_disk(self._disk.contents, (name,)))[name] is Content.DATA:
             raise ConflictError(f"volume {name} already exists and is not empty")
 
-    async def install(self, staged: str, volume: Volume) -> None:
+    async def install(self, staged: str, volume: Volume, *, replaces: bool = False) -> None:
         """Makes a staging directory the volume with this record, atomically and durably.
 
-        It replaces an empty volume, and for a move also a replaceable stale copy, unless a running container uses it.
-        After a crash either the old volume or the new one exists. Cancellation waits until it has finished.
+        It replaces an empty volume, for a move also a replaceable stale copy, and with ``replaces`` any data, unless a
+        running container uses it. After a crash either the old volume or the new one exists. Cancellation waits until
+        it has finished.
 
         Raises:
             InvalidInputError: the name is invalid.
@@ -86,5 +99,5 @@ class Staging:
         async with self._records.lock(volume.name):
             check_name(volume.name)
             await self._records.reload(volume.name)
-            await self.check_install(volume)
+            await self.check_install(volume, replaces=replaces)
             await run_whole(self._records.install(staged, volume))

@@ -33,6 +33,8 @@ class Volume:
     """The service that keeps this anonymous volume for the tasks of a slot."""
     slot_key: str = ""
     """``SlotVolumes.key`` of that slot and mount."""
+    restore_id: str = ""
+    """The ``VolumeRestore`` that installed it."""
 
     @property
     def shown_labels(self) -> Mapping[str, str]:

@@ -184,6 +184,8 @@ async def restore(lifecycle: Lifecycle, request: InitRequest, saved: SavedState)
 
     lifetime = DEFAULT_CERT_EXPIRY_SECONDS
     await lifecycle.forget()  # an earlier removal may have failed
+    if saved.unlock_key:  # first, so that no key is ever on disk unencrypted
+        await asyncio.to_thread(lifecycle.paths.node_keys.begin, Lock.parse(saved.unlock_key))
     await _create(
         lifecycle, membership, saved.root, lifetime, start=start, first_entries=first_entries
     )

@@ -1,0 +1,147 @@
+"""The volumes that a restored swarm waits for: those in the backup, and those that services had and the backup lacks."""
+
+from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import replace
+
+from common.encoding.backup_manifest import Manifest
+from common.errors import InvalidInputError
+from common.model.container_spec import MountType
+from common.model.restore import VolumeRestore
+from common.model.service import Service
+from common.model.task import Task
+from common.model.volume import VolumeCopy, VolumeUser
+from common.services.service_volumes import slot_of_volume, volumes_of_service, volumes_of_task
+from common.services.template import expand, facts_of
+from common.services.volume_labels import is_pinned
+from manager.restores.requests import is_same_copy, source_of
+from manager.store.state import State
+from manager.store.verdict import NewId
+from manager.volumes.claims import has_data, has_options, is_missing, live_users, suits
+
+
+def awaited_volumes(
+    state: State, manifest: Manifest, restore_id: str, new_id: NewId
+) -> list[VolumeRestore]:
+    """One for each copy, with the groups that have to go to one node. ``state`` is that of the backup."""
+    found = [
+        replace(volume, id=new_id(), restore_id=restore_id)
+        for volume in (*_of_copies(state, manifest), *_named_after_nodes(state))
+    ]
+    return _grouped(found)
+
+
+def _of_copies(state: State, manifest: Manifest) -> Iterator[VolumeRestore]:
+    covered: set[str] = set()
+    for saved in manifest.volumes:
+        current = (copy for copy in state.volumes.named(saved.name) if not copy.stale)
+        same = [one for one in current if is_same_copy(saved, one.name, one.node_id, one.users)]
+        same.sort(key=lambda one: one.node_id != saved.node_id)
+        copy = next((one for one in same if one.id not in covered), None)
+        covered.update((copy.id,) if copy else ())
+        node_id, users = (copy.node_id, copy.users) if copy else (saved.node_id, saved.users)
+        volume = _volume(state, saved.name, node_id, users)
+        key = manifest.keys.get(saved.series, "")
+        if saved.error or not (key and saved.snapshot_id):
+            why = saved.error or "the manifest has no snapshot or no key for it"
+            earlier = f"swarmctl backup restore --volume {saved.name} --replace BACKUP"
+            error = f"the backup lacks it ({why}); `{earlier}` takes it from an earlier one"
+            yield replace(volume, error=error)
+        else:
+            yield replace(volume, source=source_of(manifest.id, saved, key))
+    for copy in state.copies.values():
+        if copy.id not in covered and _is_missed(state, copy):
+            error = (
+                "it had driver options, so create it on the new nodes first"
+                if has_options(copy)
+                else "the backup does not include it"
+            )
+            yield replace(_volume(state, copy.name, copy.node_id, copy.users), error=error)
+
+
+def _volume(state: State, name: str, node_id: str, users: Sequence[VolumeUser]) -> VolumeRestore:
+    """Its services are those that have claimed it, or that could run with it."""
+    node = state.nodes.get(node_id)
+    mounting = state.volumes.services_mounting(name)
+    names = {one.spec.name for one in mounting if node is None or suits(one.spec.task_template, node)}
+    services = tuple(sorted(names.union(user.service for user in users)))
+    return VolumeRestore(
+        id="", restore_id="", name=name, lost_node_id=node_id, users=tuple(users), services=services
+    )
+
+
+def _is_missed(state: State, copy: VolumeCopy) -> bool:
+    """Whether a service would start on an empty volume in place of this copy. Caches may."""
+    if copy.stale or not copy.is_created:
+        return False
+    if any(live_users(state, copy)):
+        return True
+    node, services = state.nodes.get(copy.node_id), state.volumes.services_mounting(copy.name)
+    if node is None or not (has_data(copy) or has_options(copy) or is_missing(copy)):
+        return False
+    is_claimed_elsewhere = {user.service for one in state.volumes.named(copy.name) for user in one.users}
+    return any(
+        one.spec.name not in is_claimed_elsewhere
+        and suits(one.spec.task_template, node)
+        and _needs_data(one, copy.name)
+        for one in services
+    )
+
+
+def _needs_data(service: Service, name: str) -> bool:
+    volumes = volumes_of_service(service, slot_of_volume(service, name) or 1)
+    return is_pinned(service.spec.labels) and any(
+        one.name == name and one.is_pinned and not one.options_digest for one in volumes
+    )
+
+
+def _named_after_nodes(state: State) -> Iterator[VolumeRestore]:
+    """No backup has volumes such as ``data-{{.Node.Hostname}}``."""
+    found = {
+        (name, task.node_id, task.service_name)
+        for task in state.tasks.values()
+        if task.service_id in state.services and is_pinned(task.service_labels)
+        for name in _node_volumes(state, task)
+        if (copy := state.volumes.copy(name, task.node_id)) is not None and has_data(copy)
+    }
+    for name, node_id, service in sorted(found):
+        yield replace(
+            _volume(state, name, node_id, ()),
+            services=(service,),
+            is_named_after_node=True,
+            error="backups do not include volumes that are named after their node",
+        )
+
+
+def _node_volumes(state: State, task: Task) -> Iterator[str]:
+    node, container = state.nodes.get(task.node_id), task.spec.container_spec
+    if node is None or container is None:
+        return
+    for mount in container.mounts:
+        is_cache = mount.volume_options is not None and not is_pinned(mount.volume_options.labels)
+        if mount.type is MountType.VOLUME and ".Node." in mount.source and not is_cache:
+            try:
+                name = expand(mount.source, facts_of(task, node.id, node.description))
+            except InvalidInputError:  # the agent has rejected the task with this error
+                continue
+            if task.id not in name and all(one.name != name for one in volumes_of_task(task)):
+                yield name
+
+
+def _grouped(volumes: Sequence[VolumeRestore]) -> list[VolumeRestore]:
+    """Volumes of one node are connected by the slots, or else the services, that use them."""
+    parents: dict[object, object] = {}
+
+    def root(key: object) -> object:
+        while (parent := parents.setdefault(key, key)) != key:
+            parents[key] = key = parents.setdefault(parent, parent)
+        return key
+
+    for volume in volumes:
+        for link in _links(volume):
+            parents[root((volume.lost_node_id, link))] = root(volume.id)
+    return [replace(volume, group=str(root(volume.id))) for volume in volumes]
+
+
+def _links(volume: VolumeRestore) -> Iterable[VolumeUser | str]:
+    claiming = {user.service for user in volume.users}
+    return *volume.users, *(name for name in volume.services if name not in claiming)
