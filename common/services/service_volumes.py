@@ -72,6 +72,11 @@ def is_volume_name(name: str) -> bool:
     return bool(_NAME.fullmatch(name))
 
 
+def depends_on_node_or_task(source: str) -> bool:
+    """Whether the name of a mount is a template that managers cannot expand for a slot."""
+    return bool(_PER_NODE_OR_TASK.search(source))
+
+
 def volume_keys(service: Service) -> list[str]:
     """The keys under which an index finds the service: names, and for a name with a slot the text up to it."""
     return ["".join(name.partition(_ANY_SLOT)[:2]) for name in _any_slot_names(service)]
@@ -127,7 +132,7 @@ def _volumes(spec: TaskSpec, facts: Facts) -> list[NamedVolume]:
 
 def _mounted(spec: TaskSpec, facts: Facts) -> Iterator[NamedVolume]:
     for mount in filter(_is_named, spec.container_spec.mounts if spec.container_spec else ()):
-        if _PER_NODE_OR_TASK.search(mount.source):
+        if depends_on_node_or_task(mount.source):
             continue
         options = mount.volume_options or _NO_OPTIONS
         driver = options.driver_config or _LOCAL

@@ -112,6 +112,7 @@ def check_write(
         _check_replaceable(ownership, old)
     match new:
         case Service():
+            _check_backup_secrets(ownership, new)
             return [*_check_service(ownership, old, new)]
         case Secret() | Config() | Network():
             check_spec(Subject(ownership, new.spec.name, new.spec.labels[STACK_LABEL]), new.spec)
@@ -197,6 +198,14 @@ def _check_unused(ownership: Ownership, item: StoredObject) -> None:
         if not all(ownership.owns(user) for users_of in uses for user in users_of(item.id)):
             kind = type(item).__name__.lower()
             raise InvalidInputError(f"{kind} {item.spec.name} is in use by another stack")
+
+
+def _check_backup_secrets(ownership: Ownership, service: Service) -> None:
+    """They open the backups of all stacks, so no grant covers them."""
+    config, container = ownership.state.backup.config(), service.spec.task_template.container_spec
+    for one in container.secrets if config and container else ():
+        if config is not None and one.secret_id in config.spec.secret_ids:
+            raise needs_admin(ownership.caller, f"the secret {one.secret_name}, which backups use")
 
 
 def _check_volume_users(ownership: Ownership, item: VolumeCopy | VolumeMove) -> None:

@@ -2,7 +2,7 @@
 
 import asyncio
 import random
-from collections.abc import AsyncIterator, Callable, Iterable
+from collections.abc import AsyncIterator, Callable, Coroutine, Iterable
 from contextlib import asynccontextmanager, suppress
 from dataclasses import replace
 from typing import Any
@@ -48,6 +48,8 @@ class World:
         self.tags: dict[str, str] = {}
         """What tags are resolved to. A "digest" is an image, too, and says how its tasks behave."""
         self.knows_missing_images = False
+        self.also_leads: Callable[[], Coroutine[None, None, None]] | None = None
+        """Further work of each leader."""
 
     async def lead(self) -> None:
         """Runs the loops, instead of those that ran before: a change of leader."""
@@ -62,7 +64,12 @@ class World:
                 await self._loops
 
     async def _run_loops(self) -> None:
-        await run_loops(self.store, self.clock, self.rng)
+        if self.also_leads is None:
+            await run_loops(self.store, self.clock, self.rng)
+            return
+        async with asyncio.TaskGroup() as group:
+            group.create_task(self.also_leads())
+            await run_loops(self.store, self.clock, self.rng)
 
     @property
     def state(self) -> State:

@@ -1,0 +1,101 @@
+"""Backups and their settings as JSON."""
+
+from typing import Any
+
+from common.model.backup import Backup, BackupConfig, BackupOutcome, BackupPart, BackupPhase
+from common.model.engine_json import render, rfc3339
+from common.restic.storage import public_location
+from manager.backups.coverage import excluded_mounts
+from manager.backups.last_good import last_good
+from manager.backups.records import failures_of, newest_first
+from manager.backups.transitions import volume_results
+from manager.store.state import State
+from manager.volumes.claims import name_of_node
+
+Json = dict[str, Any]
+
+
+def config(state: State, found: BackupConfig) -> Json:
+    """The settings, and the mounts that backups leave out."""
+    spec = found.spec
+    password, env = map(state.secrets.get, (spec.password_secret_id, spec.env_secret_id))
+    return {
+        "Repository": public_location(spec.repository),
+        "PasswordSecret": password.spec.name if password else "",
+        "EnvSecret": env.spec.name if env else "",
+        "Schedule": spec.schedule,
+        "Timezone": spec.timezone,
+        "Retention": render(spec.retention),
+        "NextRunAt": rfc3339(0.0 if found.is_paused else found.next_run_at),
+        "Paused": found.is_paused,
+        "CheckedAt": rfc3339(found.checked_at),
+        "CheckError": found.check_error,
+        "Excluded": render(excluded_mounts(state)),
+    }
+
+
+def summary(backup: Backup) -> Json:
+    """An item of the list."""
+    sizes = [one.size_bytes for one in backup.volumes] + [one.size_bytes for one in backup.images]
+    return {
+        "ID": backup.id,
+        "StartedAt": rfc3339(backup.started_at),
+        "EndedAt": rfc3339(backup.ended_at),
+        "Scheduled": backup.is_scheduled,
+        "Outcome": backup.outcome.value,
+        "Phase": backup.phase.value,
+        "Error": next(iter(failures_of(backup)), ""),
+        "SizeBytes": backup.state_bytes + sum(sizes),
+        "AddedBytes": sum(one.added_bytes for one in backup.volumes),
+        "VolumeCount": len(backup.volumes),
+        "ImageCount": len(backup.images),
+    }
+
+
+def details(state: State, backup: Backup) -> Json:
+    """A backup with its volumes and images, and the progress of the nodes while it runs."""
+    has_parts = (
+        backup.outcome is BackupOutcome.RUNNING and backup.phase is not BackupPhase.PREPARING
+    )
+    parts = state.backup.parts_of(backup.id) if has_parts else ()
+    return summary(backup) | {
+        "Repository": public_location(backup.repository),
+        "SnapshotID": backup.snapshot_id,
+        "StateSnapshotID": backup.state_snapshot_id,
+        "Failures": failures_of(backup),
+        "RetentionError": backup.retention_error,
+        "Volumes": render(volume_results(state, backup) if has_parts else backup.volumes),
+        "Images": render(backup.images),
+        "Parts": [_part(state, part) for part in parts],
+    }
+
+
+def status(state: State) -> Json:
+    """The last good backup of the swarm and of each volume."""
+    found, good, active = state.backup.config(), last_good(state), state.backup.active()
+    if found is None or good is None:
+        return {"Enabled": False, "Volumes": []}
+    outcomes = (
+        one.outcome for one in newest_first(state) if one.outcome is not BackupOutcome.RUNNING
+    )
+    return {
+        "Enabled": True,
+        "Schedule": found.spec.schedule,
+        "NextRunAt": rfc3339(0.0 if found.is_paused else found.next_run_at),
+        "Running": active.id if active else "",
+        "LastOutcome": next(outcomes, ""),
+        "LastGoodAt": rfc3339(good.swarm_at),
+        "LastGoodID": good.backup_id,
+        "Volumes": [{"BackupID": "", "Error": ""} | render(volume) for volume in good.volumes],
+    }
+
+
+def _part(state: State, part: BackupPart) -> Json:
+    return {
+        "ID": part.id,
+        "Node": name_of_node(state, part.node_id),
+        "Volumes": [volume.name for volume in part.volumes],
+        "Phase": part.phase.value,
+        "BytesDone": part.progress.bytes_done,
+        "BytesTotal": part.progress.bytes_total,
+    }

@@ -1,0 +1,91 @@
+"""Compares the records in the store with the manifests in the repository, which are authoritative."""
+
+import asyncio
+from collections.abc import Awaitable, Callable, Iterable, Sequence
+from dataclasses import replace
+from typing import Final, TypeVar
+
+from common.aio.gather import first_error
+from common.encoding.backup_manifest import MANIFEST_FILE, MANIFEST_TAG, parse_manifest
+from common.errors import ConflictError
+from common.model.backup import Backup, BackupOutcome
+from common.restic.client import Snapshot
+from common.restic.storage import public_location
+from manager.backups.interfaces import Repository
+from manager.backups.records import record_of
+from manager.store.changes import Change, Create, Update
+from manager.store.state import State
+
+COMMANDS_AT_ONCE_MAX: Final = 4
+"""restic processes that a manager runs at the same time."""
+LOST: Final = "its manifest is no longer in the repository"
+T = TypeVar("T")
+R = TypeVar("R")
+
+
+async def for_each(items: Iterable[T], work: Callable[[T], Awaitable[R]]) -> list[R]:
+    """Runs restic commands for all items, some at a time. The first error cancels the rest."""
+    places = asyncio.Semaphore(COMMANDS_AT_ONCE_MAX)
+
+    async def one(item: T) -> R:
+        async with places:
+            return await work(item)
+
+    try:
+        async with asyncio.TaskGroup() as group:
+            tasks = [group.create_task(one(item)) for item in items]
+    except ExceptionGroup as errors:
+        raise first_error(errors) from None
+    return [task.result() for task in tasks]
+
+
+async def unknown_backups(
+    state: State, repository: Repository, snapshots: Iterable[Snapshot], location: str
+) -> list[Backup]:
+    """The records for manifests that the store does not know, as after a restore or the loss of a leader.
+
+    Raises:
+        ConflictError: the repository belongs to another swarm.
+        InvalidInputError: a manifest cannot be read.
+    """
+    cluster = state.cluster()
+    known = {
+        backup.snapshot_id
+        for backup in state.backups.values()
+        if backup.is_expired or backup.is_restorable
+    }
+
+    async def read(snapshot: Snapshot) -> Backup:
+        manifest = parse_manifest(await repository.read_file(snapshot.id, MANIFEST_FILE))
+        if cluster is None or manifest.swarm_id != cluster.id:
+            raise ConflictError(
+                f"repository {public_location(location)} contains backups of another swarm ({manifest.swarm_id})",
+                hint="use another path, or restore that swarm with `swarmctl backup restore --swarm`",
+            )
+        return record_of(manifest, snapshot.id, location)
+
+    unknown = (one for one in snapshots if MANIFEST_TAG in one.tags and one.id not in known)
+    return [*{backup.id: backup for backup in await for_each(unknown, read)}.values()]
+
+
+def reconciled(
+    state: State, found: Iterable[Backup], snapshots: Sequence[Snapshot]
+) -> list[Change]:
+    """Adds the records of ``unknown_backups``, and fails those whose manifest has disappeared."""
+    present = {snapshot.id for snapshot in snapshots}
+    changes: dict[str, Change] = {
+        backup.id: Update(object=replace(backup, outcome=BackupOutcome.FAILED, error=LOST))
+        for backup in state.backups.values()
+        if backup.is_restorable and backup.snapshot_id not in present
+    }
+    for backup in found:
+        old = state.backups.get(backup.id)
+        if old is None:
+            changes[backup.id] = Create(object=backup)
+        elif (
+            not old.is_active
+            and not old.is_expired
+            and (not old.is_restorable or backup.id in changes)
+        ):
+            changes[backup.id] = Update(object=replace(backup, version=old.version))
+    return [*changes.values()]
