@@ -4,6 +4,7 @@ import asyncio
 import logging
 import random  # noqa: TID251 - only named as a type
 from collections.abc import Callable, Iterable, Mapping
+from pathlib import Path
 from typing import Never
 
 from common.aio.backoff import delays
@@ -12,10 +13,13 @@ from common.aio.isolated_task import run_isolated
 from common.errors import NoLeaderError, SwarmdError, UnavailableError
 from common.ids import id_source
 from common.images.reference import Reference
+from common.model.backup import BackupSpec
 from common.model.node import ManagerStatus, Reachability
 from common.protocol.channel import Channel
 from common.protocol.upgrade import StreamTarget
 from common.system.clock import Clock
+from manager.backups import interfaces as backups
+from manager.backups.driver import Work, drive_backups
 from manager.ca.root_rotation_loop import RootRotationLoop
 from manager.control.registry import run_loops
 from manager.dispatcher.assignments.networks import ExpectedRecords
@@ -35,6 +39,7 @@ from manager.raft.storage.open_storage import Storage
 from manager.raft.transport.links import Links
 from manager.role_manager import keep_members
 from manager.store.replica import Replica
+from manager.store.state import State
 from manager.store.store import Store
 
 LEAD_AGAIN_SECONDS = 0.05
@@ -89,6 +94,8 @@ class Manager:
         self.feature_gate = FeatureGate(self.store, self.status, clock)
         self.ask_registry: AskRegistry = ask_no_registry
         """Finds images at registries; may be set before ``run``."""
+        self.restic_cache = Path("/var/cache/swarmd")
+        """restic's cache directory; may be set before ``run``."""
         self.dispatcher = Dispatcher(
             self.store,
             clock,
@@ -182,6 +189,12 @@ class Manager:
             catalog=sharing.catalog, connected=sharing.connected(), is_settled=sharing.is_settled()
         )
 
+    async def open_storage(self, state: State, spec: BackupSpec) -> backups.Storage:
+        """The repositories of backup settings."""
+        from manager.backups.storage import open_storage  # noqa: PLC0415 - only with backups
+
+        return await open_storage(self.restic_cache, state, spec)
+
     def managers(self) -> Mapping[str, ManagerStatus]:
         """The status of each manager by node id, as this manager sees it."""
         return managers_of(self.status())
@@ -211,10 +224,19 @@ class Manager:
         async with asyncio.TaskGroup() as group:
             group.create_task(run_loops(store, self._clock, self._rng))
             group.create_task(self.dispatcher.run(store))
+            group.create_task(drive_backups(store, lambda: self._backup_work(store)))
             group.create_task(self.roots.run(store))
             group.create_task(self.feature_gate.run(store))
             group.create_task(keep_members(store, self.log, self._clock))
         raise AssertionError("they run until they are cancelled")
+
+    def _backup_work(self, store: Store) -> Work:
+        from manager.backups.runner import Runner  # noqa: PLC0415 - only with backups
+        from manager.backups.sources import LeaderSources  # noqa: PLC0415
+
+        clock = self._clock
+        sources = LeaderSources(store, lambda: self.dispatcher.images, self.dial_backs, clock)
+        return Runner(store, sources, self.open_storage, clock, id_source(self._rng)).work
 
     def _notify_nodes(self, node_ids: Iterable[str]) -> None:
         self.dispatcher.notify_nodes(node_ids)

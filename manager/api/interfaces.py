@@ -11,11 +11,13 @@ from common.engine_api.network_report import NetworkReport
 from common.engine_api.network_request import WireNetwork
 from common.images.lookup import ImageLookup
 from common.images.reference import Reference
+from common.model.backup import BackupSpec
 from common.model.cluster import ClusterSpec, RootCa
 from common.model.network import Network
 from common.model.node import Availability, ManagerStatus
 from common.protocol.byte_stream import ByteStream
 from common.protocol.messages import LogLine
+from manager.backups.interfaces import Storage
 from manager.images.listing import SwarmImages
 from manager.store.changes import StoredObject
 from manager.store.state import State
@@ -180,6 +182,14 @@ class RunningManager(Protocol):
 
     def images(self) -> SwarmImages | None:
         """What is known of the nodes' images; None while another manager leads."""
+        ...
+
+    async def open_storage(self, state: State, spec: BackupSpec) -> Storage:
+        """The repositories of backup settings.
+
+        Raises:
+            InvalidInputError: their secrets are of no use.
+        """
         ...
 
     def managers(self) -> Mapping[str, ManagerStatus]:

@@ -66,6 +66,15 @@ def routes(
 
         return await handler.read_audit(request, node, audit, clock)
 
+    def backups(name: str) -> _Handler:
+        async def handle(request: web.Request) -> web.StreamResponse:
+            from manager.api.backups import Backups  # noqa: PLC0415 - only with backups
+
+            handler: _Handler = getattr(Backups(node, clock, rng), name)
+            return await handler(request)
+
+        return handle
+
     return [
         web.get("/_ping", system.ping),
         web.get("/version", system.version),
@@ -121,6 +130,17 @@ def routes(
                 web.get("/swarmd/volume-moves/{id}", volumes.inspect_move),
                 web.delete("/swarmd/volume-moves/{id}", volumes.cancel_move),
                 web.get("/swarmd/services/{id}/warnings", volumes.warnings),
+                # backups
+                web.get("/swarmd/backups", backups("list")),
+                web.post("/swarmd/backups", backups("start")),
+                web.get("/swarmd/backups/config", backups("inspect_config")),
+                web.post("/swarmd/backups/config", backups("configure")),
+                web.delete("/swarmd/backups/config", backups("disable")),
+                web.get("/swarmd/backups/status", backups("status")),
+                web.post("/swarmd/backups/check", backups("check")),
+                web.post("/swarmd/backups/unlock", backups("unlock")),
+                web.get("/swarmd/backups/{id}", backups("inspect")),
+                web.post("/swarmd/backups/{id}/cancel", backups("cancel")),
                 # nodes
                 web.get("/nodes", nodes.list),
                 web.get("/nodes/{id}", nodes.inspect),

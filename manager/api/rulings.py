@@ -77,6 +77,17 @@ _RULINGS: Final[Rulings] = {
     ("POST", "/swarmd/volumes/{name}/use"): _DEPLOY,
     ("GET", "/swarmd/volume-moves/{id}"): ANY_ROLE,
     ("DELETE", "/swarmd/volume-moves/{id}"): _DEPLOY,
+    # backups
+    ("GET", "/swarmd/backups"): _VIEW,
+    ("POST", "/swarmd/backups"): ADMIN_ONLY,
+    ("GET", "/swarmd/backups/config"): _VIEW,
+    ("POST", "/swarmd/backups/config"): ADMIN_ONLY,
+    ("DELETE", "/swarmd/backups/config"): ADMIN_ONLY,
+    ("GET", "/swarmd/backups/status"): _VIEW,
+    ("POST", "/swarmd/backups/check"): ADMIN_ONLY,
+    ("POST", "/swarmd/backups/unlock"): ADMIN_ONLY,
+    ("GET", "/swarmd/backups/{id}"): _VIEW,
+    ("POST", "/swarmd/backups/{id}/cancel"): ADMIN_ONLY,
     # services
     ("GET", "/services"): ANY_ROLE,
     ("POST", "/services/create"): _DEPLOY,

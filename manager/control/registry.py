@@ -10,6 +10,7 @@ from common.system.clock import Clock
 from manager.allocator.loop import AllocatorLoop
 from manager.allocator.network_loop import NetworkLoop
 from manager.allocator.node_numbers import NodeNumberLoop
+from manager.backups.loops import BackupPartLoop, BackupScheduleLoop
 from manager.control.loop import Loop, run_together
 from manager.one_off.loop import OneOffLoop
 from manager.orchestrator.loops import (
@@ -48,6 +49,8 @@ async def run_loops(store: Store, clock: Clock, rng: random.Random) -> Never:
         EvacuationLoop(),
         GatheringLoop(),
         MoveLoop(),
+        BackupScheduleLoop(),
+        BackupPartLoop(),
         RestoreLoop(),
         ReleaseLoop(),
         RebalanceLoop(),

@@ -46,6 +46,7 @@ class Survey:
         if only is None:
             yield from self._check_nodes()
             yield from self._check_access()
+            yield from self._check_backups()
         for service_id in list(state.services) if only is None else [one.id for one in only]:
             if (service := state.services.get(service_id)) is not None:
                 yield from self._check_service(service)
@@ -78,6 +79,17 @@ class Survey:
                 self._add(api_port_problems(node, cluster))
         for credential in list(state.credentials.values()):
             self._add(credential_problems(credential, cluster, self._now))
+            yield
+
+    def _check_backups(self) -> Iterator[None]:
+        state = self._state
+        if (config := state.backup.config()) is None:
+            return
+        from manager.health import backups  # noqa: PLC0415 - only with backups
+
+        self._add(backups.backup_problems(state, config, self._now))
+        for node in list(state.nodes.values()):
+            self._add(backups.restic_problems(state, node))
             yield
 
     def _check_service(self, service: Service) -> Iterator[None]:

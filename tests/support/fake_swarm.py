@@ -43,6 +43,7 @@ from manager.raft.log import REQUEST_ID_BYTES, Applied
 from manager.store.changes import Change, Create, Entry
 from manager.store.replica import Replica
 from manager.store.store import MemoryLog, Store
+from tests.support.fake_storage import FakeStorage
 
 NODE_ID = "n" * 25
 CLUSTER_ID = "c" * 25
@@ -207,6 +208,8 @@ class FakeManager:
         self.leads = False
         self.logs = FakeLogs()
         self.tunnels = FakeReaching()
+        self.storage = FakeStorage()
+        self.open_storage = self.storage.open
         self.standing = {NODE_ID: standing("192.0.2.1", leader=True)}
         self.known_images: SwarmImages | None = SwarmImages(catalog=Catalog(), connected=[])
 

@@ -130,6 +130,7 @@ class Member:
             )
             self.manager.on_removed = self._on_removed_from_raft
             self.manager.ask_registry = deps.worker.image_manifest
+            self.manager.restic_cache = deps.data_root / "restic-cache"
 
     def is_to_be_promoted(self) -> bool:
         """Whether this worker is to be promoted, and already has a manager's certificate."""
