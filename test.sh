@@ -32,7 +32,7 @@ die() { printf 'test.sh: %s\n' "$*" >&2; exit 1; }
 
 # shellcheck source=scripts/requirements.sh
 . "$here/scripts/requirements.sh"
-integration_needs="$requirements busybox crun curl iptables rsync runc skopeo ssh systemd-analyze wireguard-go"
+integration_needs="$requirements busybox crun curl iptables restic rsync runc skopeo ssh systemd-analyze wireguard-go"
 
 need_python() {
     stamp=$venv/.test
@@ -74,6 +74,19 @@ need_newer_clients() {
     micromamba create -q -y -p "$venv/clients" -c conda-forge 'docker-cli>=29' 'docker-compose>=5' docker-buildx >"$venv/clients.log" 2>&1 && return
     rm -rf "$venv/clients"
     say "the download failed ($venv/clients.log): skipping the tests of docker CLI 29, compose 5 and buildx"
+}
+
+# The current restic, and rclone as an S3 server; without them most tests of backups are skipped.
+need_backup_tools() {
+    [ ! -x "$venv/backup-tools/bin/rclone" ] || return 0
+    if ! command -v micromamba >/dev/null; then
+        say "micromamba is not installed: skipping the tests of backups with S3"
+        return
+    fi
+    say "installing restic and rclone from conda-forge into $venv/backup-tools"
+    micromamba create -q -y -p "$venv/backup-tools" -c conda-forge 'restic>=0.18' 'rclone>=1.70' >"$venv/backup-tools.log" 2>&1 && return
+    rm -rf "$venv/backup-tools"
+    say "the download failed ($venv/backup-tools.log): skipping the tests of backups with S3"
 }
 
 need_sshd() {
@@ -123,6 +136,7 @@ integration() {
     need_python
     need_docker_client
     need_newer_clients
+    need_backup_tools
     need_registry
     need_sshd
     say "integration tests: real containers, real networks"
@@ -146,6 +160,7 @@ bench() {
     need_docker_client
     need_registry
     need_sshd
+    need_backup_tools
     "$venv/bin/python" -m integration.bench "$@"
 }
 
@@ -156,6 +171,7 @@ chaos() {
     need_python
     need_docker_client
     need_newer_clients
+    need_backup_tools
     need_registry
     "$venv/bin/python" -m integration.chaos "$@"
 }
