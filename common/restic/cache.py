@@ -8,6 +8,8 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Final
 
+CACHE_DIRECTORY: Final = "restic-cache"
+"""In the data root."""
 CACHE_BYTES_MAX: Final = 1024**3
 """What stays in the cache while no command runs."""
 

@@ -25,6 +25,7 @@ OUTPUT_BYTES_MAX: Final = 64 * 1024 * 1024
 """Output that is read into memory."""
 DETAIL_CHARS_MAX: Final = 400
 FORGET_AT_ONCE_MAX: Final = 1000
+LOCKS_MAX: Final = 16
 _VERSION_MIN: Final = (0, 14)
 _VERSION_OF_SPARSE: Final = (0, 15)
 _SELF_EXPLANATORY: Final = (Failure.WRONG_PASSWORD, Failure.NO_REPOSITORY, Failure.ALREADY_EXISTS)
@@ -59,6 +60,15 @@ class Snapshot:
     id: str
     time: float
     tags: tuple[str, ...] = ()
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Lock:
+    """A lock in a repository. Its holder renews it every five minutes."""
+
+    hostname: str
+    time: float
+    is_exclusive: bool
 
 
 class ReadWindow(Protocol):
@@ -244,10 +254,28 @@ class Restic:
         await self._run_locked(Command(arguments=("prune",)))
         await self._trim_cache()
 
-    async def check(self, *, read_data: bool = False) -> None:
-        """Verifies the structure of the repository, and with ``read_data`` all its content."""
-        options = ["--read-data"] if read_data else []
+    async def check(self, *, read_data: bool = False, lock: bool = True) -> None:
+        """Verifies the structure of the repository, and with ``read_data`` all its content.
+
+        Without ``lock`` it blocks no backup, but a concurrent prune looks like damage.
+        """
+        options = [*(["--read-data"] if read_data else []), *([] if lock else ["--no-lock"])]
         await self._run_locked(Command(arguments=("check", *options)))
+
+    async def locks(self) -> list[Lock]:
+        """The readable locks, up to ``LOCKS_MAX``."""
+        ids = (await self._read("list", "--no-lock", "locks")).decode(errors="replace").split()
+        found = []
+        for lock_id in [one for one in ids if _SNAPSHOT_ID.fullmatch(one)][:LOCKS_MAX]:
+            try:
+                fields = json.loads(await self._read("cat", "--no-lock", "lock", lock_id))
+                time = datetime.fromisoformat(fields["time"]).timestamp()
+                found.append(
+                    Lock(hostname=fields["hostname"], time=time, is_exclusive=fields["exclusive"])
+                )
+            except (ResticError, ValueError, KeyError, TypeError) as error:
+                _log.info("cannot read a lock, which may have been released: %s", error)
+        return found
 
     async def unlock(self, *, remove_all: bool = False) -> None:
         """Removes stale locks: older than 30 minutes, or of a dead process on this host."""

@@ -11,7 +11,9 @@ Stored backups depend on these names and on the derivation: never change them.
 import hashlib
 import hmac
 import re
+import threading
 from collections.abc import Mapping
+from functools import lru_cache
 from typing import Final
 
 from common.errors import InvalidInputError
@@ -25,6 +27,7 @@ DUMP_FILE: Final = "dump"
 """The only file in the snapshot of a dump."""
 PASSWORD_BYTES_MAX: Final = 4096
 _READABLE_CHARS_MAX: Final = 100
+_DERIVING: Final = threading.Lock()
 _SALT: Final = b"swarmd backup volume keys v1"
 _SERIES: Final = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.-]{0,127}")
 
@@ -57,8 +60,15 @@ def series_name(volume: str, owner: str = "") -> str:
 def derive_root_key(password: str) -> bytes:
     """The key from which volume keys are derived. Blocks for about 0.1 s, and needs 32 MiB meanwhile.
 
-    It is slow so that a worker cannot cheaply test guesses of the password against the key of its volume.
+    It is slow so that a worker cannot cheaply test guesses of the password against the key of its volume. The
+    latest result is cached, because all sessions of a leader need it at the same time.
     """
+    with _DERIVING:
+        return _derive(password)
+
+
+@lru_cache(maxsize=1)
+def _derive(password: str) -> bytes:
     return hashlib.scrypt(password.encode(), salt=_SALT, n=2**15, r=8, p=2, maxmem=2**26, dklen=32)
 
 

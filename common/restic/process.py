@@ -103,19 +103,19 @@ class Execution:
                 arguments.insert(1, f"--exclude-file=/proc/self/fd/{theirs}")
                 inherited.append(theirs)
             arguments[:0] = program
-            async with _start(arguments, environment, command, inherited) as (process, out, err):
-                async with (
-                    run_alongside(self._watch(process.pid)),
-                    run_alongside(self._supply(process, gate)),
-                ):
-                    await gather_all([self._read_output(out), self._read_errors(err)])
-                    code = await process.wait()
+            async with (
+                _start(arguments, environment, command, inherited) as (process, out, err),
+                run_alongside(self._watch(process.pid)),
+                run_alongside(self._supply(process, gate)),
+            ):
+                await gather_all([self._read_output(out), self._read_errors(err)])
+                code = await process.wait()
         if code != 0:
             lines = list(self._errors) or [f"exit code {code}"]
             raise FailedError(classify("\n".join(lines), code), lines)
 
     async def _supply(self, process: Process, gate: BinaryIO | None) -> None:
-        """Opens the gate once restic waits at it, then writes its input. So a command that fails earlier can be repeated."""
+        """Opens the gate once restic waits at it, then writes its input. Until then the command can be repeated."""
         if gate is None:
             return
         pipe = f"pipe:[{os.fstat(gate.fileno()).st_ino}]"
