@@ -260,6 +260,41 @@ VOLUME_KEEP_ANONYMOUS: Final = Label(
     default="false; true under `compose up`",
     manual="stacks.md#on-one-host",
 )
+BACKUP: Final = Label(
+    "swarmd.backup",
+    (Target.SERVICE, Target.MOUNT),
+    values.BOOLEAN,
+    "include the named volumes in backups",
+    default="true",
+    flag="backup",
+    manual="backup-consistency.md#excluding-volumes",
+)
+BACKUP_MODE: Final = Label(
+    "swarmd.backup.mode",
+    _SERVICE,
+    one_of("freeze", "stop"),
+    "how a backup gets a consistent copy of the volumes",
+    default="freeze",
+    flag="backup-mode",
+    manual="backup-consistency.md",
+)
+BACKUP_DUMP: Final = Label(
+    "swarmd.backup.dump",
+    _SERVICE,
+    values.TEXT,
+    "shell command that runs in the task during a backup; its output is saved in addition to the files",
+    flag="backup-dump",
+    manual="backup-consistency.md#dump",
+)
+BACKUP_TIMEOUT: Final = Label(
+    "swarmd.backup.timeout",
+    _SERVICE,
+    values.duration_between(1, 24),
+    "how long a backup may freeze or stop the service before the backup fails",
+    default="1m for a freeze, 10m for a stop",
+    flag="backup-timeout",
+    manual="backup-consistency.md#when-a-backup-fails",
+)
 DRAIN_VOLUMES: Final = Label(
     "swarmd.drain.volumes",
     (Target.NODE,),

@@ -5,7 +5,7 @@ from collections.abc import Mapping
 from typing import Any, Final
 
 from common.errors import InvalidInputError
-from common.labels.table import LABELS, PORT, PREFIX, Label, Target
+from common.labels.table import BACKUP_DUMP, BACKUP_MODE, LABELS, PORT, PREFIX, Label, Target
 
 _BY_TARGET: Final = {
     target: {row.name: row for row in LABELS if target in row.targets} for target in Target
@@ -67,6 +67,10 @@ def check_service_labels(labels: Mapping[str, str]) -> None:
     """Refuses unknown ``swarmd.*`` labels of a service, and invalid values."""
     check_names(labels, Target.SERVICE)
     parse_values(labels, Target.SERVICE)
+    if labels.get(BACKUP_DUMP.name, "").strip() and labels.get(BACKUP_MODE.name) == "stop":
+        raise InvalidInputError(
+            f"{BACKUP_DUMP.name} cannot be combined with {BACKUP_MODE.name}=stop"
+        )
 
 
 def check_node_labels(labels: Mapping[str, str]) -> None:

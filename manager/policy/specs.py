@@ -70,6 +70,7 @@ LABELS: Final[Mapping[str, Rule]] = {
             *(table.SCHEDULE, table.SCHEDULE_TIMEZONE),
             *(table.SCHEDULE_OVERLAP, table.SCHEDULE_SUSPEND),
             *(table.VOLUME_PIN, table.VOLUME_KEEP_ANONYMOUS, table.CHECKSUM_OFFLOAD),
+            *(table.BACKUP, table.BACKUP_MODE, table.BACKUP_DUMP, table.BACKUP_TIMEOUT),
         )
     },
 }
