@@ -97,6 +97,8 @@ class NodeDescription:
     """TCP port at which other nodes get layers from it; 0: only through the managers."""
     features: tuple[str, ...] = field(default=(), metadata=NOT_IN_JSON)
     """What its release supports (``common.features``)."""
+    has_restic: bool = field(default=False, metadata=NOT_IN_JSON)
+    """Whether restic is installed, which backups and restores need."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

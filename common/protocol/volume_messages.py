@@ -9,14 +9,18 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from common.encoding.codec import tagged
+from common.model.backup import PartDump, PartPhase, PartProgress
+from common.model.fields import Seconds
+from common.model.restore import AssignedRestore, RestoreProgress
 from common.model.volume import MovePhase, MoveProgress, VolumeFacts
+from common.restic.repository import Repository
 
 PROTOCOL_OF_VOLUMES: Final = 6
 """The first protocol version with these messages."""
 INVENTORY_MAX: Final = 10_000
 """Volumes in one ``VolumeInventory``."""
 MOVE_REPORTS_MAX: Final = 256
-"""Moves in one ``MoveReports``."""
+"""Moves, backup parts and restores in one ``MoveReports``, each."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -29,12 +33,14 @@ class VolumeInventory:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class MoveReports:
-    """The progress of the node's active moves by id. A source reports only errors.
+    """The progress of the node's active moves, backup parts and restores by id. A move's source reports only errors.
 
-    ``TransferStage.INSTALLED`` is sent after an inventory that lists the installed volumes.
+    The stage INSTALLED is sent after an inventory that lists the installed volumes.
     """
 
     moves: Mapping[str, MoveProgress] = field(default_factory=dict)
+    parts: Mapping[str, PartProgress] = field(default_factory=dict)
+    restores: Mapping[str, RestoreProgress] = field(default_factory=dict)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -83,11 +89,29 @@ class AssignedMove:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class AssignedPart:
+    """Volumes that the agent saves in one hold. It has credentials, and is never written to the node's disk."""
+
+    id: str
+    backup_id: str
+    phase: PartPhase
+    repositories: Mapping[str, Repository]
+    """By the name of the volume. Empty if the backup settings have become unusable."""
+    freeze_seconds: Seconds
+    """How long the writers may stay frozen."""
+    stops: tuple[str, ...] = ()
+    """The ids of the services that the leader stops before the phase SYNCING."""
+    dumps: tuple[PartDump, ...] = ()
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class VolumeAssignments:
-    """All assigned volumes and moves of the node."""
+    """All assigned volumes of the node, and the work on them. Only nodes with the feature get parts and restores."""
 
     volumes: tuple[AssignedVolume, ...] = ()
     moves: tuple[AssignedMove, ...] = ()
+    parts: tuple[AssignedPart, ...] = ()
+    restores: tuple[AssignedRestore, ...] = ()
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -54,8 +54,10 @@ from common.protocol.volume_messages import (
 from common.system.clock import Clock
 from manager.dispatcher.assignments.assignment_set import AssignmentSet, AssignmentSource
 from manager.dispatcher.assignments.network_records import Before
+from manager.dispatcher.backup_reports import part_updates
 from manager.dispatcher.log_streams import LogStreams
 from manager.dispatcher.network_attachments import Attachments, is_attachment, refusal
+from manager.dispatcher.restore_reports import restore_updates
 from manager.dispatcher.status_writer import StatusUpdate
 from manager.dispatcher.volume_reports import inventory_updates, progress_updates
 from manager.images.sharing import ImageSharing
@@ -264,12 +266,14 @@ class Session:
         )
         for node_told in self._assignments.node_changes():
             await self._channel.send(node_told)
+        await self._assignments.prepare()
         for volumes in self._assignments.volume_changes():
             await self._channel.send(volumes)
         await self._send(self._complete_messages())
         while True:
             await self._has_messages.wait()
             await asyncio.sleep(0)  # collects all changes of this turn of the event loop
+            await self._assignments.prepare()
             self._has_messages.clear()
             await self._send(self._incremental_messages())
 
@@ -421,7 +425,8 @@ class Session:
     def _handle_volume_report(self, message: VolumeInventory | MoveReports) -> None:
         self._count_unasked()
         if isinstance(message, MoveReports):
-            self._move_reports, is_too_long = message, len(message.moves) > MOVE_REPORTS_MAX
+            count = max(map(len, (message.moves, message.parts, message.restores)))
+            self._move_reports, is_too_long = message, count > MOVE_REPORTS_MAX
         else:
             self._inventory, is_too_long = message, len(message.volumes) > INVENTORY_MAX
         if is_too_long:
@@ -466,7 +471,7 @@ class Session:
                 self._has_messages.set()
 
     async def _write_volume_reports(self) -> Never:
-        """Commits the latest inventory, then the progress of moves: no switch overtakes an older inventory."""
+        """Commits the latest inventory, then the progress of work: no switch overtakes an older inventory."""
         while True:
             await self._has_volume_reports.wait()
             self._has_volume_reports.clear()
@@ -476,7 +481,12 @@ class Session:
             updates = inventory_updates(state, self.node_id, inventory) if inventory else []
             await self._owner.write(updates)
             if reports is not None:
-                await self._owner.write(progress_updates(state, self.node_id, reports))
+                progress = [
+                    *progress_updates(state, self.node_id, reports),
+                    *part_updates(state, self.node_id, reports.parts),
+                    *restore_updates(state, self.node_id, reports.restores),
+                ]
+                await self._owner.write(progress)
             listed = len(inventory.volumes) if inventory else 0
             cost = 1 + len(updates) + listed // VOLUMES_PER_STATUS
             seconds = self._volume_reports.reserve(cost, self._clock.monotonic())

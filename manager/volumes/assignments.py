@@ -3,8 +3,10 @@
 from collections.abc import Iterable, Iterator
 from dataclasses import replace
 
+from common.model.backup import BackupPart
 from common.model.cluster import Cluster
 from common.model.node import share_address
+from common.model.restore import VolumeRestore
 from common.model.service import Service
 from common.model.task import Task, TaskState
 from common.model.volume import MovePhase, Staleness, StaleReason, VolumeCopy, VolumeMove
@@ -85,7 +87,19 @@ def affected_nodes(state: State, changed: Changed) -> Iterable[str]:
         case Cluster(features=features) if isinstance(old, Cluster) and old.features != features:
             return list(state.nodes)
         case _:
-            return ()
+            return _nodes_at_work(changed)
+
+
+def _nodes_at_work(changed: Changed) -> set[str]:
+    """The nodes that work on a part or a restore before or after a change, unless it is a report of progress."""
+    versions = [
+        one for one in (changed.old, changed.new) if isinstance(one, (BackupPart, VolumeRestore))
+    ]
+    if len(versions) > 1:
+        old, new = versions
+        if old.phase is new.phase and old.progress != new.progress and old.node_id == new.node_id:
+            return set()
+    return {one.node_id for one in versions if one.is_assigned}
 
 
 def copies_of_changed_service(state: State, changed: Changed) -> Iterator[VolumeCopy]:

@@ -2,7 +2,7 @@
 
 from collections.abc import Collection, Iterable, Sequence
 from dataclasses import replace
-from typing import Final, Protocol
+from typing import TYPE_CHECKING, Final, Protocol
 
 from common.model.task import Task, TaskState
 from common.protocol.image_messages import PROTOCOL_OF_IMAGES, PROTOCOL_OF_TAGS
@@ -30,9 +30,13 @@ from manager.dispatcher.assignments.tasks import (
     with_default_log_driver,
 )
 from manager.dispatcher.drain_rounds import AcknowledgedRounds
+from manager.restores.assignments import restore_assignments
 from manager.store.state import State
 from manager.volumes.assignments import volume_assignments
 from manager.volumes.claims import tracks_volumes
+
+if TYPE_CHECKING:
+    from manager.dispatcher.assignments.backup_parts import PartAssigner
 
 PROTOCOL_OF_NODE_TOLD: Final = 2
 """The first protocol version with ``NodeTold``."""
@@ -81,6 +85,7 @@ class AssignmentSet:
         self._is_node_dirty = True
         self._volumes: VolumeAssignments | None = None
         self._are_volumes_dirty = True
+        self._part_assigner: PartAssigner | None = None
         self._dependencies = Dependencies()
         self._known_networks = KnownNetworks(source.records)
         self._acknowledged = AcknowledgedRounds()
@@ -161,14 +166,30 @@ class AssignmentSet:
         self._node_told = sent
         return [sent]
 
+    async def prepare(self) -> None:
+        """Derives the key that backup parts need. ``volume_changes`` must follow without an await in between."""
+        while self._are_volumes_dirty and self._source.state.backup.assigned_to(self._node_id):
+            from manager.dispatcher.assignments.backup_parts import PartAssigner  # noqa: PLC0415 - rarely needed
+
+            self._part_assigner = self._part_assigner or PartAssigner()
+            if self._part_assigner.is_prepared(self._source.state):
+                return
+            await self._part_assigner.prepare(self._source.state)
+
     def volume_changes(self) -> list[VolumeAssignments]:
         """The ``VolumeAssignments`` message, if it differs from the last one. It must precede the tasks."""
         state = self._source.state
         if not self._are_volumes_dirty or self._protocol < PROTOCOL_OF_VOLUMES:
             return []
         self._are_volumes_dirty = False
-        sent = volume_assignments(state, self._node_id) if tracks_volumes(state) else None
-        if sent is None or sent == self._volumes:
+        if not tracks_volumes(state):
+            return []
+        sent = replace(
+            volume_assignments(state, self._node_id),
+            parts=self._part_assigner.parts(state, self._node_id) if self._part_assigner else (),
+            restores=restore_assignments(state, self._node_id),
+        )
+        if sent == self._volumes:
             return []
         self._volumes = sent
         return [sent]
