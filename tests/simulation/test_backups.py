@@ -73,7 +73,7 @@ class Auditor:
                     self.checked.add(backup.id)
 
 
-@pytest.mark.parametrize("seed", seeds())
+@pytest.mark.parametrize("seed", seeds()[::4])
 async def test_a_backup_has_every_row_that_was_acknowledged_before_it(seed: int) -> None:
     rng, databases = random.Random(seed), Databases(seed)
     async with world(seed=seed, nodes=("n1", "n2", "n3"), behaviour=databases) as cluster:

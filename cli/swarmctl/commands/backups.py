@@ -21,7 +21,7 @@ from cli.swarmctl.output import backups as output
 from cli.swarmctl.output.display import echo
 from cli.swarmctl.output.table import inspect_each, show_list, show_objects, show_warnings
 from common.ids import id_source, system_random
-from common.system.clock import SystemClock
+from common.system import stopwatch as clock
 from common.system.stopwatch import Stopwatch
 
 BACKUPS: Final = "/swarmd/backups"
@@ -106,7 +106,7 @@ def status(format_: str | None) -> None:
     if format_:
         show_objects([found], format_=format_)
     elif found["Enabled"]:
-        output.show_status(found, SystemClock().now())
+        output.show_status(found, clock.now())
         show_warnings(found)
     else:
         echo("Backups are not configured. Run `swarmctl backup configure`.")
@@ -136,7 +136,7 @@ def cancel() -> None:
 def ls(format_: str | None, *, quiet: bool, no_trunc: bool) -> None:
     """List backups, the newest first."""
     with _manager() as client:
-        rows = [output.row(one, SystemClock().now(), whole=no_trunc) for one in client.get(BACKUPS)]
+        rows = [output.row(one, clock.now(), whole=no_trunc) for one in client.get(BACKUPS)]
     show_list(rows, output.COLUMNS, format_=format_, quiet=quiet, whole=no_trunc)
 
 

@@ -157,7 +157,7 @@ async def test_backups_outlast_turning_them_off(swarm: ApiSwarm) -> None:
 
 async def test_a_start_can_be_repeated_and_only_one_backup_runs(swarm: ApiSwarm) -> None:
     await prepare(swarm)
-    assert "not configured" in (await swarm.call("POST", BACKUPS))[1]
+    assert "not configured" in (await swarm.call("POST", BACKUPS, json={}))[1]
     await configure(swarm)
     assert (await swarm.call("POST", BACKUPS, json={"ID": "../x"}))[0] == 400
     for _ in range(2):
@@ -169,7 +169,7 @@ async def test_a_start_can_be_repeated_and_only_one_backup_runs(swarm: ApiSwarm)
         ("POST", f"{BACKUPS}/unlock"),
     )
     for method, path in refused:
-        status, message = await swarm.call(method, path)
+        status, message = await swarm.call(method, path, json={})
         assert (status, "is still running" in message) == (409, True)
     assert (await configure(swarm, Repository="/elsewhere"))[0] == 409
     assert (await swarm.call("POST", f"{BACKUPS}/aaa/cancel"))[1]["Failures"] == [
