@@ -42,6 +42,7 @@ from common.pki.files import Tls
 from common.pki.identity import PeerIdentity
 from common.protocol.byte_stream import ByteStream
 from common.protocol.channel import Channel, local_channel
+from common.restic.cache import CACHE_DIRECTORY
 from common.system.clock import Clock
 from manager.api import tell_swarm_events
 from manager.ca.renewals import Renewals
@@ -130,7 +131,7 @@ class Member:
             )
             self.manager.on_removed = self._on_removed_from_raft
             self.manager.ask_registry = deps.worker.image_manifest
-            self.manager.restic_cache = deps.data_root / "restic-cache"
+            self.manager.restic_cache = deps.data_root / CACHE_DIRECTORY
 
     def is_to_be_promoted(self) -> bool:
         """Whether this worker is to be promoted, and already has a manager's certificate."""
