@@ -25,6 +25,7 @@ from common.images.registry_auth import decode_credentials
 from common.model.network import Network
 from common.model.node import NodeDescription, TlsInfo
 from common.model.resources import GenericResource
+from common.protocol.volume_messages import AssignedPart
 from common.services.service_labels import PullPolicy
 from common.system.clock import Clock
 from common.system.files import replace_durably
@@ -90,6 +91,7 @@ from worker.volumes.local import LocalVolumes
 
 if TYPE_CHECKING:
     from common.access.rulings import Rulings
+    from worker.agent.backups.part import PartSaver
     from worker.images.registry.address_filter import AddressFilter
     from worker.volumes.moves.target import SourceLinks
 
@@ -261,8 +263,22 @@ class WorkerNode:
 
     @cached_property
     def volume_sync(self) -> VolumeSync:
-        """Reports the volumes to the managers, and moves them."""
-        return VolumeSync(self._volumes, self._image_supply, self._clock)
+        """Reports the volumes to the managers, and moves, backs up and restores them."""
+        return VolumeSync(self._volumes, self._image_supply, self._clock, self._new_saver)
+
+    def _new_saver(self, assigned: AssignedPart) -> "PartSaver":
+        from worker.agent.backups import hold, part  # noqa: PLC0415 - only with backups
+
+        options = self._options
+        deps = hold.BackupDependencies(
+            engine=self._engine,
+            volumes=self._volumes,
+            exec_root=options.exec_root,
+            cgroup_parent=options.cgroup_parent,
+            data_root=options.data_root,
+            clock=self._clock,
+        )
+        return part.PartSaver(assigned, deps)
 
     def _has_service(self, service_id: str) -> bool:
         return (self._agent is not None and self._agent.has_service(service_id)) or any(

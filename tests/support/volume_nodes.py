@@ -5,6 +5,7 @@ import os
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from pathlib import Path
+from typing import Never
 
 from common.aio.isolated_task import run_whole
 from common.errors import UnavailableError
@@ -69,7 +70,7 @@ class VolumeNode:
         )
         await self.volumes.open(self.directory / "agent" / "volumes")
         self.volumes.remove_container = self.volumes.release
-        self.sync = VolumeSync(self.volumes, self, clock)
+        self.sync = VolumeSync(self.volumes, self, clock, _no_backups)
         self.sync.begin(self.id)
         self._tasks = {self._world.group.create_task(self.sync.run(self))}
         self.is_up = True
@@ -179,3 +180,7 @@ async def volume_nodes(directory: Path, rate: float = 1.0) -> AsyncIterator[tupl
             for stream in world.streams:
                 stream.close()
             await asyncio.sleep(0.01)
+
+
+def _no_backups(part: object) -> Never:
+    raise AssertionError(f"unexpected backup part {part}")

@@ -1,4 +1,4 @@
-"""The agent's part in volume placement: applies the volume assignments, runs moves, and reports the inventory."""
+"""The agent's part in volumes: applies their assignments, runs moves, backups and restores, reports the inventory."""
 
 import asyncio
 import logging
@@ -6,12 +6,14 @@ from collections.abc import Callable, Iterable
 from typing import TYPE_CHECKING, Final, Never
 
 from common.errors import ConflictError, NotFoundError, SwarmdError
+from common.model.restore import AssignedRestore
 from common.model.volume import MoveProgress
 from common.protocol.byte_stream import ByteStream
 from common.protocol.channel import Channel
 from common.protocol.volume_messages import (
     MOVE_REPORTS_MAX,
     AssignedMove,
+    AssignedPart,
     MoveImage,
     MoveReports,
     SendVolumes,
@@ -20,14 +22,17 @@ from common.protocol.volume_messages import (
 )
 from common.services.service_labels import PullPolicy
 from common.system.clock import Clock
+from worker.agent.attempts import Attempts
 from worker.agent.interfaces import Images
 from worker.volumes.assigned import is_active
 from worker.volumes.inventory import Inventory
 from worker.volumes.local import LocalVolumes
 
 if TYPE_CHECKING:
+    from worker.agent.backups.part import PartSaver
     from worker.volumes.moves.source import MoveSource
     from worker.volumes.moves.target import MoveTarget, SourceLinks
+    from worker.volumes.restores.target import RestoreTarget
 
 GATHER_SECONDS: Final = 0.05
 """The shortest time between two reports. The first change after a pause is reported at once."""
@@ -39,8 +44,16 @@ _log = logging.getLogger(__name__)
 class VolumeSync:
     """It outlives the agent's sessions, so that moves continue under a new leader."""
 
-    def __init__(self, volumes: LocalVolumes, images: Images, clock: Clock) -> None:
+    def __init__(
+        self,
+        volumes: LocalVolumes,
+        images: Images,
+        clock: Clock,
+        new_saver: Callable[[AssignedPart], "PartSaver"],
+    ) -> None:
         self._volumes, self._images, self._clock = volumes, images, clock
+        self._parts: Attempts[AssignedPart, PartSaver] = Attempts(new_saver)
+        self._restores: Attempts[AssignedRestore, RestoreTarget] = Attempts(self._new_restore)
         self.on_send_volumes: Callable[[SendVolumes], None] = lambda _: None
         """Called when the leader relays a stream for a target that cannot reach this node."""
         self._node_id = ""
@@ -65,6 +78,8 @@ class VolumeSync:
         self._moves = {move.id: move for move in message.moves if is_active(move)}
         for move_id, target in self._targets.items():
             target.move = self._moves.get(move_id, target.move)
+        self._parts.assign({part.id: part for part in message.parts})
+        self._restores.assign({restore.id: restore for restore in message.restores})
         self._is_reporting = True
         self._volumes.membership.assign(self._node_id, message)
 
@@ -109,7 +124,11 @@ class VolumeSync:
             part = self._targets.get(move_id) or self._sources.get(move_id)
             if part is not None and part.progress is not None and len(found) < MOVE_REPORTS_MAX:
                 found[move_id] = part.progress
-        return MoveReports(moves=found)
+        return MoveReports(
+            moves=found,
+            parts={key: one.progress for key, one in self._parts.active().items()},
+            restores={key: one.progress for key, one in self._restores.active().items()},
+        )
 
     # -------------------------------------------------------------------------------- the agent
 
@@ -126,6 +145,8 @@ class VolumeSync:
         try:
             async with asyncio.TaskGroup() as group:
                 group.create_task(self._remove_expired())
+                group.create_task(self._parts.run(changed))
+                group.create_task(self._restores.run(changed))
                 while True:
                     count = changed.count
                     is_done = await self._reconcile(group, links)
@@ -184,6 +205,11 @@ class VolumeSync:
         )
         self._targets[move.id] = target.MoveTarget(move, deps, is_resumed=move.id in self._resumed)
         return self._targets[move.id]
+
+    def _new_restore(self, assigned: AssignedRestore) -> "RestoreTarget":
+        from worker.volumes.restores.target import RestoreTarget  # noqa: PLC0415 - rarely needed
+
+        return RestoreTarget(assigned, self._volumes, self._clock)
 
     async def _pull(self, image: MoveImage) -> None:
         policy = next((one for one in PullPolicy if one.value == image.pull_policy), None)

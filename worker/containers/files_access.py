@@ -17,6 +17,7 @@ from worker.containerfs.helper import Helper, a_helper
 from worker.containerfs.messages import TreeMount, TreeOrder, Work
 from worker.containerfs.path import tree_path
 from worker.containers.assembly import Assembler, EngineBackends
+from worker.containers.freeze import Freezer
 from worker.containers.interfaces import Images, Volumes
 from worker.containers.record import Container, ContainerState, MountPoint
 from worker.containers.registry import ContainerRegistry, LiveContainer
@@ -49,6 +50,7 @@ class ContainerFiles:
         self._images: Images = backends.images
         self._volumes: Volumes = backends.volumes
         self._slots = asyncio.Semaphore(HELPERS_MAX)
+        self.freezer = Freezer(registry, assembler, backends.runtime, stopper)
 
     async def stat(self, container_id: str, path: str) -> Mapping[str, Any]:
         """Stats a path (Engine API ``ContainerPathStat``).
@@ -132,7 +134,8 @@ class ContainerFiles:
             await self._go_on(live)
 
     async def recover(self) -> None:
-        """Unpauses containers that ``standing_still`` had paused when swarmd ended."""
+        """Unpauses containers that ``standing_still`` had paused when swarmd ended, and thaws those of a backup."""
+        await self.freezer.recover()
         for live in self._registry.all():
             if self._mark(live.container.id).exists():
                 await self._go_on(live)

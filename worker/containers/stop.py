@@ -1,6 +1,8 @@
 """Stops, kills, pauses and unpauses containers on request."""
 
 import asyncio
+from collections import Counter
+from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from dataclasses import replace
 
@@ -26,6 +28,9 @@ class Stopper:
         self._registry, self._lifecycle = registry, lifecycle
         self._runtime = backends.runtime
         self._clock: Clock = registry.clock
+        self._stopping = Counter[str]()
+        self._freezes: dict[str, Callable[[], Awaitable[None]]] = {}
+        """Ends the freeze of a backup (``freeze.py``), by container id."""
 
     # ------------------------------------------------------------------------------- stopping
 
@@ -48,11 +53,19 @@ class Stopper:
                 return live.container
             has_process = live.has_process
         if has_process:
-            await self._signal(live, number)
-            if not await self._ends_within(live, grace_of(live.container, grace_seconds)):
-                await self.kill_all(live)
+            self._stopping += Counter((live.container.id,))
+            try:
+                await self._signal(live, number)
+                if not await self._ends_within(live, grace_of(live.container, grace_seconds)):
+                    await self.kill_all(live)
+            finally:
+                self._stopping -= Counter((live.container.id,))
             self._registry.log_event(live.container, "stop")
         return live.container
+
+    def is_stopping(self, container_id: str) -> bool:
+        """Whether the container is in its grace period."""
+        return container_id in self._stopping
 
     async def record_stop_request(self, live: LiveContainer) -> None:
         """Records that it is stopped on request: its restart policy does not apply, also after a crash of swarmd."""
@@ -97,6 +110,8 @@ class Stopper:
 
     async def _signal(self, live: LiveContainer, number: int) -> None:
         container_id = live.container.id
+        if container_id in self._stopping:  # also with another signal than its stop signal
+            await self._end_freeze(live)
         if number == SIGKILL:
             await self._runtime.kill(container_id)
         else:
@@ -111,6 +126,7 @@ class Stopper:
             await self._thaw_locked(live)
 
     async def _thaw_locked(self, live: LiveContainer) -> None:
+        await self._end_freeze(live)
         if live.container.state is ContainerState.PAUSED:
             with suppress(NotFoundError):  # it was quicker
                 await self._resume(live)
@@ -154,6 +170,7 @@ class Stopper:
             SystemFailureError: the kernel refused; it goes on.
         """
         async with self._registry.locked(live):
+            await self._end_freeze(live)
             _check_pausable(live.container)
             self._registry.update(live, replace(live.container, state=ContainerState.PAUSED))
             try:
@@ -178,7 +195,23 @@ class Stopper:
                 raise ConflictError(f"Container {live.container.id} is not paused")
             await self._resume(live)
 
+    def note_frozen(self, live: LiveContainer, end: Callable[[], Awaitable[None]]) -> None:
+        """Suspends the healthcheck for a freeze, and calls ``end`` before a stop, pause or unpause."""
+        self._freezes[live.container.id] = end
+        self._lifecycle.stop_healthcheck(live)
+
+    def note_thawed(self, live: LiveContainer) -> None:
+        """Resumes the healthcheck after a freeze."""
+        del self._freezes[live.container.id]
+        if live.container.state is ContainerState.RUNNING and not live.ended.is_set():
+            self._lifecycle.start_healthcheck(live)
+
+    async def _end_freeze(self, live: LiveContainer) -> None:
+        if (end := self._freezes.get(live.container.id)) is not None:
+            await end()
+
     async def _resume(self, live: LiveContainer) -> None:
+        await self._end_freeze(live)
         await self._runtime.resume(live.container.id)
         if live.container.state is not ContainerState.PAUSED:  # it has ended meanwhile
             return

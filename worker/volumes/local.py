@@ -2,11 +2,20 @@
 
 import asyncio
 from collections import Counter
-from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from collections.abc import (
+    AsyncIterator,
+    Awaitable,
+    Callable,
+    Collection,
+    Iterator,
+    Mapping,
+    Sequence,
+)
+from contextlib import asynccontextmanager, contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
+from common.aio.broadcast import Broadcast
 from common.aio.isolated_task import run_whole
 from common.errors import ConflictError, NotFoundError, UnavailableError
 from common.events import EventLog
@@ -59,6 +68,8 @@ class LocalVolumes:
         self._counting = asyncio.Semaphore(SIZES_AT_A_TIME)
         self._tasks: set[str] = set()  # the holders that are containers of tasks
         self._writes = Counter[str]()  # name -> copies into it that are in progress
+        self._backed_up: set[str] = set()  # the volumes that a backup holds now
+        self._hold_ended = Broadcast(clock)
         self.staging = Staging(self._disk, self._records, self)
         self.membership = Membership(self._records)
         self.assigned = self._records.assigned
@@ -136,6 +147,10 @@ class LocalVolumes:
     def is_idle(self, name: str) -> bool:
         """Whether no container runs with the volume, and nothing is being copied into it."""
         return name not in self._running and name not in self._writes
+
+    def is_being_written(self, name: str) -> bool:
+        """Whether files are being copied into the volume, or a container is being given it."""
+        return name in self._writes
 
     async def contents(self, names: Collection[str]) -> Mapping[str, Content]:
         """What these volumes without options contain. Notices directories that have disappeared or returned.
@@ -263,7 +278,7 @@ class LocalVolumes:
         if slot is not None and not mount.source:
             wanted = await slot_volume(self._records, wanted, slot, mount.target)
         name = wanted.name
-        async with self._records.lock(name):
+        async with self._locked_for_use(name):
             self.hold(name, container_id, is_task=is_task)
             if mount.source or slot is not None:
                 await self._check_usable(name, container_id)
@@ -272,9 +287,9 @@ class LocalVolumes:
             if name not in self._records.by_name:
                 await self._records.create(wanted, source, mount.target)
             elif self.users(name) == {container_id} and not self.assigned.is_frozen(name):
-                with self.writing((name,)):
-                    volume = self._records.by_name[name]
-                    await on_disk(self._disk.fill_empty, volume, source, mount.target)
+                self._refuse_moved((name,))
+                volume = self._records.by_name[name]
+                await on_disk(self._disk.fill_empty, volume, source, mount.target)
         return VolumePlace(name=name, path=self.path(name))
 
     async def _check_usable(self, name: str, container_id: str) -> None:
@@ -306,12 +321,40 @@ class LocalVolumes:
         """Marks a copy into these volumes, which the final pass of a move waits for.
 
         Raises:
-            UnavailableError: a move has frozen one, or has installed it and not ended yet.
+            UnavailableError: a backup holds one; or a move has frozen it, or has installed it and not ended yet.
         """
+        self._refuse_moved(names)
+        for name in self._backed_up.intersection(names):
+            raise UnavailableError(f"volume {name} is being backed up", hint="try again shortly")
+        with self._counted(names):
+            yield
+
+    @contextmanager
+    def backing_up(self, names: Collection[str]) -> Iterator[None]:
+        """While it is open, no further container starts with these volumes, and copies into them are refused."""
+        self._backed_up.update(names)
+        try:
+            yield
+        finally:
+            self._backed_up.difference_update(names)
+            self._hold_ended.notify()
+
+    @asynccontextmanager
+    async def _locked_for_use(self, name: str) -> AsyncIterator[None]:
+        """Locks a volume that a container is about to use, once no backup holds it."""
+        await self._hold_ended.until(lambda: name not in self._backed_up)
+        with self._counted((name,)):
+            async with self._records.lock(name):
+                yield
+
+    def _refuse_moved(self, names: Collection[str]) -> None:
         for name in names:
             volume = self._records.find(name)
             if self.assigned.is_frozen(name) or (volume and volume.move_id):
                 raise _being_moved(name)
+
+    @contextmanager
+    def _counted(self, names: Collection[str]) -> Iterator[None]:
         self._writes += Counter(names)
         try:
             yield
@@ -331,11 +374,11 @@ class LocalVolumes:
             UnavailableError: it is being moved.
             SystemFailureError: it cannot be mounted.
         """
-        async with self._records.lock(name):
+        async with self._locked_for_use(name):
             await self._check_usable(name, container_id)
-            with self.writing((name,)):
-                await on_disk(self._disk.mount, self.get(name))
-                self._running.setdefault(name, set()).add(container_id)
+            self._refuse_moved((name,))
+            await on_disk(self._disk.mount, self.get(name))
+            self._running.setdefault(name, set()).add(container_id)
         attributes = {"container": container_id, "destination": destination, "propagation": ""}
         self._records.log_event(
             "mount", name, {**attributes, "read/write": str(not read_only).lower()}

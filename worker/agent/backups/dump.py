@@ -1,0 +1,68 @@
+"""Runs a service's dump command in its container."""
+
+import asyncio
+import os
+import signal
+from collections.abc import AsyncGenerator
+from contextlib import suppress
+from typing import Final
+
+from common.errors import ConflictError, NotFoundError, SystemFailureError
+from common.model.backup import PartDump
+from worker.agent.container_config import SERVICE_ID_LABEL
+from worker.containers.engine import LocalEngine
+from worker.containers.execs import ExecConfig
+from worker.containers.health import SHELL
+from worker.containers.record import Container, ContainerState
+from worker.runtime.bundle import FurtherProcess
+from worker.volumes.local import LocalVolumes
+
+SILENCE_SECONDS_MAX: Final = 1800
+ERROR_BYTES_MAX: Final = 400
+"""The end of the command's error output that is reported."""
+_STDOUT: Final = 1
+
+
+async def dump_output(
+    dump: PartDump, engine: LocalEngine, volumes: LocalVolumes
+) -> AsyncGenerator[bytes, None]:
+    """Yields the command's standard output, and raises an error unless it succeeds. Closing it kills the command."""
+    container, execs = _container(dump, engine, volumes), engine.execs
+    process = FurtherProcess(argv=(*SHELL, dump.command))
+    config = ExecConfig(process=process, attach_stdout=True, attach_stderr=True)
+    exec_id = execs.create(container.id, config).id
+    streams = await execs.start(exec_id, detach=False)
+    errors, has_output, code, problem = b"", False, None, ""
+    try:
+        while streams is not None:
+            async with asyncio.timeout(SILENCE_SECONDS_MAX):
+                piece = await streams.read()
+                if piece is None:
+                    code = (await execs.wait(exec_id)).exit_code
+                    break
+            if piece[0] == _STDOUT:
+                has_output = True
+                yield piece[1]
+            else:
+                errors = (errors + piece[1])[-ERROR_BYTES_MAX:]
+    except TimeoutError:
+        problem = f"was silent for {SILENCE_SECONDS_MAX} s"
+    finally:
+        if streams is not None:
+            streams.close()
+        with suppress(NotFoundError, ProcessLookupError):
+            if pid := execs.find(exec_id).pid:
+                os.kill(pid, signal.SIGKILL)
+    if code != 0 or not has_output:
+        problem = problem or (f"exited with status {code}" if code else "printed nothing")
+        words = "".join(c if c.isprintable() else " " for c in errors.decode(errors="replace"))
+        detail = f": {' '.join(words.split())}" if words.strip() else ""
+        raise SystemFailureError(f"the dump command in {container.config.name} {problem}{detail}")
+
+
+def _container(dump: PartDump, engine: LocalEngine, volumes: LocalVolumes) -> Container:
+    for found in filter(None, map(engine.get, volumes.running(dump.volume))):
+        is_own = found.config.labels.get(SERVICE_ID_LABEL) == dump.service_id
+        if is_own and found.config.task_id and found.state is ContainerState.RUNNING:
+            return found
+    raise ConflictError(f"the dump command cannot run: no task is running with {dump.volume}")

@@ -1,0 +1,232 @@
+"""Saves the volumes of one backup part.
+
+    first passes ─▶ dumps ─▶ restic starts ─▶ (the leader stops services) ─▶ hold: restic reads ─▶ upload
+
+The final snapshots count only if the hold has lasted until restic has read the last file.
+"""
+
+import asyncio
+import logging
+import math
+from collections.abc import Callable
+from contextlib import aclosing
+from dataclasses import dataclass, replace
+from functools import partial
+from pathlib import Path
+from typing import Final
+
+from common.aio.gather import gather_all
+from common.aio.isolated_task import run_isolated
+from common.encoding.backup_manifest import backup_tag
+from common.errors import ConflictError, SwarmdError
+from common.model.backup import PartDump, PartPhase, PartProgress, PartStage, SavedVolume
+from common.protocol.volume_messages import AssignedPart
+from common.restic.cache import CACHE_DIRECTORY
+from common.restic.client import Progress, Restic, Summary
+from common.restic.layout import DATA_DIRECTORY, DUMP_FILE
+from worker.agent.backups.dump import dump_output
+from worker.agent.backups.hold import BackupDependencies, hold_volumes
+from worker.volumes.change_times import settle, touch_suspects
+from worker.volumes.local import Volume
+from worker.volumes.records import on_disk
+
+RESTICS_AT_ONCE: Final = 4
+"""Each needs 100 MiB or more."""
+FIRST_PASSES_MAX: Final = 3
+SHORT_PASS_SECONDS: Final = 30.0
+"""After a longer pass, another one reads what has changed meanwhile."""
+REPORT_SECONDS: Final = 2.0
+"""The shortest time between two reports of the same stage: each is a write to the store."""
+FIRST_PASS_TAG: Final = "first-pass"  # noqa: S105 - not a password
+FILES_TAG: Final = "files"
+DUMP_TAG: Final = "dump"
+_SETTLED_TAG: Final = "settled="
+"""Followed by the result of ``settle``. Only a snapshot with this tag can be the parent of another."""
+_log = logging.getLogger(__name__)
+
+
+@dataclass(slots=True, kw_only=True)
+class _Source:
+    """A volume, its repository, and what was saved so far."""
+
+    volume: Volume
+    path: str
+    restic: Restic
+    parent: str | None = None
+    settled_ns: int = 0
+    """Of the parent, or of the pass that is prepared."""
+    size_bytes: int = 0
+    added_bytes: int = 0
+    snapshot_id: str = ""
+    dump_snapshot_id: str = ""
+
+
+class _Window:
+    """Tells the hold when one restic is ready to read, and when it has read everything."""
+
+    def __init__(self, is_held: asyncio.Event) -> None:
+        self._is_held = is_held
+        self.is_ready, self.is_read = asyncio.Event(), asyncio.Event()
+
+    async def open(self) -> None:
+        self.is_ready.set()
+        await self._is_held.wait()
+
+    async def close(self) -> None:
+        self.is_read.set()
+
+
+class PartSaver:
+    """One attempt. Cancelling it ends restic and the hold."""
+
+    def __init__(self, assigned: AssignedPart, deps: BackupDependencies) -> None:
+        self.assigned = assigned
+        """Replace it when the assignments change, then notify ``volumes.changed``."""
+        self.progress = PartProgress()
+        self._deps, self._tag = deps, backup_tag(assigned.backup_id)
+        self._slots = asyncio.Semaphore(RESTICS_AT_ONCE)
+        self._counts: dict[str, Progress] = {}
+        self._reported_at = -math.inf
+
+    async def run(self) -> None:
+        """Returns once ``progress`` has the outcome."""
+        try:
+            saved = await run_isolated(self._save())
+        except SwarmdError as error:
+            _log.warning("cannot back up %s: %s", ", ".join(self.assigned.repositories), error)
+            self._report(error=str(error))
+        except Exception as error:  # noqa: BLE001 - a bug here must not end the agent
+            _log.exception("unexpected internal error in a backup")
+            self._report(error=f"unexpected internal error: {type(error).__name__}")
+        else:
+            size = sum(one.size_bytes for one in saved)
+            self._report(stage=PartStage.SAVED, volumes=saved, bytes_done=size, bytes_total=size)
+
+    async def _save(self) -> tuple[SavedVolume, ...]:
+        if not self.assigned.repositories:
+            raise ConflictError("the backup settings have changed during the backup")
+        sources = await gather_all(map(self._first_passes, self.assigned.repositories))
+        by_name = {source.volume.name: source for source in sources}
+        for dump in self.assigned.dumps:
+            await self._dump(dump, by_name[dump.volume])
+        for source in sources:
+            await self._prepare(source)
+        is_held = asyncio.Event()
+        windows = [_Window(is_held) for _ in sources]
+        passes = map(self._final_pass, sources, windows)
+        await gather_all([self._hold(sources, windows, is_held.set), *passes])
+        return tuple(await gather_all(map(self._result, sources)))
+
+    async def _first_passes(self, name: str) -> _Source:
+        deps = self._deps
+        source = _Source(
+            volume=await self._existing(name),
+            path=deps.volumes.path(name),
+            restic=Restic(self.assigned.repositories[name], deps.data_root / CACHE_DIRECTORY),
+        )
+        async with self._slots:
+            for snapshot in await source.restic.ensure():
+                for tag in snapshot.tags:
+                    if (digits := tag.removeprefix(_SETTLED_TAG)) != tag and digits.isdecimal():
+                        source.parent, source.settled_ns = snapshot.id, int(digits)
+            for number in range(FIRST_PASSES_MAX):
+                if self.assigned.phase is not PartPhase.COPYING:
+                    break  # this agent has restarted, and the services are stopped already
+                started_at = deps.clock.monotonic()
+                await self._prepare(source)
+                reads_all = number > 0 and source.parent is None
+                source.parent = (await self._pass(source, None)).snapshot_id
+                if reads_all or deps.clock.monotonic() - started_at < SHORT_PASS_SECONDS:
+                    break
+        return source
+
+    async def _dump(self, dump: PartDump, source: _Source) -> None:
+        async with aclosing(dump_output(dump, self._deps.engine, self._deps.volumes)) as output:
+            summary = await source.restic.backup_stream(
+                DUMP_FILE,
+                output,
+                tags=(self._tag, DUMP_TAG),
+                on_progress=partial(self._count, source.volume.name),
+            )
+        source.dump_snapshot_id = summary.snapshot_id
+        source.added_bytes += summary.added_bytes
+
+    async def _prepare(self, source: _Source) -> None:
+        """Makes sure that the next pass reads every file that differs from its parent."""
+        if source.parent and not await on_disk(touch_suspects, source.path, source.settled_ns):
+            source.parent = None
+        source.settled_ns = await on_disk(settle, source.path)
+
+    async def _pass(self, source: _Source, window: _Window | None) -> Summary:
+        kind = FILES_TAG if window else FIRST_PASS_TAG
+        summary = await source.restic.backup(
+            Path(source.path).parent,
+            [DATA_DIRECTORY],
+            tags=(self._tag, kind, f"{_SETTLED_TAG}{source.settled_ns}"),
+            parent=source.parent,
+            allow_incomplete=window is None,
+            window=window,
+            on_progress=partial(self._count, source.volume.name),
+        )
+        source.added_bytes += summary.added_bytes
+        return summary
+
+    async def _final_pass(self, source: _Source, window: _Window) -> None:
+        async with self._slots:
+            summary = await self._pass(source, window)
+        source.snapshot_id, source.size_bytes = summary.snapshot_id, summary.size_bytes
+
+    async def _hold(
+        self, sources: list[_Source], windows: list[_Window], on_held: Callable[[], None]
+    ) -> None:
+        deps, is_stopped = self._deps, bool(self.assigned.stops)
+        for window in windows[:RESTICS_AT_ONCE]:
+            await window.is_ready.wait()
+        if is_stopped:
+            self._report(stage=PartStage.COPIED)
+            await deps.volumes.changed.until(lambda: self.assigned.phase is PartPhase.SYNCING)
+        names, seconds = [one.volume.name for one in sources], self.assigned.freeze_seconds
+        async with hold_volumes(names, deps, seconds, is_stopped=is_stopped) as is_frozen:
+            started_at = deps.clock.monotonic()
+            on_held()
+            for window in windows:
+                await window.is_read.wait()
+        if is_frozen:
+            self._report(frozen_seconds=deps.clock.monotonic() - started_at)
+        for source in sources:
+            if (await self._existing(source.volume.name)).created_at != source.volume.created_at:
+                raise ConflictError(f"volume {source.volume.name} was replaced during the backup")
+
+    async def _result(self, source: _Source) -> SavedVolume:
+        dump_id = source.dump_snapshot_id
+        async with self._slots:
+            return SavedVolume(
+                name=source.volume.name,
+                snapshot_id=await source.restic.full_id(source.snapshot_id),
+                dump_snapshot_id=dump_id and await source.restic.full_id(dump_id),
+                size_bytes=source.size_bytes,
+                added_bytes=source.added_bytes,
+                labels=source.volume.labels,
+            )
+
+    async def _existing(self, name: str) -> Volume:
+        volumes = self._deps.volumes
+        if volumes.options(name):
+            raise ConflictError(f"volume {name} has driver options: its data is not on this node")
+        await volumes.contents((name,))
+        if (volume := volumes.find(name)) is None:
+            raise ConflictError(f"volume {name} does not exist")
+        return volume
+
+    def _count(self, name: str, progress: Progress) -> None:
+        self._counts[name] = progress
+        if self._deps.clock.monotonic() >= self._reported_at + REPORT_SECONDS:
+            self._report(
+                bytes_done=sum(one.bytes_done for one in self._counts.values()),
+                bytes_total=sum(one.bytes_total for one in self._counts.values()),
+            )
+
+    def _report(self, **changes: object) -> None:
+        self.progress = replace(self.progress, **changes)  # type: ignore[arg-type]
+        self._reported_at = self._deps.clock.monotonic()
+        self._deps.volumes.changed.notify()

@@ -1,0 +1,148 @@
+"""Freezes containers for a backup.
+
+Unlike a pause, a freeze is not recorded as the container's state: it expires, and gives way to any request to stop,
+pause or unpause the container.
+"""
+
+import asyncio
+import logging
+from collections.abc import AsyncIterator, Sequence
+from contextlib import asynccontextmanager, suppress
+from functools import partial
+from pathlib import Path
+from typing import TYPE_CHECKING, Final
+
+from common.aio.gather import run_alongside
+from common.aio.isolated_task import run_whole
+from common.errors import ConflictError, NotFoundError, SwarmdError
+from worker.containers.assembly import Assembler
+from worker.containers.interfaces import Runtime
+from worker.containers.record import ContainerState, Health
+from worker.containers.registry import ContainerRegistry, LiveContainer
+from worker.containers.stop import Stopper
+from worker.containers.store import disk_errors
+
+if TYPE_CHECKING:
+    from worker.runtime.freeze import FreezeLauncher, FreezeProcess
+
+_MARK: Final = "frozen"
+_log = logging.getLogger("swarmd.containers")
+
+
+class Freezer:
+    """A file in the directory of each frozen container covers the case that the freeze's process is killed too."""
+
+    def __init__(
+        self, registry: ContainerRegistry, assembler: Assembler, runtime: Runtime, stopper: Stopper
+    ) -> None:
+        self._registry, self._assembler = registry, assembler
+        self._runtime, self._stopper = runtime, stopper
+
+    def obstacle(self, container_id: str) -> str:
+        """Why a freeze would harm the container now, by using up its start or grace period; "" if it would not."""
+        live = self._registry.get(container_id)
+        if live is None or not live.has_process:
+            return "is starting or has just exited"
+        if self._stopper.is_stopping(container_id):
+            return "is stopping"
+        is_running = live.container.state is ContainerState.RUNNING
+        is_starting = is_running and live.container.health.state is Health.STARTING
+        return "has not passed its first health check" if is_starting else ""
+
+    @asynccontextmanager
+    async def frozen(
+        self, ids: Sequence[str], seconds: float, launcher: "FreezeLauncher"
+    ) -> AsyncIterator[None]:
+        """Keeps containers frozen, without health checks, while the context is open and for ``seconds`` at most.
+
+        Raises:
+            ConflictError: they did not stay frozen until the end of the context, which is cancelled then.
+            SystemFailureError: the machine refused.
+        """
+        lives = [self._registry.known(one) for one in ids]
+        running = [live for live in lives if live.container.state is ContainerState.RUNNING]
+        freeze = _Freeze()
+        try:
+            for live in lives:
+                end = partial(freeze.interrupt, live.container.config.name)
+                self._stopper.note_frozen(live, end)
+            with disk_errors():
+                for live in running:
+                    self._mark(live).touch()
+                paused = [live.container.id for live in lives if live not in running]
+                await run_whole(
+                    freeze.start(launcher, [one.container.id for one in running], paused, seconds)
+                )
+            await freeze.expect("frozen")
+            async with run_alongside(freeze.watch()):
+                yield
+            await freeze.finish()
+        finally:
+            await run_whole(self._thaw(freeze, lives))
+
+    async def _thaw(self, freeze: "_Freeze", lives: Sequence[LiveContainer]) -> None:
+        is_thawed = await freeze.release()
+        for live in lives:
+            await self._clean_up(live, is_thawed=is_thawed)
+            self._stopper.note_thawed(live)
+
+    async def recover(self) -> None:
+        """Thaws containers that were frozen when swarmd ended."""
+        for live in self._registry.all():
+            if live.has_process and self._mark(live).exists():
+                await self._clean_up(live, is_thawed=False)
+
+    async def _clean_up(self, live: LiveContainer, *, is_thawed: bool) -> None:
+        try:
+            if not is_thawed and live.container.state is ContainerState.RUNNING:
+                with suppress(NotFoundError):  # it has exited
+                    await self._runtime.resume(live.container.id)
+            self._mark(live).unlink(missing_ok=True)
+        except (SwarmdError, OSError):
+            _log.exception("cannot end a freeze", extra={"container": live.container.id})
+
+    def _mark(self, live: LiveContainer) -> Path:
+        return Path(self._assembler.paths(live.container.id).file(_MARK))
+
+
+class _Freeze:
+    """The process of one freeze, and why it ended early."""
+
+    def __init__(self) -> None:
+        self._process: FreezeProcess | None = None
+        self._starting = asyncio.Lock()
+        self._interrupted_by = ""
+
+    async def start(
+        self, launcher: "FreezeLauncher", ids: Sequence[str], paused: Sequence[str], seconds: float
+    ) -> None:
+        async with self._starting:
+            if not self._interrupted_by:
+                self._process = await launcher.start(ids, paused, seconds)
+
+    async def expect(self, word: str) -> None:
+        if self._process is None or not await self._process.expect(word) or self._interrupted_by:
+            raise self._error()
+
+    async def watch(self) -> None:
+        if self._process is not None:
+            await self._process.process.wait()
+        raise self._error()
+
+    async def finish(self) -> None:
+        await self.release()
+        await self.expect("intact")
+
+    async def interrupt(self, name: str) -> None:
+        self._interrupted_by = name
+        await self.release()
+
+    async def release(self) -> bool:
+        async with self._starting:
+            return self._process is None or await self._process.release()
+
+    def _error(self) -> ConflictError:
+        reason = "a container has exited, or the process that held the freeze has ended"
+        if self._interrupted_by:
+            reason = f"container {self._interrupted_by} was stopped, paused or unpaused"
+        return ConflictError(f"the freeze ended before all files were read: {reason}")
