@@ -2,7 +2,7 @@
 
 import asyncio
 import tempfile
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from typing import IO
 
 from aiohttp import web
@@ -16,6 +16,7 @@ from manager.api.manager_access import manager_of, swarm_exists
 from manager.api.parse.cluster_spec import parse_init_request
 from manager.features import downgrade_refusal
 from manager.store.snapshot import unpack_snapshot
+from manager.store.state import State
 
 AT_ONCE_MAX = 2
 """Concurrent saves and restores; a save keeps its state in memory."""
@@ -115,7 +116,15 @@ async def _receive(request: web.Request, file: IO[bytes]) -> None:
 
 
 def _checked(file: IO[bytes]) -> SavedState:
-    """Reads and validates the whole file before anything is changed."""
+    return saved_state(read_saved(file), lambda: _parts(file))
+
+
+def read_saved(file: IO[bytes]) -> State:
+    """Reads and validates a whole saved cluster, before anything is changed. Blocks.
+
+    Raises:
+        InvalidInputError: it is damaged, or needs a later release.
+    """
     file.seek(0)
     saved = SavedCluster(file)
     state = unpack_snapshot(saved.parts()).state
@@ -126,11 +135,19 @@ def _checked(file: IO[bytes]) -> SavedState:
         )
     if reason := downgrade_refusal(cluster.features):
         raise InvalidInputError(reason)
+    return state
+
+
+def saved_state(state: State, parts: Callable[[], Iterator[bytes]]) -> SavedState:
+    """What ``SwarmNode.restore`` needs; ``state`` is from ``read_saved``."""
+    (cluster,) = state.clusters.values()
+    is_locked = cluster.spec.encryption_config.auto_lock_managers
     return SavedState(
         cluster_id=cluster.id,
         index=state.index,
         root=cluster.root_ca,
-        parts=lambda: _parts(file),
+        parts=parts,
+        unlock_key=cluster.unlock_key if is_locked else "",
     )
 
 

@@ -28,6 +28,8 @@ def restore_assignments(state: State, node_id: str) -> tuple[AssignedRestore, ..
 def affected_nodes(_state: State, changed: Changed) -> Iterable[str]:
     """The nodes whose assigned restores a change may affect."""
     versions = [one for one in (changed.old, changed.new) if isinstance(one, VolumeRestore)]
-    assigned = {(one.node_id, one.phase, one.attempt, one.replaces) for one in versions if one.is_assigned}
+    assigned = {
+        (one.node_id, one.phase, one.attempt, one.replaces) for one in versions if one.is_assigned
+    }
     is_progress = len(assigned) == 1 and [one.is_assigned for one in versions] == [True, True]
     return () if is_progress else {node_id for node_id, *_ in assigned}

@@ -62,7 +62,9 @@ def _volume(state: State, name: str, node_id: str, users: Sequence[VolumeUser]) 
     """Its services are those that have claimed it, or that could run with it."""
     node = state.nodes.get(node_id)
     mounting = state.volumes.services_mounting(name)
-    names = {one.spec.name for one in mounting if node is None or suits(one.spec.task_template, node)}
+    names = {
+        one.spec.name for one in mounting if node is None or suits(one.spec.task_template, node)
+    }
     services = tuple(sorted(names.union(user.service for user in users)))
     return VolumeRestore(
         id="", restore_id="", name=name, lost_node_id=node_id, users=tuple(users), services=services
@@ -78,7 +80,9 @@ def _is_missed(state: State, copy: VolumeCopy) -> bool:
     node, services = state.nodes.get(copy.node_id), state.volumes.services_mounting(copy.name)
     if node is None or not (has_data(copy) or has_options(copy) or is_missing(copy)):
         return False
-    is_claimed_elsewhere = {user.service for one in state.volumes.named(copy.name) for user in one.users}
+    is_claimed_elsewhere = {
+        user.service for one in state.volumes.named(copy.name) for user in one.users
+    }
     return any(
         one.spec.name not in is_claimed_elsewhere
         and suits(one.spec.task_template, node)

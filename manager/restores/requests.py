@@ -169,7 +169,9 @@ def _selected(backup: Backup, wanted: Wanted) -> list[VolumeBackup]:
 def _saved_volume(backup: Backup, reference: str) -> VolumeBackup:
     name, _, node = reference.partition("@")
     found = [
-        one for one in backup.volumes if one.name == name and node in ("", one.node_name, one.node_id)
+        one
+        for one in backup.volumes
+        if one.name == name and node in ("", one.node_name, one.node_id)
     ]
     if not found:
         raise NotFoundError(
@@ -299,7 +301,9 @@ def _default_node(state: State, saved: VolumeBackup, name: str) -> Node:
     nodes = [node for node in state.nodes.values() if can_restore(node)]
     if not nodes:
         raise ConflictError("no node is ready and active")
-    return min(nodes, key=lambda one: (not suits_all(services, one), one.id != saved.node_id, one.id))
+    return min(
+        nodes, key=lambda one: (not suits_all(services, one), one.id != saved.node_id, one.id)
+    )
 
 
 def _check_target(state: State, name: str, node: Node) -> None:

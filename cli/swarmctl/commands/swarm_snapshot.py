@@ -61,10 +61,10 @@ def restore(file: Path, **given: str) -> None:
         answer = client.upload("/swarm/snapshot", opened, content=_BINARY, **query)
         node_id = json.loads(b"".join(answer))
     print_new_swarm(client, "restored", node_id)
-    _warn_about_credentials(client)
+    warn_about_credentials(client)
 
 
-def _warn_about_credentials(client: Client) -> None:
+def warn_about_credentials(client: Client) -> None:
     """A snapshot does not know of later revocations and renewals."""
     try:
         restored = client.get("/swarmd/access/credentials")

@@ -33,12 +33,12 @@ async def fetch(assigned: AssignedRestore, staged: str, on_bytes: Callable[[int]
     repository = volume_repository(
         assigned.repository, source.series, source.key, assigned.environment
     )
-    restic = Restic(repository, scratch / "cache")
+    launcher = (sys.executable, "-I", "-S", str(_CONFINE), staged)
+    restic = Restic(repository, scratch / "cache", launcher=launcher)
     async with run_alongside(_keep_reserve(staged)):
         await restic.restore(
             source.snapshot_id,
             scratch / "tree",
-            launcher=(sys.executable, "-I", "-S", str(_CONFINE), staged),
             on_progress=lambda progress: on_bytes(progress.bytes_done),
         )
     await run_whole(on_disk(_unwrap, scratch))

@@ -48,7 +48,9 @@ class RestoreTarget:
     async def _restore(self) -> None:
         volumes, name = self._volumes, self.assigned.name
         await self._check()
-        async with volumes.staging.directory(f"restore-{self.assigned.volume_restore_id}") as staged:
+        async with volumes.staging.directory(
+            f"restore-{self.assigned.volume_restore_id}"
+        ) as staged:
             await self._fetch(self.assigned, staged, self._count)
             size = self.assigned.source.size_bytes
             self._report(RestoreProgress(stage=RestoreStage.STAGED, bytes_done=size))

@@ -1,0 +1,326 @@
+"""swarmctl backup restore: restores volumes, or a whole swarm on a new host."""
+
+import json
+import os
+from collections.abc import Collection, Sequence
+from io import BytesIO
+from pathlib import Path
+from typing import Any, Final
+
+import click
+
+from cli.swarmctl.client import ApiError, CannotConnectError, Client, current_client
+from cli.swarmctl.commands.swarm_keys import print_new_swarm, print_unlock_key
+from cli.swarmctl.commands.swarm_snapshot import warn_about_credentials
+from cli.swarmctl.errors import failure, wrong_usage
+from cli.swarmctl.failover import Failover
+from cli.swarmctl.flags import arguments
+from cli.swarmctl.flags.declaration import argument, command, option, repeatable, switch
+from cli.swarmctl.flags.shared_flags import NO_PROGRESS
+from cli.swarmctl.flags.swarm_flags import ADDRESS_FLAGS, LISTEN_ADDR
+from cli.swarmctl.output.display import echo
+from cli.swarmctl.output.progress import wait_for_convergence
+from cli.swarmctl.output.restores import Restore, follow, labelled, unfinished
+from cli.swarmctl.output.table import show_warnings
+from common.engine_client.client import messages
+from common.errors import SwarmdError
+from common.restic.layout import PASSWORD_BYTES_MAX, parse_password
+from common.restic.storage import (
+    ALLOWED_VARIABLES,
+    ENVIRONMENT_BYTES_MAX,
+    parse_environment,
+    parse_location,
+    public_location,
+)
+from common.system.stopwatch import Stopwatch
+
+RESTART_SECONDS: Final = 300.0
+"""How long a service may take to run again after its volume was replaced."""
+_PATH: Final = "/swarmd/restores"
+_RESUME: Final = "`swarmctl backup restore --resume`"
+_HOST_VARIABLES: Final = ("SSL_", "HTTP", "NO_PROXY")
+"""These describe the client's host, not the storage: only ``--env-file`` passes them on."""
+_DECISIONS: Final = ("skip", "map_node", "wait_for_nodes", "env_file", "replace")
+_ADDRESSES: Final = {
+    "listen_addr": "ListenAddr",
+    "advertise_addr": "AdvertiseAddr",
+    "data_path_addr": "DataPathAddr",
+    "availability": "Availability",
+}
+_FLAGS_OF: Final = {
+    "volume": ("backup", "as_", "replace", "node"),
+    "swarm": ("backup", "repository", "password_file", *_DECISIONS, *_ADDRESSES),
+    "resume": _DECISIONS,
+    "cancel": (),
+}
+"""The modes, and the flags that each takes."""
+
+
+@command(
+    argument("backup", "[BACKUP]"),
+    repeatable("--volume NAME[@NODE]", "Volume to restore; NODE chooses among several copies"),
+    option("--as NAME", "Name of the restored volume (default NAME-DATE-TIME)", to="as_"),
+    switch("--replace", "Overwrite existing data; its tasks are stopped for the switch"),
+    option("--node NODE", "Node that gets the volume (default: the node of the original)"),
+    switch("--swarm", "Restore the whole swarm, with this node as its first manager"),
+    option("--repository LOCATION", "Repository, as given to `backup configure`"),
+    option("--password-file FILE", "File with the password", read=arguments.existing_file),
+    option(
+        "--env-file FILE",
+        "Storage credentials as NAME=value lines (default: from the environment)",
+        read=arguments.existing_file,
+    ),
+    repeatable(
+        "--map-node OLD=NEW",
+        "Give the labels and volumes of a lost node to a node with another name",
+        read=arguments.key_value,
+    ),
+    option(
+        "--wait-for-nodes DURATION",
+        "Time after the last join until any suitable node gets the volumes (default 2m)",
+        read=arguments.duration,
+    ),
+    repeatable("--skip NAME[@NODE]", "Let services start without the data of this volume"),
+    switch("--resume", "Follow the restores in progress, and retry what has failed"),
+    switch("--cancel", "Cancel the restores of volumes that are in progress"),
+    switch("-d --detach", "Exit once the restore has started"),
+    NO_PROGRESS,
+    LISTEN_ADDR._replace(default="", help="Listen address (default 0.0.0.0:2377)"),
+    *(flag._replace(default="") for flag in ADDRESS_FLAGS[:2]),
+    ADDRESS_FLAGS[2]._replace(default=None),
+)
+def restore(*, detach: bool, quiet: bool, **given: Any) -> None:  # noqa: ANN401 - the values of the flags
+    """Restore volumes, or the whole swarm, from a backup.
+
+    BACKUP is an ID from `backup ls`; the default is the latest. The exit code is 0 once the data is in place. The restore
+    continues if this command is interrupted.
+    """
+    modes = [mode for mode in _FLAGS_OF if given[mode]]
+    if len(modes) != 1:
+        raise wrong_usage("use exactly one of --volume, --swarm, --resume and --cancel")
+    for name, value in given.items():
+        is_given = bool(value) or (name == "wait_for_nodes" and value is not None)
+        if is_given and name not in (*modes, *_FLAGS_OF[modes[0]]):
+            flag = "BACKUP" if name == "backup" else f"--{name.strip('_').replace('_', '-')}"
+            raise wrong_usage(f"{flag} cannot be used with --{modes[0]}")
+    run = _RestoreCommand(current_client(), given, detach=detach, quiet=quiet)
+    try:
+        getattr(run, modes[0])()
+    except KeyboardInterrupt:
+        echo(run.after_interrupt, err=True)
+        raise
+    except SwarmdError as error:
+        raise failure(str(error)) from None
+
+
+class _RestoreCommand:
+    """One run of the command; it has a method for each mode."""
+
+    def __init__(self, client: Client, given: dict[str, Any], *, detach: bool, quiet: bool) -> None:
+        self._client, self._given, self._detach, self._quiet = client, given, detach, quiet
+        self._failover = Failover(Stopwatch())
+        self.after_interrupt = "Run the same command again to continue."
+
+    def volume(self) -> None:
+        """``--volume``."""
+        given = self._given
+        body = {
+            "Backup": given["backup"] or "",
+            "Volumes": given["volume"],
+            "Name": given["as_"] or "",
+            "Replace": given["replace"],
+            "Node": given["node"] or "",
+        }
+        found = self._failover.call(lambda: self._client.post(_PATH, body))
+        show_warnings(found)
+        names = [given["as_"] or text.partition("@")[0] for text in given["volume"]]
+        self._finish(found, names if found["Swarm"] else ())
+
+    def swarm(self) -> None:
+        """``--swarm``; on the manager that it has created already, like ``--resume``."""
+        given = self._given
+        if not (given["repository"] and given["password_file"]):
+            raise wrong_usage("--swarm needs --repository and --password-file")
+        location = parse_location(given["repository"])
+        password = parse_password(_read(given["password_file"], PASSWORD_BYTES_MAX))
+        decisions = self._decisions(_own_environment())
+        if (begun := self._begun(location)) is not None:
+            echo(f"Resuming the restore of backup {begun['BackupID']}")
+            self._finish(self._resumed(begun, decisions))
+            return
+        body = {key: given[name] for name, key in _ADDRESSES.items() if given[name]}
+        body |= {"Repository": location, "Password": password, "Backup": given["backup"] or ""}
+        node_id, missing = self._create_swarm(body | decisions)
+        self.after_interrupt = f"The restore continues: {_RESUME} follows it."
+        found = next(one for one in self._restores() if one["Swarm"])
+        self._describe_swarm(node_id, found)
+        self._finish(found)
+        if missing:
+            raise failure(f"the backup lacks {', '.join(missing)}: build or load the images again")
+
+    def resume(self) -> None:
+        """``--resume``."""
+        decisions, known = self._decisions({}), self._restores()
+        is_for_swarm = any(decisions[key] for key in ("Skip", "Successors", "Replace"))
+        known = [one for one in known if one["Swarm"] or not is_for_swarm]
+        if not known:
+            raise failure(f"there is no {'swarm ' if is_for_swarm else ''}restore to resume")
+        for found in [one for one in known if one["State"] == "running"] or known[:1]:
+            self._finish(self._resumed(found, decisions))
+
+    def cancel(self) -> None:
+        """``--cancel``."""
+        running = [one for one in self._restores() if one["State"] == "running"]
+        if not running:
+            raise failure("no restore is in progress")
+        for found in [one for one in running if not one["Swarm"]] or running:
+            ended = self._client.delete(f"{_PATH}/{found['ID']}")
+            echo(f"Restore {ended['ID']} has ended: {_changed_text(ended)}")
+
+    # ---------------------------------------------------------------------------------- the swarm
+
+    def _decisions(self, environment: dict[str, str]) -> dict[str, Any]:
+        given = self._given
+        if given["env_file"]:
+            environment = parse_environment(_read(given["env_file"], ENVIRONMENT_BYTES_MAX))
+        wait = given["wait_for_nodes"]
+        return {
+            "Skip": given["skip"],
+            "Successors": dict(given["map_node"]),
+            "Replace": given["replace"],
+            "NodeWait": None if wait is None else wait / arguments.NANO,
+            "Environment": environment,
+        }
+
+    def _begun(self, location: str) -> Restore | None:
+        """The restore that an earlier run of the same command has started."""
+        if not (self._client.get("/info").get("Swarm") or {}).get("ControlAvailable"):
+            return None
+        backup = self._given["backup"] or "latest"
+        for found in self._restores():
+            is_latest = backup == "latest" and found["State"] == "running"
+            is_same = is_latest or found["BackupID"].startswith(backup)
+            if found["Swarm"] and found["Repository"] == public_location(location):
+                if is_same:
+                    return found
+                raise failure(
+                    f"this swarm was already restored from backup {found['BackupID']}: to start "
+                    "again, use a new host, or run `swarmctl swarm leave --force` first"
+                )
+        return None
+
+    def _create_swarm(self, body: dict[str, Any]) -> tuple[str, list[str]]:
+        """Returns the id of this node, and the images that could not be loaded."""
+        data, missing = BytesIO(json.dumps(body).encode()), []
+        answer = self._client.upload(f"{_PATH}/swarm", data, content="application/json")
+        for message in messages(answer):
+            if "error" in message:
+                raise failure(message["error"])
+            if "NodeID" in message:
+                return message["NodeID"], missing
+            if "MissingImage" in message:
+                missing.append(message["MissingImage"])
+                message["Warning"] = f"image {missing[-1]} is missing: {message['Reason']}"
+            if "Warning" in message:
+                show_warnings({"Warnings": [message["Warning"]]})
+            elif "Status" in message and not self._quiet:
+                echo(message["Status"])
+        raise failure(f"swarmd has stopped during the restore. {self.after_interrupt}")
+
+    def _describe_swarm(self, node_id: str, found: Restore) -> None:
+        client = self._client
+        print_new_swarm(client, "restored", node_id)
+        if client.get("/swarm")["Spec"]["EncryptionConfig"].get("AutoLockManagers"):
+            print_unlock_key(client)
+            echo("")
+        if len(found["LostNodes"]) > 1:
+            names = ", ".join(sorted(one["Name"] for one in found["LostNodes"]))
+            echo(
+                f"The swarm had the nodes {names}. Join their replacements now: a node with one of "
+                "these names inherits its labels and volumes.\n"
+            )
+        warn_about_credentials(client)
+        paused = "scheduled backups are paused until you run `swarmctl backup configure` again"
+        show_warnings({"Warnings": [paused]})
+
+    # ---------------------------------------------------------------------------------- following
+
+    def _restores(self) -> list[Restore]:
+        found: list[Restore] = self._failover.call(lambda: self._client.get(_PATH))
+        return found
+
+    def _resumed(self, found: Restore, decisions: dict[str, Any]) -> Restore:
+        path = f"{_PATH}/{found['ID']}/resume"
+        after: Restore = self._failover.call(lambda: self._client.post(path, decisions))
+        return after
+
+    def _finish(self, found: Restore, names: Collection[str] = ()) -> None:
+        if self._detach:
+            echo(found["ID"])
+            return
+        self.after_interrupt = f"The restore continues: {_RESUME} follows it."
+        try:
+            found = follow(self._client, found, names, quiet=self._quiet)
+        except (ApiError, CannotConnectError) as error:
+            raise failure(f"{error}\n{self.after_interrupt}") from None
+        if found["State"] == "failed":
+            raise failure(f"the restore failed: {found['Error']}; {_changed_text(found)}")
+        if left := unfinished(found, names):
+            reasons = (
+                f"\n  {name}: {one['WaitsFor']}" for name, one in labelled(found) if one in left
+            )
+            raise failure(
+                f"the restore is incomplete, and the tasks of these volumes wait:{''.join(reasons)}\n"
+                f"It continues once that is resolved: {_RESUME} follows it."
+            )
+        if found["Swarm"] and not names:
+            skipped = [name for name, one in labelled(found) if one["Phase"] == "skipped"]
+            without = f", without {', '.join(skipped)}" if skipped else ""
+            echo(f"Restored the swarm from backup {found['BackupID']}{without}")
+            return
+        volumes = [one for one in found["Volumes"] if not names or one["Name"] in names]
+        for one in (one for one in volumes if one["Phase"] == "done"):
+            echo(
+                f"Restored volume {one['Name']} on node {one['Node']} from backup {one['BackupID']}"
+            )
+        if not found["Swarm"]:
+            self._wait_for(sorted({name for one in volumes for name in one["Services"]}))
+
+    def _wait_for(self, services: Sequence[str]) -> None:
+        """The services were stopped for the switch. Jobs were not."""
+        listed = self._failover.call(lambda: self._client.get("/services")) if services else ()
+        for service in listed:
+            name = service["Spec"]["Name"]
+            if name not in services or service.get("JobStatus"):
+                continue
+            try:
+                wait_for_convergence(
+                    self._client,
+                    service["ID"],
+                    name=name,
+                    quiet=self._quiet,
+                    is_changed=False,
+                    timeout_seconds=RESTART_SECONDS,
+                )
+            except click.ClickException as error:
+                raise failure(
+                    f"the data is restored, but service {name} is not running: {error.message}"
+                ) from None
+
+
+def _changed_text(found: Restore) -> str:
+    changed = [one["Name"] for one in found["Volumes"] if one["MayHaveChanged"]]
+    return (
+        f"{', '.join(changed)} may have the backup's data" if changed else "no volume was changed"
+    )
+
+
+def _read(file: Path, bytes_max: int) -> bytes:
+    """Reads enough to notice a file that is too long, also in UTF-16."""
+    with file.open("rb") as opened:
+        return opened.read(4 * bytes_max)
+
+
+def _own_environment() -> dict[str, str]:
+    names = (name for name in ALLOWED_VARIABLES if not name.upper().startswith(_HOST_VARIABLES))
+    return {name: os.environ[name] for name in names if os.environ.get(name)}

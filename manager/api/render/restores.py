@@ -1,0 +1,62 @@
+"""Restores as JSON. No key and no storage credential is ever shown."""
+
+from typing import Any
+
+from common.model.engine_json import rfc3339
+from common.model.restore import Restore, RestorePhase, RestoreStage, VolumeRestore
+from common.restic.storage import public_location
+from manager.store.state import State
+from manager.volumes.claims import name_of_node
+
+
+def render_restore(state: State, restore: Restore) -> dict[str, Any]:
+    """A restore with its volumes."""
+    lost = {one.id: one.name for one in restore.lost_nodes}
+    volumes = sorted(
+        state.restore.volumes_of(restore.id),
+        key=lambda one: (one.name, lost.get(one.lost_node_id, ""), one.id),
+    )
+    return {
+        "ID": restore.id,
+        "BackupID": restore.backup_id,
+        "Repository": public_location(restore.repository),
+        "Swarm": restore.is_swarm,
+        "State": "running" if restore.is_active else "failed" if restore.error else "complete",
+        "Error": restore.error,
+        "StartedAt": rfc3339(restore.created_at),
+        "EndedAt": rfc3339(restore.ended_at),
+        "NodeWaitSeconds": restore.node_wait_seconds,
+        "LostNodes": [
+            {
+                "Name": one.name,
+                "Role": one.role.value,
+                "Labels": dict(one.labels),
+                "Successor": one.successor_id and name_of_node(state, one.successor_id),
+            }
+            for one in restore.lost_nodes
+        ],
+        "Volumes": [
+            _volume(state, restore, one, lost.get(one.lost_node_id, "")) for one in volumes
+        ],
+    }
+
+
+def _volume(state: State, restore: Restore, volume: VolumeRestore, lost: str) -> dict[str, Any]:
+    source, phase = volume.source, volume.phase.value
+    total = source.size_bytes if source else 0
+    if volume.phase is RestorePhase.FETCHING and volume.progress.stage is RestoreStage.STAGED:
+        phase = "stopping" if restore.stopped_at else "staged"
+    return {
+        "ID": volume.id,
+        "Name": volume.name,
+        "BackupID": source.backup_id if source else "",
+        "Node": volume.node_id and name_of_node(state, volume.node_id),
+        "LostNode": lost,
+        "Services": list(volume.services),
+        "Phase": phase,
+        "WaitsFor": volume.waits_for,
+        "Blocked": volume.is_blocked,
+        "MayHaveChanged": volume.may_be_installed and not volume.progress.error,
+        "BytesDone": min(volume.progress.bytes_done, total),
+        "BytesTotal": total,
+    }

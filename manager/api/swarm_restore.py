@@ -1,0 +1,227 @@
+"""``POST /swarmd/restores/swarm``: creates a swarm from a backup, on a node outside any swarm.
+
+It reads the manifest and the state, loads the images, and only then creates the swarm. Until that last step the request
+can simply be repeated; afterwards the leader restores the volumes (``manager.restores``).
+"""
+
+import asyncio
+import io
+import json
+import random  # noqa: TID251 - only named as a type
+import tempfile
+from collections.abc import AsyncIterator, Awaitable, Callable
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Any, Final
+
+from aiohttp import web
+
+from common.access.audit import audit_object, audit_outcome
+from common.aio.gather import gather_all, run_alongside
+from common.encoding.backup_manifest import (
+    IMAGE_FILE,
+    MANIFEST_FILE,
+    MANIFEST_TAG,
+    STATE_FILE,
+    Manifest,
+    backup_tag,
+    parse_manifest,
+)
+from common.engine_api.http import read_json
+from common.engine_api.streaming import while_connected
+from common.errors import (
+    ConflictError,
+    InvalidInputError,
+    NotFoundError,
+    SwarmdError,
+    TooLargeError,
+)
+from common.ids import id_source
+from common.model.backup import ImageBackup
+from common.model.engine_json import parse, rfc3339
+from common.pki.tokens import new_token
+from common.restic.client import Restic, Snapshot
+from common.restic.errors import Failure, ResticError
+from common.restic.layout import parse_password, state_repository
+from common.restic.storage import parse_location
+from common.system.clock import Clock
+from manager.api.interfaces import InitRequest, LocalEngine, LocalState, SavedState, SwarmNode
+from manager.api.manager_access import swarm_exists
+from manager.api.parse.cluster_spec import parse_init_request
+from manager.api.parse.raw import body_object
+from manager.api.restores import parse_decisions
+from manager.api.snapshots import SAVED_BYTES_MAX, read_saved, saved_state
+from manager.backups.records import LATEST, record_of
+from manager.restores.requests import Decisions
+from manager.restores.swarm_state import SwarmSource, restored_objects, swarm_warnings
+from manager.store.snapshot import Copies, pack_snapshot
+from manager.store.state import State
+
+KEEPALIVE_SECONDS: Final = 5.0
+"""The client hears from the node at least this often."""
+CHUNKS_BUFFERED_MAX: Final = 16
+_PERMANENT: Final = (Failure.DAMAGED, Failure.NO_SNAPSHOT)
+Send = Callable[[dict[str, Any]], Awaitable[None]]
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class _Request:
+    repository: str = field(default="", repr=False)
+    password: str = field(default="", repr=False)
+    backup: str = ""
+
+
+class SwarmRestore:
+    """The handler."""
+
+    def __init__(
+        self, node: SwarmNode, engine: LocalEngine, clock: Clock, rng: random.Random
+    ) -> None:
+        self._node, self._engine, self._clock, self._new_id = node, engine, clock, id_source(rng)
+        self._busy = asyncio.Lock()
+
+    async def restore(self, request: web.Request) -> web.StreamResponse:
+        """Streams JSON lines: ``Status``, ``Warning`` and ``MissingImage``, and last ``NodeID`` or ``error``."""
+        raw = body_object(await read_json(request))
+        body, decisions = parse(_Request, raw, "the request"), parse_decisions(raw)
+        init, location = parse_init_request(raw), parse_location(body.repository)
+        password = parse_password(body.password.encode())
+        if self._node.local_state() is not LocalState.INACTIVE:
+            raise swarm_exists()
+        await self._wait_for_turn()
+        try:
+            with tempfile.TemporaryDirectory(prefix="swarmd-restore-") as cache:
+                repository = state_repository(location, password, decisions.environment)
+                restic = Restic(repository, Path(cache))
+                response = web.StreamResponse(headers={"Content-Type": "application/json"})
+                response.enable_chunked_encoding()
+                await response.prepare(request)
+
+                async def send(message: dict[str, Any]) -> None:
+                    await response.write(json.dumps(message).encode() + b"\n")
+
+                async def work() -> None:
+                    try:
+                        async with run_alongside(self._keep_alive(send)):
+                            found = await _find_manifest(restic, body.backup or LATEST)
+                            audit_object(request, found[0].id)
+                            await self._run(restic, location, found, (init, decisions), send)
+                    except SwarmdError as error:
+                        audit_outcome(request, error)
+                        await send({"error": str(error)})
+
+                await while_connected(request, work())
+                return response
+        finally:
+            self._busy.release()
+
+    async def _wait_for_turn(self) -> None:
+        """A request whose client has just been interrupted ends within seconds."""
+        try:
+            async with asyncio.timeout(2 * KEEPALIVE_SECONDS):
+                await self._busy.acquire()
+        except TimeoutError:
+            raise ConflictError("another restore of a swarm is running on this node") from None
+
+    async def _keep_alive(self, send: Send) -> None:
+        while True:
+            await self._clock.sleep(KEEPALIVE_SECONDS)
+            await send({})
+
+    async def _run(
+        self,
+        restic: Restic,
+        location: str,
+        found: tuple[Manifest, str],
+        wanted: tuple[InitRequest, Decisions],
+        send: Send,
+    ) -> None:
+        (manifest, snapshot_id), (init, decisions) = found, wanted
+        started = rfc3339(float(int(manifest.started_at)))
+        await send({"Status": f"Restoring backup {manifest.id} of {started} ({manifest.outcome})"})
+        file = await _download_state(restic, manifest)
+        state = await asyncio.to_thread(read_saved, file)
+        cluster = state.cluster()
+        if cluster is None or cluster.id != manifest.swarm_id:
+            raise InvalidInputError("the backup is damaged: its state is that of another swarm")
+        source = SwarmSource(
+            manifest=manifest,
+            record=record_of(manifest, snapshot_id, location),
+            worker_token=str(new_token(cluster.root_ca.certificate)),
+            manager_token=str(new_token(cluster.root_ca.certificate)),
+        )
+        saved = await asyncio.to_thread(self._first_state, state, source, decisions)
+        for warning in await asyncio.to_thread(list, swarm_warnings(state)):
+            await send({"Warning": warning})
+        for number, image in enumerate(manifest.images, 1):
+            name = next(iter(image.tags), f"{image.name}@{image.digest}")
+            if not image.error:
+                await send({"Status": f"Loading image {name} ({number}/{len(manifest.images)})"})
+            if why := image.error or await self._load(restic, image):
+                await send({"MissingImage": name, "Reason": why})
+        await send({"NodeID": await self._node.restore(init, saved)})
+
+    def _first_state(self, state: State, source: SwarmSource, decisions: Decisions) -> SavedState:
+        objects = restored_objects(state, source, decisions, self._clock.now(), self._new_id)
+        copies = Copies(
+            index=state.index, epoch=state.epoch, objects=objects, requests=(), answers=()
+        )
+        return saved_state(state, lambda: pack_snapshot(copies))
+
+    async def _load(self, restic: Restic, image: ImageBackup) -> str:
+        """Returns why the backup's copy is unusable: one image must not prevent the restore of all else."""
+        queue: asyncio.Queue[bytes] = asyncio.Queue(CHUNKS_BUFFERED_MAX)
+
+        async def download() -> None:
+            await restic.dump(image.snapshot_id, IMAGE_FILE, queue.put)
+            await queue.put(b"")
+
+        async def chunks() -> AsyncIterator[bytes]:
+            while chunk := await queue.get():
+                yield chunk
+
+        try:
+            await gather_all([download(), self._engine.load_images(chunks())])
+        except InvalidInputError as error:
+            return str(error)
+        except ResticError as error:
+            if error.failure not in _PERMANENT:
+                raise
+            return str(error)
+        return ""
+
+
+async def _find_manifest(restic: Restic, reference: str) -> tuple[Manifest, str]:
+    """The manifest of the newest backup, or of the one whose id begins so; and the id of its snapshot."""
+    manifests = [one for one in await restic.snapshots() if MANIFEST_TAG in one.tags]
+    if not manifests:
+        raise NotFoundError(f"repository {restic.location} has no backups")
+    found = manifests[-1:]
+    if reference != LATEST:
+        found = [one for one in manifests if _backup_id(one).startswith(reference)]
+    if len({_backup_id(one) for one in found}) != 1:
+        newest = (
+            f"{_backup_id(one)} ({rfc3339(float(int(one.time)))})" for one in manifests[::-1][:10]
+        )
+        raise NotFoundError(
+            f"backup {reference[:100]} {'is ambiguous' if found else 'not found'}",
+            hint=f"the newest backups are {', '.join(newest)}",
+        )
+    return parse_manifest(await restic.read_file(found[-1].id, MANIFEST_FILE)), found[-1].id
+
+
+def _backup_id(snapshot: Snapshot) -> str:
+    prefix = backup_tag("")
+    return next((tag.removeprefix(prefix) for tag in snapshot.tags if tag.startswith(prefix)), "")
+
+
+async def _download_state(restic: Restic, manifest: Manifest) -> io.BytesIO:
+    """Into memory: it has every secret of the swarm."""
+    file = io.BytesIO()
+
+    async def write(data: bytes) -> None:
+        if file.tell() + file.write(data) > SAVED_BYTES_MAX:
+            raise TooLargeError(f"the saved cluster is too large: over {SAVED_BYTES_MAX} bytes")
+
+    await restic.dump(manifest.state_snapshot_id, STATE_FILE, write)
+    return file
