@@ -92,7 +92,7 @@ class RestoreSource:
     series: str
     snapshot_id: str
     key: str = field(default="", repr=False)
-    """The password of the series' repository; cleared when the volume is finished."""
+    """The password of the series' repository; cleared when the restore has ended."""
     size_bytes: int = 0
     labels: Mapping[str, str] = field(default_factory=dict)
 

@@ -34,10 +34,11 @@ class Cluster(cluster.Cluster[Host]):
         hosts: Sequence[str],
         *,
         disk_bytes: int | None = None,
+        network: str = NETWORK,
     ) -> None:
         """Hosts that are not there before ``make``; each on a small disk of its own when ``disk_bytes`` is given."""
         self.name, self.directory = name, directory
-        switch = Switch(name, NETWORK)
+        switch = Switch(name, network)
         made = {
             host: Host(
                 f"{name}-{host}",
@@ -99,10 +100,12 @@ class Cluster(cluster.Cluster[Host]):
 
 
 @contextlib.contextmanager
-def lab(name: str, hosts: Sequence[str], *, disk_bytes: int | None = None) -> Iterator[Cluster]:
+def lab(
+    name: str, hosts: Sequence[str], *, disk_bytes: int | None = None, network: str = NETWORK
+) -> Iterator[Cluster]:
     """Made hosts for as long as the context lasts; after a failure their logs are shown."""
     directory = Path(tempfile.mkdtemp(prefix=f"{name}-"))
-    cluster = Cluster(name, directory, hosts, disk_bytes=disk_bytes)
+    cluster = Cluster(name, directory, hosts, disk_bytes=disk_bytes, network=network)
     try:
         cluster.make()
         yield cluster

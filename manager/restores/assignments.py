@@ -1,10 +1,7 @@
 """What each agent is sent about the volumes that it restores."""
 
-from collections.abc import Iterable
-
-from common.model.restore import AssignedRestore, RestorePhase, VolumeRestore
+from common.model.restore import AssignedRestore, RestorePhase
 from manager.store.state import State
-from manager.store.watch import Changed
 
 
 def restore_assignments(state: State, node_id: str) -> tuple[AssignedRestore, ...]:
@@ -23,13 +20,3 @@ def restore_assignments(state: State, node_id: str) -> tuple[AssignedRestore, ..
         for volume in state.restore.assigned_to(node_id)
         if volume.source is not None and (restore := state.restores.get(volume.restore_id))
     )
-
-
-def affected_nodes(_state: State, changed: Changed) -> Iterable[str]:
-    """The nodes whose assigned restores a change may affect."""
-    versions = [one for one in (changed.old, changed.new) if isinstance(one, VolumeRestore)]
-    assigned = {
-        (one.node_id, one.phase, one.attempt, one.replaces) for one in versions if one.is_assigned
-    }
-    is_progress = len(assigned) == 1 and [one.is_assigned for one in versions] == [True, True]
-    return () if is_progress else {node_id for node_id, *_ in assigned}

@@ -148,7 +148,7 @@ class Placement:
         suitable: Collection[Node],
     ) -> str:
         if not self._nodes:
-            return "no node is ready and active"
+            return "no node is ready and active, and has restic and free disk space"
         if suitable:
             return (
                 f"it is the copy from {lost.name}, and every suitable node has another copy of that "
@@ -170,4 +170,10 @@ class Placement:
 
 def can_restore(node: Node) -> bool:
     """Whether the node can be given a volume."""
-    return is_open(node) and supports(node, BACKUPS) and not node.description.disk_fault
+    description = node.description
+    return (
+        is_open(node)
+        and supports(node, BACKUPS)
+        and description.has_restic
+        and not description.disk_fault
+    )

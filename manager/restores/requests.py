@@ -300,7 +300,7 @@ def _default_node(state: State, saved: VolumeBackup, name: str) -> Node:
     services = state.volumes.services_mounting(name)
     nodes = [node for node in state.nodes.values() if can_restore(node)]
     if not nodes:
-        raise ConflictError("no node is ready and active")
+        raise ConflictError("no node is ready and active, and has restic and free disk space")
     return min(
         nodes, key=lambda one: (not suits_all(services, one), one.id != saved.node_id, one.id)
     )
@@ -312,6 +312,8 @@ def _check_target(state: State, name: str, node: Node) -> None:
         raise ConflictError(f"node {host} is down", hint="choose another one with --node")
     if not supports(node, BACKUPS):
         raise ConflictError(f"node {host} runs a release that cannot restore volumes")
+    if not node.description.has_restic:
+        raise ConflictError(f"restic is not installed on node {host}")
     if any(move.is_active for move in state.volumes.moves_of(name)):
         raise ConflictError(f"volume {name} is being moved", hint="wait for the move or cancel it")
     if copy is not None and (copy.stale or has_options(copy)):

@@ -10,6 +10,7 @@ in a swarm restore, each volume is retried, because giving up would start servic
 from collections import Counter, defaultdict
 from collections.abc import Collection, Iterator, Sequence
 from dataclasses import replace
+from itertools import islice
 from typing import Final
 
 from common.model.node import NodeState, node_name
@@ -54,6 +55,10 @@ def advance(state: State, restore: Restore, now: float) -> Verdict:
         return Verdict(changes=(Update(object=replace(restore, ended_at=now, environment={})),))
     if restore.node_wait_seconds and node_wait_ends_at(state, restore) <= now:
         return Verdict(changes=(Update(object=replace(restore, node_wait_seconds=0.0)),))
+    if restore.is_swarm and (
+        again := tuple(islice(_lost_again(state, volumes), CHANGES_PER_LOOK_MAX))
+    ):
+        return Verdict(changes=again)
     look = _Look(state, restore, volumes, now)
     return look.decide() if restore.is_swarm else look.decide_together()
 
@@ -64,10 +69,9 @@ def fail(restore: Restore, error: str, now: float) -> Change:
 
 
 def finished(volume: VolumeRestore, phase: RestorePhase) -> VolumeRestore:
-    """The volume in a final phase, without its key."""
-    source = volume.source and replace(volume.source, key="")
+    """The volume in a final phase."""
     volume = replace(volume, may_be_installed=_may_have_changed(volume))
-    return replace(volume, phase=phase, source=source, waits_for="", is_blocked=False)
+    return replace(volume, phase=phase, waits_for="", is_blocked=False)
 
 
 def _may_have_changed(volume: VolumeRestore) -> bool:
@@ -75,11 +79,29 @@ def _may_have_changed(volume: VolumeRestore) -> bool:
     return volume.may_be_installed and not volume.progress.error
 
 
+def _closed(volume: VolumeRestore) -> VolumeRestore:
+    """A volume of an ended restore, without its key."""
+    volume = replace(volume, source=volume.source and replace(volume.source, key=""))
+    return volume if volume.is_finished else finished(volume, RestorePhase.FAILED)
+
+
+def _lost_again(state: State, volumes: Sequence[VolumeRestore]) -> Iterator[Change]:
+    """Restores a volume once more if its node was removed before the rest of its group arrived."""
+    waiting = {volume.group for volume in volumes if not volume.is_finished}
+    for volume in volumes:
+        is_lost = volume.phase is RestorePhase.DONE and volume.node_id not in state.nodes
+        if is_lost and volume.group in waiting:
+            if (copy := state.volumes.copy(volume.name, volume.node_id)) is not None:
+                yield Delete(table="volume", id=copy.id)
+            again = replace(volume, phase=RestorePhase.WAITING, progress=RestoreProgress())
+            yield Update(object=again)
+
+
 def _after_the_end(
     state: State, restore: Restore, volumes: Sequence[VolumeRestore], now: float
 ) -> Verdict:
-    if left := [volume for volume in volumes if not volume.is_finished][:CHANGES_PER_LOOK_MAX]:
-        return Verdict(changes=tuple(Update(object=finished(v, RestorePhase.FAILED)) for v in left))
+    if left := [after for one in volumes if (after := _closed(one)) != one][:CHANGES_PER_LOOK_MAX]:
+        return Verdict(changes=tuple(Update(object=volume) for volume in left))
     later = sum(one.created_at > restore.created_at for one in state.restores.values())
     if now < restore.ended_at + KEPT_SECONDS and later < KEPT_MAX:
         return Verdict(look_again_at=restore.ended_at + KEPT_SECONDS)

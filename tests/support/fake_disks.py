@@ -6,6 +6,7 @@ from dataclasses import dataclass, field, replace
 from common.features import VOLUMES, supports
 from common.model.cluster import Cluster
 from common.model.node import Node, NodeState
+from common.model.restore import VolumeRestore
 from common.model.service import Service
 from common.model.task import Task, TaskState
 from common.model.volume import (
@@ -41,7 +42,7 @@ class FakeDisks:
     """A loop over nodes. A move copies for ``copy_seconds``, and synchronizes for ``sync_seconds``."""
 
     name = "pretended disks"
-    kinds = (Cluster, Node, Service, Task, VolumeCopy, VolumeMove)
+    kinds = (Cluster, Node, Service, Task, VolumeCopy, VolumeMove, VolumeRestore)
     settle_seconds = 0.0
 
     def __init__(self) -> None:
