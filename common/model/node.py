@@ -99,6 +99,8 @@ class NodeDescription:
     """What its release supports (``common.features``)."""
     has_restic: bool = field(default=False, metadata=NOT_IN_JSON)
     """Whether restic is installed, which backups and restores need."""
+    snapshot_fault: str = field(default="", metadata=NOT_IN_JSON)
+    """Why this manager's last local snapshot failed; "" if it did not."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
