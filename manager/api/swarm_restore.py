@@ -18,15 +18,6 @@ from aiohttp import web
 
 from common.access.audit import audit_object, audit_outcome
 from common.aio.gather import gather_all, run_alongside
-from common.encoding.backup_manifest import (
-    IMAGE_FILE,
-    MANIFEST_FILE,
-    MANIFEST_TAG,
-    STATE_FILE,
-    Manifest,
-    backup_tag,
-    parse_manifest,
-)
 from common.engine_api.http import read_json
 from common.engine_api.streaming import while_connected
 from common.errors import (
@@ -43,6 +34,15 @@ from common.pki.tokens import new_token
 from common.restic.client import Restic, Snapshot
 from common.restic.errors import Failure, ResticError
 from common.restic.layout import parse_password, state_repository
+from common.restic.manifest import (
+    IMAGE_FILE,
+    MANIFEST_FILE,
+    MANIFEST_TAG,
+    STATE_FILE,
+    Manifest,
+    backup_tag,
+    parse_manifest,
+)
 from common.restic.storage import parse_location
 from common.system.clock import Clock
 from manager.api.interfaces import InitRequest, LocalEngine, LocalState, SavedState, SwarmNode

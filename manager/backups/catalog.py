@@ -6,10 +6,10 @@ from dataclasses import replace
 from typing import Final, TypeVar
 
 from common.aio.gather import first_error
-from common.encoding.backup_manifest import MANIFEST_FILE, MANIFEST_TAG, parse_manifest
 from common.errors import ConflictError
 from common.model.backup import Backup, BackupOutcome
 from common.restic.client import Snapshot
+from common.restic.manifest import MANIFEST_FILE, MANIFEST_TAG, parse_manifest
 from common.restic.storage import public_location
 from manager.backups.interfaces import Repository
 from manager.backups.records import record_of

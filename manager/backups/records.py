@@ -2,9 +2,9 @@
 
 from collections.abc import Iterator
 
-from common.encoding.backup_manifest import Manifest
 from common.errors import InvalidInputError, NotFoundError
 from common.model.backup import Backup, BackupPhase
+from common.restic.manifest import Manifest
 from manager.store.state import State
 
 LATEST = "latest"

@@ -4,8 +4,8 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from datetime import datetime
 from typing import Final, Protocol
 
-from common.encoding.backup_manifest import backup_tag
 from common.model.backup import Backup, BackupOutcome, BackupSpec, Retention
+from common.restic.manifest import backup_tag
 from common.services.schedule import time_zone
 from manager.backups.records import newest_first, snapshots_of
 from manager.store.state import State

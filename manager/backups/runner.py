@@ -7,15 +7,6 @@ from contextlib import aclosing
 from dataclasses import replace
 from typing import Final
 
-from common.encoding.backup_manifest import (
-    IMAGE_FILE,
-    MANIFEST_FILE,
-    MANIFEST_TAG,
-    STATE_FILE,
-    Manifest,
-    backup_tag,
-    pack_manifest,
-)
 from common.encoding.codec import encode
 from common.errors import ConflictError, SwarmdError, TooLargeError, UnavailableError
 from common.model.backup import (
@@ -27,6 +18,15 @@ from common.model.backup import (
     VolumeBackup,
 )
 from common.restic.errors import Failure, ResticError
+from common.restic.manifest import (
+    IMAGE_FILE,
+    MANIFEST_FILE,
+    MANIFEST_TAG,
+    STATE_FILE,
+    Manifest,
+    backup_tag,
+    pack_manifest,
+)
 from common.system.clock import Clock
 from manager.backups import transitions
 from manager.backups.catalog import for_each, reconciled, unknown_backups

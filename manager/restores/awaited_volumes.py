@@ -3,13 +3,13 @@
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
 
-from common.encoding.backup_manifest import Manifest
 from common.errors import InvalidInputError
 from common.model.container_spec import MountType
 from common.model.restore import VolumeRestore
 from common.model.service import Service
 from common.model.task import Task
 from common.model.volume import VolumeCopy, VolumeUser
+from common.restic.manifest import Manifest
 from common.services.service_volumes import slot_of_volume, volumes_of_service, volumes_of_task
 from common.services.template import expand, facts_of
 from common.services.volume_labels import is_pinned

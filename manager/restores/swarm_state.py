@@ -7,13 +7,13 @@ from collections.abc import Collection, Iterator, Sequence
 from dataclasses import dataclass, replace
 from typing import Final
 
-from common.encoding.backup_manifest import Manifest
 from common.model.backup import Backup
 from common.model.cluster import Cluster
 from common.model.node import node_name
 from common.model.restore import LostNode, Restore, VolumeRestore
 from common.model.service import Service
 from common.model.task import Task, TaskState, TaskStatus
+from common.restic.manifest import Manifest
 from common.services.constraints import parse_constraints
 from common.services.jobs import Kind, is_per_node, kind_of
 from common.services.schedule import next_instant

@@ -5,7 +5,6 @@ from collections.abc import AsyncIterator, Iterable, Mapping
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, field, replace
 
-from common.encoding.backup_manifest import Manifest
 from common.features import SUPPORTED
 from common.ids import id_source
 from common.model.backup import Backup, BackupOutcome, BackupPhase, VolumeBackup
@@ -21,6 +20,7 @@ from common.model.restore import (
 )
 from common.model.service import Mode, Replicated, ServiceSpec
 from common.model.task import Task, TaskSpec, TaskState
+from common.restic.manifest import Manifest
 from common.services.service_volumes import volumes_of_task
 from manager.control.loop import run_loop
 from manager.dispatcher.restore_reports import restore_updates

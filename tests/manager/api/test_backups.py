@@ -7,11 +7,11 @@ from typing import Any
 
 import pytest
 
-from common.encoding.backup_manifest import MANIFEST_TAG, Manifest, pack_manifest
 from common.features import SUPPORTED
 from common.model.backup import VolumeBackup
 from common.restic.client import Lock
 from common.restic.errors import Failure
+from common.restic.manifest import MANIFEST_TAG, Manifest, pack_manifest
 from manager.store.changes import Update
 from tests.support.api_swarm import ApiSwarm
 from tests.support.builders import node

@@ -6,7 +6,6 @@ from dataclasses import replace
 
 import pytest
 
-from common.encoding.backup_manifest import MANIFEST_TAG, parse_manifest
 from common.errors import InvalidInputError
 from common.model.backup import Backup, BackupOutcome, BackupPhase, Consistency, ImageBackup
 from common.model.container_spec import ContainerSpec
@@ -16,6 +15,7 @@ from common.model.service import Global, Replicated, ServiceSpec
 from common.model.task import TaskSpec, TaskState
 from common.restic.client import Lock
 from common.restic.errors import Failure
+from common.restic.manifest import MANIFEST_TAG, parse_manifest
 from manager.backups import transitions
 from manager.backups.last_good import last_good
 from manager.backups.records import failures_of, snapshots_of

@@ -17,13 +17,13 @@ from typing import Final
 
 from common.aio.gather import gather_all
 from common.aio.isolated_task import run_isolated
-from common.encoding.backup_manifest import backup_tag
 from common.errors import ConflictError, SwarmdError
 from common.model.backup import PartDump, PartPhase, PartProgress, PartStage, SavedVolume
 from common.protocol.volume_messages import AssignedPart
 from common.restic.cache import CACHE_DIRECTORY
 from common.restic.client import Progress, Restic, Summary
 from common.restic.layout import DATA_DIRECTORY, DUMP_FILE
+from common.restic.manifest import backup_tag
 from worker.agent.backups.dump import dump_output
 from worker.agent.backups.hold import BackupDependencies, hold_volumes
 from worker.volumes.change_times import settle, touch_suspects

@@ -5,10 +5,10 @@ from dataclasses import replace
 
 import pytest
 
-from common.encoding.backup_manifest import Manifest, pack_manifest, parse_manifest
 from common.errors import InvalidInputError
 from common.model.backup import BackupOutcome, ImageBackup, VolumeBackup
 from common.model.volume import VolumeUser
+from common.restic.manifest import Manifest, pack_manifest, parse_manifest
 
 DB = VolumeBackup(
     name="db", series="db", users=(VolumeUser(service="db", slot=1),), snapshot_id="a" * 64
