@@ -30,7 +30,6 @@ from common.encoding.backup_manifest import (
 from common.engine_api.http import read_json
 from common.engine_api.streaming import while_connected
 from common.errors import (
-    ConflictError,
     InvalidInputError,
     NotFoundError,
     SwarmdError,
@@ -78,7 +77,6 @@ class SwarmRestore:
         self, node: SwarmNode, engine: LocalEngine, clock: Clock, rng: random.Random
     ) -> None:
         self._node, self._engine, self._clock, self._new_id = node, engine, clock, id_source(rng)
-        self._busy = asyncio.Lock()
 
     async def restore(self, request: web.Request) -> web.StreamResponse:
         """Streams JSON lines: ``Status``, ``Warning`` and ``MissingImage``, and last ``NodeID`` or ``error``."""
@@ -88,40 +86,28 @@ class SwarmRestore:
         password = parse_password(body.password.encode())
         if self._node.local_state() is not LocalState.INACTIVE:
             raise swarm_exists()
-        await self._wait_for_turn()
-        try:
-            with tempfile.TemporaryDirectory(prefix="swarmd-restore-") as cache:
-                repository = state_repository(location, password, decisions.environment)
-                restic = Restic(repository, Path(cache))
-                response = web.StreamResponse(headers={"Content-Type": "application/json"})
-                response.enable_chunked_encoding()
-                await response.prepare(request)
+        repository = state_repository(location, password, decisions.environment)
+        with tempfile.TemporaryDirectory(prefix="swarmd-restore-") as cache:
+            restic = Restic(repository, Path(cache))
+            response = web.StreamResponse(headers={"Content-Type": "application/json"})
+            response.enable_chunked_encoding()
+            await response.prepare(request)
 
-                async def send(message: dict[str, Any]) -> None:
-                    await response.write(json.dumps(message).encode() + b"\n")
+            async def send(message: dict[str, Any]) -> None:
+                await response.write(json.dumps(message).encode() + b"\n")
 
-                async def work() -> None:
-                    try:
-                        async with run_alongside(self._keep_alive(send)):
-                            found = await _find_manifest(restic, body.backup or LATEST)
-                            audit_object(request, found[0].id)
-                            await self._run(restic, location, found, (init, decisions), send)
-                    except SwarmdError as error:
-                        audit_outcome(request, error)
-                        await send({"error": str(error)})
+            async def work() -> None:
+                try:
+                    async with run_alongside(self._keep_alive(send)):
+                        found = await _find_manifest(restic, body.backup or LATEST)
+                        audit_object(request, found[0].id)
+                        await self._run(restic, location, found, (init, decisions), send)
+                except SwarmdError as error:
+                    audit_outcome(request, error)
+                    await send({"error": str(error)})
 
-                await while_connected(request, work())
-                return response
-        finally:
-            self._busy.release()
-
-    async def _wait_for_turn(self) -> None:
-        """A request whose client has just been interrupted ends within seconds."""
-        try:
-            async with asyncio.timeout(2 * KEEPALIVE_SECONDS):
-                await self._busy.acquire()
-        except TimeoutError:
-            raise ConflictError("another restore of a swarm is running on this node") from None
+            await while_connected(request, work())
+        return response
 
     async def _keep_alive(self, send: Send) -> None:
         while True:
