@@ -5,7 +5,7 @@ import contextlib
 import logging
 import random  # noqa: TID251 - only named as a type
 import re
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import AsyncIterator, Collection, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import cached_property, partial
 from pathlib import Path
@@ -484,6 +484,10 @@ class WorkerNode:
             UnavailableError: the leader does not answer.
         """
         return await self._named_images.resolve_image(image, auth)
+
+    async def load_images(self, archive: AsyncIterator[bytes]) -> None:
+        """Loads the images of an archive."""
+        await self._images.load(archive)
 
     async def image_manifest(
         self, name: Reference, registry_auth: str, *, is_filtered: bool = False

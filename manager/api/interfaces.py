@@ -1,6 +1,14 @@
 """The interfaces that the API needs: this node, its manager, its engine."""
 
-from collections.abc import AsyncGenerator, Callable, Collection, Iterator, Mapping, Sequence
+from collections.abc import (
+    AsyncGenerator,
+    AsyncIterator,
+    Callable,
+    Collection,
+    Iterator,
+    Mapping,
+    Sequence,
+)
 from dataclasses import dataclass, field
 from enum import StrEnum
 from typing import Any, Protocol
@@ -309,6 +317,14 @@ class LocalEngine(Protocol):
 
         Raises:
             SwarmdError: the registry has none, refuses, or cannot be reached.
+        """
+        ...
+
+    async def load_images(self, archive: AsyncIterator[bytes]) -> None:
+        """Loads the images of an archive, as ``POST /images/load`` does.
+
+        Raises:
+            InvalidInputError: the archive is damaged.
         """
         ...
 

@@ -75,6 +75,20 @@ def routes(
 
         return handle
 
+    def restores(name: str) -> _Handler:
+        async def handle(request: web.Request) -> web.StreamResponse:
+            from manager.api.restores import Restores  # noqa: PLC0415 - only for a restore
+
+            handler: _Handler = getattr(Restores(node, clock, rng), name)
+            return await handler(request)
+
+        return handle
+
+    async def restore_swarm(request: web.Request) -> web.StreamResponse:
+        from manager.api.swarm_restore import SwarmRestore  # noqa: PLC0415 - as above
+
+        return await SwarmRestore(node, engine, clock, rng).restore(request)
+
     return [
         web.get("/_ping", system.ping),
         web.get("/version", system.version),
@@ -86,6 +100,7 @@ def routes(
         web.post("/swarm/leave", swarm.leave),
         web.post("/swarm/unlock", swarm.unlock),
         web.post("/swarm/snapshot", snapshots.restore),
+        web.post("/swarmd/restores/swarm", restore_swarm),
         # networks, also node-local ones
         web.get("/networks", networks.list),
         web.get("/networks/", networks.list),
@@ -141,6 +156,11 @@ def routes(
                 web.post("/swarmd/backups/unlock", backups("unlock")),
                 web.get("/swarmd/backups/{id}", backups("inspect")),
                 web.post("/swarmd/backups/{id}/cancel", backups("cancel")),
+                web.get("/swarmd/restores", restores("list")),
+                web.post("/swarmd/restores", restores("create")),
+                web.get("/swarmd/restores/{id}", restores("inspect")),
+                web.delete("/swarmd/restores/{id}", restores("cancel")),
+                web.post("/swarmd/restores/{id}/resume", restores("resume")),
                 # nodes
                 web.get("/nodes", nodes.list),
                 web.get("/nodes/{id}", nodes.inspect),

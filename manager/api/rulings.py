@@ -88,6 +88,12 @@ _RULINGS: Final[Rulings] = {
     ("POST", "/swarmd/backups/unlock"): ADMIN_ONLY,
     ("GET", "/swarmd/backups/{id}"): _VIEW,
     ("POST", "/swarmd/backups/{id}/cancel"): ADMIN_ONLY,
+    ("GET", "/swarmd/restores"): _VIEW,
+    ("POST", "/swarmd/restores"): ADMIN_ONLY,
+    ("POST", "/swarmd/restores/swarm"): ADMIN_ONLY,
+    ("GET", "/swarmd/restores/{id}"): _VIEW,
+    ("DELETE", "/swarmd/restores/{id}"): ADMIN_ONLY,
+    ("POST", "/swarmd/restores/{id}/resume"): ADMIN_ONLY,
     # services
     ("GET", "/services"): ANY_ROLE,
     ("POST", "/services/create"): _DEPLOY,

@@ -4,14 +4,13 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import Final
 
-from common.services.backup_labels import is_backed_up
-
 from common.model.backup import VolumeBackup
 from common.model.container_spec import Mount, MountType
 from common.model.node import NodeState
 from common.model.service import Service
 from common.model.volume import VolumeCopy
 from common.restic.layout import series_name
+from common.services.backup_labels import is_backed_up
 from common.services.service_volumes import (
     NamedVolume,
     depends_on_node_or_task,

@@ -8,8 +8,6 @@ from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
 from typing import Final
 
-from common.services.backup_labels import consistency_of, dump_command, stop_seconds
-
 from common.features import BACKUPS, supports
 from common.model.backup import (
     BackupPart,
@@ -24,6 +22,7 @@ from common.model.backup import (
 from common.model.node import Node, NodeState, node_name
 from common.model.service import Service
 from common.model.task import Task, TaskState
+from common.services.backup_labels import consistency_of, dump_command, stop_seconds
 from common.services.disconnect import stop_grace_seconds
 from common.services.service_volumes import volumes_of_task
 from manager.store.changes import Change, Create, Delete, Update

@@ -16,6 +16,7 @@ from manager.health.nodes import (
 )
 from manager.health.problem import ObjectType, Problem, natural
 from manager.health.services import ServiceCheck
+from manager.restores.problems import restore_problems
 from manager.store.state import State
 from manager.volumes.problems import volume_problems
 
@@ -101,7 +102,7 @@ class Survey:
         yield
 
     def _check_volumes(self, services: set[str] | None) -> Iterator[None]:
-        for found in list(volume_problems(self._state)):
+        for found in [*volume_problems(self._state), *restore_problems(self._state)]:
             if services is None or not services.isdisjoint(found.services):
                 problem = Problem(
                     type=ObjectType.VOLUME,

@@ -100,7 +100,7 @@ def is_same_copy(saved: VolumeBackup, name: str, node_id: str, users: Collection
 # ------------------------------------------------------------------------------------ single volumes
 
 
-def start(  # noqa: PLR0913 - the request, and what only the API can look up
+def start(
     state: State,
     backup: Backup,
     wanted: Wanted,

@@ -6,8 +6,6 @@ from collections.abc import AsyncGenerator, AsyncIterator, Iterable
 from contextlib import asynccontextmanager
 from dataclasses import replace
 
-from manager.dispatcher.backup_reports import part_updates
-
 from common.encoding.backup_manifest import backup_tag
 from common.ids import id_source
 from common.model.backup import (
@@ -29,6 +27,7 @@ from manager.backups.driver import drive_backups
 from manager.backups.interfaces import ImageUnavailableError
 from manager.backups.runner import Runner
 from manager.control.loop import run_loop
+from manager.dispatcher.backup_reports import part_updates
 from manager.store.changes import Create, Update
 from manager.store.state import State
 from manager.store.verdict import NewId, Verdict
