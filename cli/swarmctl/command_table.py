@@ -22,7 +22,7 @@ GROUPS: Final[Mapping[str, Mapping[str, str]]] = {
     },
     "access": {"access.commands": "create inspect ls port renew revoke whoami", "access.login": "login"},
     "access trust": {"access.trust": "setup create export inspect ls rm"},
-    "backup": {"commands.backups": "cancel check configure disable inspect ls now status unlock", "commands.backup_restore": "restore"},
+    "backup": {"commands.backups": "cancel check configure disable inspect ls now status unlock", "commands.backup_restore": "restore",},
     "builder": {"build.builder": "prune", "build.command": "build"},
     "compose": {"commands.compose": "setup build config down exec logs ps pull run up"},
     "config": {"commands.config": "create inspect ls rm"},

@@ -20,6 +20,7 @@ import tempfile
 import time
 from pathlib import Path
 
+from integration.chaos.backups import run_backups
 from integration.chaos.heartbeats import keep_busy
 from integration.chaos.managers import kill_managers_for_real
 from integration.chaos.networks import hunt_stale_networks
@@ -215,6 +216,7 @@ PARTS = {
     "networks": hunt_stale_networks,
     "operations": work_a_week,
     "stateful": run_stateful,
+    "backups": run_backups,
     "releases": run_releases,
     "upgrade": run_upgrades,
 }

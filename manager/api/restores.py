@@ -153,8 +153,9 @@ def _resumed(state: State, restore: Restore, decisions: requests.Decisions) -> S
         check_storage(restore.repository, decisions.environment)
     volumes = list(state.restore.volumes_of(restore.id))
     after, after_volumes = requests.decided(restore, volumes, decisions)
-    pairs = ((restore, after), *zip(volumes, after_volumes, strict=True))
-    return [Update(object=new) for old, new in pairs if new != old]
+    pairs = zip(volumes, after_volumes, strict=True)
+    changes = [Update(object=new) for old, new in pairs if new != old]
+    return changes if after == restore else [Update(object=after), *changes]
 
 
 def _find(state: State, restore_id: str) -> Restore:

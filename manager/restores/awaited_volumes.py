@@ -1,4 +1,4 @@
-"""The volumes that a restored swarm waits for: those in the backup, and those that services had and the backup lacks."""
+"""The volumes that a restored swarm waits for: those in the backup, and those of its services that the backup lacks."""
 
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace

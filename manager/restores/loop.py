@@ -26,24 +26,26 @@ class RestoreLoop:
 
     def touched(self, state: State, changed: Changed) -> Iterable[str]:
         """The restore of a volume, and the restores that wait for a node, a constraint or the end of a task."""
-        if not state.restores:
+        if not state.restores or _only_counts_bytes(changed):
             return ()
+        volumes: Iterable[VolumeRestore]
         match changed.new or changed.old:
-            case VolumeRestore(restore_id=restore_id):
-                return () if _only_counts_bytes(changed) else (restore_id,)
+            case VolumeRestore() as volume:
+                volumes = (volume,)
             case VolumeCopy(name=name):
-                return [one.restore_id for one in state.restore.named(name) if one.is_assigned]
+                volumes = (one for one in state.restore.named(name) if one.is_assigned)
             case Task(node_id=node_id, status=status):
                 has_ended = changed.new is None or status.state > TaskState.RUNNING
-                assigned = state.restore.assigned_to(node_id) if has_ended else ()
-                return [one.restore_id for one in assigned]
+                volumes = state.restore.assigned_to(node_id) if has_ended else ()
             case Service(spec=spec):
-                volumes = state.restore.of_service(spec.name)
-                return [one.restore_id for one in volumes if not one.is_finished]
+                volumes = (
+                    one for one in state.restore.of_service(spec.name) if not one.is_finished
+                )
             case BackupPart(node_id=node_id):
-                return [one.restore_id for one in state.restore.assigned_to(node_id)]
+                volumes = state.restore.assigned_to(node_id)
             case _:
                 return list(state.restores)
+        return [volume.restore_id for volume in volumes]
 
     def reconcile(self, state: State, key: str, now: float, new_id: NewId) -> Verdict:  # noqa: ARG002 - a Loop's
         """Decides about one restore."""

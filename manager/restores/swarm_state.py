@@ -5,7 +5,7 @@ It is computed before the swarm exists, so there is no moment at which a task co
 
 from collections.abc import Collection, Iterator, Sequence
 from dataclasses import dataclass, replace
-from typing import Final
+from typing import Final, TypeVar
 
 from common.encoding.backup_manifest import Manifest
 from common.model.backup import Backup
@@ -35,6 +35,7 @@ NODE_WAIT_SECONDS: Final = 120.0
 """The default for ``Restore.node_wait_seconds``."""
 NODE_LOST: Final = "its node was lost, and the swarm was restored from a backup"
 _DROPPED: Final = ("node", "volume", "volume_move", "backup_part", "restore", "volume_restore")
+S = TypeVar("S", Backup, Restore, VolumeRestore)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -92,7 +93,7 @@ def swarm_warnings(state: State) -> Iterator[str]:
             yield f"global job {name} will run on each new node, as on any node that joins"
 
 
-def _stamped(item: StoredObject, state: State, now: float) -> StoredObject:
+def _stamped(item: S, state: State, now: float) -> S:
     return replace(item, version=state.index, created_at=now, updated_at=now)
 
 

@@ -5,7 +5,6 @@ from collections.abc import Iterator
 from common.model.task import Task
 from manager.store.changes import StoredObject
 from manager.store.state import State
-from manager.store.watch import Changed
 from manager.volumes.holds import HOLD_KINDS, changes_holds, may_have_holds, why_held
 
 
@@ -42,7 +41,7 @@ class HeldTasks:
         item = new or old
         if isinstance(item, Task) or not (self.reasons or may_have_holds(self._state)):
             return
-        if changes_holds(Changed(old, new)) if isinstance(item, HOLD_KINDS) else self.reasons:
+        if changes_holds(old, new) if isinstance(item, HOLD_KINDS) else self.reasons:
             self.is_outdated = True
 
     def recheck(self) -> Iterator[Task]:

@@ -84,20 +84,20 @@ def why_held(state: State, task: Task) -> str:
     return ""
 
 
-def changes_holds(changed: Changed) -> bool:
+def changes_holds(old: object, new: object) -> bool:
     """Whether a change of an object of ``HOLD_KINDS`` is more than a report of progress."""
-    match changed.old, changed.new:
+    match old, new:
         case BackupPart() as before, BackupPart() as part:
             return before.stops_users != part.stops_users
-        case VolumeRestore() as old, VolumeRestore() as new:
-            return old.progress == new.progress or old.phase is not new.phase
+        case VolumeRestore() as earlier, VolumeRestore() as volume:
+            return earlier.progress == volume.progress or earlier.phase is not volume.phase
         case _:
             return True
 
 
 def held_services(state: State, changed: Changed) -> Iterable[str]:
     """The ids of the services whose tasks a change of an object of ``HOLD_KINDS`` may stop or release."""
-    if not changes_holds(changed):
+    if not changes_holds(changed.old, changed.new):
         return ()
     match changed.new or changed.old:
         case BackupPart(stops=stops):

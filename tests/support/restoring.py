@@ -100,10 +100,9 @@ class RestoringAgents:
         assert assigned.source.key == f"key of {assigned.source.series}"
         if (assigned.volume_restore_id, node_id) in self.installs:
             return RestoreProgress(stage=RestoreStage.INSTALLED)
+        assert assigned.replaces or not (name in disk and disk[name].rows)
         if error := self.errors.get(name) or self.errors.get(node_id):
             return RestoreProgress(error=error)
-        if name in disk and disk[name].rows and not assigned.replaces:
-            return RestoreProgress(error=f"volume {name} already exists and is not empty")
         seconds = now - self._since.setdefault(assigned.id, now)
         if seconds < self.fetch_seconds:
             return RestoreProgress(bytes_done=int(seconds))

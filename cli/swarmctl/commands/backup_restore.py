@@ -92,8 +92,8 @@ _FLAGS_OF: Final = {
 def restore(*, detach: bool, quiet: bool, **given: Any) -> None:  # noqa: ANN401 - the values of the flags
     """Restore volumes, or the whole swarm, from a backup.
 
-    BACKUP is an ID from `backup ls`; the default is the latest. The exit code is 0 once the data is in place. The restore
-    continues if this command is interrupted.
+    BACKUP is an ID from `backup ls`; the default is the latest. The exit code is 0 once the data is in place. The
+    restore continues if this command is interrupted.
     """
     modes = [mode for mode in _FLAGS_OF if given[mode]]
     if len(modes) != 1:
@@ -211,7 +211,7 @@ class _RestoreCommand:
 
     def _create_swarm(self, body: dict[str, Any]) -> tuple[str, list[str]]:
         """Returns the id of this node, and the images that could not be loaded."""
-        data, missing = BytesIO(json.dumps(body).encode()), []
+        data, missing = BytesIO(json.dumps(body).encode()), list[str]()
         answer = self._client.upload(f"{_PATH}/swarm", data, content="application/json")
         for message in messages(answer):
             if "error" in message:
