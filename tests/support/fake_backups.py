@@ -6,7 +6,6 @@ from collections.abc import AsyncGenerator, AsyncIterator, Iterable
 from contextlib import asynccontextmanager
 from dataclasses import replace
 
-from common.encoding.backup_manifest import backup_tag
 from common.ids import id_source
 from common.model.backup import (
     Backup,
@@ -22,6 +21,7 @@ from common.model.backup import (
 )
 from common.model.node import Node, NodeState
 from common.model.secret import Secret, SecretSpec
+from common.restic.manifest import backup_tag
 from manager.backups import schedule, settings
 from manager.backups.driver import drive_backups
 from manager.backups.interfaces import ImageUnavailableError
