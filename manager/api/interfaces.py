@@ -2,6 +2,7 @@
 
 from collections.abc import (
     AsyncGenerator,
+    AsyncIterator,
     Callable,
     Collection,
     Coroutine,
@@ -355,6 +356,14 @@ class LocalEngine(Protocol):
 
         Raises:
             SwarmdError: the registry has none, refuses, or cannot be reached.
+        """
+        ...
+
+    async def load_images(self, archive: AsyncIterator[bytes]) -> None:
+        """Loads the images of an archive, as ``POST /images/load`` does.
+
+        Raises:
+            InvalidInputError: the archive is damaged.
         """
         ...
 
