@@ -127,7 +127,7 @@ class Runner:
     # ------------------------------------------------------------------------------- PREPARING
 
     async def _prepare(self, backup: Backup, storage: Storage) -> None:
-        """The state is captured before the volumes, so that a migration that it records as complete is in their data."""
+        """The state is captured first, so that the volumes contain every migration that it records as complete."""
         present, own = await self._read_catalog(backup, storage)
         if (
             own is not None
