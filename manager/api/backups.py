@@ -76,11 +76,16 @@ class Backups:
         require_feature(state, "a backup", BACKUPS)
         spec = settings.requested_spec(state, body, self._clock.now())
         _require_idle(state, spec)
+        config, was_idle = state.backup.config(), state.backup.active() is None
         repository = (await self._storage(state, spec)).repository()
         snapshots = await repository.ensure()
-        found = await unknown_backups(state, repository, snapshots, spec.repository)
-        config = state.backup.config()
         is_moved = config is None or config.spec.repository != spec.repository
+        known = [] if is_moved else [*state.backups.values()]
+        found = await unknown_backups(state, known, repository, snapshots, spec.repository)
+        await store.up_to_date()
+        is_current = was_idle and state.backup.config() == config  # the start of a backup writes it
+        outdated = [*state.backups.values()] if is_moved else []
+        changes = reconciled(state, found, snapshots) if is_current and not is_moved else []
 
         def decide() -> Sequence[Change]:
             _require_idle(state, spec)
@@ -90,12 +95,10 @@ class Backups:
 
         await update_in_sequence(store, decide)
         if is_moved:
-            present = {snapshot.id for snapshot in snapshots}
-            for old in [one for one in state.backups.values() if one.snapshot_id not in present]:
-                if not old.is_active:
-                    await store.propose([Delete(table="backup", id=old.id)])
-            for change in reconciled(state, found, snapshots):
-                await store.propose([change])
+            changes = [Delete(table="backup", id=backup.id) for backup in outdated]
+            changes += (Create(object=backup) for backup in found)
+        for change in changes:
+            await store.propose([change])
         return json_response(_config(state, schedule.require_config(state)))
 
     async def disable(self, request: web.Request) -> web.Response:

@@ -40,20 +40,20 @@ async def for_each(items: Iterable[T], work: Callable[[T], Awaitable[R]]) -> lis
 
 
 async def unknown_backups(
-    state: State, repository: Repository, snapshots: Iterable[Snapshot], location: str
+    state: State,
+    records: Iterable[Backup],
+    repository: Repository,
+    snapshots: Iterable[Snapshot],
+    location: str,
 ) -> list[Backup]:
-    """The records for manifests that the store does not know, as after a restore or the loss of a leader.
+    """The records for manifests that are not among ``records``, as after a restore or the loss of a leader.
 
     Raises:
         ConflictError: the repository belongs to another swarm.
         InvalidInputError: a manifest cannot be read.
     """
     cluster = state.cluster()
-    known = {
-        backup.snapshot_id
-        for backup in state.backups.values()
-        if backup.is_expired or backup.is_restorable
-    }
+    known = {one.snapshot_id for one in records if one.is_expired or one.is_restorable}
 
     async def read(snapshot: Snapshot) -> Backup:
         manifest = parse_manifest(await repository.read_file(snapshot.id, MANIFEST_FILE))
@@ -89,3 +89,14 @@ def reconciled(
         ):
             changes[backup.id] = Update(object=replace(backup, version=old.version))
     return [*changes.values()]
+
+
+def loss_noted(state: State, changes: Iterable[Change]) -> list[Change]:
+    """Records as damage that ``reconciled`` has failed a backup: otherwise the next complete one would hide it."""
+    config = state.backup.config()
+    for change in changes:
+        lost = change.object if isinstance(change, Update) else None
+        if config is not None and isinstance(lost, Backup) and lost.error == LOST:
+            error = f"backup {lost.id[:12]} is lost: {LOST}"
+            return [Update(object=replace(config, check_error=config.check_error or error))]
+    return []

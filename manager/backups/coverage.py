@@ -68,7 +68,9 @@ def excluded_mounts(state: State) -> list[Excluded]:
 
 
 def _is_included(service: Service, volume: NamedVolume) -> bool:
-    return not volume.options_digest and is_backed_up(service.spec.labels, volume.labels)
+    if volume.options_digest or (service.job_status is not None and service.job_status.one_off):
+        return False
+    return is_backed_up(service.spec.labels, volume.labels)
 
 
 def _from_copies(state: State) -> Iterator[tuple[_Place, Service]]:

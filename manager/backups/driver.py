@@ -32,8 +32,9 @@ async def drive_backups(store: Store, new_work: Callable[[], Work]) -> Never:
 
 
 async def _attempt(work: Work, backup: Backup) -> None:
-    with suppress(StaleVersionError):  # only a cancellation writes the record meanwhile
-        await work(backup)
+    while True:
+        with suppress(StaleVersionError):
+            return await work(backup)
 
 
 async def _changed(watch: Watch) -> None:

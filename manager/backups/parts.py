@@ -167,7 +167,9 @@ def _names(part: BackupPart) -> list[str]:
 
 
 def _mode(service: Service) -> Consistency:
-    return consistency_of(service.spec.labels)
+    """A job, such as a migration with the labels of its database, is only frozen."""
+    is_job = service.job_status is not None
+    return Consistency.FREEZE if is_job else consistency_of(service.spec.labels)
 
 
 def _users(state: State, part: BackupPart) -> Iterator[tuple[Service, Task]]:

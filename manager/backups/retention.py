@@ -76,7 +76,9 @@ class Garbage:
     """Finds snapshots that no backup needs: those of expired and failed backups, and first passes."""
 
     def __init__(self, backups: Collection[Backup], now: float) -> None:
-        self._needed = {pair for one in backups if one.is_restorable for pair in snapshots_of(one)}
+        # Also those whose manifest has disappeared: it may come back, and restic alone can restore their volumes.
+        kept = (one for one in backups if one.snapshot_id and not one.is_expired)
+        self._needed = {pair for one in kept for pair in snapshots_of(one)}
         self._known = {backup_tag(backup.id) for backup in backups}
         self._expired = {pair for one in backups if one.is_expired for pair in snapshots_of(one)}
         self._now = now

@@ -8,7 +8,13 @@ from dataclasses import replace
 from typing import Final
 
 from common.encoding.codec import encode
-from common.errors import ConflictError, SwarmdError, TooLargeError, UnavailableError
+from common.errors import (
+    ConflictError,
+    StaleVersionError,
+    SwarmdError,
+    TooLargeError,
+    UnavailableError,
+)
 from common.model.backup import (
     Backup,
     BackupPhase,
@@ -29,7 +35,7 @@ from common.restic.manifest import (
 )
 from common.system.clock import Clock
 from manager.backups import transitions
-from manager.backups.catalog import for_each, reconciled, unknown_backups
+from manager.backups.catalog import for_each, loss_noted, reconciled, unknown_backups
 from manager.backups.cleanup import Cleanup
 from manager.backups.coverage import VOLUMES_MAX, covered_volumes
 from manager.backups.interfaces import ImageUnavailableError, OpenStorage, Sources, Storage
@@ -67,6 +73,7 @@ class Runner:
 
         Raises:
             UnavailableError: the store is, so that the next leader has to continue.
+            StaleVersionError: the user has changed something meanwhile; the phase has to be repeated.
         """
         steps = {
             BackupPhase.PREPARING: self._prepare,
@@ -76,7 +83,7 @@ class Runner:
         try:
             async with asyncio.timeout(PHASE_SECONDS_MAX):
                 await steps[backup.phase](backup, await self._storage())
-        except UnavailableError:
+        except (UnavailableError, StaleVersionError):
             raise
         except (SwarmdError, TimeoutError) as error:
             is_full = isinstance(error, ResticError) and error.failure is Failure.FULL
@@ -173,9 +180,14 @@ class Runner:
         """Updates the records. Returns the snapshots of the state's repository, and this backup if it is there."""
         snapshots = await storage.repository().snapshots()
         found = await unknown_backups(
-            self._state, storage.repository(), snapshots, backup.repository
+            self._state,
+            self._state.backups.values(),
+            storage.repository(),
+            snapshots,
+            backup.repository,
         )
-        for change in reconciled(self._state, found, snapshots):
+        changes = reconciled(self._state, found, snapshots)
+        for change in (*loss_noted(self._state, changes), *changes):
             await self._store.propose([change])
         own = next((one for one in found if one.id == backup.id), None)
         return {snapshot.id for snapshot in snapshots}, own

@@ -30,17 +30,6 @@ CANCEL_SECONDS: Final = 15.0
 """How long Ctrl-C waits for a leader."""
 _NOT_FOUND: Final = 404
 _CONFLICT: Final = 409
-_SETTINGS: Final = {
-    "repository": "Repository",
-    "password_secret": "PasswordSecret",
-    "env_secret": "EnvSecret",
-    "schedule": "Schedule",
-    "timezone": "Timezone",
-    "keep_last": "KeepLast",
-    "keep_daily": "KeepDaily",
-    "keep_weekly": "KeepWeekly",
-    "keep_monthly": "KeepMonthly",
-}
 Json = dict[str, Any]
 
 
@@ -78,7 +67,18 @@ def configure(**flags: str | int | None) -> None:
 
     It opens or creates the repository before it saves anything. Settings that are not given keep their values.
     """
-    body = {key: flags[name] for name, key in _SETTINGS.items() if flags[name] is not None}
+    keys = {
+        "repository": "Repository",
+        "password_secret": "PasswordSecret",
+        "env_secret": "EnvSecret",
+        "schedule": "Schedule",
+        "timezone": "Timezone",
+        "keep_last": "KeepLast",
+        "keep_daily": "KeepDaily",
+        "keep_weekly": "KeepWeekly",
+        "keep_monthly": "KeepMonthly",
+    }
+    body = {key: flags[name] for name, key in keys.items() if flags[name] is not None}
     with _manager() as client:
         config = client.with_timeout(None).post(f"{BACKUPS}/config", body)
     output.show_config(config)

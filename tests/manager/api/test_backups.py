@@ -155,6 +155,20 @@ async def test_backups_outlast_turning_them_off(swarm: ApiSwarm) -> None:
     )
 
 
+async def test_configure_shows_that_a_repository_was_emptied(swarm: ApiSwarm) -> None:
+    await prepare(swarm)
+    write_backup(swarm)
+    await configure(swarm)
+    await configure(swarm, Repository="/same/repository/mounted")
+    assert (await swarm.get(f"{BACKUPS}/status"))["LastGoodID"] == KEY
+    swarm.manager.storage.repositories.clear()
+    await configure(swarm, Repository="/same/repository/mounted")
+    assert ((await swarm.get(f"{BACKUPS}/status"))["LastGoodID"], await kinds(swarm)) == (
+        "",
+        ["backup-failed"],
+    )
+
+
 async def test_a_start_can_be_repeated_and_only_one_backup_runs(swarm: ApiSwarm) -> None:
     await prepare(swarm)
     assert "not configured" in (await swarm.call("POST", BACKUPS, json={}))[1]

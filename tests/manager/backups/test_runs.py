@@ -11,7 +11,7 @@ from common.model.backup import Backup, BackupOutcome, BackupPhase, Consistency,
 from common.model.container_spec import ContainerSpec
 from common.model.node import NodeState
 from common.model.placement import Placement
-from common.model.service import Global, Replicated, ServiceSpec
+from common.model.service import Global, Replicated, ReplicatedJob, ServiceSpec
 from common.model.task import TaskSpec, TaskState
 from common.restic.client import Lock
 from common.restic.errors import Failure
@@ -129,6 +129,15 @@ async def test_a_service_is_stopped_on_one_node_at_a_time_and_starts_again() -> 
         }
         assert modes["kv-1"] == modes["kv-2"] == (Consistency.STOP, True)
         assert (fewest, len(running(backups))) == (2, 3)
+
+
+async def test_a_job_with_the_labels_of_its_database_is_not_stopped() -> None:
+    async with swarm() as backups:
+        mode = ReplicatedJob(max_concurrent=1, total_completions=1)
+        await create(backups, "migrate", "data", mode=mode, labels=STOP)
+        tasks = running(backups)
+        assert (await backups.back_up()).outcome is BackupOutcome.COMPLETE
+        assert (len(tasks), running(backups)) == (2, tasks)
 
 
 async def test_a_stop_expires_whatever_the_node_does() -> None:
@@ -314,6 +323,7 @@ async def test_the_repository_is_authoritative() -> None:
         await backups.back_up()
         assert backups.state.backups[unknown.id].volumes == unknown.volumes
         assert backups.state.backups[lost.id].error == "its manifest is no longer in the repository"
+        assert (problems(backups), backups.rows(lost.volumes[0])) == (["backup-damaged"], ["row"])
 
 
 async def test_the_schedule_makes_up_for_missed_instants_once() -> None:
