@@ -24,7 +24,7 @@ from common.images.reference import Reference
 from common.images.registry_auth import decode_credentials
 from common.metrics.activity import Activity
 from common.model.network import Network
-from common.model.node import NodeDescription, TlsInfo
+from common.model.node import NodeAddresses, NodeDescription, TlsInfo
 from common.model.resources import GenericResource
 from common.services.service_labels import PullPolicy
 from common.system.clock import Clock
@@ -149,6 +149,7 @@ class WorkerNode:
     _snapshot_fault = ""
     _trust: TlsInfo | None = None
     _agent: Agent | None = None
+    _node_addresses = NodeAddresses()
 
     def __init__(
         self, options: WorkerOptions, events: EventLog, clock: Clock, rng: random.Random
@@ -565,6 +566,8 @@ class WorkerNode:
             machine,
             tls_info=self._trust,
             data_path_address=self._data_path_address,
+            addresses=self._node_addresses,
+            overlay=self._cluster_networks.reachability,
             wireguard_key=self._encryption.public_keys,
             disk_fault=self._disk.fault,
             image_port=self._image_port,
@@ -582,6 +585,14 @@ class WorkerNode:
         """Sets the address to which other nodes send overlay packets; "": the agent's source address."""
         self._data_path_address = address
         self._description_changed.ring()
+
+    def show_addresses(self, addresses: NodeAddresses) -> None:
+        """Reports the state of this node's addresses to the managers. Call it after ``show_data_path``."""
+        own = self._data_path_address if addresses.owns_data_path else ""
+        self._cluster_networks.overlays.own_address = own
+        if addresses != self._node_addresses:
+            self._node_addresses = addresses
+            self._description_changed.ring()
 
     def show_image_port(self, port: int) -> None:
         """Sets the port at which other nodes get layers from here; 0: only through the managers."""
@@ -615,6 +626,7 @@ class WorkerNode:
         self, node_id: str, connect: Connect, blobs: NodeBlobs, sources: "SourceLinks"
     ) -> Never:
         """Runs the agent until cancelled; containers keep running. ``blobs`` and ``sources`` lead to other nodes."""
+        self._cluster_networks.on_reachability = self._description_changed.ring
         async with self._cluster_networks.dataplane(node_id) as dataplane:
             machine = AgentDependencies(
                 containers=self._engine,

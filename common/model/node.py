@@ -78,6 +78,34 @@ class TlsInfo:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class NodeAddresses:
+    """The state of a node's addresses."""
+
+    advertised: str = ""
+    """Without the port."""
+    lost: str = ""
+    """An address in use that the host no longer has, and that has no obvious replacement."""
+    former: str = ""
+    """Of a manager that has moved: the ``host:port`` that some workers may still use."""
+    owns_data_path: bool = False
+    """Whether the data path address belongs to an interface of the host, rather than to a NAT gateway."""
+
+
+OVERLAY_PEERS_MAX = 6
+"""The nodes that one node probes over the overlay."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class OverlayReport:
+    """The result of a node's overlay probes."""
+
+    unreachable: tuple[str, ...] = ()
+    """IDs of the probed nodes that do not answer, including those that are down or run an older release."""
+    is_isolated: bool = False
+    """Whether no probed node answers."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class NodeDescription:
     """Platform, resources and engine of the node; reported by its agent."""
 
@@ -99,6 +127,8 @@ class NodeDescription:
     """What its release supports (``common.features``)."""
     snapshot_fault: str = field(default="", metadata=NOT_IN_JSON)
     """Why this manager's last local snapshot failed; "" if it did not."""
+    addresses: NodeAddresses = field(default=NodeAddresses(), metadata=NOT_IN_JSON)
+    overlay: OverlayReport = field(default=OverlayReport(), metadata=NOT_IN_JSON)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

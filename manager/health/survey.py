@@ -7,6 +7,7 @@ from typing import Final
 from common.model.service import Service
 from common.model.volume import copy_id
 from manager.health.access import api_port_problems, credential_problems
+from manager.health.addresses import AddressCheck
 from manager.health.nodes import (
     Managers,
     newest_version,
@@ -64,10 +65,13 @@ class Survey:
         nodes = list(state.nodes.values())
         newest = newest_version(nodes)
         self.nodes = len(nodes)
+        addresses = AddressCheck(state.nodes, state.cluster(), managers)
         for node in nodes:
+            self._add(addresses.node_problems(node, has_quorum=self._has_quorum))
             self._add(node_problems(node, state.tasks_of_node(node.id), managers))
             self._add(upgrade_problems(node, newest, state.cluster(), managers))
             yield
+        self._add(addresses.swarm_problems())
 
     def _check_access(self) -> Iterator[None]:
         state = self._state

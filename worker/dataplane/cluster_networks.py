@@ -1,7 +1,7 @@
 """The cluster's networks on this node: composes the parts of the data path."""
 
 import asyncio
-from collections.abc import AsyncIterator, Collection, Mapping, Sequence
+from collections.abc import AsyncIterator, Callable, Collection, Mapping, Sequence
 from contextlib import asynccontextmanager
 from pathlib import Path
 from types import MappingProxyType
@@ -9,6 +9,7 @@ from typing import Protocol
 
 from common.engine_api.network_report import NetworkReport
 from common.model.network import Network
+from common.model.node import OverlayReport
 from common.protocol.network_records import NetworkRecord, Record
 from common.system.clock import Clock
 from worker.balancer.virtual_addresses import VirtualAddresses
@@ -19,6 +20,7 @@ from worker.network.drivers import Driver
 from worker.network.encryption.encryption import Encryption
 from worker.network.overlay.driver import OverlayDriver
 from worker.network.overlay.overlays import Overlays
+from worker.network.overlay.reachability import probe_overlay
 
 
 class OwnNetworks(Protocol):
@@ -93,6 +95,10 @@ class ClusterNetworks:
         self.overlays = Overlays(exec_root / "networks", netfilter, encryption.namespace)
         self.virtual = VirtualAddresses(self.overlays.namespace, self._can_be)
         self.driver: Driver = OverlayDriver(self.overlays)
+        self.reachability = OverlayReport()
+        """The result of the overlay probes."""
+        self.on_reachability: Callable[[], None] = lambda: None
+        """Called when that changes."""
 
     @asynccontextmanager
     async def dataplane(self, node_id: str) -> AsyncIterator[Dataplane]:
@@ -118,12 +124,20 @@ class ClusterNetworks:
             running.append(
                 group.create_task(detect_failures(dataplane.peers, dataplane.suspect, self._clock))
             )
+            running.append(
+                group.create_task(probe_overlay(self.overlays.peers, self._on_probed, self._clock))
+            )
             try:
                 yield dataplane
             finally:
+                self.reachability = OverlayReport()
                 self._dataplane, self._former_keys = None, dataplane.keys()
                 for task in running:
                     task.cancel()
+
+    def _on_probed(self, report: OverlayReport) -> None:
+        self.reachability = report
+        self.on_reachability()
 
     def known(self) -> Collection[Network]:
         """All networks that the managers have sent."""

@@ -21,6 +21,7 @@ from worker.network.overlay.desired import DesiredEntries, EntryKey, EntryTable,
 from worker.network.overlay.firewall import OverlayFirewall
 from worker.network.overlay.ingress_host import ensure_link, faults
 from worker.network.overlay.plan import Plan, Underlay, plan_of
+from worker.network.overlay.reachability import probed_peers
 from worker.network.overlay.segment import Segment
 
 _IPV6 = 6
@@ -54,10 +55,22 @@ class Overlays:
         """Why networks could not be made, by their ids."""
         self._host: NetlinkSocket | None = None
         self._underlay: tuple[str, Underlay] | None = None
+        self._last_mtu = 0
+        self._peers: Mapping[str, int] | None = None
+        self.own_address = ""
+        """The data path address if it belongs to an interface of this host, even one that is down now."""
 
     def set_node_id(self, node_id: str) -> None:
         """Sets the id of this node; to be called before the first ``sync``."""
-        self._desired = DesiredEntries(node_id)
+        self._desired, self._peers = DesiredEntries(node_id), None
+
+    def peers(self) -> Mapping[str, int]:
+        """The nodes to probe, with their numbers; none without an ingress network."""
+        if self._peers is None:
+            own, networks = self._desired.own, self._desired.networks.values()
+            has_ingress = any(record.network.spec.ingress for record in networks)
+            self._peers = probed_peers(own, self._desired.nodes) if own and has_ingress else {}
+        return self._peers
 
     async def sync(self, records: Mapping[str, Record], changed: Collection[str]) -> None:
         """Applies the records to the kernel, as ``worker.agent.interfaces.Dataplane`` describes.
@@ -67,6 +80,8 @@ class Overlays:
         """
         async with self._lock:
             self._desired.update(records, changed)
+            if any(key.startswith(("node/", "network/")) for key in changed):
+                self._peers = None
             await self._reconcile()
 
     async def check(self) -> None:
@@ -220,10 +235,13 @@ class Overlays:
     def _underlay_of(self, data_path_address: str) -> Underlay:
         """Cached until the next ``check``: a host may have many links."""
         if self._underlay is None or self._underlay[0] != data_path_address:
-            self._underlay = (
-                data_path_address,
-                find_underlay(self._host_socket(), data_path_address),
-            )
+            found = find_underlay(self._host_socket(), data_path_address)
+            if found.address.is_unspecified and data_path_address == self.own_address:
+                # Its link is down. With another source address, packets would leave through the default route.
+                found = Underlay(
+                    address=ipaddress.ip_address(data_path_address), mtu=self._last_mtu or found.mtu
+                )
+            self._underlay, self._last_mtu = (data_path_address, found), found.mtu
         return self._underlay[1]
 
     def _can_be(self, plan: Plan) -> bool:
@@ -293,10 +311,17 @@ def find_underlay(host: NetlinkSocket, data_path_address: str) -> Underlay:
         ipaddress.ip_address(data_path_address) if data_path_address else ipaddress.IPv4Address(0)
     )
     index = vxlan.addresses(host).get(address)
-    if index is None:  # It is translated on the way: the kernel is to choose.
-        return Underlay(address=type(address)(0), mtu=DEFAULT_MTU)
-    mtu = next(link.mtu for link in vxlan.links(host).values() if link.index == index)
-    return Underlay(address=address, mtu=mtu)
+    if index is not None:
+        return Underlay(address=address, mtu=_mtu_of(host, index))
+    # NAT: the kernel chooses the source address, and the gateway is behind the route to the translated one.
+    is_routed = isinstance(address, ipaddress.IPv4Address) and not address.is_unspecified
+    mtu = _mtu_of(host, vxlan.route_link(host, ipaddress.IPv4Address(address)) if is_routed else 0)
+    return Underlay(address=type(address)(0), mtu=min(mtu, DEFAULT_MTU))
+
+
+def _mtu_of(host: NetlinkSocket, index: int) -> int:
+    links = vxlan.links(host).values()
+    return next((link.mtu for link in links if link.index == index), DEFAULT_MTU)
 
 
 def explained(error: OSError, device: vxlan.Vxlan) -> str:

@@ -1,0 +1,56 @@
+"""A packet socket: Ethernet frames of one type on one link. They bypass the host's IP firewall."""
+
+import socket
+import struct
+from collections.abc import Iterator
+
+_SOL_PACKET, _STATISTICS = 263, 6
+_COUNTS = struct.Struct("=II")
+
+
+class Frames:
+    """Sends and receives without blocking."""
+
+    def __init__(self, link: str, ether_type: int) -> None:
+        """Opens the socket.
+
+        Raises:
+            OSError: the kernel refused, or there is no such link.
+        """
+        self._place = link, ether_type
+        self._socket = socket.socket(socket.AF_PACKET, socket.SOCK_DGRAM | socket.SOCK_NONBLOCK, 0)
+        try:
+            self._socket.bind(self._place)
+        except OSError:
+            self._socket.close()
+            raise
+
+    def send(self, mac: bytes, payload: bytes) -> None:
+        """Sends one frame.
+
+        Raises:
+            OSError: the link is down or gone.
+        """
+        self._socket.sendto(payload, (*self._place, 0, 0, mac))
+
+    def receive(self, count_max: int, bytes_max: int) -> Iterator[tuple[bytes, bytes]]:
+        """The sender's MAC address and the payload of frames that have arrived.
+
+        Raises:
+            OSError: the link went down or was deleted.
+        """
+        for _ in range(count_max):
+            try:
+                payload, (*_, mac) = self._socket.recvfrom(bytes_max)
+            except BlockingIOError:
+                return
+            yield mac, payload
+
+    def dropped(self) -> int:
+        """The frames that did not fit into the buffer since the last call."""
+        counts = self._socket.getsockopt(_SOL_PACKET, _STATISTICS, _COUNTS.size)
+        return int(_COUNTS.unpack(counts)[1])
+
+    def close(self) -> None:
+        """Closes the socket."""
+        self._socket.close()
