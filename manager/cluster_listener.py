@@ -125,7 +125,7 @@ Vouch = Callable[[PeerIdentity, Access], None]
 class ClusterListener:
     """Serves the routes on one address. An async context: leaving it closes every connection, streams included."""
 
-    def __init__(
+    def __init__(  # noqa: PLR0913
         self,
         address: str,
         context: Callable[[], ssl.SSLContext],
@@ -134,8 +134,13 @@ class ClusterListener:
         *,
         vouch: Vouch | None = None,
         clock: Clock | None = None,
+        may_be_missing: bool = False,
     ) -> None:
-        """``address`` is ``host:port``; ``context`` is called for each connection."""
+        """``address`` is ``host:port``; ``context`` is called for each connection.
+
+        With ``may_be_missing`` the host need not have the address yet.
+        """
+        self._may_be_missing = may_be_missing
         self._address, self._context, self._cluster_id = address, context, cluster_id
         self._routes = {(route.method, route.path): route for route in routes}
         self._vouch = vouch
@@ -183,7 +188,7 @@ class ClusterListener:
 
     def _listen(self) -> None:
         try:
-            self._bound = bound_tcp(self._address)
+            self._bound = bound_tcp(self._address, may_be_missing=self._may_be_missing)
             start_listening(self._bound)
         except (OSError, ValueError) as error:
             reason = error.strerror if isinstance(error, OSError) else None

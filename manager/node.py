@@ -167,7 +167,9 @@ class Manager:
     def other_addresses(self) -> tuple[str, ...]:
         """``host:port`` of the other managers as far as this manager knows."""
         status = self.status()
-        return tuple(peer.address for peer in status.members if peer != status.me)
+        return tuple(
+            peer.address for peer in status.members if peer.member_id != status.me.member_id
+        )
 
     def expected_records(self) -> ExpectedRecords:
         """The network records that nodes should have now."""
@@ -243,7 +245,7 @@ def managers_of(status: RaftStatus) -> Mapping[str, ManagerStatus]:
             reachability=Reachability.REACHABLE
             if peer.member_id in status.reachable
             else Reachability.UNREACHABLE,
-            addr=peer.address,
+            addr=status.me.address if peer.member_id == status.me.member_id else peer.address,
         )
         for peer in status.members
     }

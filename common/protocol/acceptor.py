@@ -12,6 +12,7 @@ from typing import Final, Never
 
 from common.aio.background import BackgroundTasks
 
+_IP_FREEBIND = 15
 BACKLOG: Final = 1024
 """The listen(2) backlog: thousands of agents dial a new leader at once, and a dropped SYN is retried only after a
 second."""
@@ -141,8 +142,10 @@ async def _until_readable(bound: socket.socket) -> None:
         loop.remove_reader(bound)
 
 
-def bound_tcp(address: str) -> socket.socket:
+def bound_tcp(address: str, *, may_be_missing: bool = False) -> socket.socket:
     """Binds a socket to ``host:port`` without listening.
+
+    With ``may_be_missing`` the host need not have the address yet.
 
     Raises:
         OSError: the address is in use or unavailable.
@@ -155,6 +158,8 @@ def bound_tcp(address: str) -> socket.socket:
     server = socket.socket(family, kind, protocol)
     try:
         server.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        if may_be_missing:
+            server.setsockopt(socket.SOL_IP, _IP_FREEBIND, 1)
         server.bind(place)
     except OSError:
         server.close()

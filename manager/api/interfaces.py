@@ -66,6 +66,17 @@ class JoinRequest:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class AddressRequest:
+    """``POST /swarmd/addresses``: addresses as the user wrote them; "" keeps the current one."""
+
+    advertise_addr: str = ""
+    data_path_addr: str = ""
+    listen_addr: str = ""
+    managers: tuple[str, ...] = ()
+    """``address:port`` of managers that have moved, always with a port."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class SavedState:
     """A saved cluster, validated, ready to be restored."""
 
@@ -255,7 +266,7 @@ class SwarmNode(Protocol):
         ``request.spec`` is ignored.
 
         Raises:
-            InvalidInputError: an address that this machine does not have, or several to choose from.
+            InvalidInputError: an invalid address, or several to choose from.
             UnavailableError: it is part of a swarm already.
         """
         ...
@@ -278,9 +289,18 @@ class SwarmNode(Protocol):
         not members of the new swarm.
 
         Raises:
-            InvalidInputError: an address that this machine does not have, or several to choose from, or the saved state
+            InvalidInputError: an invalid address, or several to choose from, or the saved state
                 cannot be read.
             UnavailableError: it is part of a swarm already.
+        """
+        ...
+
+    async def set_addresses(self, request: AddressRequest) -> None:
+        """Changes this node's addresses, or the addresses at which it finds the managers.
+
+        Raises:
+            InvalidInputError: an address is invalid; nothing was changed.
+            UnavailableError: the node is not an active member, or no manager answers at a given address.
         """
         ...
 

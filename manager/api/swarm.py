@@ -27,6 +27,7 @@ from manager.api.interfaces import LocalState, SwarmNode
 from manager.api.manager_access import has_leader, manager_of, swarm_exists
 from manager.api.parse import no_effect
 from manager.api.parse.cluster_spec import (
+    parse_address_request,
     parse_cluster_spec,
     parse_init_request,
     parse_join_request,
@@ -118,6 +119,14 @@ class Swarm:
             raise swarm_exists()
         await self._node.join(requested)
         return web.Response()
+
+    async def set_addresses(self, request: web.Request) -> web.Response:
+        """``POST /swarmd/addresses``."""
+        requested = parse_address_request(await read_json(request))
+        if self._node.local_state() is LocalState.INACTIVE:
+            raise NotInSwarmError(NOT_IN_SWARM)
+        await self._node.set_addresses(requested)
+        return json_response({"NodeAddr": self._node.node_addr})
 
     async def leave(self, request: web.Request) -> web.Response:
         """``POST /swarm/leave``."""

@@ -7,7 +7,7 @@ from common.encoding.codec import encode
 from common.model.copy import changed
 from common.model.node import Node, NodeDescription, NodeState, NodeStatus
 from common.model.task import NetworkAttachment, Task, TaskState, TaskStatus
-from common.network.addresses import ip_interface
+from common.network.addresses import ip_address, ip_interface
 from common.protocol.messages import TaskReport
 from manager.dispatcher.network_attachments import ATTACH_REQUEST_BYTES_MAX
 from manager.dispatcher.status_writer import StatusUpdate
@@ -62,7 +62,7 @@ def registration(node_id: str, description: NodeDescription, address: str) -> St
         node = seen.nodes.get(node_id)
         if node is None:
             return None
-        status = NodeStatus(state=NodeState.READY, addr=address or node.status.addr)
+        status = NodeStatus(state=NodeState.READY, addr=address or _address(node, description))
         described = _with_own_keys(seen, node, description)
         if (status, described) == (node.status, node.description):
             return None
@@ -71,6 +71,17 @@ def registration(node_id: str, description: NodeDescription, address: str) -> St
         )
 
     return StatusUpdate(key=node_id, change=change)
+
+
+def _address(node: Node, description: NodeDescription) -> str:
+    """The address of a node whose connection has none, as the leader's own: it changes with the advertised one."""
+    before, now = node.description.addresses.advertised, description.addresses.advertised
+    if before in {"", now}:
+        return node.status.addr
+    try:
+        return str(ip_address(now))
+    except ValueError:
+        return node.status.addr
 
 
 def _with_own_keys(seen: State, node: Node, description: NodeDescription) -> NodeDescription:

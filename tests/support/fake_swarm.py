@@ -37,7 +37,14 @@ from common.pki.renewal import CertificateFacts
 from common.protocol.byte_stream import ByteStream
 from common.protocol.messages import LogLine
 from common.system.clock import Clock
-from manager.api.interfaces import InitRequest, JoinRequest, LocalState, LogSelection, SavedState
+from manager.api.interfaces import (
+    AddressRequest,
+    InitRequest,
+    JoinRequest,
+    LocalState,
+    LogSelection,
+    SavedState,
+)
 from manager.dispatcher.assignments.networks import ExpectedRecords
 from manager.images.catalog import Catalog
 from manager.images.listing import SwarmImages
@@ -275,6 +282,9 @@ class FakeNode:
     async def restore(self, request: InitRequest, saved: SavedState) -> str:
         self.restored.append((request, saved, [*saved.parts()]))
         return await self.init(request)
+
+    async def set_addresses(self, request: AddressRequest) -> None:
+        self.node_addr = request.advertise_addr or self.node_addr
 
     async def unlock(self, key: str) -> None:
         self.unlocked.append(key)

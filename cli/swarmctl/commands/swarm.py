@@ -1,4 +1,4 @@
-"""swarmctl swarm: init, join, join-token, update, inspect and leave."""
+"""swarmctl swarm: init, join, join-token, set-address, update, inspect and leave."""
 
 from typing import Any
 
@@ -181,6 +181,26 @@ def join(remote: str, token: str, **given: str) -> None:
     )
     is_manager = (client.get("/info").get("Swarm") or {}).get("ControlAvailable")
     echo(f"This node joined a swarm as a {'manager' if is_manager else 'worker'}.")
+
+
+@command(
+    option("--advertise-addr ADDRESS[:PORT]", "Advertised address or interface", default=""),
+    option("--data-path-addr ADDRESS", "Address or interface for data path traffic", default=""),
+    option("--listen-addr ADDRESS[:PORT]", "Listen address or interface", default=""),
+    repeatable("--manager HOST[:PORT]", "New address of a manager that this node cannot find"),
+)
+def set_address(manager: tuple[str, ...], **given: str) -> None:
+    """Change the addresses of this node."""
+    if not manager and not any(given.values()):
+        raise failure("specify --advertise-addr, --data-path-addr, --listen-addr or --manager")
+    body = {
+        "AdvertiseAddr": given["advertise_addr"],
+        "DataPathAddr": given["data_path_addr"],
+        "ListenAddr": given["listen_addr"],
+        "Managers": list(manager),
+    }
+    address = current_client().post("/swarmd/addresses", body)["NodeAddr"]
+    echo(f"This node advertises {address}. Check the result with `swarmctl status` on a manager.")
 
 
 @command(

@@ -4,21 +4,23 @@ import ipaddress
 from collections.abc import Mapping, Sequence
 
 from common.errors import InvalidInputError
+from common.network.addresses import ip_address
 
 DEFAULT_SWARM_PORT = 2377
 LOOPBACK = "127.0.0.1"
+BROADCAST = "255.255.255.255"
 PORT_MAX = 65535
 
 
 def advertised(given: str, own: Mapping[str, Sequence[str]]) -> str:
-    """The address to advertise.
+    """The address to advertise. A given one need not be on this host: it may be translated by 1:1 NAT.
 
     Args:
         given: ``--advertise-addr``: an address or an interface, with or without ``:port``; or "".
         own: This host's addresses by interface, without the loopback and swarmd's own bridges.
 
     Raises:
-        InvalidInputError: the address is not one of this host, or there are several to choose from.
+        InvalidInputError: the address is invalid, or there are several to choose from.
     """
     if given:
         return _given_address(given, own)
@@ -43,7 +45,7 @@ def _given_address(given: str, own: Mapping[str, Sequence[str]]) -> str:
             raise InvalidInputError(f"interface {host} has no address to advertise")
         return address
     try:
-        wanted = ipaddress.ip_address(host)
+        wanted = ip_address(host)
     except ValueError:
         raise InvalidInputError(
             f"invalid advertise address {given!r}: not an IP address or an interface of this machine"
@@ -52,9 +54,10 @@ def _given_address(given: str, own: Mapping[str, Sequence[str]]) -> str:
         raise InvalidInputError(
             "advertise address must be a non-zero IP address or network interface"
         )
-    if not wanted.is_loopback and not any(host in addresses for addresses in own.values()):
-        raise InvalidInputError(f"advertise address {host} is not an address of this machine")
-    return host
+    is_own = any(str(wanted) in addresses for addresses in own.values())
+    if not is_own and (wanted.is_multicast or wanted.is_link_local or str(wanted) == BROADCAST):
+        raise InvalidInputError(f"advertise address {host} cannot be the address of this machine")
+    return str(wanted)
 
 
 def listening(given: str, own: Mapping[str, Sequence[str]]) -> tuple[str, int]:
@@ -90,6 +93,11 @@ def port_of(text: str, default: int = DEFAULT_SWARM_PORT) -> int:
     if not 0 < port <= PORT_MAX:
         raise InvalidInputError(f"invalid port in {text!r}")
     return port
+
+
+def local_host(listen_host: str) -> str:
+    """The address at which this host reaches its own listener. Behind NAT the advertised one may not lead back."""
+    return {"": LOOPBACK, "0.0.0.0": LOOPBACK, "::": "::1"}.get(listen_host, listen_host)  # noqa: S104
 
 
 def with_port(host: str, port: int) -> str:

@@ -7,12 +7,13 @@ from collections.abc import Callable, Coroutine
 from dataclasses import dataclass
 from typing import Any, Final
 
+from cli.swarmd.node.address_history import HistoryFile, lost_addresses, recorded
 from cli.swarmd.node.member import Member, MemberDependencies, Start
 from cli.swarmd.node.state_directory import Membership, NodePaths
 from common.aio.background import BackgroundTasks
 from common.aio.backoff import delays
 from common.errors import SystemFailureError, UnavailableError
-from common.model.node import NodeDescription
+from common.model.node import NodeAddresses, NodeDescription
 from common.pki.files import Credentials
 from manager.api.interfaces import LocalState
 from manager.raft.storage.key_file import LOCKED
@@ -85,6 +86,9 @@ class Lifecycle:
         """``follow_role`` runs beside each member, and replaces it when the node's role changes."""
         self.deps = deps
         self.paths = NodePaths(deps.data_root / "swarm")
+        self.history_file = HistoryFile(deps.data_root / "swarm" / "addresses")
+        self.follow_addresses_at = -math.inf
+        """When to try again after a member could not start with the host's new address."""
         self.running: Running | None = None
         self.failure = ""
         """Why the node cannot take part in its swarm; "" if it can."""
@@ -133,7 +137,10 @@ class Lifecycle:
     async def start(self, membership: Membership, start: Start) -> Running:
         """Starts a member and waits until it is ready; if this raises, nothing of it runs."""
         self.deps.worker.show_data_path(membership.data_path_address)
-        member = Member(self.deps, self.paths, membership)
+        own = await self.deps.addresses()
+        history = recorded(self.history_file.read(), membership, own)
+        member = Member(self.deps, self.paths, membership, history, self.history_file.write)
+        member.set_lost_addresses(lost_addresses(history, own))
         task = self.background.spawn(member.run(start))
         await member.started
         return Running(member=member, task=task, joined=asyncio.get_running_loop().create_future())
@@ -141,6 +148,7 @@ class Lifecycle:
     def set_running(self, running: Running) -> None:
         """Makes a started member the current one."""
         self.running, self.failure, self.locked = running, "", None
+        self.history_file.write(running.member.history)
         if not running.member.membership.is_joining:
             running.joined.set_result(None)
         running.role_follower = self.background.spawn(self._follow_role(self, running))
@@ -175,6 +183,8 @@ class Lifecycle:
         """Removes what a former swarm has left: containers of its tasks, the Raft log, the certificate."""
         self.deps.worker.show_trust(None)
         self.deps.worker.show_data_path("")
+        self.deps.worker.show_addresses(NodeAddresses())
+        self.history_file.remove()
         await self.deps.worker.forget_tasks()
         await asyncio.to_thread(self.paths.forget)
 

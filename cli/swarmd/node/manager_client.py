@@ -58,8 +58,11 @@ async def ask(
     body: Mapping[str, Any] | None = None,
     *,
     seconds_max: float,
+    server_name: str = MANAGER_NAME,
 ) -> bytes:
     """Sends a request to the manager at ``host:port`` and returns the response body; POST if there is a body.
+
+    With a node ID as ``server_name``, the request goes to that node, whatever its role.
 
     Raises:
         RefusedError: the manager refuses.
@@ -74,7 +77,7 @@ async def ask(
                 f"https://{address}{path}",
                 json=body,
                 ssl=context,
-                server_hostname=MANAGER_NAME if context.check_hostname else None,
+                server_hostname=server_name if context.check_hostname else None,
                 allow_redirects=False,
             ) as response,
         ):

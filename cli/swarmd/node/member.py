@@ -10,7 +10,8 @@ from pathlib import Path
 from typing import Never
 
 from cli.swarmd.local_api import LocalApi
-from cli.swarmd.node.addresses import with_port
+from cli.swarmd.node.address_history import AddressHistory, reported
+from cli.swarmd.node.addresses import local_host, with_port
 from cli.swarmd.node.api_port import follow_api_port
 from cli.swarmd.node.autolock import follow_autolock
 from cli.swarmd.node.certificate_renewal import (
@@ -26,6 +27,7 @@ from cli.swarmd.node.manager_connection import (
     ManagerDialer,
     ObservedChannel,
 )
+from cli.swarmd.node.moved_manager import keep_raft_address, notify_workers
 from cli.swarmd.node.node_tunnel import NodeTunnel
 from cli.swarmd.node.peer_links import PeerLinks, SourceDialer
 from cli.swarmd.node.snapshot_schedule import SnapshotSchedule, take_snapshots
@@ -60,6 +62,8 @@ from worker.node import WorkerNode
 
 Start = Callable[[ReplicatedLog], Awaitable[None]]
 
+KNOWN_MANAGERS_MAX = 16
+"""Addresses that a worker keeps when managers announce new ones."""
 LEAVE = "leave the swarm, then join it again"
 
 log = logging.getLogger("swarmd.node")
@@ -85,19 +89,30 @@ class MemberDependencies:
 class Member:
     """This node in its swarm: a worker's agent or a manager. ``run`` runs it; ``started`` is its readiness."""
 
-    def __init__(self, deps: MemberDependencies, paths: NodePaths, membership: Membership) -> None:
+    def __init__(
+        self,
+        deps: MemberDependencies,
+        paths: NodePaths,
+        membership: Membership,
+        history: AddressHistory,
+        save_history: Callable[[AddressHistory], None],
+    ) -> None:
         """The certificates must be on disk.
 
         Raises:
             SystemFailureError: a certificate is missing or damaged.
         """
         self.membership = membership
+        self.history, self._save_history = history, save_history
+        self.lost_addresses: Sequence[str] = ()
+        """Addresses in use that the host no longer has."""
         self._deps, self._paths = deps, paths
         self.tls = Tls(paths.certificates)
         self._dialer = ManagerDialer(self.tls, membership.cluster_id)
         self._leader_connection = ManagerConnection(self._dial_dispatcher, deps.clock, deps.rng)
         self._tunnel = NodeTunnel(self._dial_back, deps.api.connect)
         self._peers = PeerLinks(deps.worker, self._dial_back, deps.clock)
+        self._peers.on_manager_moved = self._on_manager_moved
         deps.worker.image_requests.on_send_blob = self._peers.on_request
         deps.worker.volume_sync.on_send_volumes = self._peers.on_request
         self.renewal = CertificateRenewal(
@@ -156,6 +171,18 @@ class Member:
             return ()
         return tuple(address for address in known if address != own)
 
+    def set_lost_addresses(self, lost: Sequence[str]) -> None:
+        """Reports this node's addresses to the managers."""
+        if lost and lost != self.lost_addresses:
+            log.warning("this host no longer has an address in use", extra={"address": lost[0]})
+        self.lost_addresses = lost
+        self._deps.worker.show_addresses(reported(self.history, self.membership, lost))
+
+    def try_managers(self, addresses: Sequence[str]) -> None:
+        """Makes a manager also dial these addresses for members that it cannot reach."""
+        if self.manager is not None:
+            self._links.try_addresses(addresses)
+
     async def run(self, start: Start) -> None:
         """Runs until cancelled; containers keep running. ``start`` bootstraps, restores or restarts the Raft log."""
         self._deps.worker.show_trust(self.renewal.trust)
@@ -210,6 +237,8 @@ class Member:
             ),
             group.create_task(follow_api_port(manager, self.membership, deps.api, deps.clock)),
             group.create_task(manager.run()),
+            group.create_task(keep_raft_address(manager, self.tls, self._links.hints, deps.clock)),
+            group.create_task(self._notify_workers(manager)),
             group.create_task(tell_swarm_events(manager.store, self._deps.events)),
             group.create_task(self.renewal.run()),
             group.create_task(self._tunnel.run()),
@@ -233,6 +262,13 @@ class Member:
             for task in tasks:
                 task.cancel()
             await asyncio.wait(tasks)
+
+    async def _notify_workers(self, manager: Manager) -> None:
+        if former := self.history.former:
+            await notify_workers(manager, self.tls, former, self._deps.clock, self._deps.rng)
+            self.history = replace(self.history, former=())
+            self._save_history(self.history)
+            self.set_lost_addresses(self.lost_addresses)
 
     async def _run_agent(self, connect: Connect) -> Never:
         membership, peers = self.membership, self._peers
@@ -273,6 +309,7 @@ class Member:
             routes,
             vouch=manager_routes.vouch,
             clock=self._deps.clock,
+            may_be_missing=membership.listen_host in self.history.origins,
         )
 
     def _new_links(self, me: Peer, status: Callable[[], RaftStatus]) -> TlsLinks:
@@ -318,7 +355,9 @@ class Member:
         """Opens a byte stream to the leader, also to this node's own manager."""
         manager = self.manager
         if manager is not None and manager.leads:
-            return await dial(self.membership.cluster_address, {})
+            return await dial(
+                with_port(local_host(self.membership.listen_host), self.membership.listen_port), {}
+            )
         connection = ManagerConnection(dial, self._deps.clock, self._deps.rng)
         if manager is None or self.membership.is_promoted:
             return await connection.connect_from_worker(self.membership.managers)
@@ -334,6 +373,13 @@ class Member:
             self._paths.membership.write(self.membership)
         except SystemFailureError as error:  # known until the next restart
             log.warning("cannot store the managers' addresses", extra={"reason": error})
+
+    def _on_manager_moved(self, former: Sequence[str], address: str) -> None:
+        """Adds the new address of a known manager. The next session replaces the whole list."""
+        known = self.membership.managers
+        if address not in known and not set(former).isdisjoint(known):
+            log.info("a manager has a new address", extra={"address": address})
+            self._on_managers((address, *known)[:KNOWN_MANAGERS_MAX])
 
     def _on_rejection(self, reason: str) -> None:
         self.rejection = self.rejection or reason

@@ -1,16 +1,18 @@
 """The addresses of a new member: advertised, listening and data path; and its Raft member ID."""
 
 import errno
+import ipaddress
 import random  # noqa: TID251 - only named as a type
 import socket
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 
+from cli.swarmd.node.address_history import HostAddresses, has_address
 from cli.swarmd.node.addresses import advertised, listening, port_of
 from cli.swarmd.node.member import MemberDependencies
 from cli.swarmd.node.state_directory import Membership
-from common.errors import ConflictError
-from manager.api.interfaces import InitRequest, JoinRequest
+from common.errors import ConflictError, InvalidInputError
+from manager.api.interfaces import AddressRequest, InitRequest, JoinRequest
 from manager.api.parse.cluster_spec import DEFAULT_LISTEN_ADDR
 from manager.raft.membership import MEMBER_ID_DIGITS
 
@@ -21,7 +23,7 @@ async def new_membership(
     """A membership with the addresses of the request and a new Raft member ID.
 
     Raises:
-        InvalidInputError: an address that this machine does not have, or several to choose from.
+        InvalidInputError: an invalid address, or several to choose from.
     """
     own = await deps.addresses()
     host, port = listening(request.listen_addr, own)
@@ -41,6 +43,34 @@ def _data_path_address(request: InitRequest | JoinRequest, own: Mapping[str, Seq
     """``--data-path-addr``, otherwise ``--advertise-addr``, as with Docker."""
     asked = request.data_path_addr or request.advertise_addr
     return advertised(asked, own) if asked else ""
+
+
+def readdressed(before: Membership, request: AddressRequest, own: HostAddresses) -> Membership:
+    """The membership after ``swarm set-address``. Addresses that were the advertised one change with it.
+
+    Raises:
+        InvalidInputError: an invalid address, or a listen address that this machine does not have.
+    """
+    after = before
+    if request.advertise_addr:
+        address = advertised(request.advertise_addr, own)
+        after = replace(after, address=address)
+        if before.data_path_address in {"", before.address}:
+            after = replace(after, data_path_address=address)
+        if before.listen_host == before.address and has_address(own, address):
+            after = replace(after, listen_host=address)
+    if request.data_path_addr:
+        after = replace(after, data_path_address=advertised(request.data_path_addr, own))
+    if request.listen_addr:
+        host, _ = listening(request.listen_addr, own)
+        parsed = ipaddress.ip_address(host)
+        if not (parsed.is_unspecified or parsed.is_loopback or has_address(own, host)):
+            raise InvalidInputError(f"listen address {host} is not an address of this machine")
+        port = port_of(request.listen_addr, before.listen_port)
+        after = replace(after, listen_host=host, listen_port=port)
+        if before.port == before.listen_port:
+            after = replace(after, port=port)
+    return replace(after, port=port_of(request.advertise_addr, after.port))
 
 
 def refuse_taken_port(port: int) -> None:
@@ -76,7 +106,7 @@ async def with_new_address(
     """The membership with the request's addresses, if it has any.
 
     Raises:
-        InvalidInputError: an address that this machine does not have.
+        InvalidInputError: an invalid address.
     """
     has_listen_addr = request.listen_addr != DEFAULT_LISTEN_ADDR
     if not (request.advertise_addr or request.data_path_addr or has_listen_addr):

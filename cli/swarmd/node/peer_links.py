@@ -3,19 +3,22 @@
 import asyncio
 import logging
 from collections import Counter, deque
-from collections.abc import AsyncIterator, Awaitable, Callable
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import asynccontextmanager
+from dataclasses import dataclass
 from typing import Final, Never
 
 from aiohttp import web
 
 from cli.swarmd.node.addresses import with_port
+from common.engine_api.http import json_response
 from common.errors import ForbiddenError, SwarmdError, SystemFailureError
+from common.model.engine_json import parse
 from common.pki.files import Tls
 from common.pki.identity import PeerIdentity
 from common.protocol.byte_stream import BOUNDS, ByteStream
 from common.protocol.image_messages import SendBlob
-from common.protocol.upgrade import StreamTarget, accept, dial, serve
+from common.protocol.upgrade import StreamTarget, accept, dial, host_and_port, serve
 from common.protocol.volume_messages import SendVolumes
 from common.system.clock import Clock
 from manager.cluster_listener import (
@@ -24,6 +27,7 @@ from manager.cluster_listener import (
     ClusterListener,
     ClusterRoute,
     closed_when_expired,
+    read_json_body,
 )
 from manager.forwarding.node_tunnel import PROTOCOL
 from manager.forwarding.volume_relay import VOLUMES
@@ -35,7 +39,16 @@ SENT_MAX: Final = 16
 DIRECT_SECONDS_MAX: Final = 3.0
 """For a connection to the source of a move, before the leader is asked to relay."""
 ANY_HOST: Final = "0.0.0.0"  # noqa: S104 - every request needs a certificate of the swarm
+MANAGER_MOVED: Final = "/manager-moved"
 log = logging.getLogger("swarmd.node")
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ManagerMoved:
+    """The body of ``MANAGER_MOVED``; addresses are ``host:port``."""
+
+    former: tuple[str, ...] = ()
+    address: str = ""
 
 
 class PeerLinks:
@@ -49,6 +62,8 @@ class PeerLinks:
         self._requests: deque[SendBlob | SendVolumes] = deque()
         self._has_requests = asyncio.Event()
         self._counts = Counter[type]()
+        self.on_manager_moved: Callable[[Sequence[str], str], None] = lambda _former, _new: None
+        """Gets the former addresses of a manager, and its new one."""
 
     @asynccontextmanager
     async def listening(
@@ -88,7 +103,16 @@ class PeerLinks:
         return [
             *blobs,
             ClusterRoute(method="POST", path=VOLUMES, access=Access.NODE, handler=self._volumes),
+            ClusterRoute(
+                method="POST", path=MANAGER_MOVED, access=Access.MANAGER, handler=self._moved
+            ),
         ]
+
+    async def _moved(self, request: web.Request, _caller: Caller) -> web.StreamResponse:
+        moved = parse(ManagerMoved, await read_json_body(request), "the request")
+        host_and_port(moved.address)
+        self.on_manager_moved(moved.former, moved.address)
+        return json_response({})
 
     async def _volumes(self, request: web.Request, caller: Caller) -> web.StreamResponse:
         stream = accept(request, PROTOCOL, BOUNDS)

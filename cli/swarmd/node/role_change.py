@@ -6,6 +6,7 @@ from collections.abc import Coroutine, Sequence
 from dataclasses import replace
 from typing import Any
 
+from cli.swarmd.node.address_change import CHECK_SECONDS, follow_addresses, with_current_addresses
 from cli.swarmd.node.join import join_raft
 from cli.swarmd.node.lifecycle import Lifecycle, Running
 from cli.swarmd.node.member import LEAVE, Member
@@ -18,7 +19,7 @@ log = logging.getLogger("swarmd.node")
 
 
 async def follow_role(lifecycle: Lifecycle, running: Running) -> None:
-    """Joins the Raft group if the member has to; then waits for a role change and applies it."""
+    """Joins the Raft group if the member has to; then waits for a role or address change and applies it."""
     member = running.member
     if member.membership.is_joining:
         added = await _join_raft(lifecycle, member)
@@ -35,6 +36,10 @@ async def follow_role(lifecycle: Lifecycle, running: Running) -> None:
         wait = lifecycle.promotion_backoff.wait_seconds() if member.is_to_be_promoted() else None
         if wait == 0:
             return await _become_manager(lifecycle, member)
+        if member.history.origins:
+            if await follow_addresses(lifecycle, member):
+                return None
+            wait = min(wait or CHECK_SECONDS, CHECK_SECONDS)
         await member.changed.wait(wait)
 
 
@@ -180,6 +185,7 @@ async def start_member(lifecycle: Lifecycle, membership: Membership) -> Running:
     Raises:
         SystemFailureError: the disk refuses, the log is damaged, or the address is taken.
     """
+    membership = await with_current_addresses(lifecycle, membership)
     if membership.is_promoted:
         return await start_promotion(lifecycle, membership)
     return await lifecycle.start(membership, ReplicatedLog.start)

@@ -8,6 +8,7 @@ from typing import Any, Self
 
 from cli.swarmd.node import init as init_swarm
 from cli.swarmd.node import join as join_swarm
+from cli.swarmd.node.address_change import set_addresses
 from cli.swarmd.node.join import cancel_join
 from cli.swarmd.node.leave import leave_managers
 from cli.swarmd.node.lifecycle import Lifecycle
@@ -16,7 +17,14 @@ from cli.swarmd.node.role_change import follow_role, start_member
 from common.errors import ConflictError, InvalidInputError, SystemFailureError, UnavailableError
 from common.pki.lock import Lock, WrongKeyError
 from common.pki.renewal import CertificateFacts
-from manager.api.interfaces import InitRequest, JoinRequest, LocalSnapshot, LocalState, SavedState
+from manager.api.interfaces import (
+    AddressRequest,
+    InitRequest,
+    JoinRequest,
+    LocalSnapshot,
+    LocalState,
+    SavedState,
+)
 from manager.features import downgrade_refusal
 from manager.node import Manager
 
@@ -114,7 +122,7 @@ class SwarmNode:
         """Initializes a swarm with this node as its manager, or forces a new cluster; returns the node ID.
 
         Raises:
-            InvalidInputError: the address is not one of this host, or there are several to choose from.
+            InvalidInputError: an address is invalid, or there are several to choose from.
             UnavailableError: the node is already part of a swarm.
             SystemFailureError: the disk failed, or an address is in use; nothing of the swarm is left.
         """
@@ -129,7 +137,7 @@ class SwarmNode:
         """Restores a backup of a swarm with this node as its only manager; returns the node ID.
 
         Raises:
-            InvalidInputError: the address is not one of this host, or there are several to choose from, or the backup
+            InvalidInputError: an address is invalid, or there are several to choose from, or the backup
                 does not contain a whole swarm.
             UnavailableError: the node is already part of a swarm.
             SystemFailureError: the disk failed, or an address is in use; nothing of the swarm is left.
@@ -169,6 +177,21 @@ class SwarmNode:
         async def work() -> None:
             async with self._lifecycle.change_lock:
                 await unlock(self._lifecycle, key)
+
+        await self._lifecycle.background.finish(work())
+
+    async def set_addresses(self, request: AddressRequest) -> None:
+        """Restarts this member with other addresses; containers keep running.
+
+        Raises:
+            InvalidInputError: an address is invalid; nothing was changed.
+            UnavailableError: the node is not an active member, or no manager answers at a given address.
+            SystemFailureError: the disk failed, or the listen address is in use; nothing was changed.
+        """
+
+        async def work() -> None:
+            async with self._lifecycle.change_lock:
+                await set_addresses(self._lifecycle, request)
 
         await self._lifecycle.background.finish(work())
 

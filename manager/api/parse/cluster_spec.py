@@ -10,7 +10,7 @@ from common.errors import InvalidInputError, NotImplementedHereError
 from common.model.cluster import DEFAULT_DATA_PATH_PORT, ClusterSpec, EncryptionConfig
 from common.model.engine_json import parse, render
 from common.model.node import Availability
-from manager.api.interfaces import InitRequest, JoinRequest
+from manager.api.interfaces import AddressRequest, InitRequest, JoinRequest
 from manager.api.parse.raw import body_object, member
 from manager.ca.root_request import check_ca_config
 
@@ -132,6 +132,27 @@ def parse_join_request(raw: Any) -> JoinRequest:  # noqa: ANN401
         join_token=token,
         availability=_availability(_text(body, "Availability")),
     )
+
+
+def parse_address_request(raw: Any) -> AddressRequest:  # noqa: ANN401
+    """Parses the body of ``POST /swarmd/addresses``.
+
+    Raises:
+        InvalidInputError: it is malformed, or has no address.
+    """
+    body = body_object(raw)
+    texts = parse(tuple[str, ...], member(body, "Managers") or [], "Managers")
+    if len(texts) > REMOTE_ADDRS_MAX:
+        raise InvalidInputError(f"at most {REMOTE_ADDRS_MAX} Managers are allowed")
+    request = AddressRequest(
+        advertise_addr=_text(body, "AdvertiseAddr"),
+        data_path_addr=_text(body, "DataPathAddr"),
+        listen_addr=_text(body, "ListenAddr"),
+        managers=tuple(map(_remote_addr, texts)),
+    )
+    if request == AddressRequest():
+        raise InvalidInputError("AdvertiseAddr, DataPathAddr, ListenAddr or Managers is required")
+    return request
 
 
 def _remote_addr(text: str) -> str:

@@ -6,11 +6,12 @@ the one that it dialled after a delay, so that both keep the same connection and
 """
 
 import asyncio
+import itertools
 import logging
 import random  # noqa: TID251 - only named as a type
 import re
 import ssl
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import partial
 from typing import Final, Never
@@ -56,6 +57,8 @@ UNLISTED_MAX: Final = 8
 """Connected members that are not in the configuration here, which may be outdated."""
 WARN_AGAIN_SECONDS: Final = 30.0
 """The interval of repeated warnings about one member."""
+HINT_SECONDS: Final = 600.0
+"""How long addresses from ``try_addresses`` are dialled."""
 BOUNDS: Final = StreamBounds(
     frame_bytes_max=FRAME_BYTES_MAX,
     buffer_bytes_max=LINK_BUFFER_BYTES_MAX,
@@ -98,6 +101,8 @@ class TlsLinks:
         self._receive: Callable[[str, Message], None] | None = None
         self._changed: Callable[[str], None] | None = None
         self._addresses: dict[str, str] = {}
+        self._hints: Sequence[str] = ()
+        self._hinted_at = 0.0
         self._links: dict[str, _Link] = {}
         self._warned: dict[str, float] = {}
         self._peers_changed = asyncio.Event()
@@ -141,6 +146,14 @@ class TlsLinks:
         """Whether the link to a member is up."""
         link = self._links.get(member_id)
         return link is not None and link.current is not None
+
+    def try_addresses(self, addresses: Sequence[str]) -> None:
+        """Also dials these for members without a link: the configuration is of no use if all members have moved."""
+        self._hints, self._hinted_at = addresses, self._clock.monotonic()
+
+    def hints(self) -> Sequence[str]:
+        """The addresses from ``try_addresses``, until they expire."""
+        return self._hints if self._clock.monotonic() - self._hinted_at < HINT_SECONDS else ()
 
     def dial_anew(self) -> None:
         """Closes the connections that this member dialled, so that new ones use the present certificates."""
@@ -230,19 +243,22 @@ class TlsLinks:
 
     async def _keep_dialling(self, member_id: str, address: str) -> Never:
         waits = delays(DIAL_AGAIN_SECONDS, DIAL_AGAIN_SECONDS_MAX, self._rng)
+        attempts = itertools.count()
         while True:
             if self.is_connected(member_id):
                 await self._links[member_id].lost.wait()
                 waits = delays(DIAL_AGAIN_SECONDS, DIAL_AGAIN_SECONDS_MAX, self._rng)
                 continue
             wait = next(waits)
+            choices = (address, *self.hints())
+            chosen = choices[next(attempts) % len(choices)]
             try:
-                stream = await self._dial(member_id, address)
+                stream = await self._dial(member_id, chosen)
             except UpgradeRefusedError as error:
                 self._warn(member_id, "a manager refused the connection", error.message)
                 if error.status == _GONE and self._receive is not None:
                     self._receive(member_id, Removed(member_id=self._me.member_id))
-                if error.status < 500:  # noqa: PLR2004 - a server's fault may pass
+                if error.status < 500 and chosen == address:  # noqa: PLR2004 - a server's fault may pass
                     wait = REFUSED_AGAIN_SECONDS
             except (SwarmdError, OSError, ValueError) as error:
                 self._warn(member_id, "cannot reach a manager", reason_of(error))

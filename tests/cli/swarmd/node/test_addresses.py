@@ -32,7 +32,7 @@ def test_advertises(asked: str, own: Mapping[str, Sequence[str]], expected: str)
 
 REFUSED = {
     "several to choose from": ("", "--advertise-addr"),
-    "another machine's": ("203.0.113.9", "not an address of this machine"),
+    "a multicast group": ("224.0.0.1", "cannot be the address of this machine"),
     "no address at all": ("somewhere", "not an IP address"),
     "any address": ("0.0.0.0", "non-zero"),
 }

@@ -13,6 +13,7 @@ from typing_extensions import override
 
 from cli.swarmd.local_api import LocalApi
 from cli.swarmd.node import join
+from cli.swarmd.node.address_history import AddressHistory
 from cli.swarmd.node.lifecycle import PROMOTE_RETRY_SECONDS, Lifecycle, Running
 from cli.swarmd.node.manager_client import RefusedError
 from cli.swarmd.node.member import MemberDependencies, Start
@@ -55,6 +56,7 @@ class FakeLife:
     is_removed_from_raft: bool = False
     wants_to_manage: bool = False
     taken_back: bool = False
+    history: AddressHistory = field(default_factory=AddressHistory)
     tls: Any = field(default_factory=lambda: SimpleNamespace(client=object))
 
     def is_to_be_promoted(self) -> bool:

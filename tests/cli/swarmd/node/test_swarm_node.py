@@ -50,6 +50,9 @@ class FakeWorker:
     def show_data_path(self, address: str) -> None:
         self.data_path_address = address
 
+    def show_addresses(self, addresses: object) -> None:
+        self.addresses = addresses
+
     async def abandon_volumes(self) -> None:
         pass
 

@@ -1,0 +1,242 @@
+"""Hosts whose addresses change, hosts behind 1:1 NAT, and a swarm over an existing WireGuard link."""
+
+import ipaddress
+import os
+import re
+import shlex
+import socket
+import subprocess
+from collections.abc import Iterator, Mapping
+from contextlib import ExitStack, contextmanager
+from pathlib import Path
+
+from cryptography.hazmat.primitives.asymmetric.x25519 import X25519PrivateKey
+
+from cli.lab.links import BRIDGE
+from cli.lab.programs import inside
+from integration.support.cluster import Cluster, lab
+from integration.support.host import Host, wait_for
+from integration.support.links import run
+
+NAME = f"swarmd-a{os.getpid()}"
+FAST = {"Dispatcher": {"HeartbeatPeriod": 1_000_000_000}}
+SECONDS = 120.0
+PUBLIC, TUNNEL = "203.0.113", "10.99.0"
+
+
+def move(host: Host, number: int) -> None:
+    """Replaces the host's address, as a new DHCP lease does."""
+    former, host._link.address = host.address, f"{host.address.rpartition('.')[0]}.{number}"
+    host.inside("ip", "address", "del", f"{former}/24", "dev", "eth0")
+    host.inside("ip", "address", "add", f"{host.address}/24", "dev", "eth0")
+
+
+def problems(manager: Host) -> dict[tuple[str, str], str]:
+    found = manager.engine.get("/swarmd/problems")["Problems"]
+    return {(one["Name"], one["Kind"]): " ".join(one["Reasons"]) for one in found}
+
+
+def named_command(reason: str) -> list[str]:
+    return shlex.split(re.findall(r"`swarmctl (.*?)`", reason)[0])
+
+
+def serve_on(manager: Host, name: str, *more: str) -> None:
+    manager.import_hello("1")
+    manager.create_hello("--constraint", f"node.hostname=={name}", *more)
+
+
+def wait_until_settled(cluster: Cluster, manager: Host) -> None:
+    """Every node is listed with its address, and leads to the one task."""
+
+    def has_addresses() -> bool:
+        nodes = {one["Description"]["Hostname"]: one for one in manager.engine.get("/nodes")}
+        return all(
+            (node["Status"]["State"], node["Status"]["Addr"]) == ("ready", host.address)
+            and node.get("ManagerStatus", {}).get("Addr") in {None, f"{host.address}:2377"}
+            for name, host in cluster.hosts.items()
+            for node in [nodes[name]]
+        )
+
+    wait_for("the new addresses", has_addresses, seconds=SECONDS)
+    for name, host in cluster.hosts.items():
+        wait_for(f"the page through {name}", lambda host=host: host.page(check=False))
+    wait_for("a clean status", lambda: not problems(manager))
+
+
+def is_manager(host: Host) -> bool:
+    swarm = host.engine.get("/info")["Swarm"]
+    return bool(swarm["NodeAddr"] == host.address and swarm["ControlAvailable"])
+
+
+def test_workers_follow_their_own_address_and_that_of_their_only_manager() -> None:
+    with lab(NAME, ("m1", "w1", "w2")) as cluster:
+        cluster.start()
+        cluster.form(("m1",), ("w1", "w2"), FAST)
+        m1, w1, w2 = cluster.hosts.values()
+        serve_on(m1, "w1", "--disconnect-replace", "false")
+        task = m1.running("hello")[0]["ID"]
+
+        move(w1, 77)
+        wait_until_settled(cluster, m1)
+        move(m1, 78)
+        wait_for("m1 to follow", lambda: is_manager(m1))
+        wait_until_settled(cluster, m1)
+        assert [one["ID"] for one in m1.running("hello")] == [task]
+
+        # A wrong address that the host does not own looks like NAT, so only the probes can tell.
+        w2.ctl("swarm", "set-address", "--advertise-addr", "10.124.0.200")
+        found = wait_for(
+            "w2 to be reported",
+            lambda: (found := problems(m1)).get(("w2", "overlay-unreachable")) and found,
+            seconds=SECONDS,
+        )
+        assert list(found) == [("w2", "overlay-unreachable")]
+        reason = found["w2", "overlay-unreachable"]
+        assert "m1, w1 cannot reach it at 10.124.0.200" in reason
+        assert m1.ctl("status", check=False).returncode != 0
+        w2.ctl(*named_command(reason))
+        wait_until_settled(cluster, m1)
+
+
+def test_managers_follow_their_addresses() -> None:
+    with lab(NAME, ("m1", "m2", "m3")) as cluster:
+        cluster.start()
+        cluster.form(("m1", "m2", "m3"), spec=FAST)
+        m1, m2, m3 = cluster.hosts.values()
+        serve_on(m1, "m1")
+        m1.ctl("swarm", "update", "--api-port", "2376")
+        m2.ctl("swarm", "set-address", "--listen-addr", "eth0")
+
+        cluster.stop("m2")
+        move(m2, 82)
+        move(m1, 81)
+        cluster.start("m2")
+        wait_until_settled(cluster, m3)
+        for host in (m1, m2):
+            assert f"IP Address:{host.address}" in wait_for(
+                "the API port", lambda host=host: _api_certificate(host)
+            )
+
+        for number, host in enumerate((m1, m2, m3), 91):
+            move(host, number)
+        for host in (m1, m2, m3):
+            wait_for("a manager to follow", lambda host=host: is_manager(host))
+        assert named_command(problems(m1)["m1", "address"])[-2:] == ["--manager", "ADDRESS"]
+        for host in (m1, m2, m3):
+            others = [f"--manager={other.address}" for other in (m1, m2, m3) if other is not host]
+            host.ctl("swarm", "set-address", *others)
+        for host in (m1, m2, m3):
+            wait_until_settled(cluster, host)
+
+
+def _api_certificate(host: Host) -> str:
+    script = f"openssl s_client -connect {host.address}:2376 </dev/null | openssl x509 -noout -text"
+    return host.from_client("sh", "-c", script, check=False).stdout
+
+
+def test_overlays_work_behind_one_to_one_nat() -> None:
+    with lab(NAME, ("m1", "w1")) as cluster:
+        m1, w1 = cluster.hosts.values()
+        _translate(cluster, {m1.address: f"{PUBLIC}.1", w1.address: f"{PUBLIC}.2"})
+        cluster.start()
+        m1.ctl("swarm", "init", "--advertise-addr", f"{PUBLIC}.1")
+        token = m1.ctl("swarm", "join-token", "-q", "worker").stdout.strip()
+        w1.ctl("swarm", "join", "--token", token, "--advertise-addr", f"{PUBLIC}.2", f"{PUBLIC}.1")
+        _check_overlays(m1, w1, {"plain": 1410, "secret": 1330})
+
+
+def _translate(cluster: Cluster, public: Mapping[str, str]) -> None:
+    """The hosts reach each other only by their public addresses, over links of 1,460 bytes, and not themselves."""
+    switch = inside(cluster.switch.namespace)
+    settings = ("ipv4.ip_forward=1", "ipv4.conf.all.send_redirects=0")
+    settings += (f"ipv4.conf.{BRIDGE}.send_redirects=0", "bridge.bridge-nf-call-iptables=0")
+    run(*switch, "sysctl", "-qe", *(f"net.{one}" for one in settings))
+    rules = [
+        "add table ip gateway",
+        "add chain ip gateway in { type filter hook prerouting priority -300; }",
+        "add chain ip gateway out { type filter hook postrouting priority 0; }",
+    ]
+    for private, translated in public.items():
+        rules += [
+            f"add rule ip gateway in ip saddr {private} ip daddr {translated} drop",
+            f"add rule ip gateway in ip daddr {translated} ip daddr set {private}",
+            f"add rule ip gateway out ip saddr {private} ip saddr set {translated}",
+        ]
+    run(*switch, "nft", "-f", "-", input="\n".join(rules) + "\n")
+    cluster.cut("m1", from_="w1")
+    for host in cluster.hosts.values():
+        host.inside("ip", "link", "set", "eth0", "mtu", "1460")
+        host.inside("ip", "route", "add", "default", "via", cluster.switch.address)
+
+
+def test_a_swarm_runs_over_a_wireguard_link() -> None:
+    with lab(NAME, ("m1", "w1")) as cluster, ExitStack() as stack:
+        m1, w1 = cluster.hosts.values()
+        keys = {host: X25519PrivateKey.generate() for host in (m1, w1)}
+        for host, peer in ((m1, w1), (w1, m1)):
+            stack.enter_context(_wireguard(host, peer, keys))
+        cluster.start()
+        flags = ("--advertise-addr", "wg0", "--listen-addr", "wg0")
+        m1.ctl("swarm", "init", *flags)
+        token = m1.ctl("swarm", "join-token", "-q", "worker").stdout.strip()
+        w1.ctl("swarm", "join", "--token", token, *flags, _in_tunnel(m1))
+        _check_overlays(m1, w1, {"plain": 1370})
+
+        # Without its link a manager starts, keeps the address, and reports that.
+        cluster.stop("m1")
+        m1.inside("ip", "address", "flush", "dev", "wg0")
+        cluster.start("m1")
+        reason = wait_for("the lost address", lambda: problems(m1).get(("m1", "address")))
+        assert f"no longer has the address {_in_tunnel(m1)}" in reason
+        m1.inside("ip", "address", "add", f"{_in_tunnel(m1)}/24", "dev", "wg0")
+        wait_for("both nodes", lambda: cluster.ready(m1) == {"m1", "w1"}, seconds=SECONDS)
+        wait_for("a clean status", lambda: not problems(m1))
+        wait_for("the page through w1", lambda: w1.page(check=False))
+
+
+def _in_tunnel(host: Host) -> str:
+    return f"{TUNNEL}.{ipaddress.IPv4Address(host.address).packed[-1]}"
+
+
+@contextmanager
+def _wireguard(host: Host, peer: Host, keys: Mapping[Host, X25519PrivateKey]) -> Iterator[None]:
+    """The link wg0, as wg-quick sets it up. Nothing else passes between the hosts."""
+    script = "mount -t tmpfs none /run && exec wireguard-go -f wg0"
+    command = [*inside(host.name), "unshare", "--mount", "sh", "-c", script]
+    with subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL) as process:
+        try:
+            path = Path(f"/proc/{process.pid}/root/run/wireguard/wg0.sock")
+            with socket.socket(socket.AF_UNIX) as control:
+                wait_for("wireguard-go", lambda: control.connect_ex(str(path)) == 0)
+                control.sendall(
+                    f"set=1\nprivate_key={keys[host].private_bytes_raw().hex()}\nlisten_port=51820\n"
+                    f"public_key={keys[peer].public_key().public_bytes_raw().hex()}\n"
+                    f"endpoint={peer.address}:51820\nallowed_ip={_in_tunnel(peer)}/32\n\n".encode()
+                )
+                assert control.recv(100).startswith(b"errno=0")
+            host.inside("ip", "address", "add", f"{_in_tunnel(host)}/24", "dev", "wg0")
+            host.inside("ip", "link", "set", "wg0", "mtu", "1420", "up")
+            host.inside(
+                "nft",
+                "add table ip only; add chain ip only in { type filter hook input priority 0; }; "
+                f"add rule ip only in ip saddr {peer.address} udp dport 51820 accept; "
+                f"add rule ip only in ip saddr {peer.address} drop",
+            )
+            yield
+        finally:
+            process.terminate()
+
+
+def _check_overlays(manager: Host, worker: Host, mtus: Mapping[str, int]) -> None:
+    """A task on the manager is reached through the worker's published port, and with full-size packets."""
+    for name in mtus:
+        options = ["--opt", "encrypted"] if name == "secret" else []
+        manager.ctl("network", "create", "--driver", "overlay", "--attachable", *options, name)
+    serve_on(manager, "m1", *(f"--network={name}" for name in mtus))
+    wait_for("the page through the worker", lambda: worker.page(check=False))
+    worker.import_hello("1")
+    for name, mtu in mtus.items():
+        script = f"cat /sys/class/net/eth0/mtu; ping -c 1 -w 30 -s {mtu - 28} tasks.hello"
+        output = worker.ctl("run", "--rm", "--network", name, "hello:1", "sh", "-c", script).stdout
+        assert output.splitlines()[0] == str(mtu)
+    assert not problems(manager)
