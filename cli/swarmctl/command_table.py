@@ -65,7 +65,7 @@ GROUPS: Final[Mapping[str, Mapping[str, str]]] = {
         "commands.stack_deploy": "config deploy logs plan rm rollback",
     },
     "swarm": {
-        "commands.swarm": "init inspect join join-token leave update",
+        "commands.swarm": "init inspect join join-token leave set-address update",
         "commands.swarm_ca": "ca",
         "commands.swarm_keys": "unlock unlock-key",
     },

@@ -79,6 +79,7 @@ def routes(
         web.post("/swarm/join", swarm.join),
         web.post("/swarm/leave", swarm.leave),
         web.post("/swarm/unlock", swarm.unlock),
+        web.post("/swarmd/addresses", swarm.set_addresses),
         web.post("/swarm/snapshot", snapshots.restore),
         web.get("/swarmd/snapshots", local_snapshots.list),
         web.post("/swarmd/snapshots/{id}/rollback", local_snapshots.roll_back),

@@ -46,6 +46,7 @@ _RULINGS: Final[Rulings] = {
     ("POST", "/swarm/leave"): ADMIN_ONLY,
     ("POST", "/swarm/update"): ADMIN_ONLY,
     ("POST", "/swarm/unlock"): ADMIN_ONLY,
+    ("POST", "/swarmd/addresses"): ADMIN_ONLY,
     ("GET", "/swarm/unlockkey"): ADMIN_ONLY,
     ("GET", "/swarm/snapshot"): ADMIN_ONLY,
     ("POST", "/swarm/snapshot"): ADMIN_ONLY,

@@ -46,6 +46,7 @@ ACTIONS: Final = {
         "POST /swarm/join": "swarm join",
         "POST /swarm/leave": "swarm leave",
         "POST /swarm/unlock": "swarm unlock",
+        "POST /swarmd/addresses": "swarm set-address",
         "POST /swarm/snapshot": "swarm snapshot restore",
         "POST /swarmd/snapshots/{id}/rollback": "swarm snapshot rollback",
         "GET /swarm/unlockkey": "swarm unlock-key",
