@@ -15,6 +15,8 @@ from worker.containers.record import Container, ContainerConfig
 from worker.containers.registry import ContainerRegistry, LiveContainer
 from worker.containers.resources import HOST, joined
 from worker.containers.wait import WaitCondition
+from worker.images.manifest import architecture
+from worker.kernel.binfmt import can_run
 
 REMOVAL_SECONDS_MAX = 30.0
 """How long a new container waits for its name while the one that has it is being removed."""
@@ -58,6 +60,8 @@ class Creator:
             return _same_task(existing.container, config)
         config = self._with_hostname(config)
         image = self._images.resolve(config.spec.image)
+        if config.task_id:
+            _check_architecture(config.spec.image, image.architecture)
         now = self._registry.clock.now()
         wanted = container_of(config, image, container_id=container_id, now=now)
         made = self._being_created[config.name] = asyncio.Event()
@@ -139,6 +143,16 @@ def check_name(name: str) -> None:
     if not NAME.fullmatch(name):
         raise InvalidInputError(
             f"Invalid container name ({name}), only [a-zA-Z0-9][a-zA-Z0-9_.-] are allowed"
+        )
+
+
+def _check_architecture(image: str, wanted: str) -> None:
+    """Refuses a task that would fail with "exec format error". ``docker run`` only warns, as Docker does."""
+    if not can_run(wanted, own := architecture()):
+        raise InvalidInputError(
+            f"image {image.partition('@')[0]} is for linux/{wanted}, but this node is linux/{own}",
+            hint=f"use an image for {own}, constrain the service with node.platform.arch, "
+            "or install an emulator on the node (qemu-user-static)",
         )
 
 

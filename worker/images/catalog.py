@@ -11,6 +11,7 @@ from common.images.reference import Reference
 from worker.images.config import ImageConfig, ResolvedImage
 from worker.images.content_store import ContentStore, Index, StoredImage
 from worker.images.lookup import Lookup, reference_or_none
+from worker.images.platforms import platform_of
 from worker.images.spool import in_thread
 
 log = logging.getLogger("swarmd.images")
@@ -88,6 +89,7 @@ class ImageCatalog:
         return ResolvedImage(
             id=stored.id,
             layers=self._content.lower_directories(stored.layers),
+            architecture=platform_of(config).architecture,
             entrypoint=config.entrypoint,
             cmd=config.cmd,
             env=config.env,

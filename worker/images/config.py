@@ -141,6 +141,8 @@ class ResolvedImage:
     """"sha256:…" of its config."""
     layers: tuple[str, ...]
     """Directories of the host, topmost first, ready for overlayfs."""
+    architecture: str = ""
+    """By Go's name; "" if the image names none."""
     entrypoint: tuple[str, ...] = ()
     cmd: tuple[str, ...] = ()
     env: tuple[str, ...] = ()
