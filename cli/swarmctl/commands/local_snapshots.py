@@ -66,7 +66,7 @@ def export(directory: Path, file: Path) -> None:
     DIRECTORY is in swarm/snapshots of a manager's data root, or a copy. The file is not encrypted.
     """
     from cli.swarmctl import snapshot_file  # noqa: PLC0415 - slow to load
-    from common.encoding import local_snapshot  # noqa: PLC0415
+    from common.pki import local_snapshot  # noqa: PLC0415
     from common.pki.lock import Lock  # noqa: PLC0415
 
     try:

@@ -12,10 +12,10 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import Final
 
-from common.encoding import local_snapshot
-from common.encoding.local_snapshot import KEY_FILE, STATE_FILE
 from common.encoding.saved_cluster import SavedCluster
 from common.errors import InvalidInputError, NotFoundError, SystemFailureError
+from common.pki import local_snapshot
+from common.pki.local_snapshot import KEY_FILE, STATE_FILE
 from common.pki.lock import KEY_BYTES, Lock
 from common.system.files import NEW_SUFFIX, replace_durably, replacing, sync_directory
 from manager.api.interfaces import LocalSnapshot
