@@ -245,6 +245,8 @@ install() {
     if [ -z "$root" ]; then
         # shellcheck disable=SC2086 # a list of words
         need $requirements
+        # Only backups need it, so a host without the package or without a mirror is still installed.
+        (apt_tries=2 && need restic) || say "restic is not installed: this node cannot back up or restore volumes"
         if [ -z "$(release_of current)" ]; then
             need_kernel
             ! swarmd_runs || die "a swarmd that was not installed by this script is running: stop it first (./quickstart.sh down)"
