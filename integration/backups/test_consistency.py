@@ -14,7 +14,10 @@ from integration.support.cluster import lab
 from integration.support.host import Host, wait_for
 
 PASSWORD = "backup-password"
-COUNT = "trap exit TERM; while :; do n=$((n+1)); echo $n >>/a/n; echo $n >>/b/n; usleep 2000; done"
+COUNT = """
+trap "exit 7" TERM
+while :; do n=$((n+1)); echo $n >>/a/n; echo $n >>/b/n; usleep 10000; done
+"""
 GRACEFUL = 'trap "echo stopped >>/a/log; exit" TERM; echo started >>/a/log; sleep 1000 & wait'
 DUMP = """
 if [ -e /a/broken ]; then echo partial; echo no database >&2; exit 3; fi
@@ -185,6 +188,9 @@ def test_nothing_writes_during_a_freeze_and_it_expires(host: Host) -> None:
 def test_a_freeze_ends_when_swarmd_is_killed(host: Host, victims: str) -> None:
     pid = begin_freeze(host)
     restics, [holder] = children(host, "--json"), children(host, "freeze_main")
+    task = container(host)["Id"]
+    assert "being backed up" in host.ctl("cp", __file__, f"{task}:/a", check=False).stderr
+    assert "is paused" in host.ctl("exec", task, "true", check=False).stderr
     if victims == "both":
         host.pause()
         os.kill(holder, signal.SIGKILL)
@@ -202,6 +208,6 @@ def test_a_freeze_ends_when_swarmd_is_killed(host: Host, victims: str) -> None:
 def test_a_frozen_task_stops_gracefully(host: Host) -> None:
     frozen = container(host)["Id"]
     begin_freeze(host)
-    host.ctl("service", "scale", "pair=0")
-    assert host.ctl("wait", frozen).stdout.strip() in ("0", "143")  # not 137, by SIGKILL
+    host.ctl("service", "update", "--force", "pair")
+    assert host.ctl("wait", frozen).stdout == "7\n"
     wait_for("the error", lambda: "was stopped, paused or unpaused" in host.log.read_text())

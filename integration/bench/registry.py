@@ -25,6 +25,7 @@ MODULES: Mapping[str, str] = {
     "build": "integration.bench.build",
     "sharing": "integration.bench.sharing",
     "volumes": "integration.bench.volumes",
+    "backup": "integration.bench.backup",
 }
 """Modules with a function ``measure``, imported when they are to run."""
 PARTS: Mapping[str, str] = {"failover": "integration.bench.failover"}

@@ -1,0 +1,72 @@
+"""The wrapper with scripts in restic's place; integration/backups/test_restic.py runs the real one."""
+
+import os
+from pathlib import Path
+
+import pytest
+
+from common.restic import client
+from common.restic.cache import cache_in_use, trim_cache
+from common.restic.errors import Failure, ResticError
+from common.restic.repository import Repository
+
+REPOSITORY = Repository(
+    location="rest:http://me:url-secret@127.0.0.1:1/a",
+    password="the-password",
+    environment={"RESTIC_REST_PASSWORD": "env-secret"},
+)
+
+
+async def failure_of(tmp_path: Path, script: str, method: str = "prune") -> ResticError:
+    program = tmp_path / "restic"
+    program.write_text(f"#!/bin/sh\n{script}\n")
+    program.chmod(0o755)
+    restic = client.Restic(REPOSITORY, tmp_path / "cache", program=str(program), stall_seconds=1)
+    with pytest.raises(ResticError) as caught:
+        await getattr(restic, method)()
+    return caught.value
+
+
+async def test_an_error_has_no_secrets_and_no_control_characters(tmp_path: Path) -> None:
+    script = 'printf "Fatal: \\033 $RESTIC_PASSWORD $RESTIC_REPOSITORY $RESTIC_REST_PASSWORD" >&2; exit 1'
+    location = "rest:http://me:***@127.0.0.1:1/a"
+    error = await failure_of(tmp_path, script)
+    assert str(error) == f"restic failed on repository {location}: *** {location} ***"
+
+
+async def test_it_inherits_no_variables(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("RESTIC_PASSWORD_COMMAND", "inherited")
+    error = await failure_of(tmp_path, 'echo "<$RESTIC_PASSWORD_COMMAND>" >&2; exit 1')
+    assert str(error).endswith("<>")
+
+
+@pytest.mark.parametrize(
+    ("cause", "failure"),
+    [("507 Insufficient Storage", Failure.FULL), ("connection refused", Failure.UNREACHABLE)],
+)
+async def test_endless_retries_are_given_up(tmp_path: Path, cause: str, failure: Failure) -> None:
+    line = f"Save(<data/ab>) returned error, retrying after 1s: {cause}"
+    script = f"while :; do echo '{line}' >&2; head -c 99999 /dev/zero >/dev/null; sleep 0.1; done"
+    assert (await failure_of(tmp_path, script)).failure is failure
+
+
+async def test_an_old_or_missing_restic_is_named(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    error = await failure_of(tmp_path, "echo restic 0.12.1", "init")
+    assert error.message == "restic 0.14 or newer is not installed: found 'restic 0.12.1'"
+    monkeypatch.setattr(client, "find_program", lambda: None)
+    with pytest.raises(ResticError, match="install the package restic"):
+        await client.Restic(REPOSITORY, tmp_path).snapshots()
+
+
+def test_the_least_recently_used_caches_are_removed_while_nothing_runs(tmp_path: Path) -> None:
+    for age, name in enumerate("abc"):
+        (tmp_path / name).mkdir()
+        (tmp_path / name / "index").write_bytes(bytes(100))
+        os.utime(tmp_path / name, (0, 100 - age))
+    with cache_in_use(tmp_path):
+        trim_cache(tmp_path, 250)
+    assert len(list(tmp_path.iterdir())) == 3
+    trim_cache(tmp_path, 250)
+    assert sorted(path.name for path in tmp_path.iterdir()) == ["a", "b"]

@@ -1,0 +1,67 @@
+"""Neither a location nor its environment can make restic run a command or use the host's cloud identity."""
+
+import pytest
+
+from common.errors import InvalidInputError
+from common.restic.storage import check_storage, parse_environment, parse_location, public_location
+
+
+@pytest.mark.parametrize(
+    "location",
+    [
+        "/srv/backup",
+        "s3:https://s3.example.com:9000/swarm/a",
+        "s3:s3.example.com/swarm",
+        "rest:https://user:secret@example.com/",
+        "b2:bucket:path",
+        "gs:bucket:/",
+    ],
+)
+def test_supported_locations(location) -> None:
+    assert parse_location(f" {location}\r\n") == location
+
+
+@pytest.mark.parametrize(
+    "location",
+    [
+        *("", "/", "relative", "--help", "/a\nb", "/" + "a" * 2000, "rclone:remote:path"),
+        *("sftp:host:/path", "s3:https://example.com", "s3:https://example.com/ab"),
+        *("https://user:secret@example.com/swarm", "s3:https://user:secret@example.com/swarm"),
+    ],
+)
+def test_other_locations_are_refused(location) -> None:
+    with pytest.raises(InvalidInputError, match="repository") as caught:
+        parse_location(location)
+    assert "secret" not in str(caught.value)
+
+
+def test_the_password_of_a_url_is_not_shown() -> None:
+    assert public_location("rest:http://me:p@ss@host:8000/a") == "rest:http://me:***@host:8000/a"
+
+
+def test_an_environment_file_as_people_save_it() -> None:
+    text = (
+        '\ufeff# keys\r\nexport AWS_ACCESS_KEY_ID="id"\r\n\r\nAWS_SECRET_ACCESS_KEY = a/b=$c \r\n'
+    )
+    assert parse_environment(text.encode()) == {
+        "AWS_ACCESS_KEY_ID": "id",
+        "AWS_SECRET_ACCESS_KEY": "a/b=$c",
+    }
+
+
+@pytest.mark.parametrize(
+    "line",
+    ["RESTIC_PASSWORD_COMMAND=secret", "LD_PRELOAD=secret", "PATH=secret", "secret", "secret=="],
+)
+def test_other_variables_are_refused_without_their_value(line) -> None:
+    with pytest.raises(InvalidInputError, match="storage environment") as caught:
+        parse_environment(line.encode())
+    assert "secret" not in str(caught.value)
+
+
+@pytest.mark.parametrize(
+    "location", ["s3:example.com/swarm", "gs:swarm", "azure:swarm", "b2:swarm"]
+)
+def test_an_object_store_needs_explicit_credentials(location) -> None:
+    with pytest.raises(InvalidInputError, match="needs"):
+        check_storage(location, {"AWS_ACCESS_KEY_ID": "id", "AWS_SECRET_ACCESS_KEY": ""})
