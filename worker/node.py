@@ -5,7 +5,7 @@ import contextlib
 import logging
 import random  # noqa: TID251 - only named as a type
 import re
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import AsyncIterator, Collection, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import cached_property, partial
 from pathlib import Path
@@ -26,6 +26,7 @@ from common.metrics.activity import Activity
 from common.model.network import Network
 from common.model.node import NodeAddresses, NodeDescription, TlsInfo
 from common.model.resources import GenericResource
+from common.protocol.volume_messages import AssignedPart
 from common.services.service_labels import PullPolicy
 from common.system.clock import Clock
 from common.system.files import replace_durably
@@ -96,6 +97,7 @@ from worker.volumes.local import LocalVolumes
 if TYPE_CHECKING:
     from common.access.rulings import Rulings
     from common.metrics.reports import NodeMonitor
+    from worker.agent.backups.part import PartSaver
     from worker.images.registry.address_filter import AddressFilter
     from worker.volumes.moves.target import SourceLinks
 
@@ -271,8 +273,22 @@ class WorkerNode:
 
     @cached_property
     def volume_sync(self) -> VolumeSync:
-        """Reports the volumes to the managers, and moves them."""
-        return VolumeSync(self._volumes, self._image_supply, self._clock)
+        """Reports the volumes to the managers, and moves, backs up and restores them."""
+        return VolumeSync(self._volumes, self._image_supply, self._clock, self._new_saver)
+
+    def _new_saver(self, assigned: AssignedPart) -> "PartSaver":
+        from worker.agent.backups import hold, part  # noqa: PLC0415 - only with backups
+
+        options = self._options
+        deps = hold.BackupDependencies(
+            engine=self._engine,
+            volumes=self._volumes,
+            exec_root=options.exec_root,
+            cgroup_parent=options.cgroup_parent,
+            data_root=options.data_root,
+            clock=self._clock,
+        )
+        return part.PartSaver(assigned, deps)
 
     @cached_property
     def _activity(self) -> Activity:
@@ -519,6 +535,10 @@ class WorkerNode:
             UnavailableError: the leader does not answer.
         """
         return await self._named_images.resolve_image(image, auth)
+
+    async def load_images(self, archive: AsyncIterator[bytes]) -> None:
+        """Loads the images of an archive."""
+        await self._images.load(archive)
 
     async def image_manifest(
         self, name: Reference, registry_auth: str, *, is_filtered: bool = False

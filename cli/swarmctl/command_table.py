@@ -22,6 +22,10 @@ GROUPS: Final[Mapping[str, Mapping[str, str]]] = {
     },
     "access": {"access.commands": "create inspect ls port renew revoke whoami", "access.login": "login"},
     "access trust": {"access.trust": "setup create export inspect ls rm"},
+    "backup": {
+        "commands.backups": "cancel check configure disable inspect ls now status unlock",
+        "commands.backup_restore": "restore",
+    },
     "builder": {"build.builder": "prune", "build.command": "build"},
     "compose": {"commands.compose": "setup build config down exec logs ps pull run up"},
     "config": {"commands.config": "create inspect ls rm"},
@@ -146,6 +150,7 @@ OVERVIEW: Final[Mapping[str, Mapping[str, str]]] = {
         "secret": "Manage Swarm secrets",
         "config": "Manage Swarm configs",
         "swarm": "Manage Swarm",
+        "backup": "Manage backups of the swarm and its volumes",
         "access": "Manage credentials for the API port",
         "system": "Manage swarmd",
         "lab": "Manage a multi-host test cluster on this machine",

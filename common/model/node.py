@@ -125,6 +125,8 @@ class NodeDescription:
     """TCP port at which other nodes get layers from it; 0: only through the managers."""
     features: tuple[str, ...] = field(default=(), metadata=NOT_IN_JSON)
     """What its release supports (``common.features``)."""
+    has_restic: bool = field(default=False, metadata=NOT_IN_JSON)
+    """Whether restic is installed, which backups and restores need."""
     snapshot_fault: str = field(default="", metadata=NOT_IN_JSON)
     """Why this manager's last local snapshot failed; "" if it did not."""
     addresses: NodeAddresses = field(default=NodeAddresses(), metadata=NOT_IN_JSON)

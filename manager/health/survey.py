@@ -17,6 +17,7 @@ from manager.health.nodes import (
 )
 from manager.health.problem import ObjectType, Problem, natural
 from manager.health.services import ServiceCheck
+from manager.restores.problems import restore_problems
 from manager.store.state import State
 from manager.volumes.problems import volume_problems
 
@@ -47,6 +48,7 @@ class Survey:
         if only is None:
             yield from self._check_nodes()
             yield from self._check_access()
+            yield from self._check_backups()
         for service_id in list(state.services) if only is None else [one.id for one in only]:
             if (service := state.services.get(service_id)) is not None:
                 yield from self._check_service(service)
@@ -84,6 +86,17 @@ class Survey:
             self._add(credential_problems(credential, cluster, self._now))
             yield
 
+    def _check_backups(self) -> Iterator[None]:
+        state = self._state
+        if (config := state.backup.config()) is None:
+            return
+        from manager.health import backups  # noqa: PLC0415 - only with backups
+
+        self._add(backups.backup_problems(state, config, self._now))
+        for node in list(state.nodes.values()):
+            self._add(backups.restic_problems(state, node))
+            yield
+
     def _check_service(self, service: Service) -> Iterator[None]:
         check = ServiceCheck(service, self._state, self._now)
         yield from check.steps()
@@ -93,7 +106,7 @@ class Survey:
         yield
 
     def _check_volumes(self, services: set[str] | None) -> Iterator[None]:
-        for found in list(volume_problems(self._state)):
+        for found in [*volume_problems(self._state), *restore_problems(self._state)]:
             if services is None or not services.isdisjoint(found.services):
                 problem = Problem(
                     type=ObjectType.VOLUME,
