@@ -102,6 +102,7 @@ def routes(
         web.post("/swarm/join", swarm.join),
         web.post("/swarm/leave", swarm.leave),
         web.post("/swarm/unlock", swarm.unlock),
+        web.post("/swarmd/addresses", swarm.set_addresses),
         web.post("/swarm/snapshot", snapshots.restore),
         web.post("/swarmd/restores/swarm", restore_swarm),
         web.get("/swarmd/snapshots", local_snapshots.list),
