@@ -5,7 +5,7 @@ import contextlib
 import logging
 import random  # noqa: TID251 - only named as a type
 import re
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import AsyncIterator, Collection, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import cached_property, partial
 from pathlib import Path
@@ -24,8 +24,9 @@ from common.images.reference import Reference
 from common.images.registry_auth import decode_credentials
 from common.metrics.activity import Activity
 from common.model.network import Network
-from common.model.node import NodeDescription, TlsInfo
+from common.model.node import NodeAddresses, NodeDescription, TlsInfo
 from common.model.resources import GenericResource
+from common.protocol.volume_messages import AssignedPart
 from common.services.service_labels import PullPolicy
 from common.system.clock import Clock
 from common.system.files import replace_durably
@@ -96,6 +97,7 @@ from worker.volumes.local import LocalVolumes
 if TYPE_CHECKING:
     from common.access.rulings import Rulings
     from common.metrics.reports import NodeMonitor
+    from worker.agent.backups.part import PartSaver
     from worker.images.registry.address_filter import AddressFilter
     from worker.volumes.moves.target import SourceLinks
 
@@ -149,6 +151,7 @@ class WorkerNode:
     _snapshot_fault = ""
     _trust: TlsInfo | None = None
     _agent: Agent | None = None
+    _node_addresses = NodeAddresses()
 
     def __init__(
         self, options: WorkerOptions, events: EventLog, clock: Clock, rng: random.Random
@@ -270,8 +273,22 @@ class WorkerNode:
 
     @cached_property
     def volume_sync(self) -> VolumeSync:
-        """Reports the volumes to the managers, and moves them."""
-        return VolumeSync(self._volumes, self._image_supply, self._clock)
+        """Reports the volumes to the managers, and moves, backs up and restores them."""
+        return VolumeSync(self._volumes, self._image_supply, self._clock, self._new_saver)
+
+    def _new_saver(self, assigned: AssignedPart) -> "PartSaver":
+        from worker.agent.backups import hold, part  # noqa: PLC0415 - only with backups
+
+        options = self._options
+        deps = hold.BackupDependencies(
+            engine=self._engine,
+            volumes=self._volumes,
+            exec_root=options.exec_root,
+            cgroup_parent=options.cgroup_parent,
+            data_root=options.data_root,
+            clock=self._clock,
+        )
+        return part.PartSaver(assigned, deps)
 
     @cached_property
     def _activity(self) -> Activity:
@@ -519,6 +536,10 @@ class WorkerNode:
         """
         return await self._named_images.resolve_image(image, auth)
 
+    async def load_images(self, archive: AsyncIterator[bytes]) -> None:
+        """Loads the images of an archive."""
+        await self._images.load(archive)
+
     async def image_manifest(
         self, name: Reference, registry_auth: str, *, is_filtered: bool = False
     ) -> tuple[str, bytes]:
@@ -565,6 +586,8 @@ class WorkerNode:
             machine,
             tls_info=self._trust,
             data_path_address=self._data_path_address,
+            addresses=self._node_addresses,
+            overlay=self._cluster_networks.reachability,
             wireguard_key=self._encryption.public_keys,
             disk_fault=self._disk.fault,
             image_port=self._image_port,
@@ -582,6 +605,14 @@ class WorkerNode:
         """Sets the address to which other nodes send overlay packets; "": the agent's source address."""
         self._data_path_address = address
         self._description_changed.ring()
+
+    def show_addresses(self, addresses: NodeAddresses) -> None:
+        """Reports the state of this node's addresses to the managers. Call it after ``show_data_path``."""
+        own = self._data_path_address if addresses.owns_data_path else ""
+        self._cluster_networks.overlays.own_address = own
+        if addresses != self._node_addresses:
+            self._node_addresses = addresses
+            self._description_changed.ring()
 
     def show_image_port(self, port: int) -> None:
         """Sets the port at which other nodes get layers from here; 0: only through the managers."""
@@ -615,6 +646,7 @@ class WorkerNode:
         self, node_id: str, connect: Connect, blobs: NodeBlobs, sources: "SourceLinks"
     ) -> Never:
         """Runs the agent until cancelled; containers keep running. ``blobs`` and ``sources`` lead to other nodes."""
+        self._cluster_networks.on_reachability = self._description_changed.ring
         async with self._cluster_networks.dataplane(node_id) as dataplane:
             machine = AgentDependencies(
                 containers=self._engine,

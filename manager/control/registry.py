@@ -10,6 +10,7 @@ from common.system.clock import Clock
 from manager.allocator.loop import AllocatorLoop
 from manager.allocator.network_loop import NetworkLoop
 from manager.allocator.node_numbers import NodeNumberLoop
+from manager.backups.loops import BackupPartLoop, BackupScheduleLoop
 from manager.control.loop import Loop, run_together
 from manager.one_off.loop import OneOffLoop
 from manager.orchestrator.loops import (
@@ -22,6 +23,7 @@ from manager.orchestrator.loops import (
 )
 from manager.orchestrator.service_loop import ServiceLoop
 from manager.rebalance.loop import RebalanceLoop
+from manager.restores.loop import RestoreLoop
 from manager.scheduler.loop import run_scheduler
 from manager.stacks.loop import ReleaseLoop
 from manager.store.store import Store
@@ -47,6 +49,9 @@ async def run_loops(store: Store, clock: Clock, rng: random.Random) -> Never:
         EvacuationLoop(),
         GatheringLoop(),
         MoveLoop(),
+        BackupScheduleLoop(),
+        BackupPartLoop(),
+        RestoreLoop(),
         ReleaseLoop(),
         RebalanceLoop(),
         OneOffLoop(),

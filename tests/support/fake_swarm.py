@@ -37,7 +37,14 @@ from common.pki.renewal import CertificateFacts
 from common.protocol.byte_stream import ByteStream
 from common.protocol.messages import LogLine
 from common.system.clock import Clock
-from manager.api.interfaces import InitRequest, JoinRequest, LocalState, LogSelection, SavedState
+from manager.api.interfaces import (
+    AddressRequest,
+    InitRequest,
+    JoinRequest,
+    LocalState,
+    LogSelection,
+    SavedState,
+)
 from manager.dispatcher.assignments.networks import ExpectedRecords
 from manager.images.catalog import Catalog
 from manager.images.listing import SwarmImages
@@ -46,6 +53,7 @@ from manager.store.changes import Change, Create, Entry
 from manager.store.replica import Replica
 from manager.store.store import MemoryLog, Store
 from tests.support.fake_monitor import FakeMonitor
+from tests.support.fake_storage import FakeStorage
 
 NODE_ID = "n" * 25
 CLUSTER_ID = "c" * 25
@@ -211,6 +219,8 @@ class FakeManager:
         self.leads = False
         self.logs = FakeLogs()
         self.tunnels = FakeReaching()
+        self.storage = FakeStorage()
+        self.open_storage = self.storage.open
         self.standing = {NODE_ID: standing("192.0.2.1", leader=True)}
         self.known_images: SwarmImages | None = SwarmImages(catalog=Catalog(), connected=[])
 
@@ -275,6 +285,9 @@ class FakeNode:
     async def restore(self, request: InitRequest, saved: SavedState) -> str:
         self.restored.append((request, saved, [*saved.parts()]))
         return await self.init(request)
+
+    async def set_addresses(self, request: AddressRequest) -> None:
+        self.node_addr = request.advertise_addr or self.node_addr
 
     async def unlock(self, key: str) -> None:
         self.unlocked.append(key)
