@@ -249,6 +249,7 @@ END_OTHER
 check_host() {
     need_root "$what"
     if [ "$docker_socket" = yes ] && has_docker; then die "Docker is installed: /var/run/docker.sock belongs to it"; fi
+    if [ "$what" = install ] && [ "$prepared" = yes ]; then return; fi
     if [ -z "$root" ]; then
         # shellcheck disable=SC2086 # a list of words
         need $requirements
