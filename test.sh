@@ -89,6 +89,21 @@ need_backup_tools() {
     say "the download failed ($venv/backup-tools.log): skipping the tests of backups with S3"
 }
 
+# The newest Python, with swarmd, for a smoke test; without it that test is skipped.
+need_newest_python() {
+    ! cmp -s pyproject.toml "$venv/newest/.test" || return 0
+    if ! command -v micromamba >/dev/null; then
+        say "micromamba is not installed: skipping the smoke test under the newest Python"
+        return
+    fi
+    say "installing the newest Python from conda-forge into $venv/newest"
+    rm -rf "$venv/newest"
+    { micromamba create -q -y -p "$venv/newest" -c conda-forge python pip && "$venv/newest/bin/pip" install --quiet --editable .; } \
+        >"$venv/newest.log" 2>&1 && cp pyproject.toml "$venv/newest/.test" && return
+    rm -rf "$venv/newest"
+    say "the installation failed ($venv/newest.log): skipping the smoke test under the newest Python"
+}
+
 need_sshd() {
     need_program openssh-server usr/sbin/sshd
     ! command -v apt-get >/dev/null || need libwrap.so.0 # of Debian's
@@ -108,7 +123,7 @@ lint() {
     "$venv/bin/lint-imports" --no-cache >/tmp/lint-imports.$$ 2>&1 || { cat /tmp/lint-imports.$$; rm -f /tmp/lint-imports.$$; exit 1; }
     rm -f /tmp/lint-imports.$$
     shellcheck -x quickstart.sh test.sh install.sh scripts/*.sh .ci/run examples/hello/*.sh examples/hello/serve \
-        cli/swarmctl/cluster/remote/*.sh integration/real_hosts/traces.sh
+        cli/swarmctl/cluster/remote/*.sh integration/real_hosts/*.sh
 }
 
 names_a_test() {
@@ -137,6 +152,7 @@ integration() {
     need_docker_client
     need_newer_clients
     need_backup_tools
+    need_newest_python
     need_registry
     need_sshd
     say "integration tests: real containers, real networks"

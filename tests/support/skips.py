@@ -22,6 +22,7 @@ NEWER_CLIENTS = (
     "this client is not",
     "the docker CLI 29 is not installed",
     "restic and rclone from conda-forge are not installed",
+    "the newest Python is not installed",
 )
 """test.sh installs them with micromamba. If that is present, a missing client means that the download failed."""
 
