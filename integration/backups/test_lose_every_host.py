@@ -25,6 +25,7 @@ def test_every_acknowledged_row_is_served_by_new_hosts(tmp_path: Path) -> None:
             acknowledged = list(old.client.acknowledged)
             old.first.ctl("backup", "now")
             old.wait_for_inserts()
+        tokens = old.first.engine.get("/swarm")["JoinTokens"]
         migrations = old.first.engine.get("/tasks", filters='{"service":["shop_migrate"]}')
 
     with shop(tmp_path, ("new1", "w1"), OTHER_NETWORK) as new:
@@ -35,6 +36,7 @@ def test_every_acknowledged_row_is_served_by_new_hosts(tmp_path: Path) -> None:
         with in_background(manager, *new.restore_arguments()) as interrupted:
             output = read_until(interrupted, "waiting for a node to join in place of w1")
         assert new.pages() == PAGES
+        assert manager.engine.get("/swarm")["JoinTokens"]["Worker"] != tokens["Worker"]
         assert (
             f"volume {VOLUME} has not been restored yet"
             in manager.ctl("service", "ps", "--no-trunc", DATABASE).stdout

@@ -10,7 +10,7 @@ import json
 import random  # noqa: TID251 - only named as a type
 import tempfile
 from collections.abc import AsyncIterator, Awaitable, Callable
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any, Final
 
@@ -28,6 +28,7 @@ from common.errors import (
 )
 from common.ids import id_source
 from common.model.backup import ImageBackup
+from common.model.cluster import Cluster
 from common.model.engine_json import parse, rfc3339
 from common.pki.tokens import new_token
 from common.restic.client import Restic, Snapshot
@@ -51,6 +52,7 @@ from manager.api.parse.raw import body_object
 from manager.api.restores import parse_decisions
 from manager.api.snapshots import SAVED_BYTES_MAX, read_saved, saved_state
 from manager.backups.records import LATEST, record_of
+from manager.ca.removed_nodes import with_removed_node
 from manager.restores.requests import Decisions
 from manager.restores.swarm_state import SwarmSource, restored_objects, swarm_warnings
 from manager.store.snapshot import Copies, pack_snapshot
@@ -133,8 +135,7 @@ class SwarmRestore:
         source = SwarmSource(
             manifest=manifest,
             record=record_of(manifest, snapshot_id, location),
-            worker_token=str(new_token(cluster.root_ca.certificate)),
-            manager_token=str(new_token(cluster.root_ca.certificate)),
+            cluster=await asyncio.to_thread(_without_lost_nodes, cluster, state, self._clock.now()),
         )
         saved = await asyncio.to_thread(self._first_state, state, source, decisions)
         for warning in await asyncio.to_thread(list, swarm_warnings(state)):
@@ -175,6 +176,15 @@ class SwarmRestore:
                 raise
             return str(error)
         return ""
+
+
+def _without_lost_nodes(cluster: Cluster, state: State, now: float) -> Cluster:
+    """Neither their certificates nor the join tokens that they knew are valid: a new node may be given any volume."""
+    for node_id in state.nodes:
+        cluster = with_removed_node(cluster, node_id, now)
+    worker, manager = (str(new_token(cluster.root_ca.certificate)) for _ in range(2))
+    root = replace(cluster.root_ca, worker_token=worker, manager_token=manager)
+    return replace(cluster, root_ca=root, api_listeners={})
 
 
 async def _find_manifest(restic: Restic, reference: str) -> tuple[Manifest, str]:

@@ -17,7 +17,6 @@ from common.restic.manifest import Manifest
 from common.services.constraints import parse_constraints
 from common.services.jobs import Kind, is_per_node, kind_of
 from common.services.schedule import next_instant
-from manager.ca.removed_nodes import with_removed_node
 from manager.orchestrator.slots import (
     by_number,
     has_ended,
@@ -45,9 +44,8 @@ class SwarmSource:
     manifest: Manifest
     record: Backup
     """Its record, with the repository as the user has given it now."""
-    worker_token: str
-    manager_token: str
-    """New join tokens: a node that joins may be given any volume, and the lost nodes knew the old ones."""
+    cluster: Cluster
+    """The cluster object of the new swarm."""
 
 
 def restored_objects(
@@ -65,7 +63,7 @@ def restored_objects(
     records[source.record.id] = _stamped(source.record, state, now)
     tables = {name: rows for name, rows in state.objects().items() if name not in _DROPPED}
     return tables | {
-        "cluster": [_cluster(one, state, source, now) for one in state.clusters.values()],
+        "cluster": [source.cluster],
         "service": [*services],
         "task": [task for one in services for task in _tasks(state, one, now, new_id)],
         "backup_config": [
@@ -121,16 +119,6 @@ def _restore(
         node_wait_seconds=NODE_WAIT_SECONDS,
     )
     return restore, volumes
-
-
-def _cluster(cluster: Cluster, state: State, source: SwarmSource, now: float) -> Cluster:
-    """The certificates of the lost nodes are refused: a host that reappears has outdated tasks."""
-    for node_id in state.nodes:
-        cluster = with_removed_node(cluster, node_id, now)
-    root = replace(
-        cluster.root_ca, worker_token=source.worker_token, manager_token=source.manager_token
-    )
-    return replace(cluster, root_ca=root, api_listeners={})
 
 
 def _is_one_off(service: Service) -> bool:

@@ -261,7 +261,7 @@ async def restored(
         await new.world.abdicate()
         await new.clock.advance(saved.manifest.started_at - new.clock.now() + 86400)
         source = SwarmSource(
-            manifest=saved.manifest, record=saved.record, worker_token="w", manager_token="m"
+            manifest=saved.manifest, record=saved.record, cluster=saved.state.cluster()
         )
         objects = restored_objects(saved.state, source, decisions, new.clock.now(), new.new_id)
         copies = Copies(index=1, epoch=0, objects=objects, requests=(), answers=())

@@ -53,7 +53,6 @@ async def test_a_node_with_the_same_name_inherits_labels_and_volumes() -> None:
         assert new.running("db") == {"1@w1": ROWS}
         assert not awaits_swarm_restore(new.state)
         assert {one.source.key for one in new.state.volume_restores.values()} == {""}
-        assert saved.state.nodes.keys() <= new.state.cluster().removed_nodes.keys()
 
 
 async def test_volumes_go_to_the_first_manager_only_after_the_wait() -> None:

@@ -1,0 +1,144 @@
+"""backup restore: exit code 0 only when the data is in place."""
+
+import json
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from tests.cli.swarmctl.conftest import Run
+from tests.support.unix_api import Answer, UnixApi
+
+START, FOLLOW, LIST = "POST /swarmd/restores", "GET /swarmd/restores/r1", "GET /swarmd/restores"
+SWARM, RESUME = "POST /swarmd/restores/swarm", "POST /swarmd/restores/r1/resume"
+NO_LEADER = Answer(status=503, body={"message": "no leader"})
+pytestmark = pytest.mark.usefixtures("virtual_time")
+
+
+def restore(phase: str, state: str = "running", *, swarm: bool = False, **more: Any) -> dict:
+    names = {
+        "ID": "v1",
+        "Name": "db",
+        "BackupID": "b1",
+        "Node": "w1",
+        "LostNode": "",
+        "Services": [],
+    }
+    progress = {"Phase": phase, "BytesDone": 1000, "BytesTotal": 2000, "MayHaveChanged": False}
+    volume = {**names, **progress, "WaitsFor": "", "Blocked": False, **more}
+    head = {"ID": "r1", "BackupID": "b1", "Repository": "/backups", "Swarm": swarm, "LostNodes": []}
+    return {
+        **head,
+        "State": state,
+        "Error": "w1: disk full" * (state == "failed"),
+        "Volumes": [volume],
+    }
+
+
+def lines(*messages: dict) -> Answer:
+    return Answer(chunks=[json.dumps(message).encode() + b"\n" for message in messages])
+
+
+@pytest.fixture
+def swarm_command(api: UnixApi, tmp_path: Path) -> list[str]:
+    (tmp_path / "key").write_bytes("\ufeffpass word\r\n".encode())
+    api.answer("GET /info", {"Swarm": {"NodeID": "n1"}})
+    api.answer("GET /swarm", {"JoinTokens": {"Worker": "token"}, "Spec": {"EncryptionConfig": {}}})
+    api.answer("GET /nodes/n1", {"ManagerStatus": {"Addr": "10.0.0.1:2377"}})
+    api.answer("GET /swarmd/access/credentials", [])
+    api.answer(LIST, [restore("done", "complete", swarm=True)])
+    return [
+        "backup",
+        "restore",
+        "--swarm",
+        "--repository",
+        "/backups",
+        "--password-file",
+        str(tmp_path / "key"),
+    ]
+
+
+def test_it_shows_progress_across_a_change_of_leader(api: UnixApi, run: Run) -> None:
+    api.answer(START, restore("fetching"))
+    api.answer(FOLLOW, NO_LEADER, restore("installing"), restore("done", "complete"))
+    code, out, _ = run("backup", "restore", "--volume", "shop", "--as", "db", "b1")
+    assert (code, out.splitlines()) == (
+        0,
+        [
+            "db on w1: downloading 2kB, 50%",
+            "db on w1: installing",
+            "db on w1: restored",
+            "Restored volume db on node w1 from backup b1",
+        ],
+    )
+    wanted = {"Backup": "b1", "Volumes": ["shop"], "Name": "db", "Replace": False, "Node": ""}
+    assert api.sent(START).json == wanted
+
+
+@pytest.mark.parametrize(
+    ("changed", "text"), [(False, "no volume was changed"), (True, "db may have the backup's data")]
+)
+def test_a_failure_says_whether_data_has_changed(api: UnixApi, run: Run, changed, text) -> None:
+    api.answer(START, restore("failed", "failed", MayHaveChanged=changed))
+    code, _, err = run("backup", "restore", "--volume", "db", "--replace")
+    assert (code, f"w1: disk full; {text}" in err) == (1, True)
+
+
+def test_a_blocked_volume_ends_the_command_with_its_reason(api: UnixApi, run: Run) -> None:
+    blocked = restore("waiting", swarm=True, Blocked=True, WaitsFor="the backup lacks it")
+    api.answer(LIST, [blocked])
+    api.answer(RESUME, blocked, restore("skipped", "complete", swarm=True))
+    api.answer(FOLLOW, blocked)
+    code, _, err = run("backup", "restore", "--resume")
+    assert (code, "db: the backup lacks it" in err) == (1, True)
+    code, out, _ = run("backup", "restore", "--resume", "--skip", "db")
+    assert (code, out.splitlines()[-1]) == (0, "Restored the swarm from backup b1, without db")
+
+
+def test_only_storage_credentials_are_taken_from_the_environment(
+    api: UnixApi, run: Run, swarm_command: list[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    for name in ("AWS_ACCESS_KEY_ID", "HTTPS_PROXY", "SSL_CERT_FILE", "OTHER"):
+        monkeypatch.setenv(name, "value")
+    api.answer(SWARM, lines({}, {"NodeID": "n1"}))
+    code, out, _ = run(*swarm_command, "--wait-for-nodes", "0s", "--map-node", "w1=a")
+    assert (code, "swarm join --token token 10.0.0.1:2377" in out) == (0, True)
+    sent = api.sent(SWARM).json
+    assert (sent["Password"], sent["NodeWait"], sent["Successors"]) == ("pass word", 0, {"w1": "a"})
+    assert sent["Environment"].keys() & {
+        "AWS_ACCESS_KEY_ID",
+        "HTTPS_PROXY",
+        "SSL_CERT_FILE",
+        "OTHER",
+    } == {"AWS_ACCESS_KEY_ID"}
+
+
+@pytest.mark.parametrize(
+    ("messages", "text"),
+    [
+        ([{"error": "wrong password"}], "wrong password"),
+        ([{"Status": "Loading image"}], "Run the same command again"),
+        ([{"MissingImage": "web:1", "Reason": "damaged"}, {"NodeID": "n1"}], "lacks web:1"),
+    ],
+)
+def test_an_incomplete_swarm_is_no_success(
+    api: UnixApi, run: Run, swarm_command, messages, text
+) -> None:
+    api.answer(SWARM, lines(*messages))
+    code, _, err = run(*swarm_command)
+    assert (code, text in err) == (1, True), err
+
+
+@pytest.mark.parametrize(
+    ("words", "text"),
+    [
+        ((), "exactly one of"),
+        (("--swarm", "--volume", "db"), "exactly one of"),
+        (("--swarm",), "needs --repository and --password-file"),
+        (("--volume", "db", "--skip", "db"), "--skip cannot be used with --volume"),
+        (("--resume", "b1"), "BACKUP cannot be used with --resume"),
+    ],
+)
+def test_wrong_usage_sends_nothing(api: UnixApi, run: Run, words, text) -> None:
+    code, _, err = run("backup", "restore", *words)
+    assert (code, text in err, api.requests) == (2, True, [])
