@@ -18,6 +18,7 @@ from cli.swarmctl.flags import arguments
 from cli.swarmctl.flags.declaration import argument, command, option, repeatable, switch
 from cli.swarmctl.flags.shared_flags import NO_PROGRESS
 from cli.swarmctl.flags.swarm_flags import ADDRESS_FLAGS, LISTEN_ADDR
+from cli.swarmctl.output import formatting
 from cli.swarmctl.output.display import echo
 from cli.swarmctl.output.progress import wait_for_convergence
 from cli.swarmctl.output.restores import Restore, follow, labelled, unfinished
@@ -32,10 +33,12 @@ from common.restic.storage import (
     parse_location,
     public_location,
 )
-from common.system.stopwatch import Stopwatch
+from common.system.stopwatch import Stopwatch, now
 
 RESTART_SECONDS: Final = 300.0
 """How long a service may take to run again after its volume was replaced."""
+REPEAT_SECONDS: Final = 3600.0
+"""For this long after a swarm restore has ended, the same command reports its result. Later it is refused."""
 _PATH: Final = "/swarmd/restores"
 _RESUME: Final = "`swarmctl backup restore --resume`"
 _HOST_VARIABLES: Final = ("SSL_", "HTTP", "NO_PROXY")
@@ -198,8 +201,9 @@ class _RestoreCommand:
             return None
         backup = self._given["backup"] or "latest"
         for found in self._restores():
-            is_latest = backup == "latest" and found["State"] == "running"
-            is_same = is_latest or found["BackupID"].startswith(backup)
+            age = now() - formatting.seconds_of(found["EndedAt"])
+            is_recent = found["State"] == "running" or age < REPEAT_SECONDS
+            is_same = is_recent and (backup == "latest" or found["BackupID"].startswith(backup))
             if found["Swarm"] and found["Repository"] == public_location(location):
                 if is_same:
                     return found
