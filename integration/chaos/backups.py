@@ -38,6 +38,11 @@ SWARM_LINES = ("Restoring backup", "Loading image", "Swarm restored")
 ROUNDS_PER_SWEEP = 10
 COMMAND_SECONDS_MAX = 400.0
 STEP_POLL_SECONDS = 0.002
+FREEZERS = (
+    ("", "cgroup.freeze", "1"),
+    ("/unified", "cgroup.freeze", "1"),
+    ("/freezer", "freezer.state", "FROZEN"),
+)
 RESTORE = ("backup", "restore", "--volume", VOLUME, "--replace")
 
 
@@ -123,9 +128,10 @@ def _restart(lab: Shop, name: str, manager: Host) -> None:
 
 
 def _is_frozen(host: Host) -> bool:
-    for path in Path(f"/sys/fs/cgroup{host.cgroup_parent}").glob("*/cgroup.freeze"):
-        with contextlib.suppress(OSError):
-            if path.read_text().strip() == "1":
+    for hierarchy, name, frozen in FREEZERS:
+        with contextlib.suppress(OSError):  # a container may end meanwhile
+            paths = Path(f"/sys/fs/cgroup{hierarchy}{host.cgroup_parent}").glob(f"*/{name}")
+            if any(path.read_text().strip() == frozen for path in paths):
                 return True
     return False
 

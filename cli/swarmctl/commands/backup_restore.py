@@ -3,6 +3,7 @@
 import json
 import os
 from collections.abc import Collection, Sequence
+from dataclasses import dataclass
 from io import BytesIO
 from pathlib import Path
 from typing import Any, Final
@@ -59,6 +60,28 @@ _FLAGS_OF: Final = {
 """The modes, and the flags that each takes."""
 
 
+@dataclass(frozen=True, kw_only=True)
+class _Flags:
+    backup: str | None
+    volume: Sequence[str]
+    as_: str | None
+    replace: bool
+    node: str | None
+    swarm: bool
+    repository: str | None
+    password_file: Path | None
+    env_file: Path | None
+    map_node: Sequence[tuple[str, str]]
+    wait_for_nodes: int | None
+    skip: Sequence[str]
+    resume: bool
+    cancel: bool
+    listen_addr: str
+    advertise_addr: str
+    data_path_addr: str
+    availability: str | None
+
+
 @command(
     argument("backup", "[BACKUP]"),
     repeatable("--volume NAME[@NODE]", "Volume to restore; NODE chooses among several copies"),
@@ -106,7 +129,7 @@ def restore(*, detach: bool, quiet: bool, **given: Any) -> None:  # noqa: ANN401
         if is_given and name not in (*modes, *_FLAGS_OF[modes[0]]):
             flag = "BACKUP" if name == "backup" else f"--{name.strip('_').replace('_', '-')}"
             raise wrong_usage(f"{flag} cannot be used with --{modes[0]}")
-    run = _RestoreCommand(current_client(), given, detach=detach, quiet=quiet)
+    run = _RestoreCommand(current_client(), _Flags(**given), detach=detach, quiet=quiet)
     try:
         getattr(run, modes[0])()
     except KeyboardInterrupt:
@@ -119,7 +142,7 @@ def restore(*, detach: bool, quiet: bool, **given: Any) -> None:  # noqa: ANN401
 class _RestoreCommand:
     """One run of the command; it has a method for each mode."""
 
-    def __init__(self, client: Client, given: dict[str, Any], *, detach: bool, quiet: bool) -> None:
+    def __init__(self, client: Client, given: _Flags, *, detach: bool, quiet: bool) -> None:
         self._client, self._given, self._detach, self._quiet = client, given, detach, quiet
         self._failover = Failover(Stopwatch())
         self.after_interrupt = "Run the same command again to continue."
@@ -128,31 +151,31 @@ class _RestoreCommand:
         """``--volume``."""
         given = self._given
         body = {
-            "Backup": given["backup"] or "",
-            "Volumes": given["volume"],
-            "Name": given["as_"] or "",
-            "Replace": given["replace"],
-            "Node": given["node"] or "",
+            "Backup": given.backup or "",
+            "Volumes": given.volume,
+            "Name": given.as_ or "",
+            "Replace": given.replace,
+            "Node": given.node or "",
         }
         found = self._failover.call(lambda: self._client.post(_PATH, body))
         show_warnings(found)
-        names = [given["as_"] or text.partition("@")[0] for text in given["volume"]]
+        names = [given.as_ or text.partition("@")[0] for text in given.volume]
         self._finish(found, names if found["Swarm"] else ())
 
     def swarm(self) -> None:
         """``--swarm``; on the manager that it has created already, like ``--resume``."""
         given = self._given
-        if not (given["repository"] and given["password_file"]):
+        if not (given.repository and given.password_file):
             raise wrong_usage("--swarm needs --repository and --password-file")
-        location = parse_location(given["repository"])
-        password = parse_password(_read(given["password_file"], PASSWORD_BYTES_MAX))
+        location = parse_location(given.repository)
+        password = parse_password(_read(given.password_file, PASSWORD_BYTES_MAX))
         decisions = self._decisions(_own_environment())
         if (begun := self._begun(location)) is not None:
             echo(f"Resuming the restore of backup {begun['BackupID']}")
             self._finish(self._resumed(begun, decisions))
             return
-        body = {key: given[name] for name, key in _ADDRESSES.items() if given[name]}
-        body |= {"Repository": location, "Password": password, "Backup": given["backup"] or ""}
+        body = {key: getattr(given, name) for name, key in _ADDRESSES.items()}
+        body |= {"Repository": location, "Password": password, "Backup": given.backup or ""}
         node_id, missing = self._create_swarm(body | decisions)
         self.after_interrupt = f"The restore continues: {_RESUME} follows it."
         found = next(one for one in self._restores() if one["Swarm"])
@@ -184,13 +207,13 @@ class _RestoreCommand:
 
     def _decisions(self, environment: dict[str, str]) -> dict[str, Any]:
         given = self._given
-        if given["env_file"]:
-            environment = parse_environment(_read(given["env_file"], ENVIRONMENT_BYTES_MAX))
-        wait = given["wait_for_nodes"]
+        if given.env_file:
+            environment = parse_environment(_read(given.env_file, ENVIRONMENT_BYTES_MAX))
+        wait = given.wait_for_nodes
         return {
-            "Skip": given["skip"],
-            "Successors": dict(given["map_node"]),
-            "Replace": given["replace"],
+            "Skip": given.skip,
+            "Successors": dict(given.map_node),
+            "Replace": given.replace,
             "NodeWait": None if wait is None else wait / arguments.NANO,
             "Environment": environment,
         }
@@ -199,7 +222,7 @@ class _RestoreCommand:
         """The restore that an earlier run of the same command has started."""
         if not (self._client.get("/info").get("Swarm") or {}).get("ControlAvailable"):
             return None
-        backup = self._given["backup"] or "latest"
+        backup = self._given.backup or "latest"
         for found in self._restores():
             age = now() - formatting.seconds_of(found["EndedAt"])
             is_recent = found["State"] == "running" or age < REPEAT_SECONDS
