@@ -2,6 +2,7 @@
 
 import fcntl
 import os
+import re
 import shutil
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
@@ -20,6 +21,13 @@ def cache_in_use(directory: Path) -> Iterator[bool]:
     directory.mkdir(mode=0o700, parents=True, exist_ok=True)
     with _try_lock(directory, fcntl.LOCK_SH) as is_locked:
         yield is_locked
+
+
+def cached_snapshot_id(directory: Path, prefix: str) -> str | None:
+    """The only cached snapshot id with this prefix; restic caches each one that it saves. Blocks."""
+    names = {path.name for path in directory.glob(f"*/snapshots/{prefix[:2]}/{prefix}*")}
+    ids = [name for name in names if re.fullmatch("[0-9a-f]{64}", name)]
+    return ids[0] if len(ids) == 1 else None
 
 
 def trim_cache(directory: Path, bytes_max: int = CACHE_BYTES_MAX) -> None:

@@ -11,7 +11,7 @@ from datetime import datetime
 from pathlib import Path
 from typing import Final, Protocol
 
-from common.restic.cache import cache_in_use, trim_cache
+from common.restic.cache import cache_in_use, cached_snapshot_id, trim_cache
 from common.restic.errors import Failure, ResticError
 from common.restic.layout import HOST
 from common.restic.process import Command, Execution, FailedError, LineSplitter
@@ -46,7 +46,7 @@ class Summary:
     """The result of a backup."""
 
     snapshot_id: str
-    """restic 0.14 reports only the first 8 digits: ``Restic.full_id`` completes them."""
+    """With restic 0.14 it may have only 8 digits: ``Restic.full_id`` completes them."""
     files: int
     size_bytes: int
     added_bytes: int
@@ -243,6 +243,10 @@ class Restic:
 
     async def forget(self, ids: Sequence[str], *, prune: bool = False) -> None:
         """Removes snapshots, ignoring unknown ones; ``prune`` then removes the data that none needs."""
+        if prune and 0 < len(ids) <= FORGET_AT_ONCE_MAX:  # each run derives the key, which is slow
+            await self._run_locked(Command(arguments=("forget", "--prune", *self._valid(ids))))
+            await self._trim_cache()
+            return
         for start in range(0, len(ids), FORGET_AT_ONCE_MAX):
             batch = self._valid(ids[start : start + FORGET_AT_ONCE_MAX])
             await self._run_locked(Command(arguments=("forget", *batch)))
@@ -284,8 +288,14 @@ class Restic:
     async def _finish(self, output: "_BackupOutput") -> Summary:
         if output.summary is None:
             raise self._error(Failure.OTHER, ["it reported no snapshot"])
+        summary = output.summary
+        with suppress(OSError):  # it only saves ``full_id`` a run of restic
+            if found := await asyncio.to_thread(
+                cached_snapshot_id, self._cache, summary.snapshot_id
+            ):
+                summary = replace(summary, snapshot_id=found)
         await self._trim_cache()
-        return output.summary
+        return summary
 
     async def _trim_cache(self) -> None:
         try:

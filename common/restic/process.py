@@ -58,6 +58,15 @@ class Command:
     """Called regularly with the number of bytes that restic has written."""
 
 
+@dataclass(frozen=True, slots=True)
+class _Started:
+    process: Process
+    watchdog: Process | None
+    """None if restic had exited already."""
+    out: asyncio.StreamReader
+    err: asyncio.StreamReader
+
+
 class LineSplitter:
     """Splits a stream into lines; drops the excess of those beyond ``LINE_BYTES_MAX``."""
 
@@ -104,27 +113,27 @@ class Execution:
                 inherited.append(theirs)
             arguments[:0] = program
             async with (
-                _start(arguments, environment, command, inherited) as (process, out, err),
-                run_alongside(self._watch(process.pid)),
-                run_alongside(self._supply(process, gate)),
+                _start(arguments, environment, command, inherited) as started,
+                run_alongside(self._watch(started.process.pid)),
+                run_alongside(self._supply(started, gate)),
             ):
-                await gather_all([self._read_output(out), self._read_errors(err)])
-                code = await process.wait()
+                await gather_all([self._read_output(started.out), self._read_errors(started.err)])
+                code = await started.process.wait()
         if code != 0:
             lines = list(self._errors) or [f"exit code {code}"]
             raise FailedError(classify("\n".join(lines), code), lines)
 
-    async def _supply(self, process: Process, gate: BinaryIO | None) -> None:
+    async def _supply(self, started: _Started, gate: BinaryIO | None) -> None:
         """Opens the gate once restic waits at it, then writes its input. Until then the command can be repeated."""
         if gate is None:
             return
         pipe = f"pipe:[{os.fstat(gate.fileno()).st_ino}]"
-        while _count_open(process.pid, pipe) < 2:  # noqa: ASYNC110, PLR2004 - inherited, and opened by name
+        while _count_open(started.process.pid, pipe) < 2:  # noqa: ASYNC110, PLR2004 - inherited, and opened by name
             await asyncio.sleep(0.02)
         if self._command.gate is not None:
             await self._for_caller(self._command.gate())
         gate.close()
-        await self._feed(process)
+        await self._feed(started.process, started.watchdog)
 
     async def _for_caller(self, work: Awaitable[None]) -> None:
         self._waits += 1
@@ -133,7 +142,7 @@ class Execution:
         finally:
             self._waits -= 1
 
-    async def _feed(self, process: Process) -> None:
+    async def _feed(self, process: Process, watchdog: Process | None) -> None:
         if self._command.stdin is None or process.stdin is None:
             return
         self._waits += 1
@@ -149,6 +158,10 @@ class Execution:
             self._waits += 1
         self._waits -= 1
         process.stdin.close()
+        with suppress(ConnectionError):
+            await process.stdin.wait_closed()  # all is in the pipe
+        if watchdog is not None and watchdog.stdin is not None:
+            watchdog.stdin.write(b".")
 
     async def _read_output(self, stream: asyncio.StreamReader) -> None:
         while data := await stream.read(LINE_BYTES_MAX):
@@ -211,7 +224,7 @@ async def _start(
     environment: Mapping[str, str],
     command: Command,
     inherited: Sequence[int],
-) -> AsyncIterator[tuple[Process, asyncio.StreamReader, asyncio.StreamReader]]:
+) -> AsyncIterator[_Started]:
     """Starts restic and its watchdog; on exit both have ended."""
     with ExitStack() as files:
         read_ends: list[int] = []
@@ -233,17 +246,26 @@ async def _start(
             with suppress(ProcessLookupError):  # it has exited already
                 pidfd = pidfd_open(process.pid)
                 files.callback(os.close, pidfd)
-                watchdog = await asyncio.create_subprocess_exec(
-                    *(sys.executable, "-I", "-S", _WATCHDOG, str(pidfd), str(INTERRUPT_SECONDS)),
-                    stdin=PIPE,
-                    stdout=DEVNULL,
-                    env={},
-                    pass_fds=(pidfd, *read_ends),
-                    start_new_session=True,
-                )
-            yield process, out, err
+                watchdog = await _start_watchdog(pidfd, process, read_ends)
+            yield _Started(process, watchdog, out, err)
         finally:
             await run_whole(_end(process, watchdog))
+
+
+async def _start_watchdog(pidfd: int, process: Process, read_ends: Sequence[int]) -> Process:
+    kept = [pidfd, *read_ends]
+    restic_input = -1
+    if process.stdin is not None and not process.stdin.is_closing():
+        kept.append(restic_input := process.stdin.get_extra_info("pipe").fileno())
+    return await asyncio.create_subprocess_exec(
+        *(sys.executable, "-I", "-S", _WATCHDOG),
+        *map(str, (pidfd, restic_input, INTERRUPT_SECONDS)),
+        stdin=PIPE,
+        stdout=DEVNULL,
+        env={},
+        pass_fds=kept,
+        start_new_session=True,
+    )
 
 
 async def _output_pipe(
@@ -264,15 +286,22 @@ async def _output_pipe(
 async def _end(process: Process, watchdog: Process | None) -> None:
     if watchdog is not None and watchdog.stdin is not None:
         watchdog.stdin.close()
+        _drop_input(process)  # the watchdog has it open too
         await watchdog.wait()
     if watchdog is None or watchdog.returncode != 0:
         with suppress(ProcessLookupError):
             process.kill()
-    if process.stdin is not None and not process.stdin.is_closing():
-        process.stdin.transport.abort()
+    _drop_input(process)
     with suppress(TimeoutError):  # a dead network filesystem can block even a killed process
         async with asyncio.timeout(INTERRUPT_SECONDS):
             await process.wait()
+
+
+def _drop_input(process: Process) -> None:
+    if process.stdin is not None:
+        transport = process.stdin.transport
+        if not transport.is_closing() or transport.get_write_buffer_size():
+            transport.abort()
 
 
 def _error_text(raw: bytes) -> str:

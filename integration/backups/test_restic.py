@@ -150,7 +150,9 @@ async def test_a_stream_is_saved_only_if_it_ends_without_an_error(
     with pytest.raises(UnavailableError, match="the command failed"):
         await restic.backup_stream("dump", stream(fails=True))
     assert set((tmp_path / "snapshots").iterdir()) == before
+    assert not list((tmp_path / "locks").iterdir())
     summary = await restic.backup_stream("dump", stream(fails=False))
+    assert len(summary.snapshot_id) == 64
     assert await restic.read_file(summary.snapshot_id, "dump") == b"x" * 2**20
     await restic.forget([summary.snapshot_id], prune=True)
     assert set((tmp_path / "snapshots").iterdir()) == before
@@ -200,6 +202,7 @@ async def test_a_full_repository_fails_and_damage_is_found(setup: Setup, tmp_pat
 @pytest.mark.parametrize("victim", ["parent", "restic"])
 async def test_no_lock_outlasts_a_killed_process(setup: Setup, tmp_path: Path, victim: str) -> None:
     restic, locks = setup.local_copy(tmp_path), tmp_path / "locks"
+    snapshots = set((tmp_path / "snapshots").iterdir())
     arguments = [setup.program, str(tmp_path), PASSWORD, str(setup.cache)]
     with subprocess.Popen(
         [sys.executable, "-c", ENDLESS_BACKUP, *arguments],
@@ -216,6 +219,7 @@ async def test_no_lock_outlasts_a_killed_process(setup: Setup, tmp_path: Path, v
             assert PASSWORD not in command
             if victim == "restic":
                 assert (await failure_of(restic.prune())).failure is Failure.LOCKED
+                assert [lock.is_exclusive for lock in await restic.locks()] == [False]
                 os.kill(int(children[0]), signal.SIGKILL)
                 assert parent.wait(30) == 1
                 await restic.check()
@@ -223,6 +227,7 @@ async def test_no_lock_outlasts_a_killed_process(setup: Setup, tmp_path: Path, v
             parent.kill()
     wait_for(lambda: not list(locks.iterdir()))
     wait_for(lambda: not any(map(is_running, children)))
+    assert set((tmp_path / "snapshots").iterdir()) == snapshots
 
 
 def is_running(pid: str) -> bool:

@@ -13,6 +13,7 @@ import shutil
 import subprocess
 import time
 from collections.abc import Callable, Iterator
+from dataclasses import dataclass
 from pathlib import Path
 
 from cli.lab.programs import inside
@@ -30,6 +31,16 @@ SERVICE = """
 trap exit TERM
 while :; do read -r now _ </proc/uptime; echo "$now" >>/data/ticks; busybox usleep 10000; done
 """
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Cost:
+    """What one backup took."""
+
+    seconds: float
+    cpu_seconds: float
+    """Of swarmd, swarmctl and restic; without the S3 server."""
+    gap_seconds: float
 
 
 def measure() -> Iterator[Row]:
@@ -57,13 +68,16 @@ def measure() -> Iterator[Row]:
             host.ctl("secret", "create", "s3", "-", text=s3.env_file)
             samples = [_sample(host, s3, data, one) for one in range(1 if quick else SAMPLES)]
     for index, title in enumerate(("first backup", "1 % changed")):
-        by_hand, ours, freezes = zip(*(sample[index] for sample in samples), strict=True)
-        yield row("backup", f"{mib} MiB: {title}", "s", ours, Peer(name="restic", samples=by_hand))
-        yield row("backup", f"{mib} MiB: {title}: freeze", "s", freezes)
+        by_hand, ours = zip(*(sample[index] for sample in samples), strict=True)
+        for suffix, field in (("", "seconds"), (": cpu", "cpu_seconds")):
+            peer = Peer(name="restic", samples=[getattr(one, field) for one in by_hand])
+            values = [getattr(one, field) for one in ours]
+            yield row("backup", f"{mib} MiB: {title}{suffix}", "s", values, peer)
+        yield row("backup", f"{mib} MiB: {title}: freeze", "s", [one.gap_seconds for one in ours])
 
 
-def _sample(host: Host, s3: S3Server, data: Path, number: int) -> list[tuple[float, float, float]]:
-    """For both backups: the seconds by hand, those of swarmd, and the freeze."""
+def _sample(host: Host, s3: S3Server, data: Path, number: int) -> list[tuple[Cost, Cost]]:
+    """For both backups: the cost by hand, and that of swarmd."""
     host.ctl(
         "backup", "configure", "--repository", f"{s3.location}/swarmd-{number}",
         "--password-secret", "key", "--env-secret", "s3",
@@ -83,14 +97,14 @@ def _sample(host: Host, s3: S3Server, data: Path, number: int) -> list[tuple[flo
                 env=environment, stdout=subprocess.DEVNULL, check=True,
             )  # fmt: skip
 
-    def compare(*commands: tuple[str, ...]) -> tuple[float, float, float]:
+    def compare(*commands: tuple[str, ...]) -> tuple[Cost, Cost]:
         runs = {
             "hand": lambda: by_hand(*commands),
             "swarmd": lambda: host.ctl("backup", "now", "--quiet"),
         }
         order = ("hand", "swarmd") if number % 2 else ("swarmd", "hand")
-        timed = {name: _timed(runs[name], data / "ticks") for name in order}
-        return timed["hand"][0], *timed["swarmd"]
+        timed = {name: _timed(runs[name], host, data / "ticks") for name in order}
+        return timed["hand"], timed["swarmd"]
 
     first = compare(("init",), ("backup", str(data)))
     for path in random.Random(number).sample(sorted(data.glob("file-*")), max(1, FILES // 100)):
@@ -101,14 +115,26 @@ def _sample(host: Host, s3: S3Server, data: Path, number: int) -> list[tuple[flo
     return [first, second]
 
 
-def _timed(run: Callable[[], object], ticks: Path) -> tuple[float, float]:
-    """The duration, and the longest gap in the service's log meanwhile."""
+def _timed(run: Callable[[], object], host: Host, ticks: Path) -> Cost:
     os.sync()
-    seen, start = len(ticks.read_text().split()), time.monotonic()
+    seen, cpu, start = len(ticks.read_text().split()), _cpu_seconds(host), time.monotonic()
     run()
     seconds = time.monotonic() - start
     moments = [float(line) for line in ticks.read_text().split("\n")[seen:-1]]
-    return seconds, max(later - earlier for earlier, later in itertools.pairwise(moments))
+    gap = max(later - earlier for earlier, later in itertools.pairwise(moments))
+    return Cost(seconds=seconds, cpu_seconds=_cpu_seconds(host) - cpu, gap_seconds=gap)
+
+
+def _cpu_seconds(host: Host) -> float:
+    """Of swarmd, and of its and our children that have ended."""
+    assert host.process is not None
+    fields = Path(f"/proc/{host.process.pid}/stat").read_text().rpartition(")")[2].split()
+    ours = os.times()
+    return (
+        sum(map(int, fields[11:15])) / os.sysconf("SC_CLK_TCK")
+        + ours.children_user
+        + ours.children_system
+    )
 
 
 def _fill(path: Path, size: int) -> None:

@@ -1,0 +1,87 @@
+"""The engine's side of a backup's freeze; integration/backups/test_consistency.py has real cgroups."""
+
+import asyncio
+from dataclasses import replace
+
+import pytest
+
+from common.errors import ConflictError
+from common.model.container_spec import HealthConfig
+from tests.support.fake_clock import settle
+from tests.support.machine import Machine, plain
+from worker.containers.engine import LocalEngine
+from worker.containers.record import ContainerState, Health
+
+CHECK = HealthConfig(test=("CMD", "probe"), interval_seconds=10, retries=1, timeout_seconds=5)
+
+
+class Holder:
+    """Stands in for the launcher and for the process that holds a freeze."""
+
+    def __init__(self) -> None:
+        self.process, self.ended = self, asyncio.Event()
+
+    async def start(self, ids, paused, _seconds):
+        self.ids, self.paused = ids, paused
+        return self
+
+    async def expect(self, _word):
+        return True
+
+    async def release(self):
+        self.ended.set()
+        return True
+
+    async def wait(self):
+        await self.ended.wait()
+
+
+@pytest.fixture
+async def one(engine: LocalEngine) -> str:
+    config = replace(plain(), spec=replace(plain().spec, healthcheck=CHECK))
+    return (await engine.start((await engine.create(config)).id)).id
+
+
+async def test_a_container_is_not_frozen_before_it_is_healthy(
+    machine: Machine, engine: LocalEngine, one: str
+) -> None:
+    assert engine.files.freezer.obstacle(one) == "has not passed its first health check"
+    await machine.clock.advance(1)
+    assert engine.files.freezer.obstacle(one) == ""
+
+
+async def test_no_probe_runs_during_a_freeze(
+    machine: Machine, engine: LocalEngine, one: str
+) -> None:
+    await machine.clock.advance(1)
+    probes = len(machine.runtime.probes)
+    async with engine.files.freezer.frozen([one], 600, Holder()):
+        await machine.clock.advance(100)
+        assert len(machine.runtime.probes) == probes
+        assert engine.find(one).state is ContainerState.RUNNING
+    await machine.clock.advance(11)
+    assert len(machine.runtime.probes) == probes + 1
+    assert engine.find(one).health.state is Health.HEALTHY
+
+
+@pytest.mark.parametrize("request_name", ["stop", "pause", "unpause", "remove"])
+async def test_a_request_ends_the_freeze_and_fails_it(
+    engine: LocalEngine, one: str, request_name: str
+) -> None:
+    holder = Holder()
+    if request_name == "unpause":
+        await engine.pause(one)
+
+    async def back_up() -> None:
+        async with engine.files.freezer.frozen([one], 600, holder):
+            await asyncio.Event().wait()
+
+    backup = asyncio.create_task(back_up())
+    await settle()
+    assert (holder.ids, holder.paused) == (
+        ([], [one]) if request_name == "unpause" else ([one], [])
+    )
+    await getattr(engine, request_name)(one)
+    assert holder.ended.is_set()
+    with pytest.raises(ConflictError, match="was stopped, paused or unpaused"):
+        await backup
