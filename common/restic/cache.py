@@ -1,11 +1,13 @@
 """Bounds restic's cache, which has one directory of encrypted metadata for each repository."""
 
+import asyncio
 import fcntl
+import logging
 import os
 import re
 import shutil
-from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from collections.abc import AsyncIterator, Iterator
+from contextlib import asynccontextmanager, contextmanager, suppress
 from pathlib import Path
 from typing import Final
 
@@ -13,6 +15,7 @@ CACHE_DIRECTORY: Final = "restic-cache"
 """In the data root."""
 CACHE_BYTES_MAX: Final = 1024**3
 """What stays in the cache while no command runs."""
+_log = logging.getLogger(__name__)
 
 
 @contextmanager
@@ -21,6 +24,22 @@ def cache_in_use(directory: Path) -> Iterator[bool]:
     directory.mkdir(mode=0o700, parents=True, exist_ok=True)
     with _try_lock(directory, fcntl.LOCK_SH) as is_locked:
         yield is_locked
+
+
+@asynccontextmanager
+async def cache_kept(directory: Path) -> AsyncIterator[None]:
+    """Keeps the cache for several commands that build on each other, and trims it afterwards."""
+    with cache_in_use(directory):
+        yield
+    await trim_in_thread(directory)
+
+
+async def trim_in_thread(directory: Path) -> None:
+    """``trim_cache``; a failure is logged, and the next call tries again."""
+    try:
+        await asyncio.to_thread(trim_cache, directory)
+    except OSError as error:
+        _log.warning("cannot trim restic's cache: %s", error)
 
 
 def cached_snapshot_id(directory: Path, prefix: str) -> str | None:

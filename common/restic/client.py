@@ -11,7 +11,7 @@ from datetime import datetime
 from pathlib import Path
 from typing import Final, Protocol
 
-from common.restic.cache import cache_in_use, cached_snapshot_id, trim_cache
+from common.restic.cache import cache_in_use, cached_snapshot_id, trim_in_thread
 from common.restic.errors import Failure, ResticError
 from common.restic.layout import HOST
 from common.restic.process import Command, Execution, FailedError, LineSplitter
@@ -245,7 +245,7 @@ class Restic:
         """Removes snapshots, ignoring unknown ones; ``prune`` then removes the data that none needs."""
         if prune and 0 < len(ids) <= FORGET_AT_ONCE_MAX:  # each run derives the key, which is slow
             await self._run_locked(Command(arguments=("forget", "--prune", *self._valid(ids))))
-            await self._trim_cache()
+            await trim_in_thread(self._cache)
             return
         for start in range(0, len(ids), FORGET_AT_ONCE_MAX):
             batch = self._valid(ids[start : start + FORGET_AT_ONCE_MAX])
@@ -256,7 +256,7 @@ class Restic:
     async def prune(self) -> None:
         """Removes data that no snapshot needs."""
         await self._run_locked(Command(arguments=("prune",)))
-        await self._trim_cache()
+        await trim_in_thread(self._cache)
 
     async def check(self, *, read_data: bool = False, lock: bool = True) -> None:
         """Verifies the structure of the repository, and with ``read_data`` all its content.
@@ -294,14 +294,8 @@ class Restic:
                 cached_snapshot_id, self._cache, summary.snapshot_id
             ):
                 summary = replace(summary, snapshot_id=found)
-        await self._trim_cache()
+        await trim_in_thread(self._cache)
         return summary
-
-    async def _trim_cache(self) -> None:
-        try:
-            await asyncio.to_thread(trim_cache, self._cache)
-        except OSError as error:
-            _log.warning("cannot trim restic's cache: %s", error)
 
     async def _read(self, *arguments: str) -> bytes:
         output = bytearray()

@@ -7,6 +7,7 @@ import asyncio
 import json
 import os
 import re
+import socket
 import sys
 from asyncio.subprocess import DEVNULL, PIPE, Process
 from collections import deque
@@ -29,8 +30,12 @@ _SAMPLE_SECONDS: Final = 0.5
 _ACTIVE_BYTES: Final = 32 * 1024
 _ACTIVE_CPU_TICKS: Final = 100
 """Less I/O and CPU time than this is what an idle restic spends on retries and status lines."""
-_REFUSALS_MAX: Final = 3
-"""Attempts of one request that fail because the storage is full or denies access."""
+_ATTEMPTS_MIN: Final = 3
+"""Of one request. They are also the last if the storage is full or denies access."""
+_RETRY_GAP_SECONDS: Final = 180.0
+"""Longer than restic's backoff: a later failure belongs to a new request with the same name."""
+_OOM_SCORE: Final = "500"
+"""The memory of restic grows with the repository. It must not inherit swarmd's protection from the OOM killer."""
 _RETRIED_MAX: Final = 1000
 _RETRY: Final = re.compile(r"(.{1,200}?) returned error, retrying after [^:]*: (.*)")
 _WATCHDOG: Final = Path(__file__).with_name("watchdog_main.py")
@@ -61,8 +66,7 @@ class Command:
 @dataclass(frozen=True, slots=True)
 class _Started:
     process: Process
-    watchdog: Process | None
-    """None if restic had exited already."""
+    input: socket.socket | None
     out: asyncio.StreamReader
     err: asyncio.StreamReader
 
@@ -86,8 +90,8 @@ class Execution:
     def __init__(self, command: Command, stall_seconds: float) -> None:
         self._command, self._stall_seconds = command, stall_seconds
         self._errors: deque[str] = deque(maxlen=ERROR_LINES_MAX)
-        self._retried: dict[str, tuple[float, int]] = {}
-        """When each request first failed, and how often."""
+        self._retried: dict[str, tuple[float, float, int]] = {}
+        """When each request failed first and last, and how often."""
         self._seconds = 0.0
         """Counted in samples, so that a suspended host or a blocked event loop does not look like a stall."""
         self._output_bytes = 0
@@ -133,7 +137,7 @@ class Execution:
         if self._command.gate is not None:
             await self._for_caller(self._command.gate())
         gate.close()
-        await self._feed(started.process, started.watchdog)
+        await self._feed(started.input)
 
     async def _for_caller(self, work: Awaitable[None]) -> None:
         self._waits += 1
@@ -142,26 +146,21 @@ class Execution:
         finally:
             self._waits -= 1
 
-    async def _feed(self, process: Process, watchdog: Process | None) -> None:
-        if self._command.stdin is None or process.stdin is None:
+    async def _feed(self, connection: socket.socket | None) -> None:
+        """If the stream raises an error, restic's input does not end, so it saves nothing."""
+        if self._command.stdin is None or connection is None:
             return
+        loop = asyncio.get_running_loop()
         self._waits += 1
-        async for (
-            data
-        ) in self._command.stdin:  # an error leaves the pipe open: restic saves nothing
+        async for data in self._command.stdin:
             self._waits -= 1
             try:
-                process.stdin.write(data)
-                await process.stdin.drain()
+                await loop.sock_sendall(connection, data)
             except ConnectionError:
                 return  # its exit code reports why
             self._waits += 1
         self._waits -= 1
-        process.stdin.close()
-        with suppress(ConnectionError):
-            await process.stdin.wait_closed()  # all is in the pipe
-        if watchdog is not None and watchdog.stdin is not None:
-            watchdog.stdin.write(b".")
+        connection.shutdown(socket.SHUT_WR)
 
     async def _read_output(self, stream: asyncio.StreamReader) -> None:
         while data := await stream.read(LINE_BYTES_MAX):
@@ -188,11 +187,14 @@ class Execution:
             return
         if len(self._retried) >= _RETRIED_MAX:
             self._retried.clear()
-        since, count = self._retried.get(match[1], (self._seconds, 0))
-        self._retried[match[1]] = since, count + 1
+        now = self._seconds
+        since, last, count = self._retried.get(match[1], (now, now, 0))
+        if now - last > _RETRY_GAP_SECONDS:
+            since, count = now, 0
+        self._retried[match[1]] = since, now, count + 1
         failure = classify(match[2])
-        is_refused = failure in (Failure.FULL, Failure.DENIED) and count + 1 >= _REFUSALS_MAX
-        if is_refused or self._seconds - since >= self._stall_seconds:
+        is_refused = failure in (Failure.FULL, Failure.DENIED)
+        if count + 1 >= _ATTEMPTS_MIN and (is_refused or now - since >= self._stall_seconds):
             raise FailedError(failure, [match[2]])
 
     async def _watch(self, pid: int) -> None:
@@ -228,12 +230,17 @@ async def _start(
     """Starts restic and its watchdog; on exit both have ended."""
     with ExitStack() as files:
         read_ends: list[int] = []
-        with ExitStack() as write_ends:
-            out, out_end = await _output_pipe(files, write_ends, read_ends)
-            err, err_end = await _output_pipe(files, write_ends, read_ends)
+        with ExitStack() as child_ends:
+            out, out_end = await _output_pipe(files, child_ends, read_ends)
+            err, err_end = await _output_pipe(files, child_ends, read_ends)
+            connection, input_end = None, DEVNULL
+            if command.stdin is not None:
+                connection, theirs = socket.socketpair()
+                files.enter_context(connection).setblocking(False)  # noqa: FBT003
+                input_end = child_ends.enter_context(theirs).fileno()
             process = await asyncio.create_subprocess_exec(
                 *arguments,
-                stdin=DEVNULL if command.stdin is None else PIPE,
+                stdin=input_end,
                 stdout=out_end,
                 stderr=err_end,
                 cwd=command.directory or "/",
@@ -243,36 +250,39 @@ async def _start(
             )
         watchdog = None
         try:
-            with suppress(ProcessLookupError):  # it has exited already
+            with suppress(OSError):  # it has exited already
+                Path(f"/proc/{process.pid}/oom_score_adj").write_text(_OOM_SCORE)  # noqa: ASYNC240 - not a disk
+            with suppress(ProcessLookupError):
                 pidfd = pidfd_open(process.pid)
                 files.callback(os.close, pidfd)
-                watchdog = await _start_watchdog(pidfd, process, read_ends)
-            yield _Started(process, watchdog, out, err)
+                watchdog = await _start_watchdog(pidfd, connection, read_ends)
+            yield _Started(process, connection, out, err)
         finally:
+            if connection is not None:
+                connection.close()  # the watchdog keeps it open until restic has got its signal
             await run_whole(_end(process, watchdog))
 
 
-async def _start_watchdog(pidfd: int, process: Process, read_ends: Sequence[int]) -> Process:
-    kept = [pidfd, *read_ends]
-    restic_input = -1
-    if process.stdin is not None and not process.stdin.is_closing():
-        kept.append(restic_input := process.stdin.get_extra_info("pipe").fileno())
+async def _start_watchdog(
+    pidfd: int, connection: socket.socket | None, read_ends: Sequence[int]
+) -> Process:
+    inputs = [] if connection is None else [connection.fileno()]
     return await asyncio.create_subprocess_exec(
-        *(sys.executable, "-I", "-S", _WATCHDOG),
-        *map(str, (pidfd, restic_input, INTERRUPT_SECONDS)),
+        *(sys.executable, "-I", "-S", str(_WATCHDOG)),
+        *map(str, (INTERRUPT_SECONDS, pidfd, *inputs)),
         stdin=PIPE,
         stdout=DEVNULL,
         env={},
-        pass_fds=kept,
+        pass_fds=(pidfd, *inputs, *read_ends),
         start_new_session=True,
     )
 
 
 async def _output_pipe(
-    files: ExitStack, write_ends: ExitStack, read_ends: list[int]
+    files: ExitStack, child_ends: ExitStack, read_ends: list[int]
 ) -> tuple[asyncio.StreamReader, int]:
     ours, theirs = os.pipe()
-    write_ends.callback(os.close, theirs)
+    child_ends.callback(os.close, theirs)
     read_ends.append(ours)
     reader = asyncio.StreamReader()
     transport, _ = await asyncio.get_running_loop().connect_read_pipe(
@@ -286,22 +296,13 @@ async def _output_pipe(
 async def _end(process: Process, watchdog: Process | None) -> None:
     if watchdog is not None and watchdog.stdin is not None:
         watchdog.stdin.close()
-        _drop_input(process)  # the watchdog has it open too
         await watchdog.wait()
     if watchdog is None or watchdog.returncode != 0:
         with suppress(ProcessLookupError):
             process.kill()
-    _drop_input(process)
     with suppress(TimeoutError):  # a dead network filesystem can block even a killed process
         async with asyncio.timeout(INTERRUPT_SECONDS):
             await process.wait()
-
-
-def _drop_input(process: Process) -> None:
-    if process.stdin is not None:
-        transport = process.stdin.transport
-        if not transport.is_closing() or transport.get_write_buffer_size():
-            transport.abort()
 
 
 def _error_text(raw: bytes) -> str:

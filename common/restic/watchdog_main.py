@@ -2,9 +2,9 @@
 
 A parent-death signal would leave restic's lock in the repository: SIGKILL gives it no time to remove the lock, and
 after SIGINT it dies of SIGPIPE as soon as it prints. So this process keeps restic's output pipes open. It also keeps
-restic's input open until swarmd sends a byte, because restic would save a stream that ends early.
+restic's input open until after the signal, because restic would save a stream that ends early.
 
-Arguments: a pidfd of restic, the descriptor of restic's input or -1, and the seconds between SIGINT and SIGKILL.
+Arguments: the seconds between SIGINT and SIGKILL, a pidfd of restic, and the socket of its input if it has one.
 """
 
 import os
@@ -21,14 +21,12 @@ _NOTICE_SECONDS = 1.0
 """The time for restic to notice SIGINT. Current releases then exit only once their input has ended."""
 
 
-def main(pidfd: int, restic_input: int, grace_seconds: float) -> None:
+def main(grace_seconds: float, pidfd: int, restic_input: int = -1) -> None:
     """Returns when restic has exited or was killed."""
     poller = select.poll()
     poller.register(pidfd, select.POLLIN)
     poller.register(0, select.POLLIN)
-    while pidfd not in dict(poller.poll()) and os.read(0, 1):
-        os.close(restic_input)
-        restic_input = -1
+    poller.poll()
     poller.unregister(0)
     try:
         pidfd_send_signal(pidfd, signal.SIGINT)
@@ -41,4 +39,4 @@ def main(pidfd: int, restic_input: int, grace_seconds: float) -> None:
 
 
 if __name__ == "__main__":
-    main(int(sys.argv[1]), int(sys.argv[2]), float(sys.argv[3]))
+    main(float(sys.argv[1]), *map(int, sys.argv[2:]))

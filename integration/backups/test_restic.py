@@ -32,7 +32,7 @@ from tests.support.restic_programs import (
 
 PASSWORD = "correct horse"
 ENDLESS_BACKUP = """
-import asyncio, pathlib, sys
+import asyncio, pathlib, sys, uvloop
 from common.restic.client import Restic
 from common.restic.repository import Repository
 
@@ -43,7 +43,7 @@ async def endless():
 
 program, location, password, cache = sys.argv[1:]
 restic = Restic(Repository(location=location, password=password), pathlib.Path(cache), program=program)
-asyncio.run(restic.backup_stream("dump", endless()))
+uvloop.run(restic.backup_stream("dump", endless()))
 """
 
 

@@ -203,8 +203,10 @@ class Stopper:
     def note_thawed(self, live: LiveContainer) -> None:
         """Resumes the healthcheck after a freeze."""
         del self._freezes[live.container.id]
-        if live.container.state is ContainerState.RUNNING and not live.ended.is_set():
+        if live.container.state is ContainerState.RUNNING and live.watcher is not None:
             self._lifecycle.start_healthcheck(live)
+            # It may have exited, and its watcher may be past the point where it stops the healthcheck.
+            live.watcher.add_done_callback(lambda _: self._lifecycle.stop_healthcheck(live))
 
     async def _end_freeze(self, live: LiveContainer) -> None:
         if (end := self._freezes.get(live.container.id)) is not None:

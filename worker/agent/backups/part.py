@@ -20,7 +20,7 @@ from common.aio.isolated_task import run_isolated
 from common.errors import ConflictError, SwarmdError
 from common.model.backup import PartDump, PartPhase, PartProgress, PartStage, SavedVolume
 from common.protocol.volume_messages import AssignedPart
-from common.restic.cache import CACHE_DIRECTORY
+from common.restic.cache import CACHE_DIRECTORY, cache_kept
 from common.restic.client import Progress, Restic, Summary
 from common.restic.layout import DATA_DIRECTORY, DUMP_FILE
 from common.restic.manifest import backup_tag
@@ -84,6 +84,7 @@ class PartSaver:
         """Replace it when the assignments change, then notify ``volumes.changed``."""
         self.progress = PartProgress()
         self._deps, self._tag = deps, backup_tag(assigned.backup_id)
+        self._cache = deps.data_root / CACHE_DIRECTORY
         self._slots = asyncio.Semaphore(RESTICS_AT_ONCE)
         self._counts: dict[str, Progress] = {}
         self._reported_at = -math.inf
@@ -91,8 +92,9 @@ class PartSaver:
     async def run(self) -> None:
         """Returns once ``progress`` has the outcome."""
         try:
-            saved = await run_isolated(self._save())
-        except SwarmdError as error:
+            async with cache_kept(self._cache):  # or restic may download its index during the hold
+                saved = await run_isolated(self._save())
+        except (SwarmdError, OSError) as error:
             _log.warning("cannot back up %s: %s", ", ".join(self.assigned.repositories), error)
             self._report(error=str(error))
         except Exception as error:  # noqa: BLE001 - a bug here must not end the agent
@@ -100,6 +102,8 @@ class PartSaver:
             self._report(error=f"unexpected internal error: {type(error).__name__}")
         else:
             size = sum(one.size_bytes for one in saved)
+            names = ", ".join(one.name for one in saved)
+            _log.info("backed up %s with a freeze of %.2f s", names, self.progress.frozen_seconds)
             self._report(stage=PartStage.SAVED, volumes=saved, bytes_done=size, bytes_total=size)
 
     async def _save(self) -> tuple[SavedVolume, ...]:
@@ -122,7 +126,7 @@ class PartSaver:
         source = _Source(
             volume=await self._existing(name),
             path=deps.volumes.path(name),
-            restic=Restic(self.assigned.repositories[name], deps.data_root / CACHE_DIRECTORY),
+            restic=Restic(self.assigned.repositories[name], self._cache),
         )
         async with self._slots:
             for snapshot in await source.restic.ensure():
