@@ -27,6 +27,7 @@ GROUPS: Final[Mapping[str, Mapping[str, str]]] = {
         "commands.backup_restore": "restore",
     },
     "builder": {"build.builder": "prune", "build.command": "build"},
+    "cluster": {"cluster.commands": "setup add create upgrade"},
     "compose": {"commands.compose": "setup build config down exec logs ps pull run up"},
     "config": {"commands.config": "create inspect ls rm"},
     "container": {
@@ -150,6 +151,7 @@ OVERVIEW: Final[Mapping[str, Mapping[str, str]]] = {
         "secret": "Manage Swarm secrets",
         "config": "Manage Swarm configs",
         "swarm": "Manage Swarm",
+        "cluster": "Install, join and upgrade hosts over ssh",
         "backup": "Manage backups of the swarm and its volumes",
         "access": "Manage credentials for the API port",
         "system": "Manage swarmd",
