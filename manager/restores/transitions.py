@@ -148,7 +148,11 @@ class _Look:
         if is_committed:
             return self.decide()
         if any(one.progress.stage is RestoreStage.FETCHING for one in self._open):
-            return self.decide(may_install=False)
+            # An agent that has restarted downloads again: the services can run meanwhile.
+            released = (Update(object=replace(restore, stopped_at=0.0)),)
+            return (
+                Verdict(changes=released) if restore.stopped_at else self.decide(may_install=False)
+            )
         users = [task for volume in self._open for task in self._users(volume)]
         if not restore.stopped_at:
             return self._stop(users)
@@ -213,7 +217,13 @@ class _Look:
                 groups[volume.group].append(volume)
         placement = Placement(self._state, self._restore, self._volumes)
         claimed_first = sorted(groups.items(), key=lambda item: not item[1][0].users)
-        return {key: placement.place(group) for key, group in claimed_first}
+        placed, count = {}, 0
+        for key, group in claimed_first:
+            placed[key] = placement.place(group)
+            count += bool(placed[key].node_id)
+            if count == CHANGES_PER_LOOK_MAX:
+                break
+        return placed
 
     def _step(
         self, volume: VolumeRestore, placed: Placed | None, *, may_install: bool
@@ -228,7 +238,7 @@ class _Look:
             after = replace(volume, phase=RestorePhase.INSTALLING, may_be_installed=True)
         else:
             after = volume
-        return [] if after == volume else [Update(object=after)]
+        return [] if after is volume or after == volume else [Update(object=after)]
 
     def _failure(self, volume: VolumeRestore) -> str:
         node = self._state.nodes.get(volume.node_id)
@@ -267,10 +277,17 @@ class _Look:
     def _waiting(self, volume: VolumeRestore, placed: Placed | None) -> VolumeRestore:
         if volume.source is None:
             return self._waits(volume, volume.error, is_blocked=True)
-        if placed is not None and volume.node_id not in self._state.nodes:
+        if volume.node_id in self._state.nodes:
+            return self._on_its_node(volume)
+        if placed is None:  # it is placed in a later look
+            return volume
+        if volume.node_id != placed.node_id:
             volume = replace(volume, node_id=placed.node_id)
-            if not placed.node_id:
-                return self._waits(volume, placed.waits_for, is_blocked=placed.is_blocked)
+        if placed.node_id:
+            return self._on_its_node(volume)
+        return self._waits(volume, placed.waits_for, is_blocked=placed.is_blocked)
+
+    def _on_its_node(self, volume: VolumeRestore) -> VolumeRestore:
         node = self._state.nodes[volume.node_id]
         host = node_name(node)
         if node.status.state is NodeState.DOWN:
@@ -289,7 +306,8 @@ class _Look:
     def _waits(self, volume: VolumeRestore, why: str, *, is_blocked: bool = False) -> VolumeRestore:
         if is_blocked and self._restore.is_swarm:
             why += f". To start without the data, run `{skip_command(self._restore, volume)}`"
-        return replace(volume, waits_for=why, is_blocked=is_blocked)
+        is_known = (volume.waits_for, volume.is_blocked) == (why, is_blocked)
+        return volume if is_known else replace(volume, waits_for=why, is_blocked=is_blocked)
 
     def _completion(self, volume: VolumeRestore) -> Iterator[Change]:
         """The slots claim the copy in the entry that releases their tasks."""
