@@ -20,6 +20,7 @@ import tempfile
 import time
 from pathlib import Path
 
+from integration.chaos.addresses import change_addresses
 from integration.chaos.backups import run_backups
 from integration.chaos.heartbeats import keep_busy
 from integration.chaos.managers import kill_managers_for_real
@@ -214,6 +215,7 @@ PARTS = {
     "heartbeats": keep_busy,
     "starts": sweep_all,
     "networks": hunt_stale_networks,
+    "addresses": change_addresses,
     "operations": work_a_week,
     "stateful": run_stateful,
     "backups": run_backups,

@@ -2,8 +2,6 @@
 
 import ipaddress
 import os
-import re
-import shlex
 import socket
 import subprocess
 from collections.abc import Iterator, Mapping
@@ -14,61 +12,25 @@ from cryptography.hazmat.primitives.asymmetric.x25519 import X25519PrivateKey
 
 from cli.lab.links import BRIDGE
 from cli.lab.programs import inside
+from integration.support.address_changes import (
+    FAST,
+    SECONDS,
+    is_manager,
+    move,
+    named_command,
+    problems,
+    serve_on,
+    wait_until_settled,
+)
 from integration.support.cluster import Cluster, lab
 from integration.support.host import Host, wait_for
 from integration.support.links import run
 
 NAME = f"swarmd-a{os.getpid()}"
-FAST = {"Dispatcher": {"HeartbeatPeriod": 1_000_000_000}}
-SECONDS = 120.0
 PUBLIC, TUNNEL = "203.0.113", "10.99.0"
 
 
-def move(host: Host, number: int) -> None:
-    """Replaces the host's address, as a new DHCP lease does."""
-    former, host._link.address = host.address, f"{host.address.rpartition('.')[0]}.{number}"
-    host.inside("ip", "address", "del", f"{former}/24", "dev", "eth0")
-    host.inside("ip", "address", "add", f"{host.address}/24", "dev", "eth0")
-
-
-def problems(manager: Host) -> dict[tuple[str, str], str]:
-    found = manager.engine.get("/swarmd/problems")["Problems"]
-    return {(one["Name"], one["Kind"]): " ".join(one["Reasons"]) for one in found}
-
-
-def named_command(reason: str) -> list[str]:
-    return shlex.split(re.findall(r"`swarmctl (.*?)`", reason)[0])
-
-
-def serve_on(manager: Host, name: str, *more: str) -> None:
-    manager.import_hello("1")
-    manager.create_hello("--constraint", f"node.hostname=={name}", *more)
-
-
-def wait_until_settled(cluster: Cluster, manager: Host) -> None:
-    """Every node is listed with its address, and leads to the one task."""
-
-    def has_addresses() -> bool:
-        nodes = {one["Description"]["Hostname"]: one for one in manager.engine.get("/nodes")}
-        return all(
-            (node["Status"]["State"], node["Status"]["Addr"]) == ("ready", host.address)
-            and node.get("ManagerStatus", {}).get("Addr") in {None, f"{host.address}:2377"}
-            for name, host in cluster.hosts.items()
-            for node in [nodes[name]]
-        )
-
-    wait_for("the new addresses", has_addresses, seconds=SECONDS)
-    for name, host in cluster.hosts.items():
-        wait_for(f"the page through {name}", lambda host=host: host.page(check=False))
-    wait_for("a clean status", lambda: not problems(manager))
-
-
-def is_manager(host: Host) -> bool:
-    swarm = host.engine.get("/info")["Swarm"]
-    return bool(swarm["NodeAddr"] == host.address and swarm["ControlAvailable"])
-
-
-def test_workers_follow_their_own_address_and_that_of_their_only_manager() -> None:
+def test_nodes_follow_their_own_addresses_and_that_of_their_only_manager() -> None:
     with lab(NAME, ("m1", "w1", "w2")) as cluster:
         cluster.start()
         cluster.form(("m1",), ("w1", "w2"), FAST)
@@ -95,43 +57,11 @@ def test_workers_follow_their_own_address_and_that_of_their_only_manager() -> No
         assert "m1, w1 cannot reach it at 10.124.0.200" in reason
         assert m1.ctl("status", check=False).returncode != 0
         w2.ctl(*named_command(reason))
+
+        m1.ctl("node", "promote", "w2")
+        wait_for("w2 to be a manager", lambda: is_manager(w2), seconds=SECONDS)
+        move(w2, 79)
         wait_until_settled(cluster, m1)
-
-
-def test_managers_follow_their_addresses() -> None:
-    with lab(NAME, ("m1", "m2", "m3")) as cluster:
-        cluster.start()
-        cluster.form(("m1", "m2", "m3"), spec=FAST)
-        m1, m2, m3 = cluster.hosts.values()
-        serve_on(m1, "m1")
-        m1.ctl("swarm", "update", "--api-port", "2376")
-        m2.ctl("swarm", "set-address", "--listen-addr", "eth0")
-
-        cluster.stop("m2")
-        move(m2, 82)
-        move(m1, 81)
-        cluster.start("m2")
-        wait_until_settled(cluster, m3)
-        for host in (m1, m2):
-            assert f"IP Address:{host.address}" in wait_for(
-                "the API port", lambda host=host: _api_certificate(host)
-            )
-
-        for number, host in enumerate((m1, m2, m3), 91):
-            move(host, number)
-        for host in (m1, m2, m3):
-            wait_for("a manager to follow", lambda host=host: is_manager(host))
-        assert named_command(problems(m1)["m1", "address"])[-2:] == ["--manager", "ADDRESS"]
-        for host in (m1, m2, m3):
-            others = [f"--manager={other.address}" for other in (m1, m2, m3) if other is not host]
-            host.ctl("swarm", "set-address", *others)
-        for host in (m1, m2, m3):
-            wait_until_settled(cluster, host)
-
-
-def _api_certificate(host: Host) -> str:
-    script = f"openssl s_client -connect {host.address}:2376 </dev/null | openssl x509 -noout -text"
-    return host.from_client("sh", "-c", script, check=False).stdout
 
 
 def test_overlays_work_behind_one_to_one_nat() -> None:

@@ -224,7 +224,7 @@ class Member:
                 await manager.log.stop()
 
     async def _run_tasks(self, manager: Manager, group: asyncio.TaskGroup) -> None:
-        deps, node_keys = self._deps, self._paths.node_keys
+        deps, node_keys, me = self._deps, self._paths.node_keys, peer_of(self.membership)
         tasks = [
             group.create_task(follow_autolock(manager.store, node_keys, deps.clock, deps.rng)),
             group.create_task(follow_features(manager.store, self._paths, deps.clock)),
@@ -239,8 +239,10 @@ class Member:
             ),
             group.create_task(follow_api_port(manager, self.membership, deps.api, deps.clock)),
             group.create_task(manager.run()),
-            group.create_task(keep_raft_address(manager, self.tls, self._links.hints, deps.clock)),
-            group.create_task(self._notify_workers(manager)),
+            group.create_task(
+                keep_raft_address(manager, me, self.tls, self._links.hints, deps.clock)
+            ),
+            group.create_task(self._notify_workers(manager, me)),
             group.create_task(tell_swarm_events(manager.store, self._deps.events)),
             group.create_task(self.renewal.run()),
             group.create_task(self._tunnel.run()),
@@ -265,9 +267,9 @@ class Member:
                 task.cancel()
             await asyncio.wait(tasks)
 
-    async def _notify_workers(self, manager: Manager) -> None:
+    async def _notify_workers(self, manager: Manager, me: Peer) -> None:
         if former := self.history.former:
-            await notify_workers(manager, self.tls, former, self._deps.clock, self._deps.rng)
+            await notify_workers(manager, me, self.tls, former, self._deps.clock, self._deps.rng)
             self.history = replace(self.history, former=())
             self._save_history(self.history)
             self.set_lost_addresses(self.lost_addresses)

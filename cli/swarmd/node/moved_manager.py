@@ -16,6 +16,7 @@ from common.pki.files import Tls
 from common.system.clock import Clock
 from manager.cluster_api import JOIN
 from manager.node import Manager
+from manager.raft.membership import Peer
 
 CHECK_SECONDS: Final = 1.0
 """How often a manager compares its address with its entry in the Raft group."""
@@ -31,13 +32,12 @@ log = logging.getLogger("swarmd.node")
 
 
 async def keep_raft_address(
-    manager: Manager, tls: Tls, hints: Callable[[], Sequence[str]], clock: Clock
+    manager: Manager, me: Peer, tls: Tls, hints: Callable[[], Sequence[str]], clock: Clock
 ) -> Never:
     """Runs until cancelled. ``hints`` gives addresses of managers that the Raft group may not know yet.
 
     Members dial each other, so one that has moved still gets its connections and can vote or lead.
     """
-    me = manager.status().me
     body = {"MemberID": me.member_id, "Address": me.address, "Features": SUPPORTED}
 
     async def ask_to_update(address: str) -> None:
@@ -57,13 +57,13 @@ async def keep_raft_address(
 
 
 async def notify_workers(
-    manager: Manager, tls: Tls, former: Sequence[str], clock: Clock, rng: random.Random
+    manager: Manager, me: Peer, tls: Tls, former: Sequence[str], clock: Clock, rng: random.Random
 ) -> None:
     """Sends the new address to workers that are not ready; returns once each has been ready or was removed.
 
     A worker learns addresses in its session, and cannot open one if all managers that it knows have moved.
     """
-    body = {"Former": list(former), "Address": manager.status().me.address}
+    body = {"Former": list(former), "Address": me.address}
     slots = asyncio.Semaphore(NOTIFIED_AT_ONCE_MAX)
 
     async def notify(node: Node) -> None:
