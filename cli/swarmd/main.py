@@ -12,6 +12,7 @@ import uvloop
 from cli.swarmd.daemon import Daemon
 from cli.swarmd.options import parse_arguments
 from common.errors import SwarmdError
+from common.system.heap import use_one_arena
 from common.system.log import set_up_logging
 from common.system.process_limits import raise_open_files_limit, tune_garbage_collection
 
@@ -32,6 +33,7 @@ def main(arguments: Sequence[str] | None = None) -> None:
     set_up_logging(options.log_level)
     os.umask(0o022)
     raise_open_files_limit()
+    use_one_arena()
     tune_garbage_collection()
     try:
         with asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner:

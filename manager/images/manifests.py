@@ -12,6 +12,8 @@ from common.protocol.image_messages import MANIFEST_BYTES_MAX
 
 BYTES_MAX: Final = 64 * 1024 * 1024
 """Of all manifests together; those used longest ago go first."""
+MANIFESTS_MAX: Final = 10_000
+"""Each deploy adds one, and a small one takes several times its size in memory."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -65,6 +67,6 @@ class Manifests:
             return
         self._known[manifest.digest] = manifest
         self._bytes += len(manifest.body)
-        while self._bytes > BYTES_MAX:
+        while self._bytes > BYTES_MAX or len(self._known) > MANIFESTS_MAX:
             _, oldest = self._known.popitem(last=False)
             self._bytes -= len(oldest.body)

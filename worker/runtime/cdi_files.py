@@ -4,8 +4,6 @@ import json
 import os
 from pathlib import Path
 
-import yaml
-
 from worker.runtime.cdi import CdiError, Registry, Specification, read_specification, registry_of
 
 DIRECTORIES = ("/etc/cdi", "/var/run/cdi")
@@ -15,8 +13,6 @@ FILES_MAX = 256
 FILE_BYTES_MAX = 1 << 20
 _Signature = tuple[tuple[str, int, int, int], ...]
 """Path, inode, size and time of change of each file."""
-_Loader = getattr(yaml, "CSafeLoader", yaml.SafeLoader)
-"""Ten times as fast, where PyYAML was built with libyaml."""
 _SUFFIXES = frozenset({".json", ".yaml", ".yml"})
 
 
@@ -77,9 +73,12 @@ def _content(path: Path) -> object:
         data = file.read(FILE_BYTES_MAX + 1)
     if len(data) > FILE_BYTES_MAX:
         raise CdiError(f"{path}: longer than {FILE_BYTES_MAX} bytes")
+    import yaml  # noqa: PLC0415 - 1 MiB that a host without specifications does not need
+
+    loader = getattr(yaml, "CSafeLoader", yaml.SafeLoader)  # ten times as fast with libyaml
     try:
         if path.suffix == ".json":
             return json.loads(data)
-        return yaml.load(data, _Loader)  # noqa: S506 - a safe one, either way
+        return yaml.load(data, loader)  # noqa: S506 - a safe one, either way
     except (ValueError, RecursionError, yaml.YAMLError) as error:
         raise CdiError(f"{path}: {error}") from error
