@@ -22,6 +22,7 @@ from common.errors import SwarmdError
 from common.events import EventLog
 from common.ids import system_random
 from common.system.clock import SystemClock
+from common.system.heap import trimmed_heap
 from common.system.log import set_up_logging
 from common.text.numbers import seconds
 from common.version import VERSION
@@ -111,6 +112,7 @@ class Daemon:
         application = applications.unrestricted(has_tls=bool(options.tlscacert))
         listeners = Listeners(application, options, api, unix_sockets())
         await stack.enter_async_context(listeners)
+        await stack.enter_async_context(trimmed_heap(self._clock))
         return True
 
     def _on_shutdown(self) -> None:

@@ -8,8 +8,6 @@ from dataclasses import dataclass, field, fields
 from pathlib import Path
 from typing import Any
 
-import yaml
-
 from cli.swarmd import retention_options
 from cli.swarmd.registry_options import (
     ATTEMPTS_MAX,
@@ -329,6 +327,8 @@ def _read_file(path: Path, *, required: bool) -> dict[str, Any]:
         raise InvalidInputError(
             f"configuration file {path} is larger than {MAX_CONFIG_BYTES} bytes"
         )
+    import yaml  # noqa: PLC0415 - 1 MiB that a daemon without a file does not need
+
     try:
         raw = yaml.safe_load(text) or {}
     except yaml.YAMLError as error:
