@@ -69,6 +69,29 @@ def routes(
 
         return await handler.read_audit(request, node, audit, clock)
 
+    def backups(name: str) -> _Handler:
+        async def handle(request: web.Request) -> web.StreamResponse:
+            from manager.api.backups import Backups  # noqa: PLC0415 - only with backups
+
+            handler: _Handler = getattr(Backups(node, clock, rng), name)
+            return await handler(request)
+
+        return handle
+
+    def restores(name: str) -> _Handler:
+        async def handle(request: web.Request) -> web.StreamResponse:
+            from manager.api.restores import Restores  # noqa: PLC0415 - only for a restore
+
+            handler: _Handler = getattr(Restores(node, clock, rng), name)
+            return await handler(request)
+
+        return handle
+
+    async def restore_swarm(request: web.Request) -> web.StreamResponse:
+        from manager.api.swarm_restore import SwarmRestore  # noqa: PLC0415 - as above
+
+        return await SwarmRestore(node, engine, clock, rng).restore(request)
+
     return [
         web.get("/_ping", system.ping),
         web.get("/version", system.version),
@@ -79,7 +102,9 @@ def routes(
         web.post("/swarm/join", swarm.join),
         web.post("/swarm/leave", swarm.leave),
         web.post("/swarm/unlock", swarm.unlock),
+        web.post("/swarmd/addresses", swarm.set_addresses),
         web.post("/swarm/snapshot", snapshots.restore),
+        web.post("/swarmd/restores/swarm", restore_swarm),
         web.get("/swarmd/snapshots", local_snapshots.list),
         web.post("/swarmd/snapshots/{id}/rollback", local_snapshots.roll_back),
         # networks, also node-local ones
@@ -134,6 +159,22 @@ def routes(
                 web.get("/swarmd/volume-moves/{id}", volumes.inspect_move),
                 web.delete("/swarmd/volume-moves/{id}", volumes.cancel_move),
                 web.get("/swarmd/services/{id}/warnings", volumes.warnings),
+                # backups
+                web.get("/swarmd/backups", backups("list")),
+                web.post("/swarmd/backups", backups("start")),
+                web.get("/swarmd/backups/config", backups("inspect_config")),
+                web.post("/swarmd/backups/config", backups("configure")),
+                web.delete("/swarmd/backups/config", backups("disable")),
+                web.get("/swarmd/backups/status", backups("status")),
+                web.post("/swarmd/backups/check", backups("check")),
+                web.post("/swarmd/backups/unlock", backups("unlock")),
+                web.get("/swarmd/backups/{id}", backups("inspect")),
+                web.post("/swarmd/backups/{id}/cancel", backups("cancel")),
+                web.get("/swarmd/restores", restores("list")),
+                web.post("/swarmd/restores", restores("create")),
+                web.get("/swarmd/restores/{id}", restores("inspect")),
+                web.delete("/swarmd/restores/{id}", restores("cancel")),
+                web.post("/swarmd/restores/{id}/resume", restores("resume")),
                 # nodes
                 web.get("/nodes", nodes.list),
                 web.get("/nodes/{id}", nodes.inspect),
