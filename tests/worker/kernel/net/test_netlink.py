@@ -55,7 +55,7 @@ def test_a_vlan_is_requested_as_pyroute2_reads_it(monkeypatch: pytest.MonkeyPatc
     monkeypatch.setattr(netlink.NetlinkSocket, "run", lambda _, requests: sent.extend(requests))
     netlink.create_vlan("eth0.300", alias="ours", parent=7, vlan=300)
     created, changed = (
-        ifinfmsg(struct.pack("=IHHII", 16 + len(one.body), one.kind, 0, 0, 0) + one.body)
+        ifinfmsg(struct.pack("=IHHII", 16 + len(one.body), one.type, 0, 0, 0) + one.body)
         for one in sent
     )
     created.decode()
