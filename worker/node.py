@@ -315,6 +315,7 @@ class WorkerNode:
             is_in_use=self._is_used_by_service,
             expire_cache=self.builder.expire_cache,
             disk_usage=partial(disk_usage, root),
+            reserve=root / "reserve",
             clock=self._clock,
         )
         use = ServiceUse(root / "service-use", self._clock)

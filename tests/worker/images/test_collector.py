@@ -42,6 +42,7 @@ class Node:
             is_in_use=lambda image: "task" in image.container_ids,
             expire_cache=self.expire_cache,
             disk_usage=self.disk_usage,
+            reserve=self.root / "reserve",
             clock=self.clock,
         )
         self.collector = ImageCollector(self.store, self.use, GcPolicy(age_seconds_max=DAY), deps)
@@ -98,9 +99,12 @@ async def test_a_full_disk_goes_from_85_down_to_80_percent_oldest_first(node: No
     assert await node.collect_after(AGE_SECONDS_MIN) == ""
     assert (node.left(), node.requests) == ([*"abcde"], 0)
 
+    assert (node.root / "reserve").stat().st_blocks
+
     node.other_bytes = 7_500
     assert await node.collect_after(0) == ""
     assert node.left() == ["a", "e"]
+    assert not (node.root / "reserve").exists()
     assert len([*(node.root / "layers").iterdir()]) == 2
 
 
