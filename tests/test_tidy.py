@@ -13,6 +13,7 @@ SOURCES = sorted(path for package in PACKAGES for path in (ROOT / package).rglob
 
 ONLY_IMPORTER = {
     "pysyncobj": "manager/raft/state.py",
+    "pyroute2": "worker/kernel/net/netlink.py",
     "msgpack": "common/encoding/codec.py",
     "re2": "common/text/regex.py",
 }

@@ -16,7 +16,7 @@ from common.model.engine_json import rfc3339
 LEVELS = ("debug", "info", "warn", "error", "fatal")
 """dockerd's names for ``--log-level``."""
 _PLAIN = frozenset(vars(logging.makeLogRecord({}))) | {"message", "asctime", "taskName"}
-_NOISY = frozenset({"asyncio", "aiohttp"})
+_NOISY = frozenset({"asyncio", "pyroute2", "aiohttp"})
 MAX_VALUE_CHARACTERS = 4096
 """A longer value is cut, so that nothing from outside can flood the log."""
 MAX_TRACE_CHARACTERS = 4 * MAX_VALUE_CHARACTERS

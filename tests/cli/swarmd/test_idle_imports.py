@@ -29,11 +29,11 @@ LOADED_ON_FIRST_USE = {
     "jwt", "manager.access.identity_token", "manager.access.issuer_keys",
     "google.protobuf", "grpclib", "h2", "worker.api.buildkit.control", "worker.api.buildkit.session",
     "worker.volumes.moves.source", "worker.volumes.moves.target", "worker.volumes.transfer.session", "xxhash",
-    "yaml", "cli.swarmd.node.snapshot_rollback",
+    "pyroute2", "yaml", "cli.swarmd.node.snapshot_rollback",
     "worker.containerfs.volume_export", "worker.containerfs.volume_import",
     "worker.api.access", "worker.api.rulings", "worker.images.confined", "worker.images.registry.address_filter",
 }  # fmt: skip
-NEVER_LOADED = {"pyroute2", "cli.lab", "cli.swarmctl", "click"}
+NEVER_LOADED = {"cli.lab", "cli.swarmctl", "click"}
 
 
 def test_an_idle_daemon_has_not_imported_unused_features(tmp_path):

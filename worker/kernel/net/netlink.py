@@ -1,47 +1,50 @@
 """Interfaces, addresses and routes of the calling thread's network namespace.
 
-For operations on the host. Bridges are created, addresses added and links deleted by ``worker.kernel.net.links``.
+For operations on the host. Bridges are created, addresses added and links deleted by ``worker.kernel.net.links``; the
+rare changes here use pyroute2. Lists are read without it: it decodes every attribute, which takes most of the
+time on a host with many links.
+
+Only threads without a running event loop may make changes, since pyroute2 runs its own loop. The library is imported by
+the first one, so that the import happens in that thread, and processes that make none do not hold its 5 MB.
 """
 
+import _socket
 import errno
 import ipaddress
+import os
 import socket
-import struct
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from dataclasses import dataclass
 from functools import lru_cache
-from typing import NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
+from worker.kernel.net.lazy_package import defer_package_init
 from worker.kernel.net.links import (
     IFADDR,
     IFINFO,
     IFLA_IFALIAS,
     IFLA_IFNAME,
-    IFLA_INFO_DATA,
     IFLA_INFO_KIND,
-    IFLA_LINK,
     IFLA_LINKINFO,
     IFLA_MASTER,
     IFLA_MTU,
     RTM_GETLINK,
-    RTM_NEWLINK,
     RTMSG,
-    named,
     up,
 )
 from worker.kernel.net.netlink_socket import (
-    NLM_F_CREATE,
-    NLM_F_EXCL,
     Message,
     NetlinkSocket,
-    attribute,
     attributes,
-    nested,
     text,
     text_of,
     u32,
     u32_of,
 )
+
+if TYPE_CHECKING:
+    from pyroute2.iproute.linux import IPRoute
 
 Address = ipaddress.IPv4Interface
 Network = ipaddress.IPv4Network
@@ -50,7 +53,7 @@ AnyNetwork = ipaddress.IPv4Network | ipaddress.IPv6Network
 
 RTM_NEWADDR, RTM_DELADDR, _RTM_GETADDR = 20, 21, 22
 RTM_NEWROUTE, RTM_DELROUTE, _RTM_GETROUTE = 24, 25, 26
-_IFLA_EXT_MASK, _IFLA_VLAN_ID = 29, 1
+_IFLA_EXT_MASK = 29
 _SKIP_STATISTICS = 8
 _IFA_ADDRESS, _IFA_LOCAL = 1, 2
 _RTA_DST, _RTA_OIF = 1, 4
@@ -127,28 +130,24 @@ def addresses(version: int = 4) -> Sequence[HostAddress]:
 
 
 def set_up(index: int, *, mtu: int) -> None:
-    """Brings a link up with this MTU."""
+    """Brings a link up with this MTU; without pyroute2, because every daemon does this for its bridge."""
     with NetlinkSocket() as kernel:
         kernel.run([up("", u32(IFLA_MTU, mtu), index=index)])
 
 
 def remove_address(index: int, address: AnyAddress) -> None:
     """Takes an address from a link."""
-    body = IFADDR.pack(_FAMILIES[address.version], address.network.prefixlen, 0, 0, index)
-    body += attribute(_IFA_LOCAL, address.ip.packed) + attribute(_IFA_ADDRESS, address.ip.packed)
-    with NetlinkSocket() as kernel:
-        kernel.run([Message(RTM_DELADDR, body)])
+    with _kernel() as kernel:
+        kernel.addr(
+            "del", index=index, address=str(address.ip), prefixlen=address.network.prefixlen
+        )
 
 
 def create_vlan(name: str, *, alias: str, parent: int, vlan: int) -> None:
     """Makes the interface of a VLAN on a link, up and with ``alias``."""
-    data = nested(IFLA_INFO_DATA, attribute(_IFLA_VLAN_ID, struct.pack("=H", vlan)))
-    info = nested(IFLA_LINKINFO, text(IFLA_INFO_KIND, "vlan"), data)
-    body = named(name) + u32(IFLA_LINK, parent) + info
-    with NetlinkSocket() as kernel:
-        kernel.run([Message(RTM_NEWLINK, body, NLM_F_CREATE | NLM_F_EXCL)])
-        # Not in the same batch: if the name is taken, that would mark a foreign link as ours.
-        kernel.run([up(name, text(IFLA_IFALIAS, alias))])
+    with _kernel() as kernel:
+        kernel.link("add", ifname=name, kind="vlan", link=parent, vlan_id=vlan)
+        kernel.link("set", index=socket.if_nametoindex(name), ifalias=alias, state="up")
 
 
 def _get_link(name: str = "", index: int = 0) -> Message:
@@ -196,3 +195,24 @@ def _known_network(packed: bytes, length: int) -> AnyNetwork:
 @lru_cache(maxsize=KNOWN_MAX)
 def _known_address(packed: bytes, length: int) -> AnyAddress:
     return ipaddress.ip_interface((packed, length))
+
+
+@contextmanager
+def _kernel() -> "Iterator[IPRoute]":
+    """A pyroute2 socket, with its exceptions converted.
+
+    Raises:
+        OSError: the kernel's error.
+    """
+    # Other libraries (PySyncObj 0.3.17) replace it by a function that only Windows needs, and pyroute2 keeps what it
+    # finds when it is imported.
+    socket.inet_ntop = _socket.inet_ntop
+    defer_package_init("pyroute2")  # it imports every protocol, SQLite and more: 5 MB
+    from pyroute2.iproute.linux import IPRoute  # noqa: PLC0415 - see the module
+    from pyroute2.netlink.exceptions import NetlinkError  # noqa: PLC0415 - see the module
+
+    try:
+        with IPRoute() as kernel:
+            yield kernel
+    except NetlinkError as error:
+        raise OSError(error.code, os.strerror(error.code)) from error
