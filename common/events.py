@@ -2,7 +2,7 @@
 
 import asyncio
 from collections import deque
-from collections.abc import AsyncGenerator, Mapping
+from collections.abc import AsyncGenerator, Callable, Mapping
 from dataclasses import dataclass, field
 
 from common.system.clock import Clock
@@ -34,6 +34,8 @@ class EventLog:
         self._clock = clock
         self._history: deque[Event] = deque(maxlen=HISTORY_MAX)
         self._readers: set[asyncio.Queue[Event | None]] = set()
+        self.on_event: Callable[[], None] = lambda: None
+        """Called for each event; unlike a subscriber it does not count as a listener."""
 
     @property
     def readers(self) -> int:
@@ -59,6 +61,7 @@ class EventLog:
             at=self._clock.now(),
         )
         self._history.append(event)
+        self.on_event()
         for reader in self._readers:
             if reader.qsize() < SUBSCRIPTION_MAX:
                 reader.put_nowait(event)

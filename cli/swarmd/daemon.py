@@ -112,7 +112,7 @@ class Daemon:
         application = applications.unrestricted(has_tls=bool(options.tlscacert))
         listeners = Listeners(application, options, api, unix_sockets())
         await stack.enter_async_context(listeners)
-        await stack.enter_async_context(trimmed_heap(self._clock))
+        self._events.on_event = await stack.enter_async_context(trimmed_heap(self._clock))
         return True
 
     def _on_shutdown(self) -> None:

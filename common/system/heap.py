@@ -7,7 +7,7 @@ the daemon tens of MiB larger for good.
 
 import asyncio
 import ctypes
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from typing import Final
 
@@ -29,15 +29,21 @@ def use_one_arena() -> None:
 
 
 @asynccontextmanager
-async def trimmed_heap(clock: Clock) -> AsyncIterator[None]:
-    """Releases the heap's free pages at intervals while the context is open; buffers are reused in between."""
+async def trimmed_heap(clock: Clock) -> AsyncIterator[Callable[[], None]]:
+    """Releases the heap's free pages ``TRIM_SECONDS`` after the start, and after each call of the yielded function.
+
+    Buffers are reused in between, and an idle process is not woken.
+    """
+    activity = asyncio.Event()
     async with asyncio.TaskGroup() as group:
-        task = group.create_task(_trim(clock))
-        yield
+        task = group.create_task(_trim(activity, clock))
+        yield activity.set
         task.cancel()
 
 
-async def _trim(clock: Clock) -> None:
+async def _trim(activity: asyncio.Event, clock: Clock) -> None:
     while _IS_GLIBC:
         await clock.sleep(TRIM_SECONDS)
         await asyncio.to_thread(_libc.malloc_trim, ctypes.c_size_t(0))
+        await activity.wait()
+        activity.clear()

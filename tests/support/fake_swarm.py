@@ -41,6 +41,7 @@ from manager.api.interfaces import (
     AddressRequest,
     InitRequest,
     JoinRequest,
+    LocalSnapshot,
     LocalState,
     LogSelection,
     SavedState,
@@ -288,6 +289,12 @@ class FakeNode:
 
     async def set_addresses(self, request: AddressRequest) -> None:
         self.node_addr = request.advertise_addr or self.node_addr
+
+    async def local_snapshots(self) -> list[LocalSnapshot]:
+        return []
+
+    async def roll_back(self, snapshot_id: str, key: str, *, force: bool) -> str:
+        raise NotFoundError(f"no such snapshot: {snapshot_id}")
 
     async def unlock(self, key: str) -> None:
         self.unlocked.append(key)

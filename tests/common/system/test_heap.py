@@ -22,9 +22,12 @@ async def main():
     before = resident_mib()
     kept = await asyncio.to_thread(transfer)
     assert resident_mib() > before + 20
-    async with heap.trimmed_heap(SystemClock()), asyncio.timeout(15):
-        while resident_mib() > before + 5:
-            await asyncio.sleep(0.01)
+    async with heap.trimmed_heap(SystemClock()) as note_activity, asyncio.timeout(15):
+        for _ in range(2):
+            while resident_mib() > before + 5:
+                await asyncio.sleep(0.01)
+            kept = await asyncio.to_thread(transfer)
+            note_activity()
 
 heap.TRIM_SECONDS = 0.01
 heap.use_one_arena()
