@@ -213,7 +213,7 @@ class _Upgrade:
         except HostError as error:
             raise HostError(
                 f"did not come back within {RETURN_SECONDS_MAX:.0f} s: {error}\nSee journalctl -u swarmd there. "
-                "To go back, run sh /opt/swarmd/current/share/swarmd/install.sh rollback"
+                "To go back, run /opt/swarmd/current/share/swarmd/install.sh rollback"
             ) from error
         fleet.show(name, "upgraded")
 
