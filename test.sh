@@ -18,7 +18,7 @@ usage: ./test.sh [all | lint | unit [PYTEST ARGS…] | integration [PYTEST ARGS�
                                                   managers, false alarms under CPU load, kill -9 at every step of a start,
                                                   PostgreSQL through updates, faults and volume moves (stateful), 30 pipeline
                                                   steps a round under load (releases) and an upgrade
-       ./test.sh vm [--list] [NAME…]              Debian virtual machines: install, reboot, power cut, other firewalls, AppArmor
+       ./test.sh vm [--list] [NAME…]              Debian virtual machines: install, reboot, power cut, other firewalls, AppArmor, arm64
 
   all (the default) is lint, unit and integration. Integration, bench and chaos need root: they create their own
   network namespaces, mounts and cgroups, and clean up after themselves. The test of ./quickstart.sh acts on
@@ -197,7 +197,7 @@ vm() {
     need_python
     if [ "${1:-}" != --list ]; then
         need_root vm
-        need busybox git mkfs.ext4 mmdebstrap qemu-img qemu-system-x86_64 ssh
+        need busybox depmod git mkfs.ext4 mmdebstrap qemu-img qemu-system-aarch64 qemu-system-x86_64 ssh
     fi
     "$venv/bin/python" -m integration.real_hosts "$@"
 }

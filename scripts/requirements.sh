@@ -66,8 +66,10 @@ package_of() {
         dnf:ssh | zypper:ssh) echo openssh-clients ;;
         *:ssh) echo openssh ;;
         dnf:shellcheck | zypper:shellcheck) echo ShellCheck ;;
+        *:depmod) echo kmod ;;
         apt-get:mkfs.ext4) echo e2fsprogs ;;
         apt-get:qemu-img) echo qemu-utils ;;
+        apt-get:qemu-system-aarch64) echo qemu-system-arm ;;
         apt-get:qemu-system-x86_64) echo qemu-system-x86 ;;
         *) echo "$1" ;;
     esac

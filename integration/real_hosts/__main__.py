@@ -6,8 +6,9 @@ import sys
 import time
 import traceback
 from collections.abc import Callable
+from contextlib import nullcontext
 
-from integration.real_hosts import cluster, containers, firewalls, lifecycle
+from integration.real_hosts import arm64, cluster, containers, firewalls, lifecycle
 from integration.real_hosts.machines import Machines
 
 Case = Callable[[Machines], str | None]
@@ -17,7 +18,7 @@ CASES: dict[str, Case] = {
         lifecycle.install, lifecycle.reboot, lifecycle.power_cut, firewalls.ufw, firewalls.dockerd,
         firewalls.firewalld, firewalls.ufw_swarm, firewalls.firewalld_swarm, containers.own_cgroups,
         containers.traefik, containers.apparmor, lifecycle.uninstall, lifecycle.quickstart,
-        cluster.cluster_create, cluster.cluster_upgrade,
+        cluster.cluster_create, cluster.cluster_upgrade, arm64.arm64,
     )
 }  # fmt: skip
 
@@ -38,7 +39,8 @@ def main() -> None:
         return
     names = [case for name in given.names for case in _cases(name)]
     signal.signal(signal.SIGTERM, lambda number, _frame: sys.exit(128 + number))  # cleans up first
-    with Machines() as machines:
+    machines = Machines()
+    with nullcontext() if names == ["arm64"] else machines:  # arm64 does not need their disk
         rows = [_run(name, machines) for name in names or CASES]
     print()
     for name, outcome, seconds, remark in rows:
