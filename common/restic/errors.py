@@ -19,6 +19,7 @@ class Failure(StrEnum):
     WRONG_PASSWORD = "wrong-password"  # noqa: S105 - not a password
     LOCKED = "locked"
     FULL = "full"
+    SERVER_ERROR = "server-error"
     DENIED = "denied"
     UNREACHABLE = "unreachable"
     NO_SNAPSHOT = "no-snapshot"
@@ -55,12 +56,16 @@ _MESSAGES: Final = {
         "repository {} is locked",
         (
             "the lock of a process that has died expires after 30 minutes; "
-            "if nothing uses the repository, run restic unlock --remove-all on it"
+            "if nothing uses the repository, run `swarmctl backup unlock`"
         ),
     ),
     Failure.FULL: (
         "no space left while using repository {}",
         "free space in the storage or on the node, or keep fewer backups",
+    ),
+    Failure.SERVER_ERROR: (
+        "the server of repository {} reported an error",
+        "it may be full: check its free space and its log",
     ),
     Failure.DENIED: (
         "access to repository {} was denied",
@@ -118,8 +123,14 @@ _PATTERNS: Final = (  # the first match counts: restic also suggests a missing r
             r"|hash does not match|not found in (index|repository)|is damaged|unexpected content"
         ),
     ),
+    (Failure.SERVER_ERROR, r"internal ?(server )?error"),
     (Failure.NO_SNAPSHOT, r"no matching id|no snapshot found|not found in snapshot"),
 )
+
+
+def is_outage(message: str) -> bool:
+    """Whether the text of a ``ResticError``, as a node has reported it, says that the storage is unreachable."""
+    return bool(re.match(_MESSAGES[Failure.UNREACHABLE][0].format(r"\S+"), message))
 
 
 def classify(output: str, exit_code: int = 1) -> Failure:

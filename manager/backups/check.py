@@ -10,7 +10,13 @@ from manager.backups.catalog import for_each
 from manager.backups.interfaces import Storage
 from manager.backups.records import snapshots_of
 
-_NO_VERDICT: Final = (Failure.NOT_INSTALLED, Failure.UNREACHABLE, Failure.DENIED, Failure.FULL)
+_NO_VERDICT: Final = (
+    Failure.NOT_INSTALLED,
+    Failure.UNREACHABLE,
+    Failure.DENIED,
+    Failure.FULL,
+    Failure.SERVER_ERROR,
+)
 """These say nothing about the data."""
 
 

@@ -79,16 +79,22 @@ def _from_copies(state: State) -> Iterator[tuple[_Place, Service]]:
         if not copy.is_created:
             continue
         place = copy.name, copy.node_id
-        for user in live_users(state, copy):
+        users = [*live_users(state, copy)]
+        for user in users:
             if _is_included(user.service, user.volume):
                 yield place, user.service
         node = state.nodes.get(copy.node_id)
         if node is not None and node.status.state is not NodeState.DOWN:
-            yield from ((place, service) for service in _unpinned_users(state, copy))
+            yield from (
+                (place, service)
+                for service in _unpinned_users(state, copy, {one.service.id for one in users})
+            )
 
 
-def _unpinned_users(state: State, copy: VolumeCopy) -> Iterator[Service]:
+def _unpinned_users(state: State, copy: VolumeCopy, pinned: set[str]) -> Iterator[Service]:
     for service in state.volumes.services_mounting(copy.name):
+        if service.id in pinned:
+            continue
         for volume in volumes_of_service(service, slot_of_volume(service, copy.name) or 1):
             is_pinned = follows_volumes(service) and volume.is_pinned
             if volume.name == copy.name and not is_pinned and _is_included(service, volume):
@@ -101,12 +107,11 @@ def _from_tasks(state: State) -> Iterator[tuple[_Place, Service]]:
         if not mounts_volumes(service.spec.task_template):
             continue
         for task in state.tasks_of_service(service.id):
-            if task.node_id not in state.nodes or not has_had_container(task):
+            has_claims = not may_run(task) and follows_volumes(service)
+            if has_claims or task.node_id not in state.nodes or not has_had_container(task):
                 continue
             for volume in volumes_of_task(task):
-                exists = may_run(task) or (
-                    not follows_volumes(service) and state.volumes.copy(volume.name, task.node_id)
-                )
+                exists = may_run(task) or state.volumes.copy(volume.name, task.node_id)
                 if exists and _is_included(service, volume):
                     yield (volume.name, task.node_id), service
 

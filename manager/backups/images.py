@@ -32,7 +32,8 @@ def local_images(
         name, _, digest = key.partition("@")
         image = ImageBackup(name=name, digest=digest, tags=tuple(sorted(tags.get(key, ()))))
         if digest in catalog:
-            if is_local(key):
+            # Any worker can claim that a registry has an image, so what the store knows counts as well.
+            if image.tags or key in earlier or is_local(key):
                 found.append(image)
         elif key in earlier:
             found.append(earlier[key])

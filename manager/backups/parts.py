@@ -93,9 +93,12 @@ def follow_moves(
     return _delete(part), *(Create(object=one) for one in moved)
 
 
-def begin(state: State, part: BackupPart, now: float) -> BackupPart | float:
-    """A waiting part as it is assigned or fails; or until when it waits at most."""
-    if error := _obstacle(state, part):
+def begin(state: State, part: BackupPart, now: float, outage: str) -> BackupPart | float:
+    """A waiting part as it is assigned or fails; or until when it waits at most.
+
+    ``outage`` is the error of an earlier part whose node could not reach the storage: each attempt would take as long.
+    """
+    if error := _obstacle(state, part) or outage:
         return _failed(part, error, now)
     if part.attempt > 1 and now < part.phase_at + RETRY_SECONDS:
         return part.phase_at + RETRY_SECONDS

@@ -51,6 +51,7 @@ PHASE_SECONDS_MAX: Final = 12 * 3600.0
 """For each phase here. A restic command that makes no progress ends much earlier."""
 RECORD_BYTES_MAX: Final = 3 * 1024 * 1024
 """Of the record of a backup, which has to fit into a Raft entry."""
+_MAY_BE_FULL: Final = (Failure.FULL, Failure.SERVER_ERROR)
 _IS_LOCAL: Final = "a directory must be on a filesystem that all nodes share"
 log = logging.getLogger("swarmd.backups")
 
@@ -86,7 +87,7 @@ class Runner:
         except (UnavailableError, StaleVersionError):
             raise
         except (SwarmdError, TimeoutError) as error:
-            is_full = isinstance(error, ResticError) and error.failure is Failure.FULL
+            is_full = isinstance(error, ResticError) and error.failure in _MAY_BE_FULL
             reason = str(error) or f"the phase {backup.phase} timed out"
             await self._fail(backup, reason, cleans_up=is_full)
         except Exception:

@@ -19,6 +19,7 @@ from common.model.backup import (
     PartPhase,
     VolumeBackup,
 )
+from common.restic.errors import is_outage
 from manager.backups import parts
 from manager.store.changes import Change, Delete, Update
 from manager.store.state import State
@@ -110,6 +111,11 @@ def _begin_parts(
     planned = {volume.series: volume for volume in backup.volumes}
     busy = {part.node_id for part in active if part.is_assigned}
     stopped = {key for part in active if part.is_assigned for key in part.stops}
+    outages = {
+        part.node_id: part.error
+        for part in state.backup.parts_of(backup.id)
+        if part.phase is PartPhase.FAILED and is_outage(part.progress.error)
+    }
     changes = 0
     for part in active:
         if len(busy) >= NODES_AT_ONCE_MAX or changes >= CHANGES_MAX:
@@ -121,7 +127,7 @@ def _begin_parts(
             changes += len(moved)
             yield Verdict(changes=moved)
             continue
-        begun = parts.begin(state, part, now)
+        begun = parts.begin(state, part, now, outages.get(part.node_id, ""))
         if not isinstance(begun, BackupPart):
             yield Verdict(look_again_at=begun)
         elif not begun.is_assigned or stopped.isdisjoint(begun.stops):

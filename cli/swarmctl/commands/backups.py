@@ -26,6 +26,8 @@ from common.system.stopwatch import Stopwatch
 
 BACKUPS: Final = "/swarmd/backups"
 POLL_SECONDS: Final = 0.25
+VOLUMES_PER_POLL: Final = 200
+"""A backup with more volumes is polled less often: each response lists them all."""
 CANCEL_SECONDS: Final = 15.0
 """How long Ctrl-C waits for a leader."""
 _NOT_FOUND: Final = 404
@@ -234,7 +236,7 @@ class _BackupCommand:
     def _follow(self, found: Json) -> Json:
         while found["Phase"] != "ended":
             self._screen.show(found)
-            self._stopwatch.sleep(POLL_SECONDS)
+            self._stopwatch.sleep(POLL_SECONDS * (1 + found["VolumeCount"] // VOLUMES_PER_POLL))
             try:
                 found = self._failover.call(lambda: self._client.get(f"{BACKUPS}/{self._id}"))
             except (ApiError, CannotConnectError) as error:

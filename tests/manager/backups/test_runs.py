@@ -14,7 +14,7 @@ from common.model.placement import Placement
 from common.model.service import Global, Replicated, ReplicatedJob, ServiceSpec
 from common.model.task import TaskSpec, TaskState
 from common.restic.client import Lock
-from common.restic.errors import Failure
+from common.restic.errors import Failure, ResticError
 from common.restic.manifest import MANIFEST_TAG, parse_manifest
 from manager.backups import transitions
 from manager.backups.last_good import last_good
@@ -203,6 +203,17 @@ async def test_a_missing_volume_is_reported_and_keeps_its_last_backup(
         age = last_good(backups.state).volumes[0]
         assert (age.backup_id, age.error) == (good.id, backup.volumes[0].error)
         assert backups.rows(good.volumes[0]) == ["row"]
+
+
+async def test_a_node_that_cannot_reach_the_storage_does_not_try_each_of_its_volumes() -> None:
+    async with swarm() as backups:
+        for number in range(5):
+            await create(backups, f"s{number}", f"v{number}", node="n2")
+        backups.errors["n2"] = str(ResticError(Failure.UNREACHABLE, "/backups/volumes/x"))
+        backups.pass_seconds = 45
+        backup = await backups.back_up()
+        assert ["is unreachable" in one.error for one in backup.volumes] == [True] * 7
+        assert backup.ended_at - backup.started_at < 3 * 45
 
 
 async def test_an_image_that_no_node_delivers_makes_the_backup_partial() -> None:
