@@ -11,6 +11,7 @@ import os
 import random
 import shutil
 import subprocess
+import sys
 import time
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
@@ -26,6 +27,7 @@ from tests.support.restic_programs import S3Server, serve_s3
 MIB = 1 << 20
 FILES = 128
 SAMPLES = 3
+BACKUP_SECONDS_MAX = 900
 IMAGE = "swarmd-bench:1"
 SERVICE = """
 trap exit TERM
@@ -100,7 +102,21 @@ def _sample(host: Host, s3: S3Server, data: Path, number: int) -> list[tuple[Cos
     def compare(*commands: tuple[str, ...]) -> tuple[Cost, Cost]:
         runs = {
             "hand": lambda: by_hand(*commands),
-            "swarmd": lambda: host.ctl("backup", "now", "--quiet"),
+            "swarmd": lambda: subprocess.run(
+                [
+                    sys.executable,
+                    "-m",
+                    "cli.swarmctl.main",
+                    "-H",
+                    host.socket,
+                    "backup",
+                    "now",
+                    "--quiet",
+                ],
+                stdout=subprocess.DEVNULL,
+                timeout=BACKUP_SECONDS_MAX,
+                check=True,
+            ),
         }
         order = ("hand", "swarmd") if number % 2 else ("swarmd", "hand")
         timed = {name: _timed(runs[name], host, data / "ticks") for name in order}
