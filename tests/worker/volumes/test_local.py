@@ -14,6 +14,7 @@ from common.errors import (
     NotFoundError,
     NotImplementedHereError,
     SystemFailureError,
+    UnavailableError,
 )
 from common.events import EventLog
 from common.model.container_spec import Driver, Mount, MountType, VolumeOptions
@@ -357,3 +358,16 @@ async def test_a_guarded_task_does_not_get_every_existing_volume(
     with expected:
         rights = VolumeGuard(stacks=("shop",), **guard)
         assert await volumes.acquire(mount("shop_db"), "c2", layers=[], guard=rights)
+
+
+async def test_nothing_begins_to_write_while_a_backup_holds_a_volume(tmp_path: Path) -> None:
+    volumes = await volumes_in(tmp_path)
+    await volumes.acquire(mount("db"), "c1", layers=[])
+    with volumes.backing_up(["db"]):
+        start = asyncio.create_task(volumes.begin("db", "c1", destination="/d", read_only=False))
+        await volumes.acquire(mount("other"), "c2", layers=[])
+        with pytest.raises(UnavailableError, match="being backed up"), volumes.writing(["db"]):
+            pass
+        assert volumes.is_idle("db")
+    await start
+    assert volumes.running("db") == ["c1"]
