@@ -1,5 +1,6 @@
 """Applies the retention policy: marks records as expired, removes their snapshots, and then deletes the records."""
 
+from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from typing import Final
 
@@ -8,7 +9,7 @@ from common.restic.errors import Failure, ResticError
 from common.system.clock import Clock
 from manager.backups.catalog import for_each
 from manager.backups.interfaces import Storage
-from manager.backups.retention import Garbage, expiring, series_to_clean
+from manager.backups.retention import Garbage, Snapshot, expiring, series_to_clean
 from manager.backups.schedule import require_config
 from manager.restores.queries import is_restoring
 from manager.store.changes import Delete, Update
@@ -22,7 +23,11 @@ STEP_DOWN_SECONDS: Final = 10.0
 class Cleanup:
     """The phase RETENTION of one backup."""
 
-    def __init__(self, store: Store, storage: Storage, clock: Clock) -> None:
+    def __init__(
+        self, store: Store, storage: Storage, clock: Clock, listed: Mapping[str, Sequence[Snapshot]]
+    ) -> None:
+        """``listed`` has the snapshots of the series that were just listed; what it lacks is removed next time."""
+        self._listed = listed
         self._store, self._state, self._storage, self._clock = store, store.state, storage, clock
 
     async def run(self, backup: Backup) -> str:
@@ -53,7 +58,7 @@ class Cleanup:
     async def _clean(self, series: str, garbage: Garbage, *, prunes: bool) -> str:
         repository = self._storage.repository(series)
         try:
-            ids = garbage.among(series, await repository.snapshots())
+            ids = garbage.among(series, self._listed.get(series) or await repository.snapshots())
             if ids or prunes:
                 await repository.forget(ids, prune=True)
         except ResticError as error:

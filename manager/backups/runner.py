@@ -2,11 +2,12 @@
 
 import asyncio
 import logging
-from collections.abc import AsyncGenerator, Callable, Sequence
+from collections.abc import AsyncGenerator, Callable, Mapping, Sequence
 from contextlib import aclosing
 from dataclasses import replace
 from typing import Final
 
+from common.aio.gather import first_error
 from common.encoding.codec import encode
 from common.errors import (
     ConflictError,
@@ -23,6 +24,7 @@ from common.model.backup import (
     Retention,
     VolumeBackup,
 )
+from common.restic.client import Snapshot
 from common.restic.errors import Failure, ResticError
 from common.restic.manifest import (
     IMAGE_FILE,
@@ -68,6 +70,8 @@ class Runner:
         self._opened: tuple[BackupSpec, Storage] | None = None
         self._own = ""
         """The backup whose phase RETENTION this leader has begun."""
+        self._listed: tuple[str, Mapping[str, Sequence[Snapshot]]] = "", {}
+        """The id of the last committed backup and the snapshots by series: each restic command takes half a second."""
 
     async def work(self, backup: Backup) -> None:
         """Runs the backup's present phase, and stores the next one.
@@ -136,10 +140,10 @@ class Runner:
 
     async def _prepare(self, backup: Backup, storage: Storage) -> None:
         """The state is captured first, so that the volumes contain every migration that it records as complete."""
-        present, own = await self._read_catalog(backup, storage)
-        if (
-            own is not None
-        ):  # this state was restored from a snapshot that was taken during the backup
+        snapshots = await storage.repository().snapshots()
+        present = {snapshot.id for snapshot in snapshots}
+        if own := await self._read_catalog(backup, storage, snapshots):
+            # This state was restored from a snapshot that was taken during the backup.
             await self._complete(backup, own)
             return
         await self._sources.settled()
@@ -152,12 +156,18 @@ class Runner:
             if one.is_restorable and image.snapshot_id in present
         }
         needed = await self._sources.images(earlier.values())
-        snapshot_id, size = await _save(storage, backup, STATE_FILE, state_file)
-        images = [
-            earlier.get((image.name, image.digest, image.tags))
-            or await self._save_image(storage, backup, image)
-            for image in needed
-        ]
+
+        async def save_image(image: ImageBackup) -> ImageBackup:
+            saved = earlier.get((image.name, image.digest, image.tags))
+            return saved or await self._save_image(storage, backup, image)
+
+        try:
+            async with asyncio.TaskGroup() as group:
+                saving = group.create_task(_save(storage, backup, STATE_FILE, state_file))
+                images = await for_each(needed, save_image)
+        except ExceptionGroup as errors:
+            raise first_error(errors) from None
+        snapshot_id, size = saving.result()
         left = self._state.backup.parts_of(backup.id)
         await self._propose_all([Delete(table="backup_part", id=part.id) for part in left])
         now = self._clock.now()
@@ -176,10 +186,9 @@ class Runner:
         )
 
     async def _read_catalog(
-        self, backup: Backup, storage: Storage
-    ) -> tuple[set[str], Backup | None]:
-        """Updates the records. Returns the snapshots of the state's repository, and this backup if it is there."""
-        snapshots = await storage.repository().snapshots()
+        self, backup: Backup, storage: Storage, snapshots: Sequence[Snapshot]
+    ) -> Backup | None:
+        """Updates the records by the snapshots of the state's repository; returns this backup if it is there."""
         found = await unknown_backups(
             self._state,
             self._state.backups.values(),
@@ -190,8 +199,7 @@ class Runner:
         changes = reconciled(self._state, found, snapshots)
         for change in (*loss_noted(self._state, changes), *changes):
             await self._store.propose([change])
-        own = next((one for one in found if one.id == backup.id), None)
-        return {snapshot.id for snapshot in snapshots}, own
+        return next((one for one in found if one.id == backup.id), None)
 
     def _check_size(self, volumes: Sequence[VolumeBackup]) -> None:
         if len(volumes) > VOLUMES_MAX:
@@ -221,14 +229,31 @@ class Runner:
 
     async def _commit(self, backup: Backup, storage: Storage) -> None:
         results = transitions.volume_results(self._state, backup)
-        volumes = await for_each(results, lambda volume: _confirmed(storage, backup, volume))
-        present, own = await self._read_catalog(backup, storage)
+        listed: dict[str, Sequence[Snapshot]] = {}
+        errors: dict[str, ResticError] = {}
+
+        async def list_snapshots(series: str) -> None:
+            try:
+                listed[series] = await storage.repository(series).snapshots()
+            except ResticError as error:
+                if not series or error.failure is Failure.UNREACHABLE:
+                    raise
+                errors[series] = error
+
+        await for_each(["", *(one.series for one in results if not one.error)], list_snapshots)
+        volumes = [
+            _confirmed(backup, one, listed.get(one.series, ()), errors.get(one.series))
+            for one in results
+        ]
+        present = {snapshot.id for snapshot in listed[""]}
+        own = await self._read_catalog(backup, storage, listed[""])
         if own is None:  # else the previous leader has written the manifest
             if not present.issuperset(key for series, key in snapshots_of(backup) if not series):
                 raise ConflictError(
                     "the snapshot of the state has disappeared from the repository", hint=_IS_LOCAL
                 )
             own = await self._write_manifest(backup, storage, volumes)
+        self._listed = backup.id, listed
         await self._complete(backup, own)
 
     async def _write_manifest(
@@ -269,7 +294,8 @@ class Runner:
     # ------------------------------------------------------------------------------- RETENTION
 
     async def _clean_up(self, backup: Backup, storage: Storage) -> None:
-        cleanup = Cleanup(self._store, storage, self._clock)
+        (key, listed), self._listed = self._listed, ("", {})
+        cleanup = Cleanup(self._store, storage, self._clock, listed if key == backup.id else {})
         if self._own != backup.id:
             await cleanup.release_locks(backup)
         await self._end(backup, await cleanup.run(backup))
@@ -292,21 +318,17 @@ async def _save(
     return await repository.full_id(summary.snapshot_id), size
 
 
-async def _confirmed(storage: Storage, backup: Backup, volume: VolumeBackup) -> VolumeBackup:
+def _confirmed(
+    backup: Backup, volume: VolumeBackup, snapshots: Sequence[Snapshot], failure: ResticError | None
+) -> VolumeBackup:
     """The report of a node counts only if the leader finds its snapshots, written for this backup."""
-    if volume.error:
+    found = {one.id for one in snapshots if backup_tag(backup.id) in one.tags}
+    reported = filter(None, (volume.snapshot_id, volume.dump_snapshot_id))
+    if volume.error or found.issuperset(reported):
         return volume
-    hint = f" ({_IS_LOCAL})" if backup.repository.startswith("/") else ""
-    error = f"the leader cannot find the snapshot that its node reported{hint}"
-    try:
-        snapshots = await storage.repository(volume.series).snapshots()
-    except ResticError as failure:
-        if failure.failure is Failure.UNREACHABLE:
-            raise
-        if failure.failure is not Failure.NO_REPOSITORY:
-            error = f"the leader cannot confirm its snapshot: {failure}"
+    if failure is None or failure.failure is Failure.NO_REPOSITORY:
+        hint = f" ({_IS_LOCAL})" if backup.repository.startswith("/") else ""
+        error = f"the leader cannot find the snapshot that its node reported{hint}"
     else:
-        found = {one.id for one in snapshots if backup_tag(backup.id) in one.tags}
-        if found.issuperset(filter(None, (volume.snapshot_id, volume.dump_snapshot_id))):
-            return volume
+        error = f"the leader cannot confirm its snapshot: {failure}"
     return replace(volume, snapshot_id="", dump_snapshot_id="", error=error)

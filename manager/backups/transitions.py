@@ -107,7 +107,7 @@ def volume_results(state: State, backup: Backup) -> list[VolumeBackup]:
 def _begin_parts(
     state: State, backup: Backup, active: Sequence[BackupPart], now: float, new_id: NewId
 ) -> Iterator[Verdict]:
-    """A service is stopped on one node at a time."""
+    """A retry comes before the other parts of its node. A service is stopped on one node at a time."""
     planned = {volume.series: volume for volume in backup.volumes}
     busy = {part.node_id for part in active if part.is_assigned}
     stopped = {key for part in active if part.is_assigned for key in part.stops}
@@ -117,7 +117,7 @@ def _begin_parts(
         if part.phase is PartPhase.FAILED and is_outage(part.progress.error)
     }
     changes = 0
-    for part in active:
+    for part in sorted(active, key=lambda one: -one.attempt):
         if len(busy) >= NODES_AT_ONCE_MAX or changes >= CHANGES_MAX:
             return
         if part.phase is not PartPhase.WAITING or part.node_id in busy:
@@ -129,6 +129,8 @@ def _begin_parts(
             continue
         begun = parts.begin(state, part, now, outages.get(part.node_id, ""))
         if not isinstance(begun, BackupPart):
+            if part.attempt > 1 and begun <= now + parts.RETRY_SECONDS:
+                busy.add(part.node_id)
             yield Verdict(look_again_at=begun)
         elif not begun.is_assigned or stopped.isdisjoint(begun.stops):
             if begun.is_assigned:

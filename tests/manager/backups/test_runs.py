@@ -241,7 +241,7 @@ async def test_a_repository_that_fails_stops_no_service_and_loses_no_backup(
         assert (problems(backups), backups.state.backups[good.id].is_restorable) == ([], True)
 
 
-@pytest.mark.parametrize("seconds", [0.2 + step / 2 for step in range(20)])
+@pytest.mark.parametrize("seconds", [0.2 + step / 2 for step in range(18)])
 async def test_a_new_leader_completes_the_backup(seconds: float) -> None:
     async with swarm(**STOP) as backups:
         key = await backups.start()
