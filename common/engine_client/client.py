@@ -4,7 +4,7 @@ import json
 import os
 import socket
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from typing import Any, Protocol, TypeVar
 
 from common.engine_client import http1
@@ -110,6 +110,10 @@ class _Connection:
     ) -> None:
         head = {"Host": self.name, "Accept-Encoding": "identity", "Connection": "close", **headers}
         http1.send(self.sock, method, target, head, body)
+
+    def interrupt(self) -> None:
+        with suppress(OSError):  # it is closed already
+            self.sock.shutdown(socket.SHUT_RDWR)
 
     def close(self) -> None:
         self.sock.close()
@@ -221,6 +225,20 @@ class Client:
         """GET; gives the response headers, and the body as it arrives."""
         with self._answer("GET", path, query) as response:
             yield response.headers, self._chunks(response)
+
+    @contextmanager
+    def follow(
+        self, path: str, /, **query: str
+    ) -> Iterator[tuple[Mapping[str, str], Iterator[bytes], Callable[[], None]]]:
+        """Like ``download``, and also gives a function with which another thread can end the response."""
+        target = _target(path, query)
+        connection, response = self._with_failover(
+            "GET", path, lambda one: self._accepted(one, "GET", target, None, self._headers)
+        )
+        try:
+            yield response.headers, self._chunks(response), connection.interrupt
+        finally:
+            connection.close()
 
     @contextmanager
     def post_deferred(self, path: str, /, **query: str) -> Iterator[Callable[[], Any]]:

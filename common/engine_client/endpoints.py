@@ -226,6 +226,10 @@ class WatchedSocket:
         ) as error:  # callers tell a broken connection from a file that they cannot read
             raise ConnectionAbortedError(_explained(error)) from error
 
+    def shutdown(self, how: int) -> None:
+        """Ends the connection below TLS, which wakes a thread that is receiving."""
+        socket.socket.shutdown(self._socket, how)
+
     def close(self) -> None:
         """Closes the connection."""
         self._socket.close()
