@@ -1,0 +1,147 @@
+"""Computes the overview as tables of encoded records, and the difference between two of them. Pure."""
+
+import heapq
+import json
+from collections.abc import Generator, Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from itertools import chain
+from typing import Final
+
+from common.model.task import Task
+from manager.api.overview import records
+from manager.health.nodes import Managers
+from manager.health.problem import ObjectType
+from manager.health.slots import is_down, is_serving
+from manager.health.survey import Survey
+from manager.orchestrator.dependencies import waits_for
+from manager.orchestrator.slots import age
+from manager.store.state import State
+
+TASKS_MAX: Final = 20_000
+"""Current tasks that are listed. The counts and problems of services include all."""
+ENDED_PER_SERVICE_MAX: Final = 10
+ENDED_TASKS_MAX: Final = 5_000
+_encode: Final = json.JSONEncoder(separators=(",", ":")).encode
+
+Tables = Mapping[str, Mapping[str, str]]
+"""The JSON of each record, by table and id."""
+
+
+@dataclass(frozen=True, slots=True)
+class _Rendered:
+    """A service with its tasks. It is reused for as long as its inputs are the same."""
+
+    inputs: tuple[object, ...]
+    service: str
+    current: dict[str, str]
+    ended: dict[str, str]
+    omitted: int
+
+
+class Summarizer:
+    """Computes one overview after another; only services that have changed are rendered again."""
+
+    def __init__(self) -> None:
+        self.tables: Tables = {}
+        """The latest complete result."""
+        self._rendered: dict[str, _Rendered] = {}
+
+    def steps(
+        self, state: State, managers: Managers, now: float, *, has_quorum: bool
+    ) -> Iterator[None]:
+        """Computes ``tables``, and yields after each small step; the state may change in between."""
+        survey = Survey(state, managers, now, has_quorum=has_quorum)
+        yield from survey.steps()
+        problems = survey.problems()
+        kinds: dict[str, list[str]] = {}
+        for problem in problems:
+            if problem.type is ObjectType.SERVICE:
+                kinds.setdefault(problem.id, []).append(problem.kind)
+        nodes = {}
+        for node in list(state.nodes.values()):
+            nodes[node.id] = _encode(records.node_record(node, managers.get(node.id)))
+            yield
+        yield from self._render_services(state, kinds)
+        swarm = {
+            "HasQuorum": has_quorum,
+            "Managers": len(managers),
+            "Problems": [records.problem_record(problem) for problem in problems],
+            "ProblemCount": survey.counts.total(),
+            "RunningTasks": survey.running_tasks,
+            "OmittedTasks": sum(one.omitted for one in self._rendered.values()),
+        }
+        tasks: dict[str, str] = {}
+        for one in self._rendered.values():
+            tasks |= one.current
+            tasks |= one.ended
+        self.tables = {
+            "Swarm": {"Status": _encode(swarm)},
+            "Nodes": nodes,
+            "Services": {key: one.service for key, one in self._rendered.items()},
+            "Tasks": tasks,
+        }
+
+    def _render_services(self, state: State, kinds: Mapping[str, list[str]]) -> Iterator[None]:
+        down = [(node.id, node.spec) for node in state.nodes.values() if is_down(node)]
+        room, room_for_ended = TASKS_MAX, ENDED_TASKS_MAX
+        rendered: dict[str, _Rendered] = {}
+        # Those with problems come first, in case there is no room for all tasks.
+        for service_id in dict.fromkeys(chain(kinds, list(state.services))):
+            if (service := state.services.get(service_id)) is None:
+                continue
+            tasks, waits = list(state.tasks_of_service(service_id)), waits_for(service, state)
+            limits = min(room, len(tasks)), min(room_for_ended, ENDED_PER_SERVICE_MAX)
+            inputs = service, tasks, waits, limits, down, kinds.get(service_id)
+            one = self._rendered.get(service_id)
+            if one is None or one.inputs != inputs:
+                text = _encode(records.service_record(state, service, kinds.get(service_id, ())))
+                current, ended = yield from _split(state, tasks)
+                listed = yield from _task_texts(state, current[: limits[0]], waits)
+                past = yield from _task_texts(state, heapq.nlargest(limits[1], ended, age), waits)
+                one = _Rendered(inputs, text, listed, past, len(current) - len(listed))
+            rendered[service_id] = one
+            room -= len(one.current)
+            room_for_ended -= len(one.ended)
+            yield
+        self._rendered = rendered
+
+
+def _split(
+    state: State, tasks: Sequence[Task]
+) -> Generator[None, None, tuple[list[Task], list[Task]]]:
+    """The current tasks, with the healthy ones last, and those that are history."""
+    troubled: list[Task] = []
+    serving: list[Task] = []
+    ended: list[Task] = []
+    for task in tasks:
+        if is_serving(task, state.nodes):
+            serving.append(task)
+        else:
+            is_gone = records.is_gone(task, state.nodes.get(task.node_id))
+            (ended if is_gone else troubled).append(task)
+        yield
+    return troubled + serving, ended
+
+
+def _task_texts(
+    state: State, tasks: Sequence[Task], waits: str
+) -> Generator[None, None, dict[str, str]]:
+    texts = {}
+    for task in tasks:
+        texts[task.id] = _encode(records.task_record(task, state.nodes.get(task.node_id), waits))
+        yield
+    return texts
+
+
+def difference(old: Tables, new: Tables) -> list[str]:
+    """The members of a JSON object that turns ``old`` into ``new``; a removed record is null."""
+    members = []
+    for name, table in new.items() if new is not old else ():
+        before = old.get(name, {})
+        changed = [
+            f"{_encode(key)}:{text}" for key, text in table.items() if before.get(key) != text
+        ]
+        changed += [f"{_encode(key)}:null" for key in before.keys() - table.keys()]
+        if changed or name not in old:
+            members.append(f'"{name}":{{{",".join(changed)}}}')
+    return members
