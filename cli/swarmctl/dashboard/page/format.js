@@ -1,0 +1,46 @@
+// Numbers, times and names as text.
+
+const collator = new Intl.Collator("en", { numeric: true });
+const TIME = new Intl.DateTimeFormat(undefined, { timeStyle: "medium", hourCycle: "h23" });
+const DATE_AND_TIME = new Intl.DateTimeFormat(undefined, { dateStyle: "medium", timeStyle: "long" });
+
+/** Sorts w2 before w10. @param {{Name: string}} a @param {{Name: string}} b */
+export const byName = (a, b) => collator.compare(a.Name, b.Name);
+
+/** @param {number} number @param {string} noun */
+export const count = (number, noun) => `${number.toLocaleString("en")} ${noun}${number === 1 ? "" : "s"}`;
+
+/** @param {string} text */
+export const sentence = (text) => text.charAt(0).toUpperCase() + text.slice(1);
+
+/** @param {number} value */
+export function bytes(value) {
+  const units = ["B", "KiB", "MiB", "GiB", "TiB", "PiB"];
+  const power = Math.min(Math.floor(Math.log2(Math.max(value, 1)) / 10), units.length - 1);
+  const scaled = value / 1024 ** power;
+  return `${Number(scaled.toFixed(scaled < 10 && power ? 1 : 0))} ${units[power]}`;
+}
+
+/** As in `swarmctl stats`, 100% is one core. @param {number} cores */
+export const cpu = (cores) => `${Number((100 * cores).toFixed(cores < 0.1 ? 1 : 0))}%`;
+
+/** @param {number} seconds */
+export function duration(seconds) {
+  const whole = Math.max(0, Math.floor(seconds));
+  if (whole < 60) return `${whole} s`;
+  if (whole < 3600) return `${Math.floor(whole / 60)} min`;
+  return whole < 2 * 86400 ? `${Math.floor(whole / 3600)} h` : `${Math.floor(whole / 86400)} days`;
+}
+
+/** Seconds since the epoch; 0 for none, which the API writes as the year 1. @param {string | number} [moment] */
+export const secondsOf = (moment = 0) =>
+  Math.max(0, typeof moment === "number" ? moment : Date.parse(moment) / 1000 || 0);
+
+/** @param {number} seconds */
+export const clockTime = (seconds) => TIME.format(1000 * seconds);
+
+/** @param {number} seconds */
+export const dateAndTime = (seconds) => DATE_AND_TIME.format(1000 * seconds);
+
+/** Quotes a word for a POSIX shell. @param {string} word */
+export const shellWord = (word) => (/^[\w.=:/@-]+$/.test(word) ? word : `'${word.replaceAll("'", "'\\''")}'`);

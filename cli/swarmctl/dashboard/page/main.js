@@ -1,0 +1,75 @@
+// Logs in, and renders the view that the URL names.
+
+import { logIn, messageOf, session } from "./api.js";
+import { h, patch } from "./dom.js";
+import { redraw, start } from "./live.js";
+import { dialogs } from "./parts/dialog.js";
+import { loggedOut, shell } from "./parts/shell.js";
+import { empty, failure, loading } from "./parts/ui.js";
+import { currentRoute, href } from "./router.js";
+import { followSwarm, swarm } from "./swarm.js";
+import { overview } from "./views/overview.js";
+
+/** @typedef {(route: Route) => View} Render */
+/** Views other than the overview are loaded once it is shown. @type {Map<string, Render> | undefined} */
+let views;
+let hasAskedForViews = false;
+let loadError = "";
+
+async function loadViews() {
+  try {
+    views = (await import("./views/table.js")).VIEWS;
+  } catch (error) {
+    loadError = messageOf(error);
+  }
+  redraw();
+}
+
+/** @param {Route} route @returns {View} */
+function viewOf(route) {
+  if (!swarm.status) return { title: "Connecting", content: !swarm.error && loading("Connecting to the swarm") };
+  if (!hasAskedForViews) requestAnimationFrame(loadViews);
+  hasAskedForViews = true;
+  if (!route.section) return overview();
+  if (!views) return { title: "Loading", content: loadError ? failure("Reload the page", loadError) : loading() };
+  const link = h("a", { href: href() }, "Go to the overview");
+  return views.get(route.section)?.(route) ?? { title: "Not found", content: empty("There is no such page", link) };
+}
+
+function render() {
+  const root = /** @type {HTMLElement} */ (document.getElementById("app"));
+  if (session.state === "starting") return;
+  if (session.state === "logged-out") {
+    document.title = "Log in · swarmd";
+    patch(root, [loggedOut()]);
+    return;
+  }
+  followSwarm();
+  const route = currentRoute();
+  const view = viewOf(route);
+  document.title = `${view.title} · swarmd`;
+  patch(root, [shell(route, view.content), dialogs()]);
+  for (const dialog of root.querySelectorAll("dialog")) if (!dialog.open) dialog.showModal();
+}
+
+let shown = currentRoute();
+addEventListener("hashchange", () => {
+  if (location.hash.startsWith("#login=")) logIn();
+  const route = currentRoute();
+  if (route.section !== shown.section || route.name !== shown.name) {
+    scrollTo(0, 0);
+    document.querySelector("main")?.focus({ preventScroll: true });
+  }
+  shown = route;
+  redraw();
+});
+
+addEventListener("keydown", (event) => {
+  const search = document.querySelector("input[type=search]");
+  if (event.key !== "/" || event.target instanceof HTMLInputElement || !(search instanceof HTMLElement)) return;
+  event.preventDefault();
+  search.focus();
+});
+
+start(render);
+logIn();

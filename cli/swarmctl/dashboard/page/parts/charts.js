@@ -1,0 +1,161 @@
+// Charts of CPU, memory and network use.
+
+import { resource } from "../api.js";
+import { h } from "../dom.js";
+import { bytes, clockTime, cpu } from "../format.js";
+import { redraw } from "../live.js";
+import { parameter, setParameter } from "../router.js";
+import { empty, loaded, muted, notice, section } from "./ui.js";
+
+const RANGES = new Map([
+  ["15m", 900],
+  ["1h", 3600],
+  ["2h", 7200],
+]);
+const POINTS = 120;
+/** @typedef {{title: string, format: (value: number) => string, floor: number, base: number, lines: [Metric, string][]}} Chart */
+/** `floor` keeps noise from filling a chart; the axis ends at a round multiple of a power of `base`. @type {Chart[]} */
+const CHARTS = [
+  { title: "CPU", format: cpu, floor: 0.01, base: 10, lines: [["CPU", ""]] },
+  { title: "Memory", format: bytes, floor: 2 ** 20, base: 2, lines: [["Memory", ""]] },
+  {
+    title: "Network",
+    format: (value) => `${bytes(value)}/s`,
+    floor: 1024,
+    base: 2,
+    lines: [
+      ["NetworkRx", "in"],
+      ["NetworkTx", "out"],
+    ],
+  },
+];
+/** The point under the pointer or chosen with the arrow keys, in all charts. @type {number | undefined} */
+let cursor;
+
+const range = () => (RANGES.has(parameter("range")) ? parameter("range") : "15m");
+
+/** @param {string} kind @param {string} name @returns {import("../api.js").Resource<UsageHistory>} */
+export const usageHistory = (kind, name) =>
+  resource(`/swarmd/usage/${kind}/${encodeURIComponent(name)}?seconds=${RANGES.get(range())}&points=${POINTS}`, {
+    seconds: 15,
+  });
+
+/** @param {number} value @param {number} base */
+function axisEnd(value, base) {
+  const unit = base ** Math.floor(Math.log(value) / Math.log(base));
+  return unit * ([1, 1.5, 2, 3, 4, 6, 8, 10].find((factor) => factor * unit >= value) ?? base);
+}
+
+/** The line and the area below it; a gap in the data is a gap in both. @param {(number | null)[]} values @param {number} end */
+function paths(values, end) {
+  let line = "";
+  let area = "";
+  values.forEach((value, index) => {
+    if (value === null) return;
+    const x = ((100 * index) / Math.max(1, values.length - 1)).toFixed(2);
+    const point = `${x} ${(100 - (100 * value) / end).toFixed(2)}`;
+    const isFirst = (values[index - 1] ?? null) === null;
+    line += isFirst ? `M${point}h0` : `L${point}`;
+    area += `${isFirst ? `M${x} 100` : ""}L${point}${(values[index + 1] ?? null) === null ? "V100z" : ""}`;
+  });
+  return { line, area };
+}
+
+/** @param {number | undefined} index */
+function point(index) {
+  cursor = index;
+  redraw();
+}
+
+/** @param {number} last the index of the last point @returns {Props} */
+const cursorHandlers = (last) => ({
+  tabindex: 0,
+  onpointermove: (/** @type {PointerEvent & {currentTarget: Element}} */ event) => {
+    const { left, width } = event.currentTarget.getBoundingClientRect();
+    point(Math.min(last, Math.max(0, Math.round((last * (event.clientX - left)) / width))));
+  },
+  onkeydown: (/** @type {KeyboardEvent} */ event) => {
+    const step = { ArrowLeft: -1, ArrowRight: 1 }[event.key];
+    if (step) point(Math.min(last, Math.max(0, (cursor ?? last) + step)));
+  },
+  onpointerleave: () => point(undefined),
+  onblur: () => point(undefined),
+});
+
+/** @param {Chart} chart @param {UsageHistory} usage */
+function figure({ title, format, floor, base, lines }, { Start, StepSeconds, Total }) {
+  const series = lines.map(([metric]) => Total.Series?.[metric] ?? []);
+  const last = Math.max(1, (series[0]?.length ?? 0) - 1);
+  const peak = Math.max(0, ...series.flat().map(Number));
+  const end = axisEnd(Math.max(floor, 1.05 * peak), base);
+  const readings = lines.map(([metric, name], index) => {
+    const value = cursor === undefined ? Total.Current[metric] : series[index]?.[cursor];
+    return h(
+      "span.reading",
+      { class: name && `line-${index}` },
+      typeof value === "number" ? format(value) : "–",
+      name && muted(` ${name}`),
+    );
+  });
+  const drawn = series.map((values, index) => {
+    const { line, area } = paths(values, end);
+    return [index === 0 && h("path.area", { d: area }), h("path.line", { class: `line-${index}`, d: line })];
+  });
+  const x = cursor === undefined ? undefined : (100 * cursor) / last;
+  return h(
+    "figure.card.chart",
+    {},
+    h(
+      "figcaption",
+      {},
+      h("h3", {}, title, cursor !== undefined && muted(` at ${clockTime(Start + cursor * StepSeconds)}`)),
+      readings,
+    ),
+    h(
+      "div.axis-y",
+      { "aria-hidden": "true" },
+      [end, end / 2, 0].map((value) => h("span", {}, value ? format(value) : "0")),
+    ),
+    h(
+      "svg",
+      {
+        viewBox: "0 0 100 100",
+        preserveAspectRatio: "none",
+        role: "img",
+        "aria-label": `${title}, peak ${format(peak)}`,
+        ...cursorHandlers(last),
+      },
+      h("path.grid", { d: "M0 0H100M0 50H100M0 100H100" }),
+      drawn,
+      x !== undefined && h("line.cursor", { x1: x, x2: x, y1: 0, y2: 100 }),
+    ),
+    h("div.axis-x", { "aria-hidden": "true" }, h("span", {}, clockTime(Start).slice(0, -3)), h("span", {}, "now")),
+  );
+}
+
+/** @param {import("../api.js").Resource<UsageHistory>} history */
+export function charts(history) {
+  const choices = [...RANGES.keys()].map((name) =>
+    h(
+      "button",
+      { type: "button", "aria-pressed": String(name === range()), onclick: () => setParameter("range", name) },
+      name,
+    ),
+  );
+  const content = loaded(history, "the usage", (usage) => [
+    usage.Errors.length > 0 &&
+      notice(
+        "warn",
+        "The charts are incomplete",
+        usage.Errors.slice(0, 5).map((node) => h("p", {}, `${node.Hostname}: ${node.Error}`)),
+      ),
+    usage.Total.Series?.Memory.some((value) => value !== null)
+      ? h(
+          "div.charts",
+          {},
+          CHARTS.map((chart) => figure(chart, usage)),
+        )
+      : empty("No samples yet", h("p", {}, "Nodes measure running tasks every 15 seconds, and keep two hours.")),
+  ]);
+  return section("Usage", content, h("div.segments", { role: "group", "aria-label": "Time range" }, choices));
+}

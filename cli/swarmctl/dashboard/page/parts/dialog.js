@@ -1,0 +1,130 @@
+// Asks before an action, sends it, and reports the result.
+
+import { messageOf, request } from "../api.js";
+import { h } from "../dom.js";
+import { sentence } from "../format.js";
+import { redraw } from "../live.js";
+import { icon } from "./icons.js";
+import { command, notice } from "./ui.js";
+
+/**
+ * @typedef {object} Action
+ * @property {string} name
+ * @property {string} label
+ * @property {string} title
+ * @property {string} text what will happen
+ * @property {string} done what the manager has accepted
+ * @property {string} path
+ * @property {(number: number) => object} body
+ * @property {(number: number) => string[]} words the equivalent command
+ * @property {{label: string, value: number}} [number] a number to enter
+ * @property {boolean} [isDisruptive]
+ */
+
+const TOAST_MS = 6000;
+/** @typedef {{action: Action, input: string, error: string, isSending: boolean}} Question */
+/** @type {Question | undefined} */
+let question;
+/** @typedef {{text: string, warnings: string[]}} Toast */
+/** @type {Toast | undefined} */
+let toast;
+
+/** @param {Action} action */
+export function confirm(action) {
+  question = { action, input: String(action.number?.value ?? 0), error: "", isSending: false };
+  redraw();
+}
+
+const close = () => document.querySelector("dialog")?.close();
+
+/** @param {Question} asked */
+async function send(asked) {
+  if (asked.isSending) return;
+  Object.assign(asked, { isSending: true, error: "" });
+  redraw();
+  try {
+    const { Warnings } = await request(`actions/${asked.action.path}`, asked.action.body(Number(asked.input)));
+    show({ text: asked.action.done, warnings: Warnings });
+    if (question === asked) close();
+  } catch (error) {
+    asked.error = sentence(messageOf(error));
+    if (question !== asked) show({ text: asked.action.title, warnings: [asked.error] });
+  }
+  asked.isSending = false;
+  redraw();
+}
+
+/** A message with warnings stays until it is dismissed. @param {Toast | undefined} message */
+function show(message) {
+  toast = message;
+  redraw();
+  if (message && !message.warnings.length) setTimeout(() => toast === message && show(undefined), TOAST_MS);
+}
+
+/** @param {Question} asked */
+function dialog(asked) {
+  const { action } = asked;
+  /** @param {{target: HTMLInputElement}} event */
+  const oninput = (event) => {
+    asked.input = event.target.value;
+    redraw();
+  };
+  /** @param {Event} event */
+  const onsubmit = (event) => {
+    event.preventDefault();
+    send(asked);
+  };
+  const onclose = () => {
+    question = undefined;
+    redraw();
+  };
+  const input = { type: "number", min: 0, step: 1, required: true, autofocus: true, value: asked.input, oninput };
+  return h(
+    "dialog",
+    { "aria-labelledby": "question", onclose },
+    h(
+      "form",
+      { onsubmit },
+      h("h2", { id: "question" }, action.title),
+      h("p", {}, action.text),
+      action.number && h("label.field", {}, action.number.label, h("input", input)),
+      h("div.field", {}, "Equivalent command", command(...action.words(Number(asked.input)))),
+      asked.error && notice("bad", "Error", asked.error),
+      h(
+        "div.actions",
+        {},
+        h(
+          "button.button",
+          { type: "button", autofocus: !action.number, onclick: close },
+          asked.isSending ? "Close" : "Cancel",
+        ),
+        h(
+          "button.button",
+          { key: "send", type: "submit", class: action.isDisruptive ? "danger" : "primary" },
+          asked.isSending ? "Sending…" : action.label,
+        ),
+      ),
+    ),
+  );
+}
+
+export function dialogs() {
+  const dismiss = h(
+    "button.quiet",
+    { type: "button", "aria-label": "Dismiss", onclick: () => show(undefined) },
+    icon("close"),
+  );
+  const message =
+    toast &&
+    h(
+      "div.toast",
+      {},
+      notice(
+        toast.warnings.length ? "warn" : "good",
+        toast.text,
+        toast.warnings.map((text) => h("p", {}, text)),
+      ),
+      dismiss,
+    );
+  return h("div.overlays", {}, question && dialog(question), h("div.toasts", { role: "status" }, message));
+}

@@ -1,0 +1,136 @@
+// The revisions of a service and the releases of a stack, each with its difference from the one before.
+
+import { rollbackButton, stackRollbackButton } from "../actions.js";
+import { resource } from "../api.js";
+import { h } from "../dom.js";
+import { sentence } from "../format.js";
+import { href } from "../router.js";
+import { swarm } from "../swarm.js";
+import { badge, dotted, empty, loaded, muted, when } from "./ui.js";
+
+const RESTORABLE = ["succeeded", "untested"];
+
+/** A spec as lines of "path: value". Variables get a line each. @param {unknown} value @param {string} path @returns {string[]} */
+function lines(value, path) {
+  if (value === null || value === undefined) return [];
+  if (typeof value !== "object") return [`${path}: ${value}`];
+  if (Array.isArray(value)) {
+    if (path === "Env") return value.map((item) => `${path}: ${item}`);
+    if (value.every((item) => typeof item !== "object"))
+      return value.length ? [`${path}: ${JSON.stringify(value)}`] : [];
+    return value.map((item) => `${path}: ${JSON.stringify(item)}`);
+  }
+  const prefix = ["", "TaskTemplate", "ContainerSpec"].includes(path) ? "" : `${path}.`;
+  return Object.entries(value).flatMap(([key, item]) =>
+    lines(item, key === "Labels" && path === "ContainerSpec" ? "ContainerLabels" : prefix + key),
+  );
+}
+
+/** @param {string[]} before @param {string[]} after */
+function difference(before, after) {
+  const [old, present] = [new Set(before), new Set(after)];
+  const field = (/** @type {string} */ line) => line.split(/: |=/, line.startsWith("Env") ? 2 : 1).join();
+  const changes = [
+    ...before.filter((line) => !present.has(line)).map((line) => ({ tag: "del", line })),
+    ...after.filter((line) => !old.has(line)).map((line) => ({ tag: "ins", line })),
+  ].sort((a, b) => field(a.line).localeCompare(field(b.line)));
+  return (
+    changes.length > 0 &&
+    h(
+      "div.diff",
+      {},
+      changes.map(({ tag, line }) => h(tag, {}, line)),
+    )
+  );
+}
+
+/** @param {string} title @param {Revision | Release} item @param {Child} action @param {Child} changes */
+const entry = (title, item, action, changes) =>
+  h(
+    "li.card",
+    { key: title, "aria-label": title },
+    h(
+      "div.entry-head",
+      {},
+      h(
+        "div",
+        {},
+        h("div.title", {}, h("h3", {}, title), badge(item.Outcome), item.Current && h("span.tag", {}, "current")),
+        h(
+          "p.facts",
+          {},
+          dotted(
+            when(item.CreatedAt),
+            `by ${item.Author || "the swarm"}`,
+            item.Commit && h("code", {}, item.Commit.slice(0, 12)),
+          ),
+        ),
+      ),
+      !item.Current && RESTORABLE.includes(item.Outcome) && action,
+    ),
+    item.Message && h("p", {}, sentence(item.Message)),
+    item.Reason && h("p.cause", {}, sentence(item.Reason)),
+    changes,
+  );
+
+/** @param {Revision} revision */
+const revisionLines = ({ Spec, Digest }) => lines({ ...Spec, Digest: Digest || null }, "");
+
+/** @param {Service} service */
+export function serviceHistory(service) {
+  /** @type {import("../api.js").Resource<Revision[]>} */
+  const revisions = resource(`/swarmd/services/${service.ID}/revisions?spec=true`, { version: service.Version });
+  return loaded(revisions, "the history", (all) => {
+    const entries = all.map((revision, index) => {
+      const before = all[index - 1];
+      const changes = before
+        ? difference(revisionLines(before), revisionLines(revision))
+        : h("p", {}, muted("Image "), h("code", {}, revision.Image));
+      return entry(`Revision ${revision.Revision}`, revision, rollbackButton(service, revision.Revision), changes);
+    });
+    return h("ol.history", {}, entries.reverse());
+  });
+}
+
+/** @param {Release} release @param {Release | undefined} before the last release with all services of the stack */
+function releaseChanges(release, before) {
+  const old = new Map(before?.Services.map((service) => [service.Name, service.Revision]));
+  const changed = release.Services.filter(({ Name, Revision }) => old.get(Name) !== Revision).map(
+    ({ ID, Name, Revision }) =>
+      h(
+        "li",
+        {},
+        swarm.services.has(ID) ? h("a", { href: href("services", Name, "history") }, Name) : Name,
+        muted(old.has(Name) ? ` revision ${old.get(Name)} → ${Revision}` : ` revision ${Revision}`),
+      ),
+  );
+  const isWhole = RESTORABLE.includes(release.Outcome);
+  const removed = [...old.keys()].filter((name) => isWhole && !release.Services.some(({ Name }) => Name === name));
+  return h(
+    "ul.changes",
+    {},
+    changed,
+    removed.map((name) => h("li", {}, name, muted(" removed"))),
+  );
+}
+
+/** @param {string} stack @param {Service[]} services */
+export function stackHistory(stack, services) {
+  const version = Math.max(...services.map((service) => service.Version));
+  /** @type {import("../api.js").Resource<{Releases: Release[]}>} */
+  const record = resource(`/swarmd/stacks/${encodeURIComponent(stack)}`, { version, seconds: 5 });
+  return loaded(record, "the history", ({ Releases }) => {
+    if (!Releases.length) {
+      return empty(
+        "This stack has no releases",
+        h("p", {}, "Only swarmctl stack deploy records them. Each service has its own history."),
+      );
+    }
+    const entries = Releases.map((release, index) => {
+      const before = Releases.slice(0, index).findLast((one) => RESTORABLE.includes(one.Outcome));
+      const action = release.Services.length > 0 && stackRollbackButton(stack, release.Release);
+      return entry(`Release ${release.Release}`, release, action, releaseChanges(release, before));
+    });
+    return h("ol.history", {}, entries.reverse());
+  });
+}

@@ -1,0 +1,41 @@
+// The problems that the manager reports, each with a link to its object.
+
+import { h } from "../dom.js";
+import { sentence } from "../format.js";
+import { href, serviceHref } from "../router.js";
+import { swarm } from "../swarm.js";
+import { icon } from "./icons.js";
+import { muted, paged } from "./ui.js";
+
+/** @param {Problem} problem */
+function target({ Type, ID, Name }) {
+  const service = swarm.services.get(ID);
+  if (service) return serviceHref(service);
+  if (Type === "node") return href("nodes", ID);
+  if (Type === "volume") return `${href("data")}?${new URLSearchParams({ q: Name })}`;
+  return href(/backup|restore/.test(Type) ? "data" : "nodes");
+}
+
+/** @param {Problem[]} problems */
+export function problemList(problems) {
+  const [shown, more] = paged(problems, 8);
+  const rows = shown.map((problem) =>
+    h(
+      "li",
+      { key: `${problem.ID} ${problem.Kind}` },
+      icon("warn"),
+      h(
+        "div",
+        {},
+        h("a", { href: target(problem) }, `${sentence(problem.Type)} ${problem.Name}`.trim()),
+        " ",
+        muted(problem.State),
+        problem.Reasons.map((reason) => h("p", {}, reason)),
+      ),
+    ),
+  );
+  return rows.length > 0 && [h("ul.problems", { "aria-label": "Problems" }, rows), more];
+}
+
+/** @param {Problem[]} problems */
+export const problemCard = (problems) => problems.length > 0 && h("div.card.troubled", {}, problemList(problems));

@@ -1,0 +1,91 @@
+// Services as a table, and the tasks of one by revision.
+
+import { h } from "../dom.js";
+import { count, sentence } from "../format.js";
+import { href, serviceHref } from "../router.js";
+import { currentTasksOf, swarm } from "../swarm.js";
+import { cell, legend } from "./tasks.js";
+import { badge, bar, dotted, muted, table, toneOf, when } from "./ui.js";
+
+const CELLS_MAX = 1000;
+
+/** @param {Service} service */
+export const ports = (service) =>
+  service.Ports.map((port) => `${port.PublishedPort ?? "*"} → ${port.TargetPort}/${port.Protocol ?? "tcp"}`).join(", ");
+
+/** @param {string} stack */
+export const stackLink = (stack) => h("a", { href: href("stacks", stack) }, stack);
+
+/** A job that is not running has the outcome of its last run. @param {Service} service */
+export function serviceBadge({ Condition, Job }) {
+  if (!Job) return badge(Condition);
+  if (Condition === "running") return badge("pending", "Running");
+  return badge(Condition === "idle" ? (Job.LastRun?.Outcome ?? "idle") : Condition);
+}
+
+/** @param {Service[]} services */
+export const serviceTable = (services, withStack = true) =>
+  table(services, (service) => service.ID, {
+    Service: (service) => [h("a.name", { href: serviceHref(service) }, service.Name), h("p.reason", {}, service.Image)],
+    State: serviceBadge,
+    Tasks: ({ Job, Running, Desired, Condition }) =>
+      Job
+        ? muted(sentence(Job.Kind))
+        : h("div.replicas", {}, `${Running}/${Desired}`, bar("Running tasks", Running / Desired, toneOf(Condition))),
+    ...(withStack && { Stack: (service) => service.Stack && stackLink(service.Stack) }),
+    Ports: ports,
+    Deployed: (service) => when(service.Revisions.at(-1)?.At),
+  });
+
+/** @param {Service} service */
+function rolloutText({ Rollout, Condition, Actions }) {
+  if (!Rollout) return "";
+  if (Condition !== "canary") return sentence(Rollout.WaitsFor || Rollout.Message);
+  return Actions.includes("promote")
+    ? "The canaries are healthy. Promote them to update the other tasks, or roll back."
+    : "The canaries must stay healthy for the monitor period before they can be promoted.";
+}
+
+/** The new tasks beside the old ones. @param {Service} service @param {Child} [aside] */
+export function rollout(service, aside) {
+  const tasks = currentTasksOf(service.ID);
+  const numbers = [...new Set([service.Revision, ...tasks.map((task) => task.Revision || service.Revision)])].sort(
+    (a, b) => b - a,
+  );
+  const updated = tasks.filter((task) => task.Revision === service.Revision && task.Condition === "running").length;
+  const groups = numbers.map((number) => {
+    const some = tasks.filter((task) => (task.Revision || service.Revision) === number);
+    const isNew = number === service.Revision;
+    const label = numbers.length > 1 || service.Rollout ? (isNew ? "New" : "Old") : "Current";
+    return h(
+      "div.revision-group",
+      { key: number, class: !isNew && "old" },
+      h("h3", {}, `${label}: revision ${number} `, muted(count(some.length, "task"))),
+      h("div.cells.large", {}, some.slice(0, CELLS_MAX).map(cell)),
+      legend(some),
+    );
+  });
+  const { Rollout } = service;
+  const isPartial = tasks.length < service.Running && Boolean(swarm.status?.OmittedTasks);
+  const title =
+    Rollout && !isPartial
+      ? `${updated} of ${count(service.Desired, "task")} updated`
+      : `${service.Running} of ${count(service.Desired, "task")} running`;
+  return h(
+    "div.card.rollout",
+    { key: service.ID },
+    h(
+      "div.rollout-head",
+      {},
+      h(
+        "div",
+        {},
+        h("strong", {}, title),
+        Rollout && h("p.facts", {}, dotted(rolloutText(service), ["started ", when(Rollout.StartedAt)])),
+      ),
+      aside,
+    ),
+    Rollout && !isPartial && bar("Updated tasks", updated / service.Desired, toneOf(service.Condition)),
+    h("div.revision-groups", {}, groups),
+  );
+}

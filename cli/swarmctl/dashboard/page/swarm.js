@@ -1,0 +1,110 @@
+// The page's copy of the manager's overview, kept current by a stream of changes.
+
+import { listen } from "./api.js";
+import { byName } from "./format.js";
+import { subscribe } from "./live.js";
+
+export const swarm = {
+  /** @type {SwarmStatus | undefined} */
+  status: undefined,
+  /** @type {Caller} */
+  client: { Role: "view", Name: "", Via: "" },
+  /** Why the copy is out of date; "" while it is current. */
+  error: "",
+  /** When the manager last sent something, by its clock. */
+  time: 0,
+  /** @type {Map<string, SwarmNode>} */
+  nodes: new Map(),
+  /** @type {Map<string, Service>} */
+  services: new Map(),
+  /** @type {Map<string, Task>} */
+  tasks: new Map(),
+};
+let clockOffset = 0;
+/** Tasks by the id of their node and of their service. A list that has not changed stays the same object. */
+let groups = /** @type {Map<string, Task[]>} */ (new Map());
+/** @type {Task[]} */
+const NONE = [];
+
+/** The manager's time, in seconds: this machine's clock may be off. */
+export const now = () => Date.now() / 1000 + clockOffset;
+
+export function followSwarm() {
+  subscribe("overview", () => ({ state: null, stop: listen("overview", apply, (reason) => apply({ Error: reason })) }));
+}
+
+/** @param {OverviewMessage} message */
+function apply(message) {
+  if (message.Client) {
+    swarm.client = message.Client;
+    for (const table of [swarm.nodes, swarm.services, swarm.tasks]) table.clear();
+    groups = new Map();
+  }
+  swarm.error = message.Error ?? "";
+  swarm.time = message.Time ?? swarm.time;
+  if (!swarm.error) clockOffset = swarm.time - Date.now() / 1000;
+  swarm.status = message.Swarm?.Status ?? swarm.status;
+  merge(swarm.nodes, message.Nodes);
+  merge(swarm.services, message.Services);
+  if (message.Tasks) applyTasks(message.Tasks);
+}
+
+/** @template T @param {Map<string, T>} table @param {Record<string, T | null>} [changes] */
+function merge(table, changes = {}) {
+  for (const [id, record] of Object.entries(changes)) {
+    if (record) table.set(id, record);
+    else table.delete(id);
+  }
+}
+
+/** @param {Record<string, Task | null>} changes */
+function applyTasks(changes) {
+  /** @type {Map<string, Task[]>} */
+  const changed = new Map();
+  for (const [id, record] of Object.entries(changes)) {
+    for (const task of [swarm.tasks.get(id), record]) if (task) changed.set(task.Node, []).set(task.Service, []);
+  }
+  merge(swarm.tasks, changes);
+  for (const task of swarm.tasks.values()) {
+    changed.get(task.Node)?.push(task);
+    changed.get(task.Service)?.push(task);
+  }
+  for (const [id, tasks] of changed) {
+    if (tasks.length) groups.set(id, tasks.sort(taskOrder));
+    else groups.delete(id);
+  }
+}
+
+/** @param {Task} a @param {Task} b */
+function taskOrder(a, b) {
+  if (a.Service !== b.Service) return serviceName(a) < serviceName(b) ? -1 : 1;
+  return (a.Slot ?? 0) - (b.Slot ?? 0) || a.Revision - b.Revision || (a.ID < b.ID ? -1 : 1);
+}
+
+/** The tasks of a node or a service, including some that have ended; "" has those without a node. @param {string} id */
+export const tasksOf = (id) => groups.get(id) ?? NONE;
+
+/** @param {string} id */
+export const currentTasksOf = (id) => tasksOf(id).filter((task) => !task.Ended);
+
+/** @param {Task} task */
+export const serviceName = (task) => swarm.services.get(task.Service)?.Name ?? "removed service";
+
+/** @param {string} id */
+export const nodeName = (id) => swarm.nodes.get(id)?.Name ?? id.slice(0, 12);
+
+/** @param {Task} task */
+export const taskName = (task) => `${serviceName(task)}.${task.Slot ?? nodeName(task.Node)}`;
+
+export const allServices = () => [...swarm.services.values()].sort(byName);
+
+/** Managers come first. */
+export const allNodes = () =>
+  [...swarm.nodes.values()].sort((a, b) => Number(a.Role === "worker") - Number(b.Role === "worker") || byName(a, b));
+
+/** @param {string} reference a name or an id */
+export const findService = (reference) =>
+  swarm.services.get(reference) ?? [...swarm.services.values()].find((service) => service.Name === reference);
+
+/** @param {string[]} ids of services or nodes */
+export const problemsOf = (...ids) => (swarm.status?.Problems ?? []).filter((problem) => ids.includes(problem.ID));

@@ -1,0 +1,43 @@
+// The volumes of services, and the state of their backups.
+
+import { h } from "../dom.js";
+import { secondsOf } from "../format.js";
+import { problemCard } from "../parts/problems.js";
+import { empty, heading, loaded, matching, noMatch, notice, search, when } from "../parts/ui.js";
+import { backupStatus, volumeList, volumeTable } from "../parts/volumes.js";
+import { swarm } from "../swarm.js";
+
+/** @returns {View} */
+export function data() {
+  const backups = backupStatus().data;
+  const facts = backups?.Enabled
+    ? [
+        ["Last complete backup: ", when(backups.LastGoodAt)],
+        secondsOf(backups.NextRunAt) > 0 && ["next ", when(backups.NextRunAt)],
+      ]
+    : [];
+  const list = loaded(volumeList(), "the volumes", ({ Volumes }) => {
+    if (!Volumes.length)
+      return empty(
+        "No service has a volume yet",
+        h("p", {}, "Named volumes appear here once a task has mounted them."),
+      );
+    const found = matching(Volumes, (volume) => `${volume.Name} ${volume.Node} ${volume.Services}`);
+    return [
+      backups?.Enabled === false &&
+        notice(
+          "warn",
+          "Backups are off",
+          "Each volume exists only on its node. See ",
+          h("code", {}, "swarmctl backup --help"),
+          ".",
+        ),
+      found.length ? volumeTable(found) : noMatch(),
+    ];
+  });
+  const problems = swarm.status?.Problems.filter(({ Type }) => /volume|backup|restore/.test(Type)) ?? [];
+  return {
+    title: "Data",
+    content: [heading({ title: "Data", facts, actions: search("Filter volumes") }), problemCard(problems), list],
+  };
+}

@@ -1,0 +1,75 @@
+// Whether the swarm is healthy, what runs where, and what has happened lately.
+
+import { h } from "../dom.js";
+import { count } from "../format.js";
+import { activity } from "../parts/activity.js";
+import { icon } from "../parts/icons.js";
+import { nodeColumn, nodeUsage, taskCells } from "../parts/nodes.js";
+import { problemList } from "../parts/problems.js";
+import { legend } from "../parts/tasks.js";
+import { dotted, notice, paged, section } from "../parts/ui.js";
+import { allNodes, currentTasksOf, swarm, tasksOf } from "../swarm.js";
+
+const COLUMNS_PER_PAGE = 60;
+
+/** @param {SwarmStatus} status @returns {[string, string]} the tone and the headline */
+function verdict({ ProblemCount }) {
+  if (swarm.error) return ["idle", "The state of the swarm is unknown"];
+  if (!ProblemCount) return ["good", "The swarm is healthy"];
+  return ["warn", `The swarm has ${count(ProblemCount, "problem")}`];
+}
+
+function unplaced() {
+  if (!currentTasksOf("").length) return null;
+  const head = h("header", {}, h("h3", {}, "Waiting for a node"), h("p.facts", {}, "Open a task to see why."));
+  return h("article.card.node.unplaced", {}, head, taskCells(tasksOf("")));
+}
+
+/** @returns {View} */
+export function overview() {
+  const status = /** @type {SwarmStatus} */ (swarm.status);
+  const [tone, headline] = verdict(status);
+  const [nodes, more] = paged(allNodes(), COLUMNS_PER_PAGE);
+  const usage = nodeUsage();
+  const totals = dotted(
+    count(swarm.nodes.size, "node"),
+    count(status.Managers, "manager"),
+    count(swarm.services.size, "service"),
+    count(status.RunningTasks, "running task"),
+    swarm.client.Role === "deploy" && "only the stacks of this credential",
+  );
+  const omitted = `${count(status.OmittedTasks, "task")} are not drawn. Counts and problems include them.`;
+  const content = [
+    h(
+      "div.card.health",
+      { class: tone },
+      h(
+        "div.verdict",
+        {},
+        icon(tone),
+        h("div", {}, h("h1", { "aria-live": "polite" }, headline), h("p.facts", {}, totals)),
+      ),
+      problemList(status.Problems),
+    ),
+    status.OmittedTasks > 0 && notice("idle", "This swarm is large", omitted),
+    h(
+      "div.overview",
+      {},
+      section(
+        "Nodes",
+        [
+          h(
+            "div.nodes",
+            {},
+            nodes.map((node) => nodeColumn(node, usage)),
+            unplaced(),
+          ),
+          more,
+        ],
+        legend(swarm.tasks.values()),
+      ),
+      section("Recent activity", activity([...swarm.services.values()])),
+    ),
+  ];
+  return { title: tone === "warn" ? `(${status.ProblemCount}) Overview` : "Overview", content };
+}

@@ -1,0 +1,103 @@
+// The list of stacks and services, and the page of one service or job.
+
+import { serviceButtons } from "../actions.js";
+import { h } from "../dom.js";
+import { count } from "../format.js";
+import { charts, usageHistory } from "../parts/charts.js";
+import { serviceHistory } from "../parts/history.js";
+import { serviceLogs } from "../parts/logs.js";
+import { problemCard } from "../parts/problems.js";
+import { ports, rollout, serviceBadge, serviceTable, stackLink } from "../parts/services.js";
+import { taskTable } from "../parts/tasks.js";
+import { command, empty, heading, matching, noMatch, notFound, search, section, tabs } from "../parts/ui.js";
+import { href } from "../router.js";
+import { allServices, currentTasksOf, findService, problemsOf, tasksOf } from "../swarm.js";
+import { jobFacts, runs } from "./jobs.js";
+import { stackBadge } from "./stack.js";
+
+/** @param {Service[]} all */
+function stackCards(all) {
+  const names = matching([...new Set(all.map((one) => one.Stack).filter(Boolean))].sort(), (name) => name);
+  const cards = names.map((name) => {
+    const members = all.filter((one) => one.Stack === name);
+    return h(
+      "a.card.stack",
+      { key: name, href: href("stacks", name) },
+      h("div.node-title", {}, h("h3", {}, name), stackBadge(members)),
+      h(
+        "p.facts",
+        {},
+        `${count(members.length, "service")} · ${count(
+          members.reduce((sum, one) => sum + one.Running, 0),
+          "running task",
+        )}`,
+      ),
+    );
+  });
+  return cards.length > 0 && section("Stacks", h("div.stacks", {}, cards));
+}
+
+/** @returns {View} */
+export function services() {
+  const all = allServices();
+  const lasting = all.filter((one) => !one.Job);
+  const found = matching(lasting, (one) => `${one.Name} ${one.Image} ${one.Stack} ${one.Condition}`);
+  const none = empty(
+    "There are no services yet",
+    h("p", {}, "Deploy a Compose file, and its services appear here."),
+    command("stack", "deploy", "-c", "compose.yaml", "app"),
+  );
+  const content = [
+    heading({ title: "Services", actions: search("Filter services") }),
+    stackCards(all),
+    lasting.length ? section("All services", found.length ? serviceTable(found) : noMatch()) : none,
+  ];
+  return { title: "Services", content };
+}
+
+/** @param {Service} one */
+function status(one) {
+  const usage = usageHistory("services", one.ID);
+  const tasks = currentTasksOf(one.ID);
+  const ended = tasksOf(one.ID)
+    .filter((task) => task.Ended)
+    .sort((a, b) => b.Since - a.Since);
+  const none = empty(
+    "This service has no tasks",
+    one.Desired === 0 && !one.Global && h("p", {}, "It is scaled to 0 replicas."),
+  );
+  return [
+    rollout(one),
+    charts(usage),
+    section("Tasks", tasks.length ? taskTable(tasks, { usage: usage.data }) : none),
+    ended.length > 0 && section("Recently ended", taskTable(ended)),
+  ];
+}
+
+/** @param {Service} one @param {Route} route */
+function tab(one, route) {
+  if (route.tab === "history") return serviceHistory(one);
+  if (route.tab === "logs") return serviceLogs([one], ["service", "logs", "--follow", one.Name]);
+  return one.Job ? runs(one) : status(one);
+}
+
+/** @param {Route} route @returns {View} */
+export function service(route) {
+  const one = findService(route.name);
+  if (!one) return notFound(route.section === "jobs" ? "job" : "service", route.name, route.section);
+  const list = one.Job ? h("a", { href: href("jobs") }, "Jobs") : h("a", { href: href("services") }, "Services");
+  const mode = one.Global ? "on every node" : count(one.Desired, "replica");
+  const content = [
+    heading({
+      title: one.Name,
+      parent: [list, one.Stack && stackLink(one.Stack)],
+      state: serviceBadge(one),
+      facts: [h("code", {}, one.Image), ...(one.Job ? jobFacts(one.Job) : [mode, ports(one)])],
+      actions: serviceButtons(one),
+    }),
+    problemCard(problemsOf(one.ID)),
+    tabs(route, [one.Job ? "Runs" : "Status", "Logs", "History"]),
+    tab(one, route),
+  ];
+  return { title: one.Name, content };
+}

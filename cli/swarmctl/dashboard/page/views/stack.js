@@ -1,0 +1,54 @@
+// The page of a stack.
+
+import { serviceButtons } from "../actions.js";
+import { h } from "../dom.js";
+import { count } from "../format.js";
+import { charts, usageHistory } from "../parts/charts.js";
+import { stackHistory } from "../parts/history.js";
+import { serviceLogs } from "../parts/logs.js";
+import { problemCard } from "../parts/problems.js";
+import { rollout, serviceTable } from "../parts/services.js";
+import { badge, heading, notFound, section, tabs } from "../parts/ui.js";
+import { href } from "../router.js";
+import { allServices, problemsOf } from "../swarm.js";
+
+/** The manager's conditions of services, most urgent first. */
+const URGENT = ["degraded", "failing", "paused", "rolling-back", "canary", "updating", "starting", "healthy"];
+
+/** @param {Service[]} services */
+export const stackBadge = (services) =>
+  badge(URGENT.find((condition) => services.some((one) => one.Condition === condition)) ?? "idle");
+
+/** @param {Route} route @param {Service[]} services */
+function tab({ name, tab }, services) {
+  if (tab === "history") return stackHistory(name, services);
+  if (tab === "logs") return serviceLogs(services, ["stack", "logs", "--follow", name]);
+  const rollouts = services
+    .filter((one) => one.Rollout)
+    .map((one) =>
+      section(
+        `Rollout of ${one.Name}`,
+        rollout(one, h("div.actions", {}, serviceButtons(one, ["promote", "pause", "resume", "rollback"]))),
+      ),
+    );
+  return [rollouts, section("Services", serviceTable(services, false)), charts(usageHistory("stacks", name))];
+}
+
+/** @param {Route} route @returns {View} */
+export function stack(route) {
+  const services = allServices().filter((one) => one.Stack && one.Stack === route.name);
+  if (!services.length) return notFound("stack", route.name, "services");
+  const running = services.reduce((sum, one) => sum + one.Running, 0);
+  const content = [
+    heading({
+      title: route.name,
+      parent: h("a", { href: href("services") }, "Services"),
+      state: stackBadge(services),
+      facts: ["Stack", count(services.length, "service"), count(running, "running task")],
+    }),
+    problemCard(problemsOf(...services.map((one) => one.ID))),
+    tabs(route, ["Status", "Logs", "History"]),
+    tab(route, services),
+  ];
+  return { title: route.name, content };
+}

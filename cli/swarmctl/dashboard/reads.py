@@ -1,0 +1,85 @@
+"""The API's GET routes that a page may call. Pages that ask for the same thing share one response."""
+
+import asyncio
+import re
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from typing import Final, NamedTuple
+
+from cli.swarmctl.client import ApiError, Client
+from cli.swarmctl.dashboard.upstream import in_thread
+from common.engine_client.client import STALE_HEADER
+from common.system.clock import Clock
+
+NAME: Final = r"[a-zA-Z0-9][a-zA-Z0-9_.-]{0,254}"
+"""Of an object in a path; it cannot lead to another route."""
+READ_SECONDS_MAX: Final = 30.0
+READS_AT_ONCE_MAX: Final = 8
+SHARED_MAX: Final = 64
+"""Responses that are kept."""
+FORBIDDEN: Final = 403
+
+
+class Read(NamedTuple):
+    """An allowed route."""
+
+    pattern: str
+    parameters: tuple[str, ...] = ()
+    shared_seconds: float = 2.0
+
+
+READS: Final = (
+    Read(f"/tasks/{NAME}"),
+    Read(f"/swarmd/services/{NAME}/revisions", ("spec",)),
+    Read(f"/swarmd/services/{NAME}/runs"),
+    Read(f"/swarmd/stacks/{NAME}"),
+    Read("/swarmd/volumes", ("node",)),
+    Read("/swarmd/backups/status"),
+    Read("/swarmd/usage", shared_seconds=5.0),
+    Read(f"/swarmd/usage/(nodes|services|stacks)/{NAME}", ("seconds", "points"), 5.0),
+    Read("/system/df", ("type", "node"), 60.0),
+)
+
+
+@dataclass(slots=True)
+class _Shared:
+    lock: asyncio.Lock = field(default_factory=asyncio.Lock)
+    body: bytes = b""
+    expires_at: float = float("-inf")
+
+
+class Reads:
+    """Reads the manager's local state, which also works without a quorum."""
+
+    def __init__(self, client: Client, clock: Clock) -> None:
+        self._client = client.with_timeout(READ_SECONDS_MAX).with_headers(**{STALE_HEADER: "true"})
+        self._clock = clock
+        self._shared: dict[object, _Shared] = {}
+        self._room = asyncio.Semaphore(READS_AT_ONCE_MAX)
+
+    async def get(self, path: str, query: Mapping[str, str], version: str) -> bytes:
+        """The body of the response. A page that has seen an object change names a new ``version`` of it.
+
+        Raises:
+            ApiError: the route is not allowed, or swarmd returned an error.
+            CannotConnectError: swarmd cannot be reached.
+        """
+        read = next((one for one in READS if re.fullmatch(one.pattern, path)), None)
+        if read is None or not query.keys() <= {*read.parameters}:
+            raise ApiError(FORBIDDEN, "the dashboard does not relay this request")
+        key = path, version, *sorted(query.items())
+        shared = self._shared[key] = self._shared.pop(key, None) or _Shared()
+        if len(self._shared) > SHARED_MAX:
+            del self._shared[next(iter(self._shared))]
+        async with shared.lock:
+            if self._clock.monotonic() >= shared.expires_at:
+                async with self._room:
+                    shared.body = await in_thread(lambda: self._fetch(path, dict(query)))
+                shared.expires_at = self._clock.monotonic() + read.shared_seconds
+            return shared.body
+
+    def _fetch(self, path: str, query: dict[str, str]) -> bytes:
+        client = self._client
+        if path == "/system/df":  # each node has its own
+            client = client.on_node(query.pop("node", ""))
+        return b"".join(client.stream(path, **query))

@@ -1,0 +1,196 @@
+// The API's responses, as far as the page reads them. Only the type checker uses this file.
+
+interface Problem {
+  Type: string;
+  ID: string;
+  Name: string;
+  Kind: string;
+  State: string;
+  Reasons: string[];
+}
+
+interface SwarmStatus {
+  HasQuorum: boolean;
+  Managers: number;
+  Problems: Problem[];
+  ProblemCount: number;
+  RunningTasks: number;
+  OmittedTasks: number;
+}
+
+interface SwarmNode {
+  ID: string;
+  Name: string;
+  Role: string;
+  State: string;
+  Availability: string;
+  DrainedAt: number;
+  Address: string;
+  Version: string;
+  CPUs: number;
+  MemoryBytes: number;
+  Actions: string[];
+}
+
+interface Task {
+  ID: string;
+  Service: string;
+  Node: string;
+  Revision: number;
+  Condition: string;
+  Since: number;
+  Slot?: number;
+  Ended?: boolean;
+  Reason?: string;
+}
+
+interface Run {
+  Run: number;
+  Revision: number;
+  Cause: string;
+  StartedAt: string;
+  EndedAt?: string;
+  Outcome: string;
+  Reason?: string;
+  ExitCode?: number;
+}
+
+interface Service {
+  ID: string;
+  Name: string;
+  Stack: string;
+  Version: number;
+  Image: string;
+  Global: boolean;
+  Running: number;
+  Desired: number;
+  Condition: string;
+  Revision: number;
+  RollbackTo: number;
+  Actions: string[];
+  Ports: { PublishedPort?: number; TargetPort?: number; Protocol?: string }[];
+  Revisions: { Revision: number; At: number; Outcome: string; Message: string; Reason: string; Author: string }[];
+  Rollout?: { Message: string; StartedAt: number; WaitsFor: string; Canaries: number };
+  Job?: { Kind: string; Schedule: string; Suspended: boolean; NextRunAt?: string; LastRun?: Run };
+}
+
+interface Caller {
+  Role: string;
+  Name: string;
+  Via: string;
+}
+
+interface OverviewMessage {
+  Time?: number;
+  Error?: string;
+  Client?: Caller;
+  Swarm?: { Status: SwarmStatus };
+  Nodes?: Record<string, SwarmNode | null>;
+  Services?: Record<string, Service | null>;
+  Tasks?: Record<string, Task | null>;
+}
+
+interface Revision {
+  Revision: number;
+  Current: boolean;
+  CreatedAt: string;
+  Image: string;
+  Digest: string;
+  Message: string;
+  Outcome: string;
+  Reason: string;
+  Author: string;
+  Commit: string;
+  RunningTasks: number;
+  Spec: object;
+}
+
+interface Release {
+  Release: number;
+  Current: boolean;
+  CreatedAt: string;
+  Message: string;
+  Author: string;
+  Commit: string;
+  Outcome: string;
+  Reason: string;
+  Rollback: boolean;
+  Previous: number;
+  Services: { Name: string; ID: string; Revision: number }[];
+}
+
+interface Volume {
+  Name: string;
+  NodeID: string;
+  Node: string;
+  NodeState: string;
+  State: string;
+  Services: string[];
+  Note: string;
+  Blocked: string;
+  Move: { To: string; Phase: string; BytesDone: number; BytesTotal: number } | null;
+}
+
+interface DiskUsage {
+  Volumes: { Name: string; UsageData?: { Size: number } }[] | null;
+}
+
+interface BackupStatus {
+  Enabled: boolean;
+  NextRunAt?: string;
+  LastGoodAt?: string;
+  Volumes: { Name: string; NodeName: string; BackedUpAt: string; SizeBytes: number; Error: string }[];
+}
+
+type Metric = "CPU" | "Memory" | "NetworkRx" | "NetworkTx";
+type Values = Record<Metric, number | null>;
+
+interface NodeUsage {
+  CPUs: number;
+  CPU: number | null;
+  Memory: number | null;
+  MemoryTotal: number;
+  Disk: number | null;
+  DiskTotal: number;
+}
+
+interface SwarmUsage {
+  Nodes: { ID: string; Error: string; Usage: NodeUsage | null }[];
+}
+
+interface UsageHistory {
+  Start: number;
+  StepSeconds: number;
+  Total: { Current: Values; Peak: Values; Series: Record<Metric, (number | null)[]> | null };
+  Tasks: { ID: string; Current: Values }[];
+  Errors: { Hostname: string; Error: string }[];
+}
+
+/** Time, task id, stream and text. */
+type LogLine = [string, string, string, string];
+
+interface LogMessage {
+  Source: string;
+  Lines?: LogLine[];
+  Error?: string;
+}
+
+/** A description of an element; see page/dom.js. */
+interface VNode {
+  tag: string;
+  props: Props;
+  children: (VNode | string)[];
+}
+type Props = Record<string, string | number | boolean | undefined | ((event: never) => void)>;
+type Child = VNode | string | number | false | null | undefined | Child[];
+
+interface Route {
+  section: string;
+  name: string;
+  tab: string;
+  query: URLSearchParams;
+}
+interface View {
+  title: string;
+  content: Child;
+}
