@@ -13,6 +13,7 @@ GROUPS: Final[Mapping[str, Mapping[str, str]]] = {
         "root": "setup",
         "commands.audit": "audit",
         "commands.completion": "completion",
+        "dashboard.command": "dashboard",
         "commands.help": "help",
         "commands.inspect": "inspect",
         "commands.status": "status",
@@ -145,6 +146,7 @@ OVERVIEW: Final[Mapping[str, Mapping[str, str]]] = {
     "Commands": {
         "audit": "Show who changed what, and which requests were refused",
         "completion": "Generate the completion script for a shell",
+        "dashboard": "Open a dashboard of the swarm in the browser",
         "events": "Get real time events from the server",
         "inspect": "Return low-level information on swarmd objects",
         "help": "Show the help of a command",

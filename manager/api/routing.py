@@ -2,6 +2,7 @@
 
 import random  # noqa: TID251 - only named as a type
 from collections.abc import Awaitable, Callable, Iterable
+from functools import cache
 
 from aiohttp import web
 
@@ -66,6 +67,15 @@ def routes(
 
         return await handler.read_audit(request, node, audit, clock)
 
+    @cache
+    def overview() -> _Handler:
+        from manager.api.overview.handler import Overview  # noqa: PLC0415 - only for a dashboard
+
+        return Overview(node, clock).get
+
+    async def get_overview(request: web.Request) -> web.StreamResponse:
+        return await overview()(request)
+
     return [
         web.get("/_ping", system.ping),
         web.get("/version", system.version),
@@ -90,6 +100,7 @@ def routes(
         # brings the state up to date itself, if it has to
         web.post("/services/create", services.create),
         web.get("/swarmd/problems", Problems(node, clock).list),
+        web.get("/swarmd/overview", get_overview),
         web.get("/swarmd/audit", read_audit),
         *about_the_cluster(
             node,

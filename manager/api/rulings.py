@@ -30,6 +30,7 @@ _RULINGS: Final[Rulings] = {
     ("GET", "/events"): ANY_ROLE,
     ("GET", "/plugins"): ANY_ROLE,
     ("GET", "/swarmd/problems"): ANY_ROLE,
+    ("GET", "/swarmd/overview"): ANY_ROLE,
     ("GET", "/swarmd/images"): ANY_ROLE,
     # the swarm
     ("GET", "/swarm"): ANY_ROLE,

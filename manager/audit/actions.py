@@ -136,6 +136,7 @@ ACTIONS: Final = {
         "GET /system/df": "system df",
         "GET /plugins": "plugin list",
         "GET /swarmd/problems": "swarm status",
+        "GET /swarmd/overview": "swarm overview",
         "GET /swarmd/audit": "audit read",
         "GET /swarmd/access/port": "api-port inspect",
         "GET /swarmd/access/self": "credential inspect",
