@@ -7,13 +7,15 @@ import { nodeName, taskName, tasksOf } from "../swarm.js";
 import { icon } from "./icons.js";
 import { dotted, empty, toneOf, when } from "./ui.js";
 
-const SHOWN_MAX = 10;
+const SHOWN_MAX = 8;
 /** @typedef {{at: number, outcome: string, link: string, name: string, what: string, detail: string, by?: string}} Entry */
 
 /** @param {Service} service @returns {Generator<Entry>} */
 function* entriesOf(service) {
   const name = service.Name;
+  const run = service.Job?.LastRun;
   for (const { Revision, At, Outcome, Message, Reason, Author } of service.Revisions) {
+    if (run?.Cause === "deploy" && run.Revision === Revision) continue; // the run says the same
     const what = `revision ${Revision} ${Outcome === "pending" ? "deploying" : Outcome}`;
     yield {
       at: At,
@@ -25,7 +27,6 @@ function* entriesOf(service) {
       by: Author,
     };
   }
-  const run = service.Job?.LastRun;
   if (run) {
     const what = `run ${run.Run} ${run.Outcome === "pending" ? "started" : run.Outcome}`;
     yield {

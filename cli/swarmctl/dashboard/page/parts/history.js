@@ -4,10 +4,11 @@ import { rollbackButton, stackRollbackButton } from "../actions.js";
 import { resource } from "../api.js";
 import { h } from "../dom.js";
 import { sentence } from "../format.js";
-import { href } from "../router.js";
+import { parameter, serviceHref, setParameter } from "../router.js";
 import { swarm } from "../swarm.js";
 import { badge, dotted, empty, loaded, muted, when } from "./ui.js";
 
+const DIFFERENCES_MAX = 10;
 const RESTORABLE = ["succeeded", "untested"];
 
 /** A spec as lines of "path: value". Variables get a line each. @param {unknown} value @param {string} path @returns {string[]} */
@@ -76,11 +77,12 @@ const entry = (title, item, action, changes) =>
 /** @param {Revision} revision */
 const revisionLines = ({ Spec, Digest }) => lines({ ...Spec, Digest: Digest || null }, "");
 
+/** @param {Service} service @returns {import("../api.js").Resource<Revision[]>} */
+const revisionsOf = ({ ID, Version }) => resource(`/swarmd/services/${ID}/revisions?spec=true`, { version: Version });
+
 /** @param {Service} service */
 export function serviceHistory(service) {
-  /** @type {import("../api.js").Resource<Revision[]>} */
-  const revisions = resource(`/swarmd/services/${service.ID}/revisions?spec=true`, { version: service.Version });
-  return loaded(revisions, "the history", (all) => {
+  return loaded(revisionsOf(service), "the history", (all) => {
     const entries = all.map((revision, index) => {
       const before = all[index - 1];
       const changes = before
@@ -92,26 +94,48 @@ export function serviceHistory(service) {
   });
 }
 
-/** @param {Release} release @param {Release | undefined} before the last release with all services of the stack */
+/** @param {Service} service @param {number} from @param {number} to */
+function serviceDifference(service, from, to) {
+  return loaded(revisionsOf(service), "the changes", (all) => {
+    const [before, after] = [from, to].map((number) => all.find(({ Revision }) => Revision === number));
+    if (!before || !after) return h("p", {}, muted("These revisions are no longer stored."));
+    return difference(revisionLines(before), revisionLines(after));
+  });
+}
+
+/**
+ * @param {Release} release
+ * @param {Release | undefined} before the last release with all services of the stack
+ */
 function releaseChanges(release, before) {
   const old = new Map(before?.Services.map((service) => [service.Name, service.Revision]));
-  const changed = release.Services.filter(({ Name, Revision }) => old.get(Name) !== Revision).map(
-    ({ ID, Name, Revision }) =>
-      h(
-        "li",
-        {},
-        swarm.services.has(ID) ? h("a", { href: href("services", Name, "history") }, Name) : Name,
-        muted(old.has(Name) ? ` revision ${old.get(Name)} → ${Revision}` : ` revision ${Revision}`),
-      ),
-  );
+  const chosen = parameter("release");
+  const isOpen = chosen ? chosen === String(release.Release) : release.Current;
+  const changed = release.Services.filter(({ Name, Revision }) => old.get(Name) !== Revision);
+  const rows = changed.map(({ ID, Name, Revision }, index) => {
+    const [service, from] = [swarm.services.get(ID), old.get(Name)];
+    return h(
+      "li",
+      {},
+      service ? h("a", { href: serviceHref(service, "history") }, Name) : Name,
+      muted(from ? ` revision ${from} → ${Revision}` : ` revision ${Revision}`),
+      isOpen && index < DIFFERENCES_MAX && service && from !== undefined && serviceDifference(service, from, Revision),
+    );
+  });
   const isWhole = RESTORABLE.includes(release.Outcome);
   const removed = [...old.keys()].filter((name) => isWhole && !release.Services.some(({ Name }) => Name === name));
-  return h(
-    "ul.changes",
-    {},
-    changed,
-    removed.map((name) => h("li", {}, name, muted(" removed"))),
-  );
+  const onclick = () => setParameter("release", String(release.Release));
+  return [
+    h(
+      "ul.changes",
+      {},
+      rows,
+      removed.map((name) => h("li", {}, name, muted(" removed"))),
+    ),
+    !isOpen &&
+      changed.some(({ Name }) => old.has(Name)) &&
+      h("button.button.more", { type: "button", onclick }, "Show changes"),
+  ];
 }
 
 /** @param {string} stack @param {Service[]} services */

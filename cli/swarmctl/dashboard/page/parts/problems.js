@@ -38,4 +38,4 @@ export function problemList(problems) {
 }
 
 /** @param {Problem[]} problems */
-export const problemCard = (problems) => problems.length > 0 && h("div.card.troubled", {}, problemList(problems));
+export const problemCard = (problems) => problems.length > 0 && h("div.card.troubled.warn", {}, problemList(problems));

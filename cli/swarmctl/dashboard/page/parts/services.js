@@ -31,7 +31,12 @@ export const serviceTable = (services, withStack = true) =>
     Tasks: ({ Job, Running, Desired, Condition }) =>
       Job
         ? muted(sentence(Job.Kind))
-        : h("div.replicas", {}, `${Running}/${Desired}`, bar("Running tasks", Running / Desired, toneOf(Condition))),
+        : h(
+            "div.replicas",
+            {},
+            h("span", {}, `${Running}/${Desired}`),
+            bar("Running tasks", Running / Desired, toneOf(Condition)),
+          ),
     ...(withStack && { Stack: (service) => service.Stack && stackLink(service.Stack) }),
     Ports: ports,
     Deployed: (service) => when(service.Revisions.at(-1)?.At),
@@ -42,8 +47,8 @@ function rolloutText({ Rollout, Condition, Actions }) {
   if (!Rollout) return "";
   if (Condition !== "canary") return sentence(Rollout.WaitsFor || Rollout.Message);
   return Actions.includes("promote")
-    ? "The canaries are healthy. Promote them to update the other tasks, or roll back."
-    : "The canaries must stay healthy for the monitor period before they can be promoted.";
+    ? "The canaries are healthy. Promote them to update the other tasks, or roll back"
+    : "The canaries must stay healthy for the monitor period before they can be promoted";
 }
 
 /** The new tasks beside the old ones. @param {Service} service @param {Child} [aside] */
@@ -60,7 +65,7 @@ export function rollout(service, aside) {
     return h(
       "div.revision-group",
       { key: number, class: !isNew && "old" },
-      h("h3", {}, `${label}: revision ${number} `, muted(count(some.length, "task"))),
+      h("h3", {}, `${label} tasks`, muted(` · revision ${number}`)),
       h("div.cells.large", {}, some.slice(0, CELLS_MAX).map(cell)),
       legend(some),
     );

@@ -3,7 +3,7 @@
 import { h, memoized } from "../dom.js";
 import { bytes, cpu, sentence } from "../format.js";
 import { href } from "../router.js";
-import { taskName } from "../swarm.js";
+import { swarm, taskName } from "../swarm.js";
 import { badge, muted, nodeLink, table, when } from "./ui.js";
 
 /** Cells are not tab stops, since there may be thousands; the tables of nodes and services have the same links. */
@@ -25,6 +25,12 @@ export function legend(tasks) {
   );
 }
 
+/** @param {Task} task */
+function revision({ Service, Revision }) {
+  const service = swarm.services.get(Service);
+  return [Revision || muted("–"), " ", service?.Rollout && service.Revision === Revision && h("span.tag", {}, "new")];
+}
+
 /**
  * @param {Task[]} tasks
  * @param {{usage?: UsageHistory, withNode?: boolean}} [options]
@@ -43,7 +49,7 @@ export function taskTable(tasks, { usage, withNode = true } = {}) {
     ],
     State: (task) => badge(task.Condition),
     ...(withNode && { Node: (task) => nodeLink(task.Node) }),
-    Revision: (task) => task.Revision || muted("–"),
+    Revision: revision,
     ...(usage && { CPU: amount("CPU", cpu), Memory: amount("Memory", bytes) }),
     Changed: (task) => when(task.Since),
   });

@@ -42,7 +42,7 @@ export function overview() {
   const content = [
     h(
       "div.card.health",
-      { class: tone },
+      { key: "health", class: tone },
       h(
         "div.verdict",
         {},
