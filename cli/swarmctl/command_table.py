@@ -46,7 +46,11 @@ GROUPS: Final[Mapping[str, Mapping[str, str]]] = {
     },
     "lab": {"commands.lab": "setup cut down exec heal kill load logs ls pause restart resume start stop up"},
     "network": {"commands.network": "connect create disconnect inspect ls prune rm verify"},
-    "node": {"commands.node": "demote inspect ls promote ps rm update", "commands.node_drain": "drain"},
+    "node": {
+        "commands.node": "demote inspect ls promote ps rm update",
+        "commands.node_drain": "drain",
+        "commands.node_stats": "stats",
+    },
     "secret": {"commands.secret": "create inspect ls rm"},
     "service": {
         "commands.service": "diff inspect logs ls ps rm",
@@ -55,6 +59,7 @@ GROUPS: Final[Mapping[str, Mapping[str, str]]] = {
         "commands.service_rebalance": "rebalance",
         "commands.service_rollouts": "history pause promote restart resume rollback",
         "commands.service_run": "run",
+        "commands.service_stats": "stats",
     },
     "stack": {
         "commands.stack": "history ls ps services",
@@ -65,7 +70,10 @@ GROUPS: Final[Mapping[str, Mapping[str, str]]] = {
         "commands.swarm_ca": "ca",
         "commands.swarm_keys": "unlock unlock-key",
     },
-    "swarm snapshot": {"commands.swarm_snapshot": "setup inspect restore save"},
+    "swarm snapshot": {
+        "commands.local_snapshots": "export ls rollback",
+        "commands.swarm_snapshot": "setup inspect restore save",
+    },
     "system": {
         "commands.dial_stdio": "dial-stdio",
         "commands.events": "events",

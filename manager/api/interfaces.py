@@ -1,9 +1,17 @@
 """The interfaces that the API needs: this node, its manager, its engine."""
 
-from collections.abc import AsyncGenerator, Callable, Collection, Iterator, Mapping, Sequence
+from collections.abc import (
+    AsyncGenerator,
+    Callable,
+    Collection,
+    Coroutine,
+    Iterator,
+    Mapping,
+    Sequence,
+)
 from dataclasses import dataclass
 from enum import StrEnum
-from typing import Any, Protocol
+from typing import TYPE_CHECKING, Any, Protocol
 
 from common.engine_api.facts import EngineFacts
 from common.engine_api.filters import Filters
@@ -14,12 +22,16 @@ from common.images.reference import Reference
 from common.model.cluster import ClusterSpec, RootCa
 from common.model.network import Network
 from common.model.node import Availability, ManagerStatus
+from common.pki.renewal import CertificateFacts
 from common.protocol.byte_stream import ByteStream
 from common.protocol.messages import LogLine
 from manager.images.listing import SwarmImages
 from manager.store.changes import StoredObject
 from manager.store.state import State
 from manager.store.watch import Watch
+
+if TYPE_CHECKING:
+    from common.metrics.reports import NodeMonitor
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -64,6 +76,18 @@ class SavedState:
     """The root CA; without a key if it was saved without one."""
     parts: Callable[[], Iterator[bytes]]
     """The parts from ``Replica.snapshot``. Call and iterate in a thread: it reads a file."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class LocalSnapshot:
+    """A snapshot that this manager has taken by itself."""
+
+    id: str
+    created_at: float
+    size_bytes: int
+    is_locked: bool
+    needs_key: bool
+    """It is locked, and this node does not know its unlock key."""
 
 
 class LocalState(StrEnum):
@@ -207,6 +231,15 @@ class SwarmNode(Protocol):
         """The manager on this node; None on a worker and outside of a swarm."""
         ...
 
+    @property
+    def certificate(self) -> CertificateFacts | None:
+        """This node's certificate; None outside of a swarm."""
+        ...
+
+    def spawn(self, work: Coroutine[Any, Any, None]) -> None:
+        """Runs work that outlives a request. An exception in it stops the daemon."""
+        ...
+
     def local_state(self) -> LocalState:
         """The state of this node in a swarm."""
         ...
@@ -248,6 +281,19 @@ class SwarmNode(Protocol):
             InvalidInputError: an address that this machine does not have, or several to choose from, or the saved state
                 cannot be read.
             UnavailableError: it is part of a swarm already.
+        """
+        ...
+
+    async def local_snapshots(self) -> Sequence[LocalSnapshot]:
+        """This node's local snapshots, newest first."""
+        ...
+
+    async def roll_back(self, snapshot_id: str, key: str, *, force: bool) -> str:
+        """Replaces the Raft log by a local snapshot, with this node as the only manager; returns the node id.
+
+        Raises:
+            ConflictError: other managers are running, or there is a log and ``force`` is false.
+            InvalidInputError: the snapshot is damaged, or ``key`` does not unlock it; nothing was changed.
         """
         ...
 
@@ -303,6 +349,11 @@ class LocalEngine(Protocol):
     @property
     def own_networks(self) -> "OwnNetworks":
         """The node-local networks."""
+        ...
+
+    @property
+    def monitor(self) -> "NodeMonitor":
+        """This node's metrics and resource usage."""
         ...
 
     def cluster_networks(self) -> Collection[Network]:
