@@ -209,6 +209,8 @@ class JobStatus:
     one_off: OneOff | None = None
     is_awaited: bool = False
     """It has a job mode, and another service waits for its completion: that makes it a migration."""
+    earlier_success_at: Timestamp = 0.0
+    """The end of the last successful run that is no longer in ``runs``."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

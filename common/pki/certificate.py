@@ -65,6 +65,11 @@ def public_key_in(certificate: bytes) -> bytes:
     return key_in(_certificates(certificate)[0])
 
 
+def expiry_in(certificate: bytes) -> float:
+    """When the first certificate of a PEM bundle expires, in seconds since the epoch."""
+    return _certificates(certificate)[0].not_valid_after_utc.timestamp()
+
+
 def key_in(certificate: x509.Certificate) -> bytes:
     """Its public key as DER."""
     return certificate.public_key().public_bytes(

@@ -9,6 +9,7 @@ from common.labels.table import Label
 from common.model.service import (
     Global,
     GlobalJob,
+    JobStatus,
     Mode,
     Outcome,
     Replicated,
@@ -78,6 +79,12 @@ def last_run(service: Service) -> Run | None:
     """The latest run, whether it has ended or not."""
     status = service.job_status
     return status.runs[-1] if status is not None and status.runs else None
+
+
+def last_success_at(status: JobStatus) -> float:
+    """When the last successful run ended; 0.0 if there was none."""
+    ends = (run.ended_at for run in reversed(status.runs) if run.outcome is Outcome.SUCCEEDED)
+    return next(ends, status.earlier_success_at)
 
 
 def pending_run(service: Service) -> Run | None:

@@ -12,6 +12,7 @@ from manager.api.interfaces import LocalEngine, SwarmNode
 from manager.api.manager_access import manager_of
 
 if TYPE_CHECKING:
+    from manager.api.metrics import Metrics
     from manager.api.reports import OwnReports
     from manager.api.usage import Usage
     from manager.metrics.node_reports import NodeReports
@@ -38,6 +39,13 @@ class Monitoring:
         from manager.api.reports import OwnReports  # noqa: PLC0415
 
         return OwnReports(self._node, self._engine)
+
+    @cached_property
+    def metrics(self) -> "Metrics":
+        """The endpoints for Prometheus."""
+        from manager.api.metrics import Metrics  # noqa: PLC0415
+
+        return Metrics(self._node, self.reports, self._node_reports, self._clock)
 
     @cached_property
     def usage(self) -> "Usage":

@@ -74,15 +74,20 @@ class ServiceCheck:
                 self._check(tasks)
             yield
 
+    @property
+    def desired(self) -> int:
+        """The number of tasks that should run, after all steps."""
+        mode = self._service.spec.mode
+        return mode.replicas if isinstance(mode, Replicated) else self._slots
+
     def problems(self) -> Iterator[Problem]:
         """The result, after all steps."""
-        update, mode = self._service.update_status, self._service.spec.mode
+        update, desired = self._service.update_status, self.desired
         if self._service.job_status is not None:
             yield from job_problems(self._service, self._service.job_status, self._state)
             return
         if update is not None and update.state in _PAUSED:
             yield self._problem(*_PAUSED[update.state], (update.message,))
-        desired = mode.replicas if isinstance(mode, Replicated) else self._slots
         state = f"{self.running}/{desired} running"
         for kind, reasons in sorted(self._affected.items()):
             ordered = sorted(reasons.items(), key=lambda item: item[1].first)

@@ -18,6 +18,7 @@ from common.services.jobs import (
     is_suspended,
     kind_of,
     last_run,
+    last_success_at,
     pending_run,
     replaces_overlapping,
     slot_count,
@@ -246,11 +247,13 @@ def _begun(
         started_at=now,
     )
     after = _superseded(service, now, f"replaced by run {run.number}")
+    runs = (*_status(after).runs, run)
     after = _with_status(
         after,
         job_iteration=run.number,
         last_execution=now,
-        runs=(*_status(after).runs, run)[-RUNS_MAX:],
+        runs=runs[-RUNS_MAX:],
+        earlier_success_at=last_success_at(replace(_status(after), runs=runs[:-RUNS_MAX])),
         completions=0,
         skipped_runs=0,
     )
