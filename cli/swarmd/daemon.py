@@ -25,6 +25,7 @@ from common.system.clock import SystemClock
 from common.system.log import set_up_logging
 from common.text.numbers import seconds
 from common.version import VERSION
+from manager.api.monitoring import Monitoring
 from manager.audit.log import AuditLog
 from worker.images.sharing.rate import bytes_per_second
 from worker.node import WorkerNode, WorkerOptions
@@ -111,6 +112,11 @@ class Daemon:
         application = applications.unrestricted(has_tls=bool(options.tlscacert))
         listeners = Listeners(application, options, api, unix_sockets())
         await stack.enter_async_context(listeners)
+        if options.metrics_addr:
+            from cli.swarmd.metrics_listener import metrics_listener  # noqa: PLC0415 - only if it is set
+
+            handler = Monitoring(node, worker, self._clock).metrics.of_this_node
+            await stack.enter_async_context(metrics_listener(options.metrics_addr, handler))
         return True
 
     def _on_shutdown(self) -> None:

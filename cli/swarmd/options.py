@@ -52,6 +52,7 @@ RELOADABLE = frozenset({"log_level", "label", "node_generic_resource", *retentio
 _STRINGS = (
     *("tlscacert", "tlscert", "tlskey", "log_level"),
     *("cgroup_parent", "userns_remap", "default_runtime", "bridge", "build_cache_size"),
+    "metrics_addr",
 )
 _SWITCHES = ("tlsverify", "ip_forward_no_drop", "iptables")
 _PLURALS = {
@@ -121,6 +122,8 @@ class Options:
     """TCP port at which other nodes get images from this one; 0: only through the managers."""
     share_rate: str = DEFAULT_RATE
     """Bytes a second that this node gives to others of images; "0" is no limit."""
+    metrics_addr: str = ""
+    """``address:port`` of the Prometheus endpoint; "" disables it."""
     http_proxy: str | None = field(default=None, repr=False)
     https_proxy: str | None = field(default=None, repr=False)
     no_proxy: str | None = None
@@ -309,6 +312,11 @@ def _parser() -> argparse.ArgumentParser:
         f"{DEFAULT_RATE}; 0 for no limit)",
     )
     retention_options.add_flags(parser)
+    add(
+        "--metrics-addr",
+        metavar="ADDRESS:PORT",
+        help="serve Prometheus metrics at this address, without authentication",
+    )
     add_flags(parser)
     return parser
 
@@ -407,6 +415,7 @@ def _checked(raw: Options) -> Options:
         build_cache_size=raw.build_cache_size,
         share_port=raw.share_port,
         share_rate=str(raw.share_rate),
+        metrics_addr=_metrics_address(raw.metrics_addr),
         **retention_options.checked(raw),
         **_registries(raw),
     )
@@ -495,6 +504,16 @@ def _listener(address: str) -> str:
     raise InvalidInputError(
         f"invalid host {address!r}", hint="use unix:///path or tcp://address:port"
     )
+
+
+def _metrics_address(text: str) -> str:
+    """As in dockerd, ":9323" is every address."""
+    host, colon, port = text.rpartition(":")
+    if text and not (colon and "/" not in host and 0 < (digits(port) or 0) < 65536):  # noqa: PLR2004 - a TCP port
+        raise InvalidInputError(
+            f"invalid metrics-addr {text!r}", hint="use address:port, such as 127.0.0.1:9323"
+        )
+    return f"0.0.0.0{text}" if text and not host else text  # noqa: S104 - as the user has asked
 
 
 def _pool(text: str) -> AddressPool:

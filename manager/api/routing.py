@@ -109,6 +109,9 @@ def routes(
                 web.get("/swarmd/networks/verify", NetworkVerify(node, engine, clock).verify),
                 web.get("/swarmd/images", Images(node).list),
                 # monitoring
+                web.get("/swarmd/metrics/targets", lazily(lambda: monitoring.metrics.targets)),
+                web.get("/swarmd/metrics/swarm", lazily(lambda: monitoring.metrics.of_swarm)),
+                web.get("/swarmd/metrics/nodes/{id}", lazily(lambda: monitoring.metrics.of_node)),
                 web.get("/swarmd/usage", lazily(lambda: monitoring.usage.of_nodes)),
                 web.get("/swarmd/usage/nodes/{id}", lazily(lambda: monitoring.usage.of_node)),
                 web.get("/swarmd/usage/services/{id}", lazily(lambda: monitoring.usage.of_service)),

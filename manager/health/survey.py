@@ -34,6 +34,8 @@ class Survey:
         """All problems by type and kind."""
         self.nodes = self.services = self.running_tasks = 0
         """What was checked."""
+        self.replicas: dict[str, tuple[int, int]] = {}
+        """Running and desired tasks by service id."""
 
     def steps(self, only: Sequence[Service] | None = None) -> Iterator[None]:
         """Runs the checks, and yields after each small step so that the caller can let other work run.
@@ -85,6 +87,7 @@ class Survey:
         yield from check.steps()
         self._add(check.problems())
         self.services += 1
+        self.replicas[service.id] = check.running, check.desired
         self.running_tasks += check.running
         yield
 

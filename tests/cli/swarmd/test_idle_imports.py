@@ -25,6 +25,7 @@ print(*sys.modules)
 """
 LOADED_ON_FIRST_USE = {
     "manager.api.audit", "manager.audit.reading",
+    "prometheus_client", "manager.metrics", "common.metrics.reports", "worker.metrics.monitor",
     "jwt", "manager.access.identity_token", "manager.access.issuer_keys",
     "google.protobuf", "grpclib", "h2", "worker.api.buildkit.control", "worker.api.buildkit.session",
     "worker.volumes.moves.source", "worker.volumes.moves.target", "worker.volumes.transfer.session", "xxhash",
