@@ -155,6 +155,7 @@ It works. Next steps:
 
     export PATH=$venv/bin:\$PATH
     curl localhost:$port
+    swarmctl dashboard
     swarmctl service ls
     swarmctl service ps hello
     swarmctl service scale hello=5

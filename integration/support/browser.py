@@ -5,14 +5,17 @@ import shutil
 import subprocess
 import sys
 from collections.abc import Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
 from playwright.sync_api import Browser, sync_playwright
 
 from integration.support.host import REPOSITORY
+from worker.kernel.syscalls import setns
 
 SWARMCTL = (sys.executable, "-m", "cli.swarmctl.main")
+OWN_NETWORK = Path("/proc/thread-self/ns/net")
+CLONE_NEWNET = 0x40000000
 FLAGS = (
     "--disable-gpu",
     "--disable-quic",
@@ -26,11 +29,13 @@ FLAGS = (
 
 
 @contextmanager
-def chromium() -> Iterator[Browser]:
+def chromium(network: Path = OWN_NETWORK) -> Iterator[Browser]:
     """A headless browser with an empty profile; its sandbox does not work for root."""
     program = shutil.which("chromium") or shutil.which("chromium-browser")
     assert program, "Chromium is not installed; ./test.sh installs it"
-    with sync_playwright() as playwright:
+    with ExitStack() as stack:
+        with _in_network(network):
+            playwright = stack.enter_context(sync_playwright())
         browser = playwright.chromium.launch(
             executable_path=program, args=FLAGS, chromium_sandbox=os.geteuid() != 0
         )
@@ -38,6 +43,17 @@ def chromium() -> Iterator[Browser]:
             yield browser
         finally:
             browser.close()
+
+
+@contextmanager
+def _in_network(namespace: Path) -> Iterator[None]:
+    """Processes that this thread starts meanwhile stay in that namespace."""
+    with OWN_NETWORK.open() as own, namespace.open() as other:
+        setns(other.fileno(), CLONE_NEWNET)
+        try:
+            yield
+        finally:
+            setns(own.fileno(), CLONE_NEWNET)
 
 
 class Dashboard:

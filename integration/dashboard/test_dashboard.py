@@ -1,0 +1,506 @@
+"""The dashboard in Chromium, against three managers that change meanwhile. Every action is done by clicks."""
+
+import json
+import re
+import shlex
+import shutil
+import sys
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+import pytest
+from playwright.sync_api import Browser, Page, expect
+
+from cli.swarmctl.parser import bind, split
+from integration.support.browser import SWARMCTL, Dashboard, chromium, dashboard
+from integration.support.cluster import Cluster, lab
+from integration.support.host import REPOSITORY, wait_for
+from integration.support.links import run
+
+MANAGERS = ("m1", "m2", "m3")
+HOSTILE = "<img src=x onerror=alert(1)>\"'><script>alert(2)</script>{{7*7}}\u202e" + "W" * 150
+PHONE, DESKTOP = {"width": 360, "height": 740}, {"width": 1280, "height": 800}
+WAIT_MS = 60_000
+SERVE = "trap exit TERM; echo started $VERSION; echo careful >&2; sleep 9999 & wait"
+QUICK = ("--update-monitor", "100ms", "--rollback-monitor", "100ms", "--no-healthcheck")
+
+
+@pytest.fixture(scope="module")
+def cluster() -> Iterator[Cluster]:
+    with lab("swarmd-dash", MANAGERS) as made:
+        made.start()
+        made.form(MANAGERS)
+        made["m1"].import_hello("1", "2")
+        yield made
+
+
+@pytest.fixture(scope="module")
+def browser(cluster: Cluster) -> Iterator[Browser]:
+    """It runs in the network of the lab's clients, as the dashboards do."""
+    expect.set_options(timeout=WAIT_MS)
+    run("ip", "-n", cluster.name, "link", "set", "lo", "up")
+    with chromium(network=Path("/run/netns", cluster.name)) as made:
+        yield made
+
+
+def serve(cluster: Cluster, connection: list[str], *options: str, program=SWARMCTL, **more):
+    inside = (shutil.which("nsenter"), f"--net=/run/netns/{cluster.name}")
+    return dashboard(connection, *options, program=(*inside, *program), **more)
+
+
+@contextmanager
+def opened(browser: Browser, link: str) -> Iterator[Page]:
+    """A page in a new profile. It must raise no error, violate no policy, and contact nothing but its server."""
+    with browser.new_context(
+        viewport=DESKTOP, permissions=["clipboard-read", "clipboard-write"]
+    ) as context:
+        context.set_default_timeout(WAIT_MS)
+        page, faults = context.new_page(), []
+        address = link.partition("#")[0]
+        page.on("pageerror", lambda error: faults.append(error.stack))
+        page.on("dialog", lambda dialog: faults.append(dialog.message) or dialog.dismiss())
+        page.on(
+            "console",
+            lambda line: re.search("Policy|Trusted", line.text) and faults.append(line.text),
+        )
+        page.on("request", lambda sent: sent.url.startswith(address) or faults.append(sent.url))
+        page.goto(link)
+        try:
+            yield page
+        except BaseException:
+            print(faults, page.locator("body").inner_text())
+            raise
+        assert faults == []
+
+
+@pytest.fixture(scope="module")
+def served(cluster: Cluster) -> Iterator[Dashboard]:
+    with serve(cluster, ["-H", cluster["m1"].socket]) as made:
+        yield made
+
+
+@pytest.fixture
+def page(browser: Browser, served: Dashboard) -> Iterator[Page]:
+    with opened(browser, served.new_link()) as made:
+        expect(made.get_by_text("Live from m1")).to_be_visible()
+        yield made
+
+
+def create(cluster: Cluster, name: str, *options: str, script: str = SERVE) -> None:
+    arguments = ("--name", name, "--entrypoint", "sh", *QUICK, *options, "hello:1", "-c", script)
+    cluster["m1"].ctl("service", "create", "--detach", "--no-resolve-image", *arguments)
+
+
+def follow(page: Page, *links: str) -> None:
+    for name in links:
+        page.get_by_role("link", name=name, exact=True).first.click()
+
+
+def check_command(text: str, expected: str) -> None:
+    """The command is the expected one, and swarmctl's parser accepts it."""
+    words = shlex.split(text)
+    assert (words[0], shlex.join(words[3:])) == ("swarmctl", expected)
+    for level in split(words[1:]):
+        bind(level)
+
+
+def act(page: Page, button: str, command: str, replicas: str = "") -> None:
+    """Clicks a button, checks the equivalent command, and confirms."""
+    page.get_by_role("button", name=button, exact=True).click()
+    dialog = page.get_by_role("dialog")
+    if replicas:
+        dialog.get_by_label("Replicas").fill(replicas)
+    expect(dialog.locator("code")).to_contain_text(command)
+    check_command(dialog.locator("code").inner_text(), command)
+    dialog.locator("[type=submit]").click()
+    expect(dialog).to_have_count(0)
+
+
+def expect_state(page: Page, word: str) -> None:
+    expect(page.locator(".heading .badge")).to_have_text(word)
+
+
+def credential(cluster: Cluster, directory: Path, role: str, *options: str) -> list[str]:
+    """The global flags for a new credential."""
+    cluster["m1"].ctl("swarm", "update", "--api-port", "2376")
+    file = str(directory / f"{role}.tar")
+    cluster["m1"].ctl("access", "create", f"{role}-user", "--role", role, *options, "-o", file)
+    return ["--access", file]
+
+
+def test_an_empty_swarm_says_what_to_do_and_shows_usage(page: Page):
+    expect(page.get_by_role("heading", level=1)).to_have_text("The swarm is healthy")
+    expect(page.get_by_role("article")).to_have_count(3)
+    expect(page.get_by_role("article", name="m3").locator(".meter-value").last).to_contain_text(
+        "% of"
+    )
+    for link, text in {
+        "Services": "no services yet",
+        "Jobs": "no jobs yet",
+        "Data": "has a volume yet",
+    }.items():
+        follow(page, link)
+        expect(page.locator(".empty")).to_contain_text(text)
+    for path, text in {
+        "services/nope": "no service nope",
+        "%zz": "no such page",
+        "tasks/x": "not found",
+    }.items():
+        page.goto(f"{page.url.partition('#')[0]}#/{path}")
+        expect(page.get_by_role("main")).to_contain_text(text)
+
+
+def test_a_rollout_is_followed_and_controlled(cluster: Cluster, page: Page):
+    m1 = cluster["m1"]
+    create(cluster, "web")
+    follow(page, "web")
+    act(page, "Scale", "service scale web=2", replicas="2")
+    expect(page.get_by_text("2 of 2 tasks running")).to_be_visible()
+    wait_for(
+        "revision 1",
+        lambda: m1.engine.get("/services/web")["SwarmdRollout"]["Outcome"] == "succeeded",
+    )
+
+    m1.ctl(
+        "service",
+        "update",
+        "-d",
+        "--no-resolve-image",
+        "--image",
+        "hello:2",
+        "--canary",
+        "1",
+        "web",
+    )
+    expect(page.get_by_text("1 of 2 tasks updated")).to_be_visible()
+    expect(page.locator(".revision-group.old a.cell.running")).to_have_count(2)
+    act(page, "Pause", "service pause web")
+    expect_state(page, "Paused")
+    act(page, "Resume", "service resume web")
+    expect_state(page, "Canary")
+    act(page, "Promote", "service promote web")
+    expect_state(page, "Healthy")
+    assert m1.running_images("web") == {"hello:2"}
+
+    follow(page, "History")
+    second = page.get_by_role("listitem", name="Revision 2")
+    expect(second).to_contain_text("by local")
+    expect(second.locator("del", has_text="Image")).to_have_text("Image: hello:1")
+    expect(second.locator("ins", has_text="Image")).to_have_text("Image: hello:2")
+    act(page, "Roll back", "service rollback --to 1 web")
+    expect(page.get_by_role("listitem", name="Revision 3")).to_contain_text("Succeeded")
+    assert m1.running_images("web") == {"hello:1"}
+
+    before = {task["ID"] for task in m1.running("web")}
+    act(page, "Restart", "service restart web")
+    expect(page.get_by_role("listitem", name="Revision 4")).to_contain_text("Succeeded")
+    assert len({task["ID"] for task in m1.running("web")} - before) == 2
+
+
+def test_logs_are_merged_live_and_searched_by_keyboard(cluster: Cluster, page: Page):
+    create(cluster, "talker", "--replicas", "2")
+    follow(page, "talker", "Logs")
+    lines = page.locator(".log-line")
+    expect(lines).to_have_count(4)
+    page.keyboard.press("/")
+    page.keyboard.type("START")
+    expect(lines.locator("mark")).to_have_text(["start"] * 2)
+
+    scale = page.get_by_role("button", name="Scale")
+    scale.press("Enter")
+    expect(page.get_by_label("Replicas")).to_be_focused()
+    page.keyboard.press("Escape")
+    expect(scale).to_be_focused()
+    page.keyboard.press("Enter")
+    page.get_by_label("Replicas").press("ArrowUp")
+    page.keyboard.press("Enter")
+    expect(lines).to_have_count(3)
+    page.reload()
+    expect(lines).to_have_count(3)
+
+    follow(page, "talker.3")
+    shell = page.get_by_role("region", name="Open a shell")
+    shell.get_by_role("button", name="Copy").click()
+    expect(shell).to_contain_text("Copied")
+    words = shlex.split(page.evaluate("navigator.clipboard.readText()"))
+    words.remove("-it")
+    assert run(*SWARMCTL, *words[1:], "-c", "echo $VERSION", cwd=REPOSITORY).stdout == "1\n"
+
+
+def test_a_problem_leads_to_why_a_task_is_waiting(cluster: Cluster, page: Page):
+    create(cluster, "picky", "--constraint", "node.labels.gpu==yes")
+    follow(page, "Service picky", "picky.1")
+    expect(page.locator(".notice")).to_contain_text(
+        re.compile("Why it is waiting.*node.labels.gpu==yes")
+    )
+    cluster["m1"].ctl("service", "rm", "picky")
+    follow(page, "Overview")
+    expect(page.get_by_role("heading", level=1)).to_have_text("The swarm is healthy")
+
+
+def test_a_job_is_triggered_and_each_run_has_its_logs(cluster: Cluster, page: Page):
+    create(
+        cluster,
+        "report",
+        "--schedule",
+        "@yearly",
+        "--env",
+        "TASK={{.Task.ID}}",
+        script="echo task $TASK",
+    )
+    follow(page, "Jobs", "report")
+    expect(page.locator(".heading")).to_contain_text("next run in")
+    outputs = []
+    for number in range(2):
+        act(page, "Run now", "service trigger report")
+        expect(page.get_by_role("row", name=f"Run {number}")).to_contain_text("Succeeded")
+        outputs.append(
+            f"task {cluster['m1'].engine.get('/swarmd/services/report/runs')[-1]['TaskID']}"
+        )
+        expect(page.locator(".log .text")).to_have_text(outputs[-1:])
+    follow(page, "Run 0")
+    expect(page.locator(".log .text")).to_have_text(outputs[:1])
+    check_command(page.locator(".command code").inner_text(), "service logs --run 0 report")
+
+
+def test_a_stack_is_rolled_back_and_its_node_drained(cluster: Cluster, page: Page, tmp_path: Path):
+    m1, file = cluster["m1"], tmp_path / "compose.json"
+    for version in "12":
+        db = {
+            "image": f"hello:{version}",
+            "entrypoint": [
+                "sh",
+                "-c",
+                f"head -c 2097152 /dev/zero >/data/file; {SERVE.replace('$', '$$')}",
+            ],
+            "healthcheck": {"disable": True},
+            "volumes": ["data:/data"],
+            "deploy": {key: {"monitor": "100ms"} for key in ("update_config", "rollback_config")},
+        }
+        file.write_text(json.dumps({"services": {"db": db}, "volumes": {"data": {}}}))
+        m1.ctl("stack", "deploy", "--resolve-image", "never", "-c", str(file), "shop")
+    follow(page, "Services", "shop", "Logs")
+    expect(page.get_by_role("log")).to_contain_text("started 2")
+    check_command(page.locator(".command code").inner_text(), "stack logs --follow shop")
+    follow(page, "History")
+    expect(page.locator("ins").filter(has_text=re.compile("^Image"))).to_have_text("Image: hello:2")
+    act(page, "Roll back to 1", "stack rollback --to 1 shop")
+    expect(page.get_by_role("listitem", name="Release 3")).to_contain_text("Succeeded")
+    assert m1.running_images("shop_db") == {"hello:1"}
+
+    follow(page, "Data")
+    volume = page.get_by_role("row", name="shop_data")
+    expect(volume.locator("[data-label=Size]")).to_have_text("2 MiB")
+    node = volume.locator("[data-label=Node]").inner_text()
+    follow(page, node)
+    act(page, "Drain", f"node update --availability drain {node}")
+    expect(page.get_by_text("Drained: no tasks are left")).to_be_visible()
+    assert cluster[node].engine.get("/containers/json") == []
+    act(page, "Activate", f"node update --availability active {node}")
+    expect_state(page, "Ready")
+    follow(page, "Data")
+    expect(volume.filter(has_text="In use").locator("[data-label=Node]")).not_to_have_text(node)
+
+
+def poisoned(value, key=""):
+    """Appends hostile text to every string of a response, except those that connect or select records."""
+    if isinstance(value, dict):
+        return {name: poisoned(item, name) for name, item in value.items()}
+    if isinstance(value, list):
+        return [poisoned(item, key) for item in value]
+    is_kept = key in ("ID", "Service", "Node", "NodeID", "Via", "Actions", "Role", "Outcome")
+    return value + HOSTILE if isinstance(value, str) and not is_kept else value
+
+
+def test_hostile_text_stays_text_in_every_view(
+    cluster: Cluster, browser: Browser, served: Dashboard
+):
+    """Real where a user can supply the text. The API validates names, so the responses are also altered."""
+    m1 = cluster["m1"]
+    text = ("--env", f"TEXT={HOSTILE}", "--label", f"com.docker.stack.namespace={HOSTILE[:40]}")
+    create(cluster, "evil", *text, "--mount", "src=evil,dst=/v", script=f'echo "$TEXT"; {SERVE}')
+    create(
+        cluster,
+        "crash",
+        *text,
+        "--mode",
+        "replicated-job",
+        "--restart-condition",
+        "none",
+        script='echo "$TEXT" >&2; exit 1',
+    )
+    m1.wait_running("evil", 1)
+    m1.ctl(
+        "service",
+        "update",
+        "-d",
+        "--env-add",
+        f"MORE={HOSTILE}",
+        "--label-add",
+        f"swarmd.update.message={HOSTILE[:60]}",
+        "evil",
+    )
+    wait_for(
+        "the job", lambda: m1.engine.get("/swarmd/services/crash/runs")[0]["Outcome"] == "failed"
+    )
+    overview = poisoned(m1.engine.get("/swarmd/overview"))
+    ids = {one["Name"].removesuffix(HOSTILE): key for key, one in overview["Services"].items()}
+    task = next(one for one in overview["Tasks"].values() if one["Service"] == ids["evil"])
+    tabs = [f"services/{ids['evil']}{tab}" for tab in ("", "/logs", "/history")]
+    others = [f"jobs/{ids['crash']}", f"tasks/{task['ID']}", f"nodes/{task['Node']}"]
+
+    def check(page: Page, path: str, text: str = HOSTILE[:40]) -> None:
+        page.goto(f"{served.address}#/{path}")
+        expect(page.get_by_role("main")).to_contain_text(text)
+        expect(page.locator(".loading")).to_have_count(0)
+        assert page.locator("main img, main script, main a:not([href^='#/'])").count() == 0
+        assert page.evaluate("document.documentElement.scrollWidth") == PHONE["width"], path
+
+    with opened(browser, served.new_link()) as page:
+        page.set_viewport_size(PHONE)
+        expect(page.locator(".problems")).to_contain_text(HOSTILE[:40])
+        page.goto(f"{served.address}#/{tabs[1]}")
+        expect(page.get_by_role("log")).to_contain_text(HOSTILE)
+        check(page, tabs[2], f"MORE={HOSTILE}")
+        follow(page, HOSTILE[:40])
+        expect(page.get_by_role("heading", level=1)).to_have_text(HOSTILE[:40])
+
+        def alter(route):
+            response = route.fetch()
+            route.fulfill(response=response, json=poisoned(response.json()))
+
+        page.route("**/api/read/**", alter)
+        page.route_web_socket("**/api/overview", lambda socket: socket.send(json.dumps(overview)))
+        page.reload()
+        for path in ("", "services", "nodes", "jobs", "data", *tabs, *others):
+            check(page, path)
+        page.get_by_role("button", name="Drain").click()
+        check_command(
+            page.locator("dialog code").inner_text(),
+            f"node update --availability drain {task['Node']}",
+        )
+        page.unroute_all(behavior="ignoreErrors")
+    m1.ctl("service", "rm", "evil", "crash")
+
+
+def test_a_link_works_once_and_other_sites_get_nothing(browser: Browser, served: Dashboard):
+    link = served.new_link()
+    with opened(browser, link) as page:
+        expect(page.get_by_text("Live from m1")).to_be_visible()
+        assert "login" not in page.url
+        assert page.context.cookies() == []
+        other = page.context.new_page()
+        assert other.goto(served.address.replace("127.0.0.1", "rebound.test")).status == 403
+        other.goto("about:blank")
+        other.set_content(f'<iframe src="{served.address}"></iframe>')
+        assert other.frames[1].locator("#app").count() == 0
+    with opened(browser, link) as page:
+        expect(page.get_by_role("main")).to_contain_text("has been used or has expired")
+        page.goto(served.new_link())
+        expect(page.get_by_text("Live from m1")).to_be_visible()
+
+
+def test_installed_from_a_git_url_it_opens_a_read_only_page_over_ssh(
+    cluster: Cluster, browser: Browser, tmp_path: Path
+):
+    """pip builds a wheel from the last commit. ``ssh`` is a stand-in that runs the remote command here."""
+    pip, site, programs = (
+        (sys.executable, "-m", "pip", "-q"),
+        tmp_path / "site",
+        tmp_path / "site/bin",
+    )
+    run(*pip, "wheel", "--no-deps", "-w", str(tmp_path), f"git+{REPOSITORY.as_uri()}", seconds=300)
+    run(*pip, "install", "--no-deps", "--target", str(site), str(next(tmp_path.glob("*.whl"))))
+    scripts = {
+        "ssh": 'for last; do :; done; exec sh -c "$last"',
+        "browser": f'echo "$1" >{tmp_path}/opened',
+    }
+    for name, script in scripts.items():
+        (programs / name).write_text(f"#!/bin/sh\n{script}\n")
+        (programs / name).chmod(0o755)
+    environment = {
+        "PYTHONPATH": str(site),
+        "PATH": f"{programs}:/usr/bin:/bin",
+        "BROWSER": "browser",
+    }
+    (site / "cli/swarmctl/dashboard/page/installed.js").touch()
+    host = cluster["m2"].socket.replace("unix://", "ssh://m2")
+    installed = {
+        "program": [programs / "swarmctl"],
+        "directory": tmp_path,
+        "environment": environment,
+    }
+    with (
+        serve(cluster, ["-H", host], "--read-only", **installed) as served,
+        browser.new_context() as context,
+    ):
+        url = wait_for(
+            "the browser", lambda: [*filter(None, map(Path.read_text, tmp_path.glob("opened")))]
+        )[0]
+        page = context.new_page()
+        page.goto(url.strip())
+        expect(page.get_by_text("Live from m2")).to_be_visible()
+        assert url.startswith("file://")
+        assert page.request.get(f"{served.address}installed.js").ok
+        expect(page.locator(".top")).to_have_css("position", "sticky")
+        follow(page, "Nodes", "m1")
+        expect(page.get_by_role("region", name="Volumes")).not_to_contain_text("Loading")
+        expect(page.get_by_text("Read-only")).to_be_visible()
+        expect(page.get_by_role("button", name="Drain")).to_have_count(0)
+
+
+def test_the_page_has_the_rights_of_its_credential(
+    cluster: Cluster, browser: Browser, tmp_path: Path
+):
+    create(cluster, "own_web", "--label", "com.docker.stack.namespace=own")
+    create(cluster, "foreign")
+    connection = credential(cluster, tmp_path, "deploy", "--stack", "own")
+    with serve(cluster, connection) as served, opened(browser, served.link) as page:
+        follow(page, "Services")
+        expect(page.locator("tbody .name")).to_have_text(["own_web"])
+        follow(page, "own_web", "Logs")
+        expect(page.get_by_role("log")).to_contain_text("started 1")
+        act(page, "Scale", "service scale own_web=0", replicas="0")
+        expect_state(page, "Stopped")
+        node = cluster["m1"].engine.get("/nodes/m1")["ID"]
+        assert post(page, f"nodes/{node}/drain") == 403
+        cluster["m1"].ctl("access", "revoke", "deploy-user")
+        expect(page.get_by_role("alert")).to_contain_text("revoked")
+
+
+def post(page: Page, action: str) -> int:
+    """Sends an action for which the page has no button."""
+    headers = {"Authorization": f"Bearer {page.evaluate('localStorage.token')}"}
+    url = f"{page.url.partition('#')[0]}api/actions/{action}"
+    return page.request.post(url, data={}, headers=headers).status
+
+
+def test_the_manager_is_lost_under_open_pages(
+    cluster: Cluster, browser: Browser, page: Page, tmp_path: Path
+):
+    """The page on m1's socket says so and recovers; the one with a credential moves to another manager."""
+    create(cluster, "ticker", "--constraint", "node.hostname==m3")
+    connection = credential(cluster, tmp_path, "view")
+    follow(page, "ticker", "Logs")
+    expect(page.locator(".log-line")).to_have_count(2)
+    with serve(cluster, connection) as served, opened(browser, served.link) as remote:
+        expect(remote.get_by_text("Read-only")).to_be_visible()
+        via = remote.get_by_text("Live from").inner_text().split()[-1]
+        lost = {"m1", via}
+        for name in lost:
+            cluster.kill(name)
+        expect(page.get_by_role("alert")).to_contain_text("No connection to the swarm")
+        expect(page.get_by_role("button", name="Restart")).to_be_disabled()
+        expect(remote.get_by_text(re.compile(f"Live from (?!{via})"))).to_be_visible()
+        expect(remote.get_by_role("link", name=f"Node {via}").first).to_be_visible()
+        cluster.start(*lost)
+        expect(page.get_by_role("alert")).to_have_count(0)
+        act(page, "Scale", "service scale ticker=2", replicas="2")
+        expect(page.locator(".log-line")).to_have_count(4)
+
+        served.process.terminate()
+        expect(remote.get_by_role("heading", level=1)).to_have_text(
+            "The state of the swarm is unknown"
+        )
+        expect(remote.get_by_role("alert")).to_contain_text("start it again")
