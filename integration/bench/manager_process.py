@@ -127,9 +127,9 @@ class BenchedManager:
         await self._until_settled()
         return {"ids": ids}
 
-    async def do_fill_tasks(self, count: int) -> dict[str, Any]:
+    async def do_fill_tasks(self, count: int, node_count: int = NODES) -> dict[str, Any]:
         """Creates services with running tasks until there are so many tasks."""
-        nodes = [f"node-{number}" for number in range(NODES)]
+        nodes = [f"node-{number}" for number in range(node_count)]
         missing = [
             Create(object=node_named(name)) for name in nodes if name not in self._store.state.nodes
         ]
@@ -138,7 +138,7 @@ class BenchedManager:
             number = len(self._store.state.tasks)
             service = _service(self._new_id(), number, "tasks", replicas=TASKS_PER_SERVICE)
             tasks = [
-                _running(self._new_id(), service, slot, nodes[(number + slot) % NODES])
+                _running(self._new_id(), service, slot, nodes[(number + slot) % node_count])
                 for slot in range(1, TASKS_PER_SERVICE + 1)
             ]
             await self._store.propose(

@@ -19,6 +19,7 @@ MODULES: Mapping[str, str] = {
     "network": "integration.bench.network",
     "images": "integration.bench.images",
     "stacks": "integration.bench.stacks",
+    "dashboard": "integration.bench.dashboard",
     "swarmctl": "integration.bench.swarmctl",
     "growth": "integration.bench.growth",
     "deploys": "integration.bench.deploys",

@@ -23,7 +23,7 @@ HOSTILE = "<img src=x onerror=alert(1)>\"'><script>alert(2)</script>{{7*7}}\u202
 PHONE, DESKTOP = {"width": 360, "height": 740}, {"width": 1280, "height": 800}
 WAIT_MS = 60_000
 SERVE = "trap exit TERM; echo started $VERSION; echo careful >&2; sleep 9999 & wait"
-QUICK = ("--update-monitor", "100ms", "--rollback-monitor", "100ms", "--no-healthcheck")
+QUICK = ("--update-monitor", "100ms", "--rollback-monitor", "100ms")
 
 
 @pytest.fixture(scope="module")
@@ -68,9 +68,8 @@ def opened(browser: Browser, link: str) -> Iterator[Page]:
         page.goto(link)
         try:
             yield page
-        except BaseException:
-            print(faults, page.locator("body").inner_text())
-            raise
+        finally:
+            print(page.locator("body").inner_text())
         assert faults == []
 
 
@@ -80,16 +79,28 @@ def served(cluster: Cluster) -> Iterator[Dashboard]:
         yield made
 
 
-@pytest.fixture
-def page(browser: Browser, served: Dashboard) -> Iterator[Page]:
-    with opened(browser, served.new_link()) as made:
+@pytest.fixture(scope="module")
+def shared_page(browser: Browser, served: Dashboard) -> Iterator[Page]:
+    with opened(browser, served.link) as made:
         expect(made.get_by_text("Live from m1")).to_be_visible()
         yield made
 
 
+@pytest.fixture
+def page(shared_page: Page) -> Iterator[Page]:
+    """One page stays open through all tests, as a user's would."""
+    shared_page.keyboard.press("Escape")
+    follow(shared_page, "Overview")
+    yield shared_page
+    print(shared_page.locator("body").inner_text())
+
+
 def create(cluster: Cluster, name: str, *options: str, script: str = SERVE) -> None:
-    arguments = ("--name", name, "--entrypoint", "sh", *QUICK, *options, "hello:1", "-c", script)
-    cluster["m1"].ctl("service", "create", "--detach", "--no-resolve-image", *arguments)
+    fixed = ("--detach", "--no-resolve-image", "--no-healthcheck", "--entrypoint", "sh")
+    quick = () if {"--schedule", "replicated-job"} & {*options} else QUICK
+    cluster["m1"].ctl(
+        "service", "create", "--name", name, *fixed, *quick, *options, "hello:1", "-c", script
+    )
 
 
 def follow(page: Page, *links: str) -> None:
@@ -411,7 +422,15 @@ def test_installed_from_a_git_url_it_opens_a_read_only_page_over_ssh(
         tmp_path / "site/bin",
     )
     run(*pip, "wheel", "--no-deps", "-w", str(tmp_path), f"git+{REPOSITORY.as_uri()}", seconds=300)
-    run(*pip, "install", "--no-deps", "--target", str(site), str(next(tmp_path.glob("*.whl"))))
+    run(
+        *pip,
+        "install",
+        "--no-deps",
+        "--no-compile",
+        "--target",
+        str(site),
+        str(next(tmp_path.glob("*.whl"))),
+    )
     scripts = {
         "ssh": 'for last; do :; done; exec sh -c "$last"',
         "browser": f'echo "$1" >{tmp_path}/opened',
@@ -500,6 +519,7 @@ def test_the_manager_is_lost_under_open_pages(
         expect(page.locator(".log-line")).to_have_count(4)
 
         served.process.terminate()
+        served.process.wait()
         expect(remote.get_by_role("heading", level=1)).to_have_text(
             "The state of the swarm is unknown"
         )

@@ -35,7 +35,7 @@ READS: Final = (
     Read(f"/swarmd/stacks/{NAME}"),
     Read("/swarmd/volumes", ("node",)),
     Read("/swarmd/backups/status"),
-    Read("/swarmd/usage", shared_seconds=5.0),
+    Read("/swarmd/usage", shared_seconds=1.0),
     Read(f"/swarmd/usage/(nodes|services|stacks)/{NAME}", ("seconds", "points"), 5.0),
     Read("/system/df", ("type", "node"), 60.0),
 )

@@ -161,6 +161,7 @@ interface SwarmUsage {
 interface UsageHistory {
   Start: number;
   StepSeconds: number;
+  Node?: NodeUsage | null;
   Total: { Current: Values; Peak: Values; Series: Record<Metric, (number | null)[]> | null };
   Tasks: { ID: string; Current: Values }[];
   Errors: { Hostname: string; Error: string }[];

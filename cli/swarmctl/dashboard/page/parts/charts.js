@@ -13,7 +13,7 @@ const RANGES = new Map([
   ["2h", 7200],
 ]);
 const POINTS = 120;
-/** @typedef {{title: string, format: (value: number) => string, floor: number, base: number, lines: [Metric, string][]}} Chart */
+/** @typedef {{title: string, format: (value: number) => string, floor: number, base: number, lines: [Metric, string][], capacity?: number}} Chart */
 /** `floor` keeps noise from filling a chart; the axis ends at a round multiple of a power of `base`. @type {Chart[]} */
 const CHARTS = [
   { title: "CPU", format: cpu, floor: 0.01, base: 10, lines: [["CPU", ""]] },
@@ -39,6 +39,12 @@ export const usageHistory = (kind, name) =>
   resource(`/swarmd/usage/${kind}/${encodeURIComponent(name)}?seconds=${RANGES.get(range())}&points=${POINTS}`, {
     seconds: 15,
   });
+
+/** A node's axes end at its capacity, and 100% is all of its cores. @param {Chart} chart @param {NodeUsage} node @returns {Chart} */
+function ofNode(chart, { CPUs, MemoryTotal }) {
+  if (chart.title === "Memory") return { ...chart, capacity: MemoryTotal };
+  return chart.title === "CPU" && CPUs ? { ...chart, capacity: CPUs, format: (cores) => cpu(cores / CPUs) } : chart;
+}
 
 /** @param {number} value @param {number} base */
 function axisEnd(value, base) {
@@ -83,11 +89,11 @@ const cursorHandlers = (last) => ({
 });
 
 /** @param {Chart} chart @param {UsageHistory} usage */
-function figure({ title, format, floor, base, lines }, { Start, StepSeconds, Total }) {
+function figure({ title, format, floor, base, lines, capacity }, { Start, StepSeconds, Total }) {
   const series = lines.map(([metric]) => Total.Series?.[metric] ?? []);
   const last = Math.max(1, (series[0]?.length ?? 0) - 1);
   const peak = Math.max(0, ...series.flat().map(Number));
-  const end = axisEnd(Math.max(floor, 1.05 * peak), base);
+  const end = capacity ? Math.max(capacity, peak) : axisEnd(Math.max(floor, 1.05 * peak), base);
   const readings = lines.map(([metric, name], index) => {
     const value = cursor === undefined ? Total.Current[metric] : series[index]?.[cursor];
     return h(
@@ -153,7 +159,7 @@ export function charts(history) {
       ? h(
           "div.charts",
           {},
-          CHARTS.map((chart) => figure(chart, usage)),
+          CHARTS.map((chart) => figure(usage.Node ? ofNode(chart, usage.Node) : chart, usage)),
         )
       : empty("No samples yet", h("p", {}, "Nodes measure running tasks every 15 seconds, and keep two hours.")),
   ]);

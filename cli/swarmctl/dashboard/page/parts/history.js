@@ -75,7 +75,7 @@ const entry = (title, item, action, changes) =>
   );
 
 /** @param {Revision} revision */
-const revisionLines = ({ Spec, Digest }) => lines({ ...Spec, Digest: Digest || null }, "");
+const revisionLines = ({ Spec, Digest }) => lines({ ...Spec, Digest: Digest.slice(0, 19) || null }, "");
 
 /** @param {Service} service @returns {import("../api.js").Resource<Revision[]>} */
 const revisionsOf = ({ ID, Version }) => resource(`/swarmd/services/${ID}/revisions?spec=true`, { version: Version });
