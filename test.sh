@@ -32,7 +32,7 @@ die() { printf 'test.sh: %s\n' "$*" >&2; exit 1; }
 
 # shellcheck source=scripts/requirements.sh
 . "$here/scripts/requirements.sh"
-integration_needs="$requirements busybox crun curl iptables rsync runc skopeo ssh systemd-analyze wireguard-go"
+integration_needs="$requirements busybox chromium crun curl git iptables rsync runc skopeo ssh systemd-analyze wireguard-go"
 
 need_python() {
     stamp=$venv/.test
@@ -83,12 +83,26 @@ need_sshd() {
 
 need_registry() { need_program docker-registry usr/bin/docker-registry; }
 
+# They only check the dashboard's page, which has no build step. New releases find new faults in unchanged code.
+page_tools="typescript@5.9.3 @biomejs/biome@2.6.11"
+need_page_tools() {
+    [ "$(cat "$venv/page-tools/installed" 2>/dev/null)" != "$page_tools" ] || return 0
+    need npm
+    say "installing $page_tools into $venv/page-tools"
+    mkdir -p "$venv/page-tools"
+    # shellcheck disable=SC2086 # a list of words
+    npm install --prefix "$venv/page-tools" --loglevel=error --no-save --no-package-lock --no-audit --no-fund --ignore-scripts \
+        $page_tools >/dev/null || die "npm could not install $page_tools"
+    echo "$page_tools" >"$venv/page-tools/installed"
+}
+
 need_root() { [ "$(id -u)" -eq 0 ] || die "$1 needs root: sudo ./test.sh $1"; }
 
 lint() {
     need python3 shellcheck
     need_python
-    say "lint: ruff, mypy, import-linter, shellcheck"
+    need_page_tools
+    say "lint: ruff, mypy, import-linter, shellcheck, biome, tsc"
     "$venv/bin/ruff" check .
     "$venv/bin/ruff" format --check .
     "$venv/bin/mypy"
@@ -96,6 +110,8 @@ lint() {
     rm -f /tmp/lint-imports.$$
     shellcheck -x quickstart.sh test.sh install.sh scripts/*.sh .ci/run examples/hello/*.sh examples/hello/serve \
         integration/real_hosts/traces.sh
+    (cd cli/swarmctl/dashboard && "$venv/page-tools/node_modules/.bin/biome" ci --error-on-warnings .)
+    "$venv/page-tools/node_modules/.bin/tsc" --project cli/swarmctl/dashboard
 }
 
 names_a_test() {

@@ -24,7 +24,7 @@ asyncio.run(assemble())
 print(*sys.modules)
 """
 LOADED_ON_FIRST_USE = {
-    "manager.api.audit", "manager.audit.reading",
+    "manager.api.overview", "manager.api.audit", "manager.audit.reading",
     "prometheus_client", "manager.metrics", "common.metrics.reports", "worker.metrics.monitor",
     "jwt", "manager.access.identity_token", "manager.access.issuer_keys",
     "google.protobuf", "grpclib", "h2", "worker.api.buildkit.control", "worker.api.buildkit.session",
