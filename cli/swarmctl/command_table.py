@@ -23,7 +23,12 @@ GROUPS: Final[Mapping[str, Mapping[str, str]]] = {
     },
     "access": {"access.commands": "create inspect ls port renew revoke whoami", "access.login": "login"},
     "access trust": {"access.trust": "setup create export inspect ls rm"},
+    "backup": {
+        "commands.backups": "cancel check configure disable inspect ls now status unlock",
+        "commands.backup_restore": "restore",
+    },
     "builder": {"build.builder": "prune", "build.command": "build"},
+    "cluster": {"cluster.commands": "setup add create upgrade"},
     "compose": {"commands.compose": "setup build config down exec logs ps pull run up"},
     "config": {"commands.config": "create inspect ls rm"},
     "container": {
@@ -66,7 +71,7 @@ GROUPS: Final[Mapping[str, Mapping[str, str]]] = {
         "commands.stack_deploy": "config deploy logs plan rm rollback",
     },
     "swarm": {
-        "commands.swarm": "init inspect join join-token leave update",
+        "commands.swarm": "init inspect join join-token leave set-address update",
         "commands.swarm_ca": "ca",
         "commands.swarm_keys": "unlock unlock-key",
     },
@@ -147,6 +152,8 @@ OVERVIEW: Final[Mapping[str, Mapping[str, str]]] = {
         "secret": "Manage Swarm secrets",
         "config": "Manage Swarm configs",
         "swarm": "Manage Swarm",
+        "cluster": "Install, join and upgrade hosts over ssh",
+        "backup": "Manage backups of the swarm and its volumes",
         "access": "Manage credentials for the API port",
         "system": "Manage swarmd",
         "lab": "Manage a multi-host test cluster on this machine",

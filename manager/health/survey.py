@@ -7,6 +7,7 @@ from typing import Final
 from common.model.service import Service
 from common.model.volume import copy_id
 from manager.health.access import api_port_problems, credential_problems
+from manager.health.addresses import AddressCheck
 from manager.health.nodes import (
     Managers,
     newest_version,
@@ -16,6 +17,7 @@ from manager.health.nodes import (
 )
 from manager.health.problem import ObjectType, Problem, natural
 from manager.health.services import ServiceCheck
+from manager.restores.problems import restore_problems
 from manager.store.state import State
 from manager.volumes.problems import volume_problems
 
@@ -48,6 +50,7 @@ class Survey:
         if only is None:
             yield from self._check_nodes()
             yield from self._check_access()
+            yield from self._check_backups()
         for service_id in list(state.services) if only is None else [one.id for one in only]:
             if (service := state.services.get(service_id)) is not None:
                 yield from self._check_service(service)
@@ -66,10 +69,13 @@ class Survey:
         nodes = list(state.nodes.values())
         newest = newest_version(nodes)
         self.nodes = len(nodes)
+        addresses = AddressCheck(state.nodes, state.cluster(), managers)
         for node in nodes:
+            self._add(addresses.node_problems(node, has_quorum=self._has_quorum))
             self._add(node_problems(node, state.tasks_of_node(node.id), managers))
             self._add(upgrade_problems(node, newest, state.cluster(), managers))
             yield
+        self._add(addresses.swarm_problems())
 
     def _check_access(self) -> Iterator[None]:
         state = self._state
@@ -82,6 +88,17 @@ class Survey:
             self._add(credential_problems(credential, cluster, self._now))
             yield
 
+    def _check_backups(self) -> Iterator[None]:
+        state = self._state
+        if (config := state.backup.config()) is None:
+            return
+        from manager.health import backups  # noqa: PLC0415 - only with backups
+
+        self._add(backups.backup_problems(state, config, self._now))
+        for node in list(state.nodes.values()):
+            self._add(backups.restic_problems(state, node))
+            yield
+
     def _check_service(self, service: Service) -> Iterator[None]:
         check = ServiceCheck(service, self._state, self._now)
         yield from check.steps()
@@ -92,7 +109,7 @@ class Survey:
         yield
 
     def _check_volumes(self, services: set[str] | None) -> Iterator[None]:
-        for found in list(volume_problems(self._state)):
+        for found in [*volume_problems(self._state), *restore_problems(self._state)]:
             if services is None or not services.isdisjoint(found.services):
                 problem = Problem(
                     type=ObjectType.VOLUME,
