@@ -70,14 +70,12 @@ def measure() -> Iterator[Row]:
 def _rows(
     size: Size, manager: Told, server: int, context: BrowserContext, url: str
 ) -> Iterator[Row]:
+    def browser() -> set[int]:
+        return set(processes.with_descendants([os.getpid()])) - {os.getpid(), manager.pid, server}
+
     def use(reports: int) -> tuple[float, float]:
         """Of manager and swarmctl together, and of the browser."""
-        browser = set(processes.with_descendants([os.getpid()])) - {
-            os.getpid(),
-            manager.pid,
-            server,
-        }
-        groups = [manager.pid, server], browser
+        groups = [manager.pid, server], browser()
         before, started = [*map(_cpu_seconds, groups)], time.monotonic()
         for second in range(1, size.seconds + 1):
             manager.ask("report", reports)
@@ -88,12 +86,24 @@ def _rows(
         )
         return ours, theirs
 
-    loads = []
+    loads, served, rendered = [], [], []
     for _ in range(size.loads):
-        time.sleep(min(size.seconds, 2))  # the manager notices that the last page has left
-        with _open(context, url) as page:
+        with context.new_page() as page:
+            session = context.new_cdp_session(page)
+            session.send("Performance.enable", {"timeDomain": "threadTicks"})
+            time.sleep(min(size.seconds, 2))  # the manager notices that the last page has left
+            before = _cpu_seconds([manager.pid, server])
+            page.goto(url, wait_until="commit")
             loads.append(page.evaluate("shown"))
+            metrics = {
+                one["name"]: one["value"]
+                for one in session.send("Performance.getMetrics")["metrics"]
+            }
+            served.append(1000 * (_cpu_seconds([manager.pid, server]) - before))
+            rendered.append(1000 * metrics["TaskDuration"])
     yield row("dashboard", f"overview of {size.nodes} nodes, {size.tasks} tasks", "ms", loads)
+    yield row("dashboard", "overview, cpu of manager and swarmctl", "ms", served)
+    yield row("dashboard", "overview, cpu of the page's thread", "ms", rendered)
 
     before = _cpu_seconds([server])
     without = {reports: use(reports)[0] for reports in (0, REPORTS_PER_SECOND)}

@@ -5,6 +5,7 @@ import re
 import shlex
 import shutil
 import sys
+import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -13,10 +14,12 @@ import pytest
 from playwright.sync_api import Browser, Page, expect
 
 from cli.swarmctl.parser import bind, split
+from common.model.engine_json import render
 from integration.support.browser import SWARMCTL, Dashboard, chromium, dashboard
 from integration.support.cluster import Cluster, lab
 from integration.support.host import REPOSITORY, wait_for
 from integration.support.links import run
+from manager.backups.last_good import VolumeAge
 
 MANAGERS = ("m1", "m2", "m3")
 HOSTILE = "<img src=x onerror=alert(1)>\"'><script>alert(2)</script>{{7*7}}\u202e" + "W" * 150
@@ -304,6 +307,14 @@ def test_a_stack_is_rolled_back_and_its_node_drained(cluster: Cluster, page: Pag
     volume = page.get_by_role("row", name="shop_data")
     expect(volume.locator("[data-label=Size]")).to_have_text("2 MiB")
     node = volume.locator("[data-label=Node]").inner_text()
+    expect(page.get_by_text("Backups are off")).to_be_visible()
+    saved = VolumeAge(
+        name="shop_data", series="s", node_name=node, services=(), backed_up_at=time.time() - 7300
+    )
+    status = {"Enabled": True, "Volumes": [render(saved)]}
+    page.route("**/backups/status", lambda route: route.fulfill(json=status), times=1)
+    page.reload()
+    expect(volume.locator("[data-label='Last backup']")).to_have_text("2 h ago")
     follow(page, node)
     act(page, "Drain", f"node update --availability drain {node}")
     expect(page.get_by_text("Drained: no tasks are left")).to_be_visible()
@@ -341,7 +352,7 @@ def test_hostile_text_stays_text_in_every_view(
         "none",
         script='echo "$TEXT" >&2; exit 1',
     )
-    m1.wait_running("evil", 1)
+    m1.wait_running("evil")
     m1.ctl(
         "service",
         "update",
@@ -467,6 +478,17 @@ def test_installed_from_a_git_url_it_opens_a_read_only_page_over_ssh(
         expect(page.get_by_role("region", name="Volumes")).not_to_contain_text("Loading")
         expect(page.get_by_text("Read-only")).to_be_visible()
         expect(page.get_by_role("button", name="Drain")).to_have_count(0)
+
+
+def test_charts_have_a_cursor_and_a_range(page: Page):
+    """It comes late, so that the nodes have samples."""
+    follow(page, "m2")
+    page.get_by_role("button", name="1h").click()
+    expect(page).to_have_url(re.compile(r"\?range=1h$"))
+    memory = page.get_by_role("figure").filter(has_text="Memory")
+    expect(memory.locator("path.line")).to_have_attribute("d", re.compile(r"^M[\d. ]+h0"))
+    memory.get_by_role("img").press("ArrowRight")
+    expect(memory.locator("figcaption")).to_have_text(re.compile(r"Memory at [\d:]+.*[MG]iB"))
 
 
 def test_the_page_has_the_rights_of_its_credential(

@@ -8,12 +8,16 @@ import { icon } from "./icons.js";
 import { muted, paged } from "./ui.js";
 
 /** @param {Problem} problem */
-function target({ Type, ID, Name }) {
+export const isAboutData = ({ Type, Kind }) => Type === "volume" || /^(backup|restore)/.test(Kind);
+
+/** @param {Problem} problem */
+function target(problem) {
+  const { Type, ID, Name } = problem;
   const service = swarm.services.get(ID);
   if (service) return serviceHref(service);
   if (Type === "node") return href("nodes", ID);
   if (Type === "volume") return `${href("data")}?${new URLSearchParams({ q: Name })}`;
-  return href(/backup|restore/.test(Type) ? "data" : "nodes");
+  return href(isAboutData(problem) ? "data" : "nodes");
 }
 
 /** @param {Problem[]} problems */

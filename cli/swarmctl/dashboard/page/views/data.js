@@ -2,7 +2,7 @@
 
 import { h } from "../dom.js";
 import { secondsOf } from "../format.js";
-import { problemCard } from "../parts/problems.js";
+import { isAboutData, problemCard } from "../parts/problems.js";
 import { empty, heading, loaded, matching, noMatch, notice, search, when } from "../parts/ui.js";
 import { backupStatus, volumeList, volumeTable } from "../parts/volumes.js";
 import { swarm } from "../swarm.js";
@@ -35,7 +35,7 @@ export function data() {
       found.length ? volumeTable(found) : noMatch(),
     ];
   });
-  const problems = swarm.status?.Problems.filter(({ Type }) => /volume|backup|restore/.test(Type)) ?? [];
+  const problems = swarm.status?.Problems.filter(isAboutData) ?? [];
   return {
     title: "Data",
     content: [heading({ title: "Data", facts, actions: search("Filter volumes") }), problemCard(problems), list],

@@ -6,7 +6,7 @@ import { bytes, count, sentence } from "../format.js";
 import { subscribe } from "../live.js";
 import { charts, usageHistory } from "../parts/charts.js";
 import { meters, nodeBadge, nodeUsage } from "../parts/nodes.js";
-import { problemCard } from "../parts/problems.js";
+import { isAboutData, problemCard } from "../parts/problems.js";
 import { cell, taskTable } from "../parts/tasks.js";
 import {
   bar,
@@ -38,7 +38,8 @@ export function nodes() {
     Version: (one) => one.Version,
     Usage: (one) => meters(usage(one.ID)),
   });
-  const problems = swarm.status?.Problems.filter(({ Type }) => !["service", "volume"].includes(Type)) ?? [];
+  const problems =
+    swarm.status?.Problems.filter((problem) => problem.Type !== "service" && !isAboutData(problem)) ?? [];
   return {
     title: "Nodes",
     content: [
