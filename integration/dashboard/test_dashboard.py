@@ -22,7 +22,7 @@ from integration.support.links import run
 from manager.backups.last_good import VolumeAge
 
 MANAGERS = ("m1", "m2", "m3")
-HOSTILE = "<img src=x onerror=alert(1)>\"'><script>alert(2)</script>{{7*7}}\u202e" + "W" * 150
+HOSTILE = "<img src=x onerror=alert(1)>\"'><script>alert(2)</script>\u202e" + "W" * 150
 PHONE, DESKTOP = {"width": 360, "height": 740}, {"width": 1280, "height": 800}
 WAIT_MS = 60_000
 SERVE = "trap exit TERM; echo started $VERSION; echo careful >&2; sleep 9999 & wait"

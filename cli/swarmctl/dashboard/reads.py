@@ -68,7 +68,7 @@ class Reads:
         if read is None or not query.keys() <= {*read.parameters}:
             raise ApiError(FORBIDDEN, "the dashboard does not relay this request")
         key = path, version, *sorted(query.items())
-        shared = self._shared[key] = self._shared.pop(key, None) or _Shared()
+        shared = self._shared[key] = self._shared.pop(key, _Shared())
         if len(self._shared) > SHARED_MAX:
             del self._shared[next(iter(self._shared))]
         async with shared.lock:

@@ -42,7 +42,7 @@ class Stream(Generic[T]):
         self._lock = threading.Lock()
         """Keeps a connection from being interrupted while it is closed."""
         self._interrupt: Callable[[], None] | None = None
-        self._is_stopped = False
+        self._stopped = threading.Event()
 
     def __enter__(self) -> Self:
         threading.Thread(target=self._run, daemon=True).start()
@@ -50,7 +50,7 @@ class Stream(Generic[T]):
 
     def __exit__(self, *_: object) -> None:
         with self._lock:
-            self._is_stopped = True
+            self._stopped.set()
             if self._interrupt is not None:
                 self._interrupt()
         self._room.release()
@@ -78,13 +78,13 @@ class Stream(Generic[T]):
     def _read(self) -> None:
         with self._client.follow(self._path, **self._query) as (headers, chunks, interrupt):
             with self._lock:
-                if self._is_stopped:
+                if self._stopped.is_set():
                     return
                 self._interrupt = interrupt
             try:
                 for item in self._parse(headers, chunks):
                     self._room.acquire()
-                    if self._is_stopped:
+                    if self._stopped.is_set():
                         return
                     self._put((item,))
             finally:
