@@ -16,7 +16,6 @@ from common.text.wording import and_more
 from manager.store.changes import Change, Update
 from manager.store.state import State
 from manager.volumes.claims import suits
-from manager.volumes.groups import suits_all
 
 SUCCESSORS_PER_ENTRY_MAX = 100
 
@@ -75,6 +74,9 @@ class Placement:
         self._names: dict[tuple[str, str], str] = {}
         """By node and name: the volume that is restored there."""
         self._bytes = Counter[str]()
+        self._suited: dict[object, frozenset[str]] = {}
+        self._own: dict[str, list[Node]] = {}
+        """By lost node: the result of ``_own_nodes``, which can only shrink."""
         for lost in restore.lost_nodes:
             self._origins[lost.successor_id].add(lost.id)
         for volume in volumes:
@@ -108,12 +110,13 @@ class Placement:
             return Placed(node_id=node_id)
         names = sorted({name for volume in group for name in volume.services})
         services = list(filter(None, map(state.service_named, names)))
-        suitable = [node for node in self._nodes if suits_all(services, node)]
-        free = [node for node in suitable if self._can_take(node, group)]
-        best = min(free, key=lambda node: self._rank(node, lost), default=None)
         is_waiting = bool(self._restore.node_wait_seconds)
-        if best is not None and (not is_waiting or self._is_its_own(best, lost)):
-            return Placed(node_id=best.id)
+        nodes = self._own_nodes(lost) if is_waiting else self._nodes
+        suited = [self._suited_ids(service) for service in services]
+        ids = frozenset.intersection(*suited) if suited else None
+        suitable = [node for node in nodes if ids is None or node.id in ids]
+        if free := [node for node in suitable if self._can_take(node, group)]:
+            return Placed(node_id=min(free, key=lambda node: self._rank(node, lost)).id)
         if is_waiting:
             return Placed(waits_for=f"waiting for a node to join in place of {lost.name}")
         return Placed(waits_for=self._why_nowhere(lost, services, suitable), is_blocked=True)
@@ -124,6 +127,18 @@ class Placement:
             for volume in group
             if not volume.is_finished
         )
+
+    def _suited_ids(self, service: Service) -> frozenset[str]:
+        spec = service.spec.task_template
+        if spec.placement not in self._suited:
+            found = frozenset(node.id for node in self._nodes if suits(spec, node))
+            self._suited[spec.placement] = found
+        return self._suited[spec.placement]
+
+    def _own_nodes(self, lost: LostNode) -> list[Node]:
+        known = self._own.get(lost.id, self._nodes)
+        found = self._own[lost.id] = [node for node in known if self._is_its_own(node, lost)]
+        return found
 
     def _is_its_own(self, node: Node, lost: LostNode) -> bool:
         """Whether the node stands for the lost one, or is still vacant and has its role."""
@@ -154,11 +169,7 @@ class Placement:
                 f"it is the copy from {lost.name}, and every suitable node has another copy of that "
                 "name: join another node"
             )
-        unsuited = [
-            one
-            for one in services
-            if not any(suits(one.spec.task_template, n) for n in self._nodes)
-        ] or services
+        unsuited = [one for one in services if not self._suited_ids(one)] or services
         placements = (one.spec.task_template.placement for one in unsuited)
         constraints = sorted({text for one in placements if one for text in one.constraints})
         return (

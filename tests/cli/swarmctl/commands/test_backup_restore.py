@@ -1,11 +1,13 @@
 """backup restore: exit code 0 only when the data is in place."""
 
 import json
+import time
 from pathlib import Path
 from typing import Any
 
 import pytest
 
+from common.model.engine_json import rfc3339
 from tests.cli.swarmctl.conftest import Run
 from tests.support.unix_api import Answer, UnixApi
 
@@ -142,3 +144,15 @@ def test_an_incomplete_swarm_is_no_success(
 def test_wrong_usage_sends_nothing(api: UnixApi, run: Run, words, text) -> None:
     code, _, err = run("backup", "restore", *words)
     assert (code, text in err, api.requests) == (2, True, [])
+
+
+@pytest.mark.parametrize(("age", "code"), [(60, 0), (86400, 1)])
+def test_repeating_a_finished_swarm_restore_succeeds_only_soon_after(
+    api: UnixApi, run: Run, swarm_command: list[str], age: int, code: int
+) -> None:
+    ended = restore("done", "complete", swarm=True) | {"EndedAt": rfc3339(time.time() - age)}
+    api.answer("GET /info", {"Swarm": {"ControlAvailable": True}})
+    api.answer(LIST, [ended])
+    api.answer(RESUME, ended)
+    found, _, err = run(*swarm_command)
+    assert (found, "already restored from backup b1" in err) == (code, bool(code))
