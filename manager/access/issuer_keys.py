@@ -5,7 +5,6 @@ import json
 import logging
 import math
 import ssl
-import urllib.request
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from http import HTTPStatus
@@ -21,7 +20,7 @@ from common.model.access import TrustSpec
 from common.pki.web_tls import client_context
 from common.system.clock import Clock
 from manager.access.identity_token import ALGORITHM
-from manager.access.trust_rules import is_loopback
+from manager.access.proxy import proxy_for
 
 FETCH_SECONDS_MAX: Final = 8.0
 """For both documents. The API port closes an anonymous connection after 20 s."""
@@ -118,14 +117,6 @@ def tls_context(ca: str) -> ssl.SSLContext:
         return client_context(cadata=ca or None)
     except (ssl.SSLError, ValueError, TypeError):
         raise InvalidInputError("the issuer's CA is not a PEM certificate") from None
-
-
-def proxy_for(issuer: URL) -> str | None:
-    """The proxy that ``HTTPS_PROXY`` and ``NO_PROXY`` select. aiohttp's ``trust_env`` would also send ~/.netrc."""
-    proxy = urllib.request.getproxies().get(issuer.scheme)
-    if not proxy or is_loopback(issuer.host or "") or urllib.request.proxy_bypass(issuer.authority):
-        return None
-    return proxy if "://" in proxy else f"http://{proxy}"
 
 
 async def _fetch_keys(spec: TrustSpec) -> dict[str, RSAPublicKey]:

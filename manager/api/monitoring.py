@@ -1,5 +1,6 @@
 """The handlers of metrics, usage and the webhook. Each is imported and created by its first request."""
 
+import random  # noqa: TID251 - only named as a type
 from collections.abc import Callable
 from functools import cached_property
 from typing import TYPE_CHECKING
@@ -7,6 +8,7 @@ from typing import TYPE_CHECKING
 from aiohttp import web
 from aiohttp.typedefs import Handler
 
+from common.ids import id_source
 from common.system.clock import Clock
 from manager.api.interfaces import LocalEngine, SwarmNode
 from manager.api.manager_access import manager_of
@@ -15,6 +17,7 @@ if TYPE_CHECKING:
     from manager.api.metrics import Metrics
     from manager.api.reports import OwnReports
     from manager.api.usage import Usage
+    from manager.api.webhook import Webhooks
     from manager.metrics.node_reports import NodeReports
 
 
@@ -30,8 +33,10 @@ def lazily(find: Callable[[], Handler]) -> Handler:
 class Monitoring:
     """Creates the handlers on first use."""
 
-    def __init__(self, node: SwarmNode, engine: LocalEngine, clock: Clock) -> None:
-        self._node, self._engine, self._clock = node, engine, clock
+    def __init__(
+        self, node: SwarmNode, engine: LocalEngine, clock: Clock, rng: random.Random
+    ) -> None:
+        self._node, self._engine, self._clock, self._rng = node, engine, clock, rng
 
     @cached_property
     def reports(self) -> "OwnReports":
@@ -53,6 +58,13 @@ class Monitoring:
         from manager.api.usage import Usage  # noqa: PLC0415
 
         return Usage(self._node, self._node_reports, self._clock)
+
+    @cached_property
+    def webhook(self) -> "Webhooks":
+        """The webhook's settings."""
+        from manager.api.webhook import Webhooks  # noqa: PLC0415
+
+        return Webhooks(self._node, self._clock, id_source(self._rng))
 
     @cached_property
     def _node_reports(self) -> "NodeReports":

@@ -22,6 +22,7 @@ from common.model.service import Revision, Service
 from common.model.stack import Release, Stack
 from common.model.task import Task, TaskState, TaskStatus
 from common.model.volume import Staleness, StaleReason, VolumeCopy, VolumeMove, copy_id
+from common.model.webhook import Webhook
 from manager.store.changes import (
     KINDS,
     AllocateTask,
@@ -93,6 +94,7 @@ _TABLE_NAMES: Final[Mapping[type, str]] = {
     ImageTag: "image_tags",
     Credential: "credentials",
     TrustRule: "trust_rules",
+    Webhook: "webhooks",
     BackupConfig: "backup_configs",
     Backup: "backups",
     BackupPart: "backup_parts",

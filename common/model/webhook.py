@@ -1,0 +1,50 @@
+"""The webhook that is called when a problem appears or clears, and what it has announced."""
+
+from dataclasses import dataclass, field
+from typing import Final
+
+from common.model.fields import Timestamp
+from common.model.meta import Stored
+
+WEBHOOK_ID: Final = "default"
+"""A swarm has at most one webhook."""
+DEFAULT_DELAY_SECONDS: Final = 60.0
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Alert:
+    """A problem of ``swarmctl status``. ``type``, ``id`` and ``kind`` identify it."""
+
+    type: str
+    id: str
+    kind: str
+    name: str = ""
+    state: str = ""
+    reasons: tuple[str, ...] = ()
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Notification:
+    """One call. Every attempt has the same id and content."""
+
+    id: str
+    created_at: Timestamp = 0.0
+    appeared: tuple[Alert, ...] = ()
+    cleared: tuple[Alert, ...] = ()
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Webhook(Stored):
+    """The API writes ``url`` and ``delay_seconds``; the leader writes the rest."""
+
+    url: str = field(repr=False)
+    """A secret: it is in no response, event or log."""
+    delay_seconds: float = DEFAULT_DELAY_SECONDS
+    """How long a problem must last, or be gone, before it is announced."""
+    announced: tuple[Alert, ...] = ()
+    """The open problems that the receiver knows once ``pending`` is delivered; without state and reasons."""
+    pending: Notification | None = None
+    """Stored before it is sent, so that the next leader neither loses it nor creates another."""
+    delivered_at: Timestamp = 0.0
+    error: str = ""
+    """Why the last attempt failed."""

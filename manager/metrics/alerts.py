@@ -1,0 +1,138 @@
+"""Decides which problems the webhook announces, and writes its messages. Pure."""
+
+from collections import Counter
+from collections.abc import Collection, Container, Hashable, Iterable, Mapping, Sequence
+from dataclasses import replace
+from typing import Any, Final, TypeVar
+
+from common.model.engine_json import rfc3339
+from common.model.webhook import Alert, Notification, Webhook
+from manager.health.problem import Problem
+
+ANNOUNCED_PER_TYPE_MAX: Final = 200
+"""Further problems are announced when others have cleared. Per type, so that many volumes do not hide a node."""
+CHANGES_MAX: Final = 50
+"""Appeared problems, and cleared ones, in one notification."""
+LINES_MAX: Final = 15
+REASONS_MAX: Final = 3
+TEXT_CHARACTERS_MAX: Final = 200
+K = TypeVar("K", bound=Hashable)
+Key = tuple[str, str, str]
+
+
+def key_of(alert: Alert) -> Key:
+    """What identifies a problem; the first two parts identify its object."""
+    return alert.type, alert.id, alert.kind
+
+
+def alert_of(problem: Problem) -> Alert:
+    """The problem with bounded texts: nodes write some of them."""
+    return Alert(
+        type=problem.type.value,
+        id=problem.id[: 2 * TEXT_CHARACTERS_MAX],
+        kind=problem.kind,
+        name=problem.name[:TEXT_CHARACTERS_MAX],
+        state=problem.state[:TEXT_CHARACTERS_MAX],
+        reasons=tuple(reason[:TEXT_CHARACTERS_MAX] for reason in problem.reasons[:REASONS_MAX]),
+    )
+
+
+class Debouncer:
+    """Times how long each problem has been present or absent. A new leader starts with a new one.
+
+    A failing service changes between kinds of problems. So an object that has had any problem for the delay is
+    announced, and its last announced problem clears only when it has had none for the delay.
+    """
+
+    def __init__(self) -> None:
+        self._present: dict[Key, float] = {}
+        self._absent: dict[Key, float] = {}
+        self._failing: dict[tuple[str, str], float] = {}
+        self._healthy: dict[tuple[str, str], float] = {}
+
+    def observe(
+        self, alerts: Iterable[Alert], webhook: Webhook, now: float, *, unsure: Container[str] = ()
+    ) -> tuple[list[Alert], list[Alert]]:
+        """The problems to announce, and those to clear. The list may be incomplete for the types in ``unsure``."""
+        current = {key_of(alert): alert for alert in alerts}
+        announced = {key_of(alert): alert for alert in webhook.announced}
+        gone = [key for key in announced if key not in current and key[0] not in unsure]
+        self._present, self._absent = (
+            _since(self._present, current, now),
+            _since(self._absent, gone, now),
+        )
+        self._failing = _since(self._failing, {key[:2] for key in current}, now)
+        self._healthy = _since(self._healthy, {key[:2] for key in gone} - self._failing.keys(), now)
+        due = now - webhook.delay_seconds
+        known = {key[:2] for key in announced}
+        counts, appeared = Counter(key[0] for key in announced), list[Key]()
+        for key in current:
+            since = self._present[key] if key[:2] in known else self._failing[key[:2]]
+            has_room = len(appeared) < CHANGES_MAX and counts[key[0]] < ANNOUNCED_PER_TYPE_MAX
+            if key not in announced and since <= due and has_room:
+                appeared.append(key)
+                counts[key[0]] += 1
+        still_open = {key[:2] for key in (*appeared, *(announced.keys() & current.keys()))}
+        cleared = [
+            key
+            for key in gone
+            if self._absent[key] <= due
+            and (key[:2] in still_open or self._healthy.get(key[:2], now) <= due)
+        ][:CHANGES_MAX]
+        return [current[key] for key in appeared], [announced[key] for key in cleared]
+
+
+def with_pending(webhook: Webhook, notification: Notification) -> Webhook:
+    """The webhook with a notification to deliver."""
+    cleared = set(map(key_of, notification.cleared))
+    kept = (alert for alert in webhook.announced if key_of(alert) not in cleared)
+    added = (replace(alert, state="", reasons=()) for alert in notification.appeared)
+    return replace(webhook, announced=(*kept, *added), pending=notification)
+
+
+def payload(notification: Notification, swarm_id: str) -> dict[str, Any]:
+    """The JSON body of a call; one without changes is a test."""
+    lines = [
+        *(f"Problem: {_describe(alert)}" for alert in notification.appeared),
+        *(f"Resolved: {_describe(alert)}" for alert in notification.cleared),
+    ] or ["Test: problems of this swarm will be reported here."]
+    if len(lines) > LINES_MAX:
+        lines[LINES_MAX:] = [f"… and {len(lines) - LINES_MAX} more changes"]
+    return {
+        "text": "\n".join([f"Swarm {swarm_id[:12]}", *map(_inert, lines)]),
+        "id": notification.id,
+        "time": rfc3339(int(notification.created_at)),
+        "swarm": swarm_id,
+        "appeared": _rendered(notification.appeared),
+        "cleared": _rendered(notification.cleared),
+    }
+
+
+def _since(before: Mapping[K, float], keys: Collection[K], now: float) -> dict[K, float]:
+    return {key: before.get(key, now) for key in keys}
+
+
+def _describe(alert: Alert) -> str:
+    subject = f"{alert.type} {alert.name}".strip()
+    state = "" if alert.state in ("", alert.kind) else f" ({alert.state})"
+    return " - ".join([f"{subject}: {alert.kind}{state}", *alert.reasons[:1]])
+
+
+def _inert(line: str) -> str:
+    """One line without links or mentions: Slack reads ``<…>`` as markup, and Mattermost ``@name``."""
+    line = line.replace("&", "&amp;").replace("<", "&lt;").replace(">", "&gt;")
+    return " ".join(line.split()).replace("@", "@\N{ZERO WIDTH SPACE}")
+
+
+def _rendered(alerts: Sequence[Alert]) -> list[dict[str, Any]]:
+    return [
+        {
+            "type": alert.type,
+            "id": alert.id,
+            "name": alert.name,
+            "kind": alert.kind,
+            "state": alert.state,
+            "reasons": alert.reasons,
+        }
+        for alert in alerts
+    ]
