@@ -84,6 +84,7 @@ GROUPS: Final[Mapping[str, Mapping[str, str]]] = {
         "commands.volume_archives": "export import",
         "commands.volume_moves": "move use",
     },
+    "webhook": {"commands.webhook": "inspect rm set test"},
 }  # fmt: skip
 """The modules of each group, with their commands. ``join-token`` is the function ``join_token``, ``exec`` is ``exec_``.
 
@@ -147,6 +148,7 @@ OVERVIEW: Final[Mapping[str, Mapping[str, str]]] = {
         "config": "Manage Swarm configs",
         "swarm": "Manage Swarm",
         "access": "Manage credentials for the API port",
+        "webhook": "Manage the webhook that reports problems",
         "system": "Manage swarmd",
         "lab": "Manage a multi-host test cluster on this machine",
     },

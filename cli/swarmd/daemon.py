@@ -115,7 +115,7 @@ class Daemon:
         if options.metrics_addr:
             from cli.swarmd.metrics_listener import metrics_listener  # noqa: PLC0415 - only if it is set
 
-            handler = Monitoring(node, worker, self._clock).metrics.of_this_node
+            handler = Monitoring(node, worker, self._clock, self._rng).metrics.of_this_node
             await stack.enter_async_context(metrics_listener(options.metrics_addr, handler))
         return True
 

@@ -58,7 +58,7 @@ def routes(
     access = Access(node, clock, rng)
     trust = Trust(node, clock, rng)
     jobs = Jobs(node, clock)
-    monitoring = Monitoring(node, engine, clock)
+    monitoring = Monitoring(node, engine, clock, rng)
     stacks = Stacks(node, clock, rng)
     volumes = Volumes(node, clock, rng)
     networks = Networks(node, engine, clock, rng)
@@ -116,6 +116,10 @@ def routes(
                 web.get("/swarmd/usage/nodes/{id}", lazily(lambda: monitoring.usage.of_node)),
                 web.get("/swarmd/usage/services/{id}", lazily(lambda: monitoring.usage.of_service)),
                 web.get("/swarmd/usage/stacks/{name}", lazily(lambda: monitoring.usage.of_stack)),
+                web.get("/swarmd/webhook", lazily(lambda: monitoring.webhook.inspect)),
+                web.post("/swarmd/webhook", lazily(lambda: monitoring.webhook.update)),
+                web.post("/swarmd/webhook/test", lazily(lambda: monitoring.webhook.test)),
+                web.delete("/swarmd/webhook", lazily(lambda: monitoring.webhook.remove)),
                 # credentials
                 web.get("/swarmd/access/port", access.inspect_port),
                 web.post("/swarmd/access/port", access.update_port),

@@ -42,6 +42,10 @@ _RULINGS: Final[Rulings] = {
     ("GET", "/swarmd/usage/nodes/{id}"): ANY_ROLE,
     ("GET", "/swarmd/usage/services/{id}"): ANY_ROLE,
     ("GET", "/swarmd/usage/stacks/{name}"): Ruling(view=True, deploy=_own_stack),
+    ("GET", "/swarmd/webhook"): ADMIN_ONLY,
+    ("POST", "/swarmd/webhook"): ADMIN_ONLY,
+    ("POST", "/swarmd/webhook/test"): ADMIN_ONLY,
+    ("DELETE", "/swarmd/webhook"): ADMIN_ONLY,
     # the swarm
     ("GET", "/swarm"): ANY_ROLE,
     ("POST", "/swarm/init"): ADMIN_ONLY,

@@ -16,6 +16,7 @@ from manager.health.nodes import (
 )
 from manager.health.problem import ObjectType, Problem, natural
 from manager.health.services import ServiceCheck
+from manager.health.webhook import webhook_problems
 from manager.store.state import State
 from manager.volumes.problems import volume_problems
 
@@ -48,6 +49,8 @@ class Survey:
         if only is None:
             yield from self._check_nodes()
             yield from self._check_access()
+            for webhook in state.webhooks.values():
+                self._add(webhook_problems(webhook))
         for service_id in list(state.services) if only is None else [one.id for one in only]:
             if (service := state.services.get(service_id)) is not None:
                 yield from self._check_service(service)

@@ -24,6 +24,7 @@ from common.model.service import Service
 from common.model.stack import Release, Stack
 from common.model.task import NetworkAttachment, Task, TaskState, TaskStatus
 from common.model.volume import VolumeCopy, VolumeMove, VolumeUser
+from common.model.webhook import Webhook
 
 StoredObject = (
     Cluster
@@ -40,6 +41,7 @@ StoredObject = (
     | ImageTag
     | Credential
     | TrustRule
+    | Webhook
     | BackupConfig
     | Backup
     | BackupPart
@@ -59,6 +61,7 @@ KINDS: Mapping[str, type[StoredObject]] = {
     "image_tag": ImageTag,
     "credential": Credential,
     "trust_rule": TrustRule,
+    "webhook": Webhook,
     "backup_config": BackupConfig,
     "backup": Backup,
     "backup_part": BackupPart,
@@ -206,5 +209,5 @@ tagged(Cluster, Node, Service, Task, Secret, Config, Network)
 tagged(Create, Update, Delete, AllocateTask, AssignTask, ExplainTask, SetDesiredState, ObserveTask)
 tagged(VolumeCopy, VolumeMove, ClaimVolume)
 tagged(Stack, Release, ImageTag)
-tagged(Credential, TrustRule)
+tagged(Credential, TrustRule, Webhook)
 tagged(BackupConfig, Backup, BackupPart)

@@ -18,6 +18,7 @@ from common.model.service import Service
 from common.model.stack import Release, Stack
 from common.model.task import Task, TaskState, slot_name, task_name
 from common.model.volume import VolumeCopy, VolumeMove
+from common.model.webhook import Webhook
 from common.system.untracked import untrack
 from common.text.matches import listed
 from manager.store.backup_tables import BackupTables
@@ -77,6 +78,8 @@ class State:
         self._image_tags: dict[str, ImageTag] = {}
         self._credentials: dict[str, Credential] = {}
         self.credentials: Mapping[str, Credential] = self._credentials
+        self._webhooks: dict[str, Webhook] = {}
+        self.webhooks: Mapping[str, Webhook] = self._webhooks
         self._trust_rules: dict[str, TrustRule] = {}
         self.trust_rules: Mapping[str, TrustRule] = self._trust_rules
         self._backup_configs: dict[str, BackupConfig] = {}
@@ -327,6 +330,7 @@ class State:
             "stack": [*self._stacks.values()],
             "release": [*self._releases.values()],
             "image_tag": [*self._image_tags.values()],
+            "webhook": [*self._webhooks.values()],
             "credential": [*self._credentials.values()],
             "trust_rule": [*self._trust_rules.values()],
             "backup_config": [*self._backup_configs.values()],
@@ -395,6 +399,8 @@ class State:
                 _put(self._releases, item)
             case ImageTag():
                 _put(self._image_tags, item)
+            case Webhook():
+                _put(self._webhooks, item)
             case Credential():
                 _put(self._credentials, item)
             case TrustRule():

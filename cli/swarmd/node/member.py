@@ -30,6 +30,7 @@ from cli.swarmd.node.node_tunnel import NodeTunnel
 from cli.swarmd.node.peer_links import PeerLinks, SourceDialer
 from cli.swarmd.node.snapshot_schedule import SnapshotSchedule, take_snapshots
 from cli.swarmd.node.state_directory import Membership, NodePaths
+from cli.swarmd.node.webhook import follow_webhook
 from common.aio.doorbell import Doorbell
 from common.errors import (
     NotLeaderError,
@@ -209,6 +210,9 @@ class Member:
                 )
             ),
             group.create_task(follow_api_port(manager, self.membership, deps.api, deps.clock)),
+            group.create_task(
+                follow_webhook(manager, self.membership.node_id, deps.clock, deps.rng)
+            ),
             group.create_task(manager.run()),
             group.create_task(tell_swarm_events(manager.store, self._deps.events)),
             group.create_task(self.renewal.run()),
