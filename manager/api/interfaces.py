@@ -2,6 +2,7 @@
 
 from collections.abc import (
     AsyncGenerator,
+    AsyncIterator,
     Callable,
     Collection,
     Coroutine,
@@ -9,7 +10,7 @@ from collections.abc import (
     Mapping,
     Sequence,
 )
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from enum import StrEnum
 from typing import TYPE_CHECKING, Any, Protocol
 
@@ -19,12 +20,14 @@ from common.engine_api.network_report import NetworkReport
 from common.engine_api.network_request import WireNetwork
 from common.images.lookup import ImageLookup
 from common.images.reference import Reference
+from common.model.backup import BackupSpec
 from common.model.cluster import ClusterSpec, RootCa
 from common.model.network import Network
 from common.model.node import Availability, ManagerStatus
 from common.pki.renewal import CertificateFacts
 from common.protocol.byte_stream import ByteStream
 from common.protocol.messages import LogLine
+from manager.backups.interfaces import Storage
 from manager.images.listing import SwarmImages
 from manager.store.changes import StoredObject
 from manager.store.state import State
@@ -66,6 +69,17 @@ class JoinRequest:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class AddressRequest:
+    """``POST /swarmd/addresses``: addresses as the user wrote them; "" keeps the current one."""
+
+    advertise_addr: str = ""
+    data_path_addr: str = ""
+    listen_addr: str = ""
+    managers: tuple[str, ...] = ()
+    """``address:port`` of managers that have moved, always with a port."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class SavedState:
     """A saved cluster, validated, ready to be restored."""
 
@@ -76,6 +90,8 @@ class SavedState:
     """The root CA; without a key if it was saved without one."""
     parts: Callable[[], Iterator[bytes]]
     """The parts from ``Replica.snapshot``. Call and iterate in a thread: it reads a file."""
+    unlock_key: str = field(default="", repr=False)
+    """Empty without autolock."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -204,6 +220,14 @@ class RunningManager(Protocol):
         """What is known of the nodes' images; None while another manager leads."""
         ...
 
+    async def open_storage(self, state: State, spec: BackupSpec) -> Storage:
+        """The repositories of backup settings.
+
+        Raises:
+            InvalidInputError: their secrets are of no use.
+        """
+        ...
+
     def managers(self) -> Mapping[str, ManagerStatus]:
         """The status of each manager by node id, as this manager sees it.
 
@@ -255,7 +279,7 @@ class SwarmNode(Protocol):
         ``request.spec`` is ignored.
 
         Raises:
-            InvalidInputError: an address that this machine does not have, or several to choose from.
+            InvalidInputError: an invalid address, or several to choose from.
             UnavailableError: it is part of a swarm already.
         """
         ...
@@ -278,9 +302,18 @@ class SwarmNode(Protocol):
         not members of the new swarm.
 
         Raises:
-            InvalidInputError: an address that this machine does not have, or several to choose from, or the saved state
+            InvalidInputError: an invalid address, or several to choose from, or the saved state
                 cannot be read.
             UnavailableError: it is part of a swarm already.
+        """
+        ...
+
+    async def set_addresses(self, request: AddressRequest) -> None:
+        """Changes this node's addresses, or the addresses at which it finds the managers.
+
+        Raises:
+            InvalidInputError: an address is invalid; nothing was changed.
+            UnavailableError: the node is not an active member, or no manager answers at a given address.
         """
         ...
 
@@ -343,6 +376,14 @@ class LocalEngine(Protocol):
 
         Raises:
             SwarmdError: the registry has none, refuses, or cannot be reached.
+        """
+        ...
+
+    async def load_images(self, archive: AsyncIterator[bytes]) -> None:
+        """Loads the images of an archive, as ``POST /images/load`` does.
+
+        Raises:
+            InvalidInputError: the archive is damaged.
         """
         ...
 
