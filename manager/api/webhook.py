@@ -19,7 +19,6 @@ from manager.api.interfaces import SwarmNode
 from manager.api.parse.raw import body_object
 from manager.api.rollouts import require_feature
 from manager.api.version_check import update_in_sequence
-from manager.ca.roots import ca_cluster
 from manager.metrics.alerts import payload
 from manager.metrics.delivery import checked_url, deliver, origin_of
 from manager.store.changes import Change, Create, Delete, Update
@@ -87,8 +86,9 @@ class Webhooks:
 
     async def _test(self, state: State, url: str, outcome: str = "") -> None:
         message = Notification(id=self._new_id(), created_at=self._clock.now())
+        cluster = state.cluster()
         try:
-            await deliver(url, payload(message, ca_cluster(state).id))
+            await deliver(url, payload(message, "" if cluster is None else cluster.id))
         except UnavailableError as error:  # not 503, which clients would retry on another manager
             raise InvalidInputError(
                 f"{outcome}the test message to {origin_of(url)} failed: {error}"

@@ -13,6 +13,7 @@ from common.model.task import TaskState
 from common.pki.certificate import expiry_in
 from common.services.jobs import last_success_at, pending_run
 from common.services.revisions import awaits_promotion, current_revision
+from manager.backups.last_good import last_good
 from manager.health.nodes import Managers
 from manager.health.survey import Survey
 from manager.metrics.exposition import Families, Labels
@@ -50,7 +51,8 @@ class SwarmSeries:
             is_ready = node.status.state is NodeState.READY
             self._gauge("swarmd_node_ready", "Whether the node is ready.", is_ready, labels)
             yield
-        omitted = sum(max(len(table) - OBJECTS_MAX, 0) for table in (state.services, state.nodes))
+        counts = (len(state.services), len(state.nodes), self._add_backups())
+        omitted = sum(max(count - OBJECTS_MAX, 0) for count in counts)
         self._gauge("swarmd_objects_omitted", "Objects beyond the limit of a scrape.", omitted)
 
     def _add_problems(self) -> None:
@@ -87,6 +89,21 @@ class SwarmSeries:
                     {"credential": one.name},
                 )
                 self._gauge(name, "When the credential expires.", one.expires_at, labels)
+
+    def _add_backups(self) -> int:
+        """Returns the number of volumes that backups include."""
+        good = last_good(self._state)
+        if good is None:
+            return 0
+        name = "swarmd_backup_last_success_timestamp_seconds"
+        self._gauge(name, "Start of the last complete backup; 0: none.", good.swarm_at)
+        name = "swarmd_volume_backup_last_success_timestamp_seconds"
+        for volume in good.volumes[:OBJECTS_MAX]:
+            labels = {"volume": volume.name, "node_name": volume.node_name}
+            self._gauge(
+                name, "Start of the volume's last backup; 0: none.", volume.backed_up_at, labels
+            )
+        return len(good.volumes)
 
     def _add_counts(self) -> Iterator[None]:
         """The gauges of dockerd's managers."""

@@ -15,6 +15,7 @@ from common.metrics.reports import (
     EngineReport,
     MetricsReport,
 )
+from common.model.backup import CONFIG_ID, Backup, BackupConfig, BackupOutcome, BackupSpec
 from common.model.node import NodeState
 from common.model.service import JobStatus, OneOff, ReplicatedJob, UpdateState, UpdateStatus
 from common.model.stack import STACK_LABEL
@@ -170,6 +171,20 @@ async def test_the_last_success_of_a_job_outlives_its_run(swarm, failures):
     assert found["swarmd_job_last_success_timestamp_seconds"] == [({"service": "report"}, 110)]
     assert found["swarmd_job_last_run_failed"] == [({"service": "report"}, failures > 0)]
     assert "swarmd_service_desired_replicas" not in found
+
+
+async def test_only_a_complete_backup_is_a_success(swarm):
+    name = "swarmd_backup_last_success_timestamp_seconds"
+    assert name not in await scrape(swarm, "swarm")
+    await swarm.add(BackupConfig(id=CONFIG_ID, spec=BackupSpec(repository="/r")))
+    assert (await scrape(swarm, "swarm"))[name] == [({}, 0)]
+    for at, outcome in enumerate(
+        (BackupOutcome.COMPLETE, BackupOutcome.PARTIAL, BackupOutcome.FAILED), 100
+    ):
+        await swarm.add(
+            Backup(id=str(at), repository="/r", started_at=at, outcome=outcome, snapshot_id="s")
+        )
+    assert (await scrape(swarm, "swarm"))[name] == [({}, 100)]
 
 
 async def test_objects_beyond_the_limit_are_counted(swarm, monkeypatch):

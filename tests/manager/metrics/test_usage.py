@@ -13,7 +13,6 @@ from manager.api import usage
 from manager.metrics import node_reports
 from manager.metrics.usage_history import window_of
 from tests.support.builders import node, service, task
-from tests.support.fake_swarm import NODE_ID
 from worker.metrics.history import Subject
 
 PATH = "/swarmd/usage/services/web"
@@ -89,8 +88,9 @@ async def test_the_overview_does_not_wait_for_a_node_that_hangs(swarm, workers, 
         node("old", features=("jobs",)),
     )
     found = {}
-    while not all(found.get(name, {}).get("Usage") for name in (NODE_ID, "w1", "w2")):
-        found = {one["ID"]: one for one in (await swarm.get("/swarmd/usage"))["Nodes"]}
+    async with asyncio.timeout(node_reports.RESPONSE_SECONDS_MAX - 1):
+        while not all(found.get(name, {}).get("Usage") for name in ("w1", "w2")):
+            found = {one["ID"]: one for one in (await swarm.get("/swarmd/usage"))["Nodes"]}
     assert found["w1"]["Usage"]["MemoryTotal"] == 4000
     assert {
         name: (found[name]["Usage"], found[name]["Error"]) for name in ("hung", "down", "old")

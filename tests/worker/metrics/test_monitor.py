@@ -184,17 +184,17 @@ def test_a_container_can_give_its_interfaces_any_name():
 
 def test_the_hosts_traffic_is_counted_once():
     inner = [
-        Interface(1, "lo"),
-        Interface(2, "swarmd0", "bridge", alias=ALIAS),
-        Interface(3, "v1", "veth", master=2),
+        Interface(index=1, name="lo"),
+        Interface(index=2, name="swarmd0", kind="bridge", alias=ALIAS),
+        Interface(index=3, name="v1", kind="veth", master=2),
     ]
     bond = [
-        Interface(4, "eno1", master=5),
-        Interface(5, "bond0", "bond"),
-        Interface(6, "wg0", "wireguard"),
+        Interface(index=4, name="eno1", master=5),
+        Interface(index=5, name="bond0", kind="bond"),
+        Interface(index=6, name="wg0", kind="wireguard"),
     ]
     assert procfs.uplink_names([*inner, *bond]) == {"eno1"}
-    assert procfs.uplink_names([*inner, Interface(4, "eth0", "veth")]) == {"eth0"}
+    assert procfs.uplink_names([*inner, Interface(index=4, name="eth0", kind="veth")]) == {"eth0"}
 
 
 def test_idle_and_stolen_time_are_not_cpu_use():

@@ -1,0 +1,1 @@
+"""Metrics with a real Prometheus, resource usage, and the webhook."""
