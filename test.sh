@@ -45,9 +45,10 @@ need_python() {
     cp pyproject.toml "$venv/.quickstart"
 }
 
-# One program of a Debian package, not installed: the package would start a service, or change this host's firewall.
+# Programs of a Debian package, not installed: the package would start a service, or change this host's firewall.
 need_program() {
-    package=$1 path=$2 name=${2##*/}
+    package=$1 name=${2##*/}
+    shift
     PATH=$PATH:$venv/bin
     command -v "$name" >/dev/null && return
     command -v apt-get >/dev/null || die "missing on this host: $name"
@@ -56,7 +57,7 @@ need_program() {
     update_lists
     (
         cd "$venv/unpacked" && apt download "$package" 2>/dev/null &&
-            dpkg-deb -x "$package"_*.deb . && mv "$path" "$venv/bin/$name"
+            dpkg-deb -x "$package"_*.deb . && mv "$@" "$venv/bin/"
     ) || die "could not download $name"
     rm -rf "$venv/unpacked"
 }
@@ -93,6 +94,8 @@ need_sshd() {
     need_program openssh-server usr/sbin/sshd
     ! command -v apt-get >/dev/null || need libwrap.so.0 # of Debian's
 }
+
+need_prometheus() { need_program prometheus usr/bin/prometheus usr/bin/promtool; }
 
 need_registry() { need_program docker-registry usr/bin/docker-registry; }
 
@@ -139,6 +142,7 @@ integration() {
     need_backup_tools
     need_registry
     need_sshd
+    need_prometheus
     say "integration tests: real containers, real networks"
     if [ $# -gt 0 ]; then
         names_a_test "$@" || set -- integration "$@"

@@ -22,7 +22,7 @@ LONGEST = (
     "test_services", "test_runtime", "test_mesh", "test_swarmctl", "test_stack_application", "test_one_writer",
     "test_real_software", "test_published_ports", "test_former_release", "test_autolock", "test_install",
     "test_through_a_follower", "test_lost_hosts", "test_unable_nodes", "test_node_loss", "test_root_rotation",
-    "test_images_survive_kill", "test_start_faults", "test_other_firewalls",
+    "test_images_survive_kill", "test_start_faults", "test_other_firewalls", "test_monitoring",
 )  # fmt: skip
 """These files come first, so that none of them runs alone at the end of a run with several processes."""
 
