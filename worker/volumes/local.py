@@ -278,7 +278,9 @@ class LocalVolumes:
         if slot is not None and not mount.source:
             wanted = await slot_volume(self._records, wanted, slot, mount.target)
         name = wanted.name
-        async with self._locked_for_use(name):
+        # Only its first holder may fill it. Others must not wait: an update creates a task before it stops the old one.
+        lock = self._records.lock(name) if self.users(name) else self._locked_for_use(name)
+        async with lock:
             self.hold(name, container_id, is_task=is_task)
             if mount.source or slot is not None:
                 await self._check_usable(name, container_id)
@@ -287,10 +289,13 @@ class LocalVolumes:
             if name not in self._records.by_name:
                 await self._records.create(wanted, source, mount.target)
             elif self.users(name) == {container_id} and not self.assigned.is_frozen(name):
-                self._refuse_moved((name,))
-                volume = self._records.by_name[name]
-                await on_disk(self._disk.fill_empty, volume, source, mount.target)
+                await self._fill_empty(name, source, mount.target)
         return VolumePlace(name=name, path=self.path(name))
+
+    async def _fill_empty(self, name: str, layers: Sequence[str], target: str) -> None:
+        if name not in self._backed_up:  # its last holder has only just gone
+            with self.writing((name,)):
+                await on_disk(self._disk.fill_empty, self._records.by_name[name], layers, target)
 
     async def _check_usable(self, name: str, container_id: str) -> None:
         """Refuses a volume that does not have the data that the container expects. The caller holds its lock."""

@@ -365,7 +365,9 @@ async def test_nothing_begins_to_write_while_a_backup_holds_a_volume(tmp_path: P
     await volumes.acquire(mount("db"), "c1", layers=[])
     with volumes.backing_up(["db"]):
         start = asyncio.create_task(volumes.begin("db", "c1", destination="/d", read_only=False))
-        await volumes.acquire(mount("other"), "c2", layers=[])
+        await volumes.acquire(
+            mount("db"), "next", layers=[]
+        )  # as an update does before it stops c1
         with pytest.raises(UnavailableError, match="being backed up"), volumes.writing(["db"]):
             pass
         assert volumes.is_idle("db")
