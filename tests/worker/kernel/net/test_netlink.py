@@ -13,8 +13,11 @@ def windows_only(family, packed): raise OSError("not here")
 socket.inet_ntop = windows_only
 from worker.kernel.net import netlink
 netlink.interfaces()
+netlink.set_up(1, mtu=1400)
 assert "pyroute2" not in sys.modules
-netlink.set_up(1, mtu=netlink.interface("lo").mtu)
+assert netlink.interface("lo").mtu == 1400 and netlink.addresses()
+netlink.remove_address(1, netlink.Address("127.0.0.1/8"))
+assert not netlink.addresses()
 """
 
 
@@ -45,4 +48,4 @@ async def test_a_thread_may_ask_while_a_loop_runs_elsewhere() -> None:
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="needs root")
 def test_pyroute2_is_imported_late_and_whatever_another_library_does_to_the_socket_module() -> None:
-    subprocess.run([sys.executable, "-c", BROKEN_BY_ANOTHER], check=True)
+    subprocess.run(["unshare", "--net", sys.executable, "-c", BROKEN_BY_ANOTHER], check=True)
