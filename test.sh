@@ -32,7 +32,7 @@ die() { printf 'test.sh: %s\n' "$*" >&2; exit 1; }
 
 # shellcheck source=scripts/requirements.sh
 . "$here/scripts/requirements.sh"
-integration_needs="$requirements busybox crun curl iptables restic rsync runc skopeo ssh systemd-analyze wireguard-go"
+integration_needs="$requirements busybox chromium crun curl git iptables restic rsync runc skopeo ssh systemd-analyze wireguard-go"
 
 need_python() {
     stamp=$venv/.test
@@ -45,9 +45,10 @@ need_python() {
     cp pyproject.toml "$venv/.quickstart"
 }
 
-# One program of a Debian package, not installed: the package would start a service, or change this host's firewall.
+# Programs of a Debian package, not installed: the package would start a service, or change this host's firewall.
 need_program() {
-    package=$1 path=$2 name=${2##*/}
+    package=$1 name=${2##*/}
+    shift
     PATH=$PATH:$venv/bin
     command -v "$name" >/dev/null && return
     command -v apt-get >/dev/null || die "missing on this host: $name"
@@ -56,7 +57,7 @@ need_program() {
     update_lists
     (
         cd "$venv/unpacked" && apt download "$package" 2>/dev/null &&
-            dpkg-deb -x "$package"_*.deb . && mv "$path" "$venv/bin/$name"
+            dpkg-deb -x "$package"_*.deb . && mv "$@" "$venv/bin/"
     ) || die "could not download $name"
     rm -rf "$venv/unpacked"
 }
@@ -109,14 +110,30 @@ need_sshd() {
     ! command -v apt-get >/dev/null || need libwrap.so.0 # of Debian's
 }
 
+need_prometheus() { need_program prometheus usr/bin/prometheus usr/bin/promtool; }
+
 need_registry() { need_program docker-registry usr/bin/docker-registry; }
+
+# They only check the dashboard's page, which has no build step. New releases find new faults in unchanged code.
+page_tools="typescript@5.9.3 @biomejs/biome@2.6.11"
+need_page_tools() {
+    [ "$(cat "$venv/page-tools/installed" 2>/dev/null)" != "$page_tools" ] || return 0
+    need npm
+    say "installing $page_tools into $venv/page-tools"
+    mkdir -p "$venv/page-tools"
+    # shellcheck disable=SC2086 # a list of words
+    npm install --prefix "$venv/page-tools" --loglevel=error --no-save --no-package-lock --no-audit --no-fund --ignore-scripts \
+        $page_tools >/dev/null || die "npm could not install $page_tools"
+    echo "$page_tools" >"$venv/page-tools/installed"
+}
 
 need_root() { [ "$(id -u)" -eq 0 ] || die "$1 needs root: sudo ./test.sh $1"; }
 
 lint() {
     need python3 shellcheck
     need_python
-    say "lint: ruff, mypy, import-linter, shellcheck"
+    need_page_tools
+    say "lint: ruff, mypy, import-linter, shellcheck, biome, tsc"
     "$venv/bin/ruff" check .
     "$venv/bin/ruff" format --check .
     "$venv/bin/mypy"
@@ -124,6 +141,8 @@ lint() {
     rm -f /tmp/lint-imports.$$
     shellcheck -x quickstart.sh test.sh install.sh scripts/*.sh .ci/run examples/hello/*.sh examples/hello/serve \
         cli/swarmctl/cluster/remote/*.sh integration/real_hosts/*.sh
+    (cd cli/swarmctl/dashboard && "$venv/page-tools/node_modules/.bin/biome" ci --error-on-warnings .)
+    "$venv/page-tools/node_modules/.bin/tsc" --project cli/swarmctl/dashboard
 }
 
 names_a_test() {
@@ -155,6 +174,7 @@ integration() {
     need_newest_python
     need_registry
     need_sshd
+    need_prometheus
     say "integration tests: real containers, real networks"
     if [ $# -gt 0 ]; then
         names_a_test "$@" || set -- integration "$@"

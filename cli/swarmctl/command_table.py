@@ -13,6 +13,7 @@ GROUPS: Final[Mapping[str, Mapping[str, str]]] = {
         "root": "setup",
         "commands.audit": "audit",
         "commands.completion": "completion",
+        "dashboard.command": "dashboard",
         "commands.help": "help",
         "commands.inspect": "inspect",
         "commands.status": "status",
@@ -89,6 +90,7 @@ GROUPS: Final[Mapping[str, Mapping[str, str]]] = {
         "commands.volume_archives": "export import",
         "commands.volume_moves": "move use",
     },
+    "webhook": {"commands.webhook": "inspect rm set test"},
 }  # fmt: skip
 """The modules of each group, with their commands. ``join-token`` is the function ``join_token``, ``exec`` is ``exec_``.
 
@@ -154,12 +156,14 @@ OVERVIEW: Final[Mapping[str, Mapping[str, str]]] = {
         "cluster": "Install, join and upgrade hosts over ssh",
         "backup": "Manage backups of the swarm and its volumes",
         "access": "Manage credentials for the API port",
+        "webhook": "Manage the webhook that reports problems",
         "system": "Manage swarmd",
         "lab": "Manage a multi-host test cluster on this machine",
     },
     "Commands": {
         "audit": "Show who changed what, and which requests were refused",
         "completion": "Generate the completion script for a shell",
+        "dashboard": "Open a dashboard of the swarm in the browser",
         "events": "Get real time events from the server",
         "inspect": "Return low-level information on swarmd objects",
         "help": "Show the help of a command",
