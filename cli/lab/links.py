@@ -185,11 +185,11 @@ class Port:
             "link set eth0 up",
         ]
         ip(namespace, lines)
-        run("ip", "-n", self.client, "link", "set", self._name, "master", BRIDGE, "up")
+        run("ip", "-n", self.client, "link", "set", "dev", self._name, "master", BRIDGE, "up")
 
     def unplug(self) -> None:
         """Removes the link."""
-        run("ip", "-n", self.client, "link", "del", self._name, check=False)
+        run("ip", "-n", self.client, "link", "del", "dev", self._name, check=False)
 
     def erase(self) -> None:
         """Does nothing: the port is removed with the host's namespace."""
