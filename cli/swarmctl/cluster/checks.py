@@ -143,6 +143,12 @@ def _duplicates(target: Target, targets: Sequence[Target], swarm: Swarm | None) 
     hostname = target.facts.hostname
     earlier = [other for other in _before(target, targets) if other.is_new]
     for other in earlier:
+        if (other.facts.hostname, other.address) == (hostname, target.address):
+            yield (
+                f"has the same host name and address as {other.name} ({hostname}, {target.address}): name each host "
+                "only once, or give this one its own host name and advertise-addr"
+            )
+            return
         if other.facts.hostname == hostname:
             yield f"has the same host name as {other.name}, {hostname}: change it with hostnamectl set-hostname"
     for node in swarm.nodes.values() if swarm else ():

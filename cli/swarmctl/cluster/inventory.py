@@ -59,12 +59,14 @@ def load(name: str) -> Inventory:
     """The saved inventory, or an empty one."""
     path = path_of(name)
     try:
-        saved = json.loads(path.read_bytes())
-        hosts = {parse_host(host).destination: str(node) for host, node in saved["Hosts"].items()}
-        return Inventory(name, str(saved["ClusterID"]), hosts)
+        match json.loads(path.read_bytes()):
+            case {"ClusterID": str(cluster_id), "Hosts": dict(saved)}:
+                hosts = {parse_host(host).destination: str(node) for host, node in saved.items()}
+                return Inventory(name, cluster_id, hosts)
+        raise ValueError('expected {"ClusterID": "ID", "Hosts": {"USER@HOST": "NODE-ID"}}')
     except FileNotFoundError:
         return Inventory(name)
-    except (ValueError, KeyError, TypeError, AttributeError) as error:
+    except ValueError as error:
         raise failure(
             f"{path} is invalid ({error}): correct it, or remove it and name the hosts with --member"
         ) from None

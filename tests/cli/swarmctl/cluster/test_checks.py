@@ -35,6 +35,7 @@ SECOND_HOST = {
     "an older release": (bare(2, release="0.1.0-2025"), None),
     "the same host name": (bare(2, hostname="h1"), "same host name as root@h1"),
     "the same address": (bare(2, ssh_address="10.0.0.1"), "same address as root@h1"),
+    "one host under two names": (bare(2, hostname="h1", ssh_address="10.0.0.1"), "only once"),
     "behind NAT": (bare(2, ssh_address="10.0.0.1", advertise="192.0.2.2"), None),
     "through a tunnel": (bare(2, ssh_address="127.0.0.1"), "root@h2,advertise-addr=IP"),
     "no address": (bare(2, ssh_address=""), "an unknown address"),

@@ -89,6 +89,9 @@ def test_a_file_that_was_edited(run):
     assert inventory.load("default") == saved
     path.write_text('{"ClusterID": "id", "Hosts": {"-oOption=x": ""}}')
     assert f"{path} is invalid" in run("cluster", "upgrade")[2]
+    for text in ("[]", '{"Hosts": {}}', '{"ClusterID": null, "Hosts": {}}'):
+        path.write_text(text)
+        assert 'is invalid (expected {"ClusterID"' in run("cluster", "upgrade")[2]
 
 
 def test_the_archive_has_the_installer_and_no_tests_or_bytecode():
