@@ -51,10 +51,10 @@ def cluster_create(machines: Machines) -> str:
         assert not any(host.ask("ls -d /opt/swarmd") for host in hosts)
 
         began = time.monotonic()
-        assert "1450-byte packets between 3 nodes" in swarmctl(
-            "cluster", "create", "--open-firewall", *flags
-        )
+        output = swarmctl("cluster", "create", "--open-firewall", *flags)
         took = time.monotonic() - began
+        assert "1450-byte packets between 3 nodes" in output
+        assert output.count("restic is not installed") == len(hosts)  # their mirror lacks it
         listed = swarmctl(
             "-H", "ssh://root@h1", "node", "ls", "--format", "{{.Status}} {{.ManagerStatus}}"
         )

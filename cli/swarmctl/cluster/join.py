@@ -17,6 +17,7 @@ from cli.swarmctl.cluster.inventory import Inventory
 from cli.swarmctl.cluster.overlay_test import check_overlay
 from cli.swarmctl.cluster.ports import Ports, can_probe
 from cli.swarmctl.cluster.release import Release
+from cli.swarmctl.cluster.restic import warn_of_missing_restic
 from cli.swarmctl.cluster.rollout import node_problem
 from cli.swarmctl.cluster.ssh import HostError
 from cli.swarmctl.cluster.survey import Survey, survey
@@ -75,6 +76,7 @@ def join_hosts(
         _must_pass(ports.problems(probed))
     new = {target.name: target for target in targets if target.is_new}
     fleet.each(new, lambda name: _install(fleet, release, new[name]))
+    warn_of_missing_restic(fleet, [target for target in targets if target.role])
     if len(probed) < len(targets):
         _must_pass(
             ports.problems(
@@ -164,6 +166,8 @@ def _plan(found: Survey, release: Release, request: JoinRequest) -> Iterator[str
         if target.is_new and not target.facts.runs(release.digest):
             packages = target.facts.missing_packages
             steps += [f"install the packages {packages}"] if packages else []
+            if not target.facts.has_restic and target.facts.package_manager == "apt-get":
+                steps.append("install restic")
             steps.append(f"install {release}")
         if target.is_new:
             steps.append(

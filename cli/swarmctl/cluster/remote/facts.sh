@@ -43,6 +43,7 @@ fact install_command "$(install_command)"
 fact missing_packages "$(for thing in $(missing_of $requirements); do package_of "$thing"; done | sort -u | xargs)"
 fact missing_tools "$(missing_of flock gzip tar)"
 fact has_usable_python "$usable_python"
+fact has_restic "$(! has restic || echo yes)"
 
 release=$(readlink /opt/swarmd/current)
 fact release "${release#releases/}"

@@ -57,7 +57,7 @@ class Hosts:
     def __init__(self, monkeypatch, roles):
         self.swarm, self.steps, self.after = swarm_of(roles), [], {}
         self.upgraded, self.silent, self.broken = set(), set(), set()
-        self.seconds = 0.0
+        self.seconds, self.has_restic = 0.0, True
         for module in (survey, upgrade):
             monkeypatch.setattr(module, "inspect_host", self.inspect)
             monkeypatch.setattr(module, "fetch_swarm", self.fetch_swarm)
@@ -82,7 +82,11 @@ class Hosts:
     def inspect(self, session, _release):
         cluster = "ours" if self.swarm.nodes[session.id].manager_address else ""
         return member(
-            session.id[1:], cluster=cluster, digest="new" if session.id in self.upgraded else ""
+            session.id[1:],
+            cluster=cluster,
+            digest="new" if session.id in self.upgraded else "",
+            has_restic=self.has_restic,
+            install_command="apt-get install",
         ).facts
 
     def fetch_swarm(self, session):
@@ -119,6 +123,10 @@ class Session:
 
     def connect(self):
         pass
+
+    def run(self, _line):
+        """The check for restic: the installer has installed it everywhere but on n2."""
+        return "missing" if self.id == "n2" else ""
 
     def api(self):
         return contextlib.nullcontext(self)
@@ -209,3 +217,12 @@ def test_a_node_that_joins_during_the_upgrade_is_not_reported_as_upgraded(hosts)
     grown = replace(hosts.swarm, nodes=swarm_of("LMMWW").nodes)
     hosts.after["restart n2"] = lambda: setattr(hosts, "swarm", grown)
     assert "joined during the upgrade" in problems_of(hosts)["h5"]
+
+
+def test_a_failed_installation_of_restic_is_a_warning(hosts, capsys):
+    hosts.has_restic = False
+    hosts.run()
+    (warning,) = (line for line in capsys.readouterr().out.splitlines() if "restic" in line)
+    assert warning.startswith("WARNING: root@h2: restic is not installed")
+    assert "run apt-get install restic there" in warning
+    assert len(hosts.restarted) == 4
