@@ -59,17 +59,21 @@ def load(name: str) -> Inventory:
     """The saved inventory, or an empty one."""
     path = path_of(name)
     try:
-        match json.loads(path.read_bytes()):
-            case {"ClusterID": str(cluster_id), "Hosts": dict(saved)}:
-                hosts = {parse_host(host).destination: str(node) for host, node in saved.items()}
-                return Inventory(name, cluster_id, hosts)
-        raise ValueError('expected {"ClusterID": "ID", "Hosts": {"USER@HOST": "NODE-ID"}}')
+        return _parse(name, path.read_bytes())
     except FileNotFoundError:
         return Inventory(name)
     except ValueError as error:
         raise failure(
             f"{path} is invalid ({error}): correct it, or remove it and name the hosts with --member"
         ) from None
+
+
+def _parse(name: str, content: bytes) -> Inventory:
+    match json.loads(content):
+        case {"ClusterID": str(cluster_id), "Hosts": dict(saved)}:
+            hosts = {parse_host(host).destination: str(node) for host, node in saved.items()}
+            return Inventory(name, cluster_id, hosts)
+    raise ValueError('expected {"ClusterID": "ID", "Hosts": {"USER@HOST": "NODE-ID"}}')
 
 
 def save(inventory: Inventory) -> None:
