@@ -199,11 +199,13 @@ switch_to() {
     done
 }
 
-# A client waits at the socket for as long as swarmd does not run: so each question has an end of its own.
+# A client waits at the socket while swarmd is not running. An attempt may use all the remaining time: a host may be slow.
 answers() {
     deadline=$(($(date +%s) + answer_seconds))
-    until timeout 10 env -u SWARM_HOST -u DOCKER_HOST "$(opt)/current/bin/swarmctl" version >/dev/null 2>&1; do
-        [ "$(date +%s)" -lt "$deadline" ] || return 1
+    left=$answer_seconds
+    until timeout "$left" env -u SWARM_HOST -u DOCKER_HOST "$(opt)/current/bin/swarmctl" version >/dev/null 2>&1; do
+        left=$((deadline - $(date +%s)))
+        [ "$left" -gt 0 ] || return 1
         sleep 1
     done
 }
