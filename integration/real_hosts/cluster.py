@@ -79,7 +79,7 @@ def cluster_upgrade(machines: Machines) -> str:
     token = first.ask("swarmctl swarm join-token -q manager")
     for host in others:
         host.write("/root/token", token)
-        host.run(
+        host.run_until(  # an emulated manager may answer its first request too late
             f"swarmctl swarm join --token $(cat /root/token) --advertise-addr {host.address} {first.address}:2377"
         )
     for host in hosts:
