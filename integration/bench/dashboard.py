@@ -1,8 +1,8 @@
 """How fast the dashboard's overview appears in a large swarm, and what open pages cost.
 
 The manager is a real one without workers, so its nodes report no usage. Each load is a new tab while no other is open:
-the manager computes the whole overview, and the browser has nothing cached. It ends with the frame that has all cells.
-CPU use is measured with and without pages while task reports arrive, and the difference is what the pages cost.
+the manager computes the whole overview, and the browser has nothing cached. The first frame fills the screen, and a
+later one has all cells. What open pages cost is the difference in CPU time with and without them.
 """
 
 import os
@@ -24,14 +24,15 @@ PERCENT = "% of a core"
 REPORTS_PER_SECOND = 10
 WAIT_MS = 300_000
 WATCH = """
-window.shown = new Promise((resolve) => {
+const drawn = (cells) => new Promise((resolve) => {
   const observer = new MutationObserver(() => {
-    if (document.querySelectorAll("a.cell").length < %d) return;
+    if (document.querySelectorAll("a.cell").length < cells) return;
     observer.disconnect();
     setTimeout(() => resolve(performance.now())); // the page renders in a frame; this runs after it
   });
   observer.observe(document, { childList: true, subtree: true });
 });
+window.shown = Promise.all([drawn(1), drawn(%d)]);
 """
 
 
@@ -101,7 +102,9 @@ def _rows(
             }
             served.append(1000 * (_cpu_seconds([manager.pid, server]) - before))
             rendered.append(1000 * metrics["TaskDuration"])
-    yield row("dashboard", f"overview of {size.nodes} nodes, {size.tasks} tasks", "ms", loads)
+    first, whole = zip(*loads, strict=True)
+    yield row("dashboard", f"overview of {size.nodes} nodes, {size.tasks} tasks", "ms", first)
+    yield row("dashboard", "overview, also the cells below the screen", "ms", whole)
     yield row("dashboard", "overview, cpu of manager and swarmctl", "ms", served)
     yield row("dashboard", "overview, cpu of the page's thread", "ms", rendered)
 

@@ -4,6 +4,7 @@ import json
 import re
 import shlex
 import shutil
+import signal
 import sys
 import time
 from collections.abc import Iterator
@@ -489,6 +490,24 @@ def test_charts_have_a_cursor_and_a_range(page: Page):
     expect(memory.locator("path.line")).to_have_attribute("d", re.compile(r"^M[\d. ]+h0"))
     memory.get_by_role("img").press("ArrowRight")
     expect(memory.locator("figcaption")).to_have_text(re.compile(r"Memory at [\d:]+.*[MG]iB"))
+
+
+def test_a_hidden_tab_disconnects_and_does_not_trust_its_old_state(page: Page, served: Dashboard):
+    show = """(hidden) => {
+        Object.defineProperty(document, "hidden", { value: hidden, configurable: true });
+        document.dispatchEvent(new Event("visibilitychange"));
+    }"""
+    expect(page.locator(".verdict")).to_be_visible()
+    served.process.send_signal(signal.SIGSTOP)
+    try:
+        with page.expect_websocket():
+            page.evaluate(f"() => [true, false].forEach({show})")
+        expect(page.get_by_role("heading", level=1)).to_have_text(
+            "The state of the swarm is unknown"
+        )
+    finally:
+        served.process.send_signal(signal.SIGCONT)
+    expect(page.get_by_text("Live from m1")).to_be_visible()
 
 
 def test_the_page_has_the_rights_of_its_credential(

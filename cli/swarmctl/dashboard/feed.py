@@ -29,6 +29,7 @@ class Feed:
         self._overview: Json = {}
         self._version, self._change = 0, ""
         """The number of changes so far, and the latest one."""
+        self._is_change_whole = False
         self._changed, self._demand = asyncio.Event(), asyncio.Condition()
         self._pages = 0
 
@@ -50,7 +51,8 @@ class Feed:
             while True:
                 changed, version = self._changed, self._version
                 if self._overview:
-                    await send(self._change if sent == version - 1 else _encode(self._overview))
+                    is_enough = sent == version - 1 or self._is_change_whole
+                    await send(self._change if is_enough else _encode(self._overview))
                     sent = version
                 await changed.wait()
         finally:
@@ -105,7 +107,8 @@ class Feed:
 
     def _apply(self, message: Json) -> None:
         """A message with ``Client`` is the first of a connection, and replaces everything."""
-        if "Client" in message:
+        self._is_change_whole = "Client" in message
+        if self._is_change_whole:
             self._overview = {}
         for key, value in message.items():
             if key not in TABLES:

@@ -28,7 +28,9 @@ export async function request(path, body, headers = {}) {
     headers: { ...headers, Authorization: `Bearer ${token()}`, "Content-Type": "application/json" },
     body: body && JSON.stringify(body),
   }).catch(() => {
-    throw new Error(UNREACHABLE);
+    throw new Error(
+      path.startsWith("actions/") ? `The action may or may not have been applied: ${UNREACHABLE}` : UNREACHABLE,
+    );
   });
   const answer = await response.json().catch(() => null);
   if (response.ok && answer !== null) return answer;

@@ -31,6 +31,10 @@ function flat(children, result) {
 
 /** Makes the children of an element match their descriptions. @param {Element} parent @param {(VNode | string)[]} children */
 export function patch(parent, children) {
+  if (!parent.hasChildNodes()) {
+    for (const child of children) update(parent.appendChild(create(child)), child);
+    return;
+  }
   const wanted = identities(children);
   const present = [...parent.childNodes];
   const before = identities(present.map((node) => described.get(node) ?? ""));

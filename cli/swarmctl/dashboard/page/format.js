@@ -1,17 +1,18 @@
-// Numbers, times and names as text.
+// Numbers, times and names as text. Intl is avoided: loading its data would delay the first frame.
 
-const collator = new Intl.Collator("en", { numeric: true });
-const TIME = new Intl.DateTimeFormat(undefined, { timeStyle: "medium", hourCycle: "h23" });
-const DATE_AND_TIME = new Intl.DateTimeFormat(undefined, { dateStyle: "medium", timeStyle: "long" });
+/** @param {string} name */
+const natural = (name) => name.toLowerCase().replace(/\d+/g, (digits) => digits.padStart(12, "0"));
 
 /** Sorts w2 before w10. @param {{Name: string}} a @param {{Name: string}} b */
-export const byName = (a, b) => collator.compare(a.Name, b.Name);
+export const byName = (a, b) => (natural(a.Name) < natural(b.Name) ? -1 : 1);
 
 /** @param {number} number @param {string} noun */
-export const count = (number, noun) => `${number.toLocaleString("en")} ${noun}${number === 1 ? "" : "s"}`;
+export const count = (number, noun) =>
+  `${String(number).replace(/\B(?=(\d{3})+$)/g, ",")} ${noun}${number === 1 ? "" : "s"}`;
 
-/** @param {string} text */
-export const sentence = (text) => text.charAt(0).toUpperCase() + text.slice(1);
+/** Capitalizes the first word, unless it looks like a name. @param {string} text */
+export const sentence = (text) =>
+  text.replace(/^(?!swarmd|swarmctl)[a-z](?=[a-z]*(:? |$))/, (letter) => letter.toUpperCase());
 
 /** @param {number} value */
 export function bytes(value) {
@@ -37,10 +38,10 @@ export const secondsOf = (moment = 0) =>
   Math.max(0, typeof moment === "number" ? moment : Date.parse(moment) / 1000 || 0);
 
 /** @param {number} seconds */
-export const clockTime = (seconds) => TIME.format(1000 * seconds);
+export const clockTime = (seconds) => new Date(1000 * seconds).toTimeString().slice(0, 8);
 
 /** @param {number} seconds */
-export const dateAndTime = (seconds) => DATE_AND_TIME.format(1000 * seconds);
+export const dateAndTime = (seconds) => `${new Date(1000 * seconds).toDateString()} ${clockTime(seconds)}`;
 
 /** Quotes a word for a POSIX shell. @param {string} word */
 export const shellWord = (word) => (/^[\w.=:/@-]+$/.test(word) ? word : `'${word.replaceAll("'", "'\\''")}'`);

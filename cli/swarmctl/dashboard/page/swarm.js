@@ -2,7 +2,10 @@
 
 import { listen } from "./api.js";
 import { byName } from "./format.js";
-import { subscribe } from "./live.js";
+import { redraw, subscribe } from "./live.js";
+
+const RESUME_MS = 2000;
+const SILENCE_MS = 15000;
 
 export const swarm = {
   /** @type {SwarmStatus | undefined} */
@@ -29,8 +32,27 @@ const NONE = [];
 /** The manager's time, in seconds: this machine's clock may be off. */
 export const now = () => Date.now() / 1000 + clockOffset;
 
+/** Silence also makes the copy out of date: swarmctl may be suspended, or slow to connect for a tab that was hidden. */
 export function followSwarm() {
-  subscribe("overview", () => ({ state: null, stop: listen("overview", apply, (reason) => apply({ Error: reason })) }));
+  subscribe("overview", () => {
+    const onSilence = () => {
+      if (swarm.status) swarm.error ||= "the manager's updates are not arriving";
+      redraw();
+    };
+    let timer = setTimeout(onSilence, RESUME_MS);
+    /** @param {OverviewMessage} message */
+    const receive = (message) => {
+      clearTimeout(timer);
+      timer = setTimeout(onSilence, SILENCE_MS);
+      apply(message);
+    };
+    const close = listen("overview", receive, (reason) => apply({ Error: reason }));
+    const stop = () => {
+      clearTimeout(timer);
+      close();
+    };
+    return { state: null, stop };
+  });
 }
 
 /** @param {OverviewMessage} message */

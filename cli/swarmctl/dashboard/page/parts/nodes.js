@@ -73,8 +73,8 @@ export const taskCells = memoized((/** @type {Task[]} */ all) => {
   return h("ul.node-services", {}, rows);
 });
 
-/** @param {SwarmNode} node @param {ReturnType<typeof nodeUsage>} usage */
-export const nodeColumn = (node, usage) =>
+/** @param {SwarmNode} node @param {ReturnType<typeof nodeUsage>} usage @param {boolean} withTasks */
+export const nodeColumn = (node, usage, withTasks) =>
   h(
     "article.card.node",
     { key: node.ID, class: node.State === "down" && "down", "aria-label": node.Name },
@@ -85,5 +85,5 @@ export const nodeColumn = (node, usage) =>
       h("p.facts", {}, dotted(sentence(node.Role), node.Address)),
       meters(usage(node.ID)),
     ),
-    taskCells(tasksOf(node.ID)),
+    withTasks && taskCells(tasksOf(node.ID)),
   );

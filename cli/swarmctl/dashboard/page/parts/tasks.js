@@ -17,7 +17,7 @@ export function legend(tasks) {
   /** @type {Map<string, number>} */
   const counts = new Map();
   for (const { Condition, Ended } of tasks) if (!Ended) counts.set(Condition, (counts.get(Condition) ?? 0) + 1);
-  const entries = [...counts].sort(([a], [b]) => a.localeCompare(b));
+  const entries = [...counts].sort(([a], [b]) => (a < b ? -1 : 1));
   return h(
     "ul.legend",
     {},

@@ -2,6 +2,7 @@
 
 import { h } from "../dom.js";
 import { count } from "../format.js";
+import { redraw, subscribe } from "../live.js";
 import { activity } from "../parts/activity.js";
 import { icon } from "../parts/icons.js";
 import { nodeColumn, nodeUsage, taskCells } from "../parts/nodes.js";
@@ -11,6 +12,15 @@ import { dotted, notice, paged, section } from "../parts/ui.js";
 import { allNodes, currentTasksOf, swarm, tasksOf } from "../swarm.js";
 
 const COLUMNS_PER_PAGE = 60;
+const FIRST_COLUMNS = 12;
+
+/** The first frame draws only the tasks of the columns at the top; the next one draws the rest. */
+function filledColumns() {
+  const frames = subscribe("frames", () => ({ state: { count: 0 }, stop() {} }));
+  if (frames.count++ > 0) return Number.POSITIVE_INFINITY;
+  redraw();
+  return FIRST_COLUMNS;
+}
 
 /** @param {SwarmStatus} status @returns {[string, string]} the tone and the headline */
 function verdict({ ProblemCount }) {
@@ -31,6 +41,7 @@ export function overview() {
   const [tone, headline] = verdict(status);
   const [nodes, more] = paged(allNodes(), COLUMNS_PER_PAGE);
   const usage = nodeUsage();
+  const filled = filledColumns();
   const totals = dotted(
     count(swarm.nodes.size, "node"),
     count(status.Managers, "manager"),
@@ -61,7 +72,7 @@ export function overview() {
           h(
             "div.nodes",
             {},
-            nodes.map((node) => nodeColumn(node, usage)),
+            nodes.map((node, index) => nodeColumn(node, usage, index < filled)),
             unplaced(),
           ),
           more,
