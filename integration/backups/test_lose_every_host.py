@@ -50,6 +50,7 @@ def test_every_acknowledged_row_is_served_by_new_hosts(tmp_path: Path) -> None:
         assert resumed.returncode == 0, output
         assert f"{VOLUME} on w1: restored" in output
         assert new.server().node == "w1"
+        assert "swarm restore" in manager.ctl("audit").stdout
         tasks = manager.engine.get("/tasks", filters='{"service":["shop_migrate"]}')
         assert [task["ID"] for task in tasks] == [task["ID"] for task in migrations]
 

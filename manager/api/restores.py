@@ -94,7 +94,8 @@ class Restores:
         """``POST /swarmd/restores``."""
         store = ClientStore(self._node, request)
         body = parse(_VolumesRequest, body_object(await read_json(request)), "the request")
-        audit_object(request, ",".join(body.volumes)[:NAME_CHARS_MAX])
+        names = ",".join(body.volumes)[:NAME_CHARS_MAX]
+        audit_object(request, names)
         audit_detail(request, "replace" if body.replace else "")
         password, environment = _credentials(store.state)
         key_of = partial(volume_key, await asyncio.to_thread(derive_root_key, password))
@@ -114,6 +115,7 @@ class Restores:
             return started.changes
 
         await update_in_sequence(store, decide)
+        audit_object(request, names, started.restore_id)
         shown = render_restore(store.state, _find(store.state, started.restore_id))
         return json_response(
             {**shown, "Warnings": started.warnings}, status=201 if started.changes else 200

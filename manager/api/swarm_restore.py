@@ -11,6 +11,7 @@ import random  # noqa: TID251 - only named as a type
 import tempfile
 from collections.abc import AsyncIterator, Awaitable, Callable
 from dataclasses import dataclass, field, replace
+from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any, Final
 
@@ -29,7 +30,7 @@ from common.errors import (
 from common.ids import id_source
 from common.model.backup import ImageBackup
 from common.model.cluster import Cluster
-from common.model.engine_json import parse, rfc3339
+from common.model.engine_json import parse
 from common.pki.tokens import new_token
 from common.restic.client import Restic, Snapshot
 from common.restic.errors import Failure, ResticError
@@ -125,7 +126,7 @@ class SwarmRestore:
         send: Send,
     ) -> None:
         (manifest, snapshot_id), (init, decisions) = found, wanted
-        started = rfc3339(float(int(manifest.started_at)))
+        started = _moment(manifest.started_at)
         await send({"Status": f"Restoring backup {manifest.id} of {started} ({manifest.outcome})"})
         file = await _download_state(restic, manifest)
         state = await asyncio.to_thread(read_saved, file)
@@ -196,14 +197,16 @@ async def _find_manifest(restic: Restic, reference: str) -> tuple[Manifest, str]
     if reference != LATEST:
         found = [one for one in manifests if _backup_id(one).startswith(reference)]
     if len({_backup_id(one) for one in found}) != 1:
-        newest = (
-            f"{_backup_id(one)} ({rfc3339(float(int(one.time)))})" for one in manifests[::-1][:10]
-        )
+        newest = (f"{_backup_id(one)} ({_moment(one.time)})" for one in manifests[::-1][:10])
         raise NotFoundError(
             f"backup {reference[:100]} {'is ambiguous' if found else 'not found'}",
             hint=f"the newest backups are {', '.join(newest)}",
         )
     return parse_manifest(await restic.read_file(found[-1].id, MANIFEST_FILE)), found[-1].id
+
+
+def _moment(seconds: float) -> str:
+    return f"{datetime.fromtimestamp(seconds, UTC):%Y-%m-%d %H:%M:%S} UTC"
 
 
 def _backup_id(snapshot: Snapshot) -> str:

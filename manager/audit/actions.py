@@ -94,6 +94,7 @@ ACTIONS: Final = {
         "POST /swarmd/backups/unlock": "backup unlock",
         "POST /swarmd/backups/{id}/cancel": "backup cancel",
         "POST /swarmd/restores": "restore start",
+        "POST /swarmd/restores/swarm": "swarm restore",
         "POST /swarmd/restores/{id}/resume": "restore resume",
         "DELETE /swarmd/restores/{id}": "restore cancel",
         "POST /containers/prune": "container prune",
@@ -121,7 +122,6 @@ ACTIONS: Final = {
     "GET /swarm": Action("swarm inspect", Kind.TOKENS),
     **_rows(Kind.TRANSFER, {
         "GET /swarm/snapshot": "swarm snapshot save",
-        "POST /swarmd/restores/swarm": "swarm restore",
         "GET /containers/{id}/export": "container export",
         "GET /volumes/{name}/export": "volume export",
         "POST /volumes/{name}/import": "volume import",

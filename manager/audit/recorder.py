@@ -13,7 +13,13 @@ from manager.audit.clients import is_tunnel, peer_of
 from manager.audit.record import Client, Result
 from manager.audit.trail import Auditor, Trail, outcome_of, trail_of
 
-_BECOMING_MANAGER: Final = ("swarm init", "swarm join", "swarm unlock", "swarm snapshot restore")
+_BECOMING_MANAGER: Final = (
+    "swarm init",
+    "swarm join",
+    "swarm unlock",
+    "swarm snapshot restore",
+    "swarm restore",
+)
 
 
 class Recorder:

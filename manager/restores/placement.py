@@ -66,7 +66,7 @@ class Placement:
     """Places the groups of one restore, one after the other."""
 
     def __init__(self, state: State, restore: Restore, volumes: Collection[VolumeRestore]) -> None:
-        self._state, self._restore = state, restore
+        self._state = state
         self._lost = {lost.id: lost for lost in restore.lost_nodes}
         self._nodes = [node for node in state.nodes.values() if can_restore(node)]
         self._origins: dict[str, set[str]] = defaultdict(set)
@@ -87,9 +87,9 @@ class Placement:
                 successor_id = self._lost[volume.lost_node_id].successor_id
                 self._names.setdefault((successor_id, volume.name), volume.id)
 
-    def place(self, group: Sequence[VolumeRestore]) -> Placed:
-        """The node for the volumes of a group that have none."""
-        placed = self._choose(group)
+    def place(self, group: Sequence[VolumeRestore], *, only_own: bool) -> Placed:
+        """The node for the volumes of a group that have none; ``only_own``: no node that stands for another."""
+        placed = self._choose(group, only_own=only_own)
         for volume in group if placed.node_id else ():
             if volume.node_id not in self._state.nodes and not volume.is_finished:
                 reserved = self._lost[volume.lost_node_id].successor_id, volume.name
@@ -104,20 +104,19 @@ class Placement:
             self._names[node_id, volume.name] = volume.id
             self._bytes[node_id] += 1 + (volume.source.size_bytes if volume.source else 0)
 
-    def _choose(self, group: Sequence[VolumeRestore]) -> Placed:
+    def _choose(self, group: Sequence[VolumeRestore], *, only_own: bool) -> Placed:
         state, lost = self._state, self._lost[group[0].lost_node_id]
         if node_id := next((one.node_id for one in group if one.node_id in state.nodes), ""):
             return Placed(node_id=node_id)
         names = sorted({name for volume in group for name in volume.services})
         services = list(filter(None, map(state.service_named, names)))
-        is_waiting = bool(self._restore.node_wait_seconds)
-        nodes = self._own_nodes(lost) if is_waiting else self._nodes
+        nodes = self._own_nodes(lost) if only_own else self._nodes
         suited = [self._suited_ids(service) for service in services]
         ids = frozenset.intersection(*suited) if suited else None
         suitable = [node for node in nodes if ids is None or node.id in ids]
         if free := [node for node in suitable if self._can_take(node, group)]:
             return Placed(node_id=min(free, key=lambda node: self._rank(node, lost)).id)
-        if is_waiting:
+        if only_own:
             return Placed(waits_for=f"waiting for a node to join in place of {lost.name}")
         return Placed(waits_for=self._why_nowhere(lost, services, suitable), is_blocked=True)
 

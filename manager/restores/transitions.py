@@ -217,12 +217,18 @@ class _Look:
                 groups[volume.group].append(volume)
         placement = Placement(self._state, self._restore, self._volumes)
         claimed_first = sorted(groups.items(), key=lambda item: not item[1][0].users)
-        placed, count = {}, 0
-        for key, group in claimed_first:
-            placed[key] = placement.place(group)
-            count += bool(placed[key].node_id)
-            if count == CHANGES_PER_LOOK_MAX:
-                break
+        placed, count = dict[str, Placed](), 0
+        # Every group gets a node of its own, if it can, before any takes that of another.
+        for only_own in (True,) if self._restore.node_wait_seconds else (True, False):
+            for key, group in claimed_first:
+                if key in placed and placed[key].node_id:
+                    continue
+                found = placement.place(group, only_own=only_own)
+                if found.node_id or not only_own or self._restore.node_wait_seconds:
+                    placed[key] = found
+                count += bool(found.node_id)
+                if count == CHANGES_PER_LOOK_MAX:
+                    return placed
         return placed
 
     def _step(

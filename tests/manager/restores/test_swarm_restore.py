@@ -168,17 +168,18 @@ async def test_only_caches_and_external_volumes_start_without_a_backup() -> None
         assert [len(new.running(name)) for name in ("agent", "exporter")] == [1, 1]
 
 
-async def test_with_fewer_nodes_the_surplus_copy_of_a_name_waits() -> None:
+@pytest.mark.parametrize(("host", "seed"), [("m1", 1), ("n1", 1), ("n1", 2), ("n1", 3), ("n1", 4)])
+async def test_with_fewer_nodes_the_surplus_copy_of_a_name_waits(host: str, seed: int) -> None:
     async with swarm() as old:
         await old.join("m1", Role.MANAGER)
         await old.join("w1")
         await old.create("agent", "logs", mode=Global())
         await old.write("a")
         saved = old.back_up()
-    async with restored(saved, Decisions(node_wait_seconds=0.0)) as new:
-        await new.join("m1", Role.MANAGER)
+    async with restored(saved, Decisions(node_wait_seconds=0.0), seed=seed) as new:
+        await new.join(host, Role.MANAGER)
         await new.clock.advance(30)
-        assert new.running("agent") == {"0@m1": ["a logs m1"]}
+        assert new.running("agent") == {f"0@{host}": ["a logs m1"]}
         [problem] = restore_problems(new.state)
         assert "every suitable node has another copy" in problem.reason
         await new.join("x")
