@@ -19,6 +19,7 @@ from common.model.backup import (
     PartPhase,
     VolumeBackup,
 )
+from common.restic.errors import is_outage
 from manager.backups import parts
 from manager.store.changes import Change, Delete, Update
 from manager.store.state import State
@@ -106,12 +107,17 @@ def volume_results(state: State, backup: Backup) -> list[VolumeBackup]:
 def _begin_parts(
     state: State, backup: Backup, active: Sequence[BackupPart], now: float, new_id: NewId
 ) -> Iterator[Verdict]:
-    """A service is stopped on one node at a time."""
+    """A retry comes before the other parts of its node. A service is stopped on one node at a time."""
     planned = {volume.series: volume for volume in backup.volumes}
     busy = {part.node_id for part in active if part.is_assigned}
     stopped = {key for part in active if part.is_assigned for key in part.stops}
+    outages = {
+        part.node_id: part.error
+        for part in state.backup.parts_of(backup.id)
+        if part.phase is PartPhase.FAILED and is_outage(part.progress.error)
+    }
     changes = 0
-    for part in active:
+    for part in sorted(active, key=lambda one: -one.attempt):
         if len(busy) >= NODES_AT_ONCE_MAX or changes >= CHANGES_MAX:
             return
         if part.phase is not PartPhase.WAITING or part.node_id in busy:
@@ -121,8 +127,10 @@ def _begin_parts(
             changes += len(moved)
             yield Verdict(changes=moved)
             continue
-        begun = parts.begin(state, part, now)
+        begun = parts.begin(state, part, now, outages.get(part.node_id, ""))
         if not isinstance(begun, BackupPart):
+            if part.attempt > 1 and begun <= now + parts.RETRY_SECONDS:
+                busy.add(part.node_id)
             yield Verdict(look_again_at=begun)
         elif not begun.is_assigned or stopped.isdisjoint(begun.stops):
             if begun.is_assigned:

@@ -24,7 +24,8 @@ asyncio.run(assemble())
 print(*sys.modules)
 """
 LOADED_ON_FIRST_USE = {
-    "manager.api.audit", "manager.audit.reading",
+    "manager.api.overview", "manager.api.audit", "manager.audit.reading",
+    "prometheus_client", "manager.metrics", "common.metrics.reports", "worker.metrics.monitor",
     "manager.api.backups", "manager.backups.runner", "manager.backups.transitions", "manager.health.backups",
     "jwt", "manager.access.identity_token", "manager.access.issuer_keys",
     "google.protobuf", "grpclib", "h2", "worker.api.buildkit.control", "worker.api.buildkit.session",
