@@ -25,7 +25,7 @@ from common.system.clock import SystemClock
 from common.system.log import set_up_logging
 from common.text.numbers import seconds
 from common.version import VERSION
-from manager.api.monitoring import Monitoring
+from manager.api.monitoring import Monitoring, lazily
 from manager.audit.log import AuditLog
 from worker.images.sharing.rate import bytes_per_second
 from worker.node import WorkerNode, WorkerOptions
@@ -115,7 +115,8 @@ class Daemon:
         if options.metrics_addr:
             from cli.swarmd.metrics_listener import metrics_listener  # noqa: PLC0415 - only if it is set
 
-            handler = Monitoring(node, worker, self._clock, self._rng).metrics.of_this_node
+            monitoring = Monitoring(node, worker, self._clock, self._rng)
+            handler = lazily(lambda: monitoring.metrics.of_this_node)
             await stack.enter_async_context(metrics_listener(options.metrics_addr, handler))
         return True
 
