@@ -22,6 +22,7 @@ from common.errors import SwarmdError
 from common.events import EventLog
 from common.ids import system_random
 from common.system.clock import SystemClock
+from common.system.heap import trimmed_heap
 from common.system.log import set_up_logging
 from common.text.numbers import seconds
 from common.version import VERSION
@@ -118,6 +119,7 @@ class Daemon:
             monitoring = Monitoring(node, worker, self._clock, self._rng)
             handler = lazily(lambda: monitoring.metrics.of_this_node)
             await stack.enter_async_context(metrics_listener(options.metrics_addr, handler))
+        self._events.on_event = await stack.enter_async_context(trimmed_heap(self._clock))
         return True
 
     def _on_shutdown(self) -> None:

@@ -2,6 +2,7 @@
 
 import random  # noqa: TID251 - only named as a type
 from collections.abc import Awaitable, Callable, Iterable
+from functools import cache
 
 from aiohttp import web
 
@@ -69,6 +70,12 @@ def routes(
 
         return await handler.read_audit(request, node, audit, clock)
 
+    @cache
+    def overview() -> _Handler:
+        from manager.api.overview.handler import Overview  # noqa: PLC0415 - only for a dashboard
+
+        return Overview(node, clock).get
+
     def backups(name: str) -> _Handler:
         async def handle(request: web.Request) -> web.StreamResponse:
             from manager.api.backups import Backups  # noqa: PLC0415 - only with backups
@@ -120,6 +127,7 @@ def routes(
         # brings the state up to date itself, if it has to
         web.post("/services/create", services.create),
         web.get("/swarmd/problems", Problems(node, clock).list),
+        web.get("/swarmd/overview", lazily(overview)),
         web.get("/swarmd/reports/metrics", lazily(lambda: monitoring.reports.get_metrics)),
         web.get("/swarmd/reports/usage", lazily(lambda: monitoring.reports.get_usage)),
         web.get("/swarmd/reports/history", lazily(lambda: monitoring.reports.get_history)),

@@ -1,7 +1,7 @@
 """Interfaces, addresses and routes of the calling thread's network namespace.
 
 For operations on the host. Bridges are created, addresses added and links deleted by ``worker.kernel.net.links``; the
-changes here are made through pyroute2. Lists are read without it: it decodes every attribute, which takes most of the
+rare changes here use pyroute2. Lists are read without it: it decodes every attribute, which takes most of the
 time on a host with many links.
 
 Only threads without a running event loop may make changes, since pyroute2 runs its own loop. The library is imported by
@@ -31,6 +31,7 @@ from worker.kernel.net.links import (
     IFLA_MTU,
     RTM_GETLINK,
     RTMSG,
+    up,
 )
 from worker.kernel.net.netlink_socket import (
     Message,
@@ -129,9 +130,9 @@ def addresses(version: int = 4) -> Sequence[HostAddress]:
 
 
 def set_up(index: int, *, mtu: int) -> None:
-    """Brings a link up with this MTU."""
-    with _kernel() as kernel:
-        kernel.link("set", index=index, mtu=mtu, state="up")
+    """Brings a link up with this MTU; without pyroute2, because every daemon does this for its bridge."""
+    with NetlinkSocket() as kernel:
+        kernel.run([up("", u32(IFLA_MTU, mtu), index=index)])
 
 
 def remove_address(index: int, address: AnyAddress) -> None:
