@@ -20,6 +20,7 @@ MODULES: Mapping[str, str] = {
     "images": "integration.bench.images",
     "stacks": "integration.bench.stacks",
     "dashboard": "integration.bench.dashboard",
+    "metrics": "integration.bench.metrics",
     "swarmctl": "integration.bench.swarmctl",
     "growth": "integration.bench.growth",
     "deploys": "integration.bench.deploys",
