@@ -18,7 +18,7 @@ usage: ./test.sh [all | lint | unit [PYTEST ARGS…] | integration [PYTEST ARGS�
                                                   managers, false alarms under CPU load, kill -9 at every step of a start,
                                                   PostgreSQL through updates, faults and volume moves (stateful), 30 pipeline
                                                   steps a round under load (releases) and an upgrade
-       ./test.sh vm [--list] [NAME…]              Debian virtual machines: install, reboot, power cut, other firewalls, AppArmor
+       ./test.sh vm [--list] [NAME…]              Debian virtual machines: install, reboot, power cut, other firewalls, AppArmor, arm64
 
   all (the default) is lint, unit and integration. Integration, bench and chaos need root: they create their own
   network namespaces, mounts and cgroups, and clean up after themselves. The test of ./quickstart.sh acts on
@@ -45,9 +45,10 @@ need_python() {
     cp pyproject.toml "$venv/.quickstart"
 }
 
-# One program of a Debian package, not installed: the package would start a service, or change this host's firewall.
+# Programs of a Debian package, not installed: the package would start a service, or change this host's firewall.
 need_program() {
-    package=$1 path=$2 name=${2##*/}
+    package=$1 name=${2##*/}
+    shift
     PATH=$PATH:$venv/bin
     command -v "$name" >/dev/null && return
     command -v apt-get >/dev/null || die "missing on this host: $name"
@@ -56,7 +57,7 @@ need_program() {
     update_lists
     (
         cd "$venv/unpacked" && apt download "$package" 2>/dev/null &&
-            dpkg-deb -x "$package"_*.deb . && mv "$path" "$venv/bin/$name"
+            dpkg-deb -x "$package"_*.deb . && mv "$@" "$venv/bin/"
     ) || die "could not download $name"
     rm -rf "$venv/unpacked"
 }
@@ -108,6 +109,8 @@ need_sshd() {
     need_program openssh-server usr/sbin/sshd
     ! command -v apt-get >/dev/null || need libwrap.so.0 # of Debian's
 }
+
+need_prometheus() { need_program prometheus usr/bin/prometheus usr/bin/promtool; }
 
 need_registry() { need_program docker-registry usr/bin/docker-registry; }
 
@@ -171,6 +174,7 @@ integration() {
     need_newest_python
     need_registry
     need_sshd
+    need_prometheus
     say "integration tests: real containers, real networks"
     if [ $# -gt 0 ]; then
         names_a_test "$@" || set -- integration "$@"
@@ -213,7 +217,7 @@ vm() {
     need_python
     if [ "${1:-}" != --list ]; then
         need_root vm
-        need busybox git mkfs.ext4 mmdebstrap qemu-img qemu-system-x86_64 ssh
+        need busybox depmod git mkfs.ext4 mmdebstrap qemu-img qemu-system-aarch64 qemu-system-x86_64 ssh
     fi
     "$venv/bin/python" -m integration.real_hosts "$@"
 }

@@ -17,6 +17,7 @@ from manager.health.nodes import (
 )
 from manager.health.problem import ObjectType, Problem, natural
 from manager.health.services import ServiceCheck
+from manager.health.webhook import webhook_problems
 from manager.restores.problems import restore_problems
 from manager.store.state import State
 from manager.volumes.problems import volume_problems
@@ -50,6 +51,8 @@ class Survey:
         if only is None:
             yield from self._check_nodes()
             yield from self._check_access()
+            for webhook in state.webhooks.values():
+                self._add(webhook_problems(webhook))
             yield from self._check_backups()
         for service_id in list(state.services) if only is None else [one.id for one in only]:
             if (service := state.services.get(service_id)) is not None:

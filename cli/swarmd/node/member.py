@@ -32,6 +32,7 @@ from cli.swarmd.node.node_tunnel import NodeTunnel
 from cli.swarmd.node.peer_links import PeerLinks, SourceDialer
 from cli.swarmd.node.snapshot_schedule import SnapshotSchedule, take_snapshots
 from cli.swarmd.node.state_directory import Membership, NodePaths
+from cli.swarmd.node.webhook import follow_webhook
 from common.aio.doorbell import Doorbell
 from common.errors import (
     NotLeaderError,
@@ -224,7 +225,7 @@ class Member:
                 await manager.log.stop()
 
     async def _run_tasks(self, manager: Manager, group: asyncio.TaskGroup) -> None:
-        deps, node_keys = self._deps, self._paths.node_keys
+        deps, node_keys, me = self._deps, self._paths.node_keys, peer_of(self.membership)
         tasks = [
             group.create_task(follow_autolock(manager.store, node_keys, deps.clock, deps.rng)),
             group.create_task(follow_features(manager.store, self._paths, deps.clock)),
@@ -238,9 +239,14 @@ class Member:
                 )
             ),
             group.create_task(follow_api_port(manager, self.membership, deps.api, deps.clock)),
+            group.create_task(
+                follow_webhook(manager, self.membership.node_id, deps.clock, deps.rng)
+            ),
             group.create_task(manager.run()),
-            group.create_task(keep_raft_address(manager, self.tls, self._links.hints, deps.clock)),
-            group.create_task(self._notify_workers(manager)),
+            group.create_task(
+                keep_raft_address(manager, me, self.tls, self._links.hints, deps.clock)
+            ),
+            group.create_task(self._notify_workers(manager, me)),
             group.create_task(tell_swarm_events(manager.store, self._deps.events)),
             group.create_task(self.renewal.run()),
             group.create_task(self._tunnel.run()),
@@ -265,9 +271,9 @@ class Member:
                 task.cancel()
             await asyncio.wait(tasks)
 
-    async def _notify_workers(self, manager: Manager) -> None:
+    async def _notify_workers(self, manager: Manager, me: Peer) -> None:
         if former := self.history.former:
-            await notify_workers(manager, self.tls, former, self._deps.clock, self._deps.rng)
+            await notify_workers(manager, me, self.tls, former, self._deps.clock, self._deps.rng)
             self.history = replace(self.history, former=())
             self._save_history(self.history)
             self.set_lost_addresses(self.lost_addresses)
