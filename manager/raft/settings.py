@@ -31,6 +31,10 @@ class RaftSettings:
     """A snapshot is created after this many entries …"""
     snapshot_bytes: int = 64 * 1024 * 1024
     """… or after this many bytes of commands."""
+    early_snapshot_bytes: int = 1024 * 1024
+    """A small state gets its snapshot earlier: after this many bytes, if they are twice the last snapshot's size …"""
+    early_snapshot_seconds: float = 30.0
+    """… and that snapshot is this old."""
     kept_entries: int = 10_000
     """Entries kept in the log before a snapshot, so that a slightly lagging member needs no snapshot …"""
     kept_bytes: int = 32 * 1024 * 1024

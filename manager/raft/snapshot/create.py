@@ -26,6 +26,14 @@ def is_due(entries: int, size: int, last_bytes: int, settings: RaftSettings) -> 
     )
 
 
+def is_due_early(size: int, last_bytes: int, age_seconds: float, settings: RaftSettings) -> bool:
+    """Whether the log has outgrown a small state. The log is held in memory, and would otherwise be most of it."""
+    return (
+        size >= max(settings.early_snapshot_bytes, 2 * last_bytes)
+        and age_seconds >= settings.early_snapshot_seconds
+    )
+
+
 class SnapshotCreation:
     """The snapshot in progress, if any."""
 
@@ -34,6 +42,9 @@ class SnapshotCreation:
         self._snapshots, self._io_thread = snapshots, io_thread
         self._waiting: list[asyncio.Future[SnapshotMeta]] = []
         self._is_under_way = False
+        self._started_at = self._deps.clock.monotonic()
+        self._expired = 0
+        """No entry up to this index is kept for lagging members: it is older than ``early_snapshot_seconds``."""
         self.bytes_since = sum(
             len(command) for command, index, _ in member.journal.entries if index > self._last
         )
@@ -47,13 +58,13 @@ class SnapshotCreation:
         """Creates a snapshot if enough was applied since the last one."""
         if self._is_under_way:
             return
-        latest = self._snapshots.latest
-        if is_due(
-            self._member.applied - self._last,
-            self.bytes_since,
-            latest.size_bytes if latest is not None else 0,
-            self._deps.settings,
-        ):
+        latest, settings = self._snapshots.latest, self._deps.settings
+        entries, last_bytes = self._member.applied - self._last, latest.size_bytes if latest else 0
+        age_seconds = self._deps.clock.monotonic() - self._started_at
+        if is_due(entries, self.bytes_since, last_bytes, settings):
+            self._make()
+        elif entries > 0 and is_due_early(self.bytes_since, last_bytes, age_seconds, settings):
+            self._expired = self._last
             self._make()
 
     def now(self) -> "asyncio.Future[SnapshotMeta]":
@@ -66,6 +77,7 @@ class SnapshotCreation:
 
     def _make(self) -> None:
         member, waiting = self._member, self._waiting
+        self._started_at = self._deps.clock.monotonic()
         self._is_under_way, self._waiting, self.bytes_since = True, [], 0
         index = member.applied
         term = member.journal.term_of(index)
@@ -100,7 +112,7 @@ class SnapshotCreation:
     def _compactable(self, covered: int) -> int:
         """The index up to which the log can be compacted after a snapshot."""
         settings, journal = self._deps.settings, self._member.journal
-        through = max(covered - settings.kept_entries, journal.before.index)
+        through = max(covered - settings.kept_entries, self._expired, journal.before.index)
         kept = journal.between(through + 1, covered, ENTRY_BYTES_MAX * settings.kept_entries)
         size = sum(len(command) for command, _, _ in kept)
         for command, index, _term in kept:

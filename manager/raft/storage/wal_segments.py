@@ -31,7 +31,7 @@ from manager.raft.storage.wal_format import (
 
 _log = logging.getLogger("swarmd.raft.journal")
 
-SEGMENT_BYTES_MAX = 32 * 1024 * 1024
+SEGMENT_BYTES_MAX = 4 * 1024 * 1024
 """The size at which a segment is closed; a new key closes it, too."""
 ALLOCATE_BYTES = 1024 * 1024
 """The size of preallocated space: a sync is faster if the file does not grow."""

@@ -229,6 +229,27 @@ async def test_snapshots_are_made_and_found_again(small: RaftCluster) -> None:
     assert await small.settled() == entries
 
 
+async def test_early_snapshots_keep_the_log_since_the_previous_one(tmp_path: Path) -> None:
+    settings = replace(QUICK, early_snapshot_bytes=1000, early_snapshot_seconds=0)
+    cluster = RaftCluster(tmp_path, settings)
+    try:
+        await cluster.grow_to("a")
+        leader, snapshots = await cluster.leader(), [0]
+        for size in (1000, 100_000):
+            await cluster.propose(leader, b"x" * size)
+            await cluster.until(lambda: leader.log.status().snapshot > snapshots[-1])
+            snapshots.append(leader.log.status().snapshot)
+        journal = leader.log._parts.raft.member.journal
+        await cluster.until(lambda: journal.before.index > 0)
+        assert journal.before.index == snapshots[1]
+        await leader.log.stop()
+        await leader.restart()
+        assert await cluster.settled() == [b"x" * 1000, b"x" * 100_000]
+    finally:
+        await cluster.stop()
+    assert cluster.failures == []
+
+
 async def test_one_that_lags_behind_a_snapshot_is_fed_with_it(small: RaftCluster) -> None:
     await small.grow_to("a", "b", "c")
     leader, follower = await small.leader(), await small.follower()

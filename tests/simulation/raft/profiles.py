@@ -17,6 +17,8 @@ SMALL = RaftSettings(
     in_flight_entries_max=40,
     snapshot_entries=60,
     snapshot_bytes=6000,
+    early_snapshot_bytes=300,
+    early_snapshot_seconds=1.0,
     kept_entries=10,
 )
 """Everything small, so that every bound is met all the time."""
