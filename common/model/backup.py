@@ -81,9 +81,9 @@ class PartVolume:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class PartDump:
-    """A dump command of a part. It runs in the container of the service's task that mounts the volume."""
+    """A dump command of a part. It runs in the container of one task that mounts the volume."""
 
-    service_id: str
+    task_id: str
     volume: str
     """The name of the volume in whose repository the output is stored; at most one dump for each."""
     command: str

@@ -24,7 +24,9 @@ from common.model.service import Service
 from common.model.task import Task, TaskState
 from common.services.backup_labels import consistency_of, dump_command, stop_seconds
 from common.services.disconnect import stop_grace_seconds
+from common.services.revisions import revision_of_task
 from common.services.service_volumes import volumes_of_task
+from manager.orchestrator.tasks import is_dirty
 from manager.store.changes import Change, Create, Delete, Update
 from manager.store.state import State
 from manager.store.verdict import NewId, Verdict
@@ -99,21 +101,21 @@ def begin(state: State, part: BackupPart, now: float, outage: str) -> BackupPart
     ``outage`` is the error of an earlier part whose node could not reach the storage: each attempt would take as long.
     """
     if error := _obstacle(state, part) or outage:
-        return _failed(part, error, now)
+        return failed(part, error, now)
     if part.attempt > 1 and now < part.phase_at + RETRY_SECONDS:
         return part.phase_at + RETRY_SECONDS
     users = [*_users(state, part)]
     reason, seconds = _reason_to_wait(state, part, users)
     if reason:
         deadline = part.phase_at + seconds
-        return deadline if now < deadline else _failed(part, reason, now)
+        return deadline if now < deadline else failed(part, reason, now)
     stops = {service.id for service, _ in users if _mode(service) is Consistency.STOP}
     return replace(
         part,
         phase=PartPhase.COPYING,
         phase_at=now,
         stops=tuple(sorted(stops)),
-        dumps=tuple(_dumps(part, users)),
+        dumps=tuple(_dumps(state, part, users)),
     )
 
 
@@ -121,7 +123,7 @@ def advance(state: State, part: BackupPart, now: float, new_id: NewId) -> Verdic
     """The next transition of a part on which an agent works."""
     if part.stops_users and now >= part.hold_until:
         error = f"the stop of its services timed out after {now - part.phase_at:.0f} s (label swarmd.backup.timeout)"
-        return Verdict(changes=(Update(object=_failed(part, error, now)),))
+        return Verdict(changes=(Update(object=failed(part, error, now)),))
     if (successor := _next_phase(state, part, now)) is not None:
         return Verdict(changes=(Update(object=successor),))
     deadline = part.hold_until if part.stops_users else part.updated_at + STALL_SECONDS
@@ -129,7 +131,7 @@ def advance(state: State, part: BackupPart, now: float, new_id: NewId) -> Verdic
     if not error:
         return Verdict(look_again_at=deadline)
     if part.attempt >= ATTEMPTS_MAX or part.stops_users:  # a service is stopped only once
-        return Verdict(changes=(Update(object=_failed(part, error, now)),))
+        return Verdict(changes=(Update(object=failed(part, error, now)),))
     retry = replace(
         part,
         id=new_id(),
@@ -139,6 +141,11 @@ def advance(state: State, part: BackupPart, now: float, new_id: NewId) -> Verdic
         progress=PartProgress(),
     )
     return Verdict(changes=(_delete(part), Create(object=retry)))
+
+
+def failed(part: BackupPart, error: str, now: float) -> BackupPart:
+    """The part after an error that is not retried."""
+    return replace(_ended(part, PartPhase.FAILED, now), error=error)
 
 
 def results(state: State, part: BackupPart, planned: VolumeBackup) -> VolumeBackup:
@@ -221,18 +228,27 @@ def _is_serving(task: Task) -> bool:
     return task.status.state is TaskState.RUNNING and task.desired_state <= TaskState.COMPLETE
 
 
-def _dumps(part: BackupPart, users: Sequence[tuple[Service, Task]]) -> Iterator[PartDump]:
+def _dump_command(state: State, service: Service, task: Task) -> str:
+    """An outdated task runs the command of its own revision: it may have privileges that the current spec lacks."""
+    if not is_dirty(task, service, state.nodes.get(task.node_id)):
+        return dump_command(service.spec.labels)
+    revision = revision_of_task(service, task)
+    return dump_command(revision.spec.labels if revision and revision.spec else task.service_labels)
+
+
+def _dumps(
+    state: State, part: BackupPart, users: Sequence[tuple[Service, Task]]
+) -> Iterator[PartDump]:
     """One for each task, unless its volumes have one already; volumes of a single slot come first."""
     free = set(_names(part))
     for service, task in sorted(users, key=lambda user: (user[0].spec.name, user[1].slot)):
         if _mode(service) is not Consistency.DUMP or not _is_serving(task):
             continue
         mounted = [volume for volume in volumes_of_task(task) if volume.name in free]
-        if mounted:
+        if mounted and (command := _dump_command(state, service, task)):
             first = min(mounted, key=lambda one: (not one.is_per_slot, not one.writes, one.name))
             free.remove(first.name)
-            command = dump_command(service.spec.labels)
-            yield PartDump(service_id=service.id, volume=first.name, command=command)
+            yield PartDump(task_id=task.id, volume=first.name, command=command)
 
 
 def _next_phase(state: State, part: BackupPart, now: float) -> BackupPart | None:
@@ -266,10 +282,6 @@ def _ended(part: BackupPart, phase: PartPhase, now: float) -> BackupPart:
     """``phase_at`` stays at the beginning of the stop while a part is SYNCING."""
     stopped = now - part.phase_at if part.stops_users else 0.0
     return replace(part, phase=phase, phase_at=now, stopped_seconds=stopped)
-
-
-def _failed(part: BackupPart, error: str, now: float) -> BackupPart:
-    return replace(_ended(part, PartPhase.FAILED, now), error=error)
 
 
 def _delete(part: BackupPart) -> Delete:

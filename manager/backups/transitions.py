@@ -28,7 +28,7 @@ from manager.store.verdict import NewId, Verdict, merged
 NODES_AT_ONCE_MAX: Final = 16
 """Nodes that write to the repository at the same time. Each works on one part."""
 BACKUP_SECONDS_MAX: Final = 48 * 3600.0
-"""For all volumes of a backup."""
+"""For all volumes of a backup. It then ends with those that have been saved."""
 CHANGES_MAX: Final = 50
 """A decision stops at this many changes, so that they are one entry."""
 CANCELLED: Final = "it was cancelled"
@@ -77,8 +77,9 @@ def advance(state: State, now: float, new_id: NewId) -> Verdict:
         return Verdict(changes=(Update(object=enter(backup, BackupPhase.COMMITTING, now)),))
     deadline = backup.phase_at + BACKUP_SECONDS_MAX
     if now >= deadline:
-        error = f"it did not finish within {BACKUP_SECONDS_MAX / 3600:g} hours"
-        return Verdict(changes=(Update(object=failed(backup, error, now)),))
+        error = f"the backup did not finish within {BACKUP_SECONDS_MAX / 3600:g} hours"
+        late = (parts.failed(part, error, now) for part in active[:CHANGES_MAX])
+        return Verdict(changes=tuple(Update(object=part) for part in late))
     assigned = [part for part in active if part.is_assigned]
     return merged(
         [

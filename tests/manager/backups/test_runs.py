@@ -7,10 +7,18 @@ from dataclasses import replace
 import pytest
 
 from common.errors import InvalidInputError
-from common.model.backup import Backup, BackupOutcome, BackupPhase, Consistency, ImageBackup
+from common.model.backup import (
+    Backup,
+    BackupOutcome,
+    BackupPart,
+    BackupPhase,
+    Consistency,
+    ImageBackup,
+)
 from common.model.container_spec import ContainerSpec
 from common.model.node import NodeState
 from common.model.placement import Placement
+from common.model.policies import UpdateConfig, UpdateOrder
 from common.model.service import Global, Replicated, ReplicatedJob, ServiceSpec
 from common.model.task import TaskSpec, TaskState
 from common.restic.client import Lock
@@ -26,6 +34,7 @@ from tests.stories.volume_commands import mount_of
 from tests.support.fake_backups import SPEC, FakeBackups, install_restic, with_backups
 from tests.support.world import world
 
+DUMP = "swarmd.backup.dump"
 STOP = {"swarmd.backup.mode": "stop"}
 WEB = ImageBackup(name="docker.io/library/web", digest="sha256:1")
 
@@ -369,3 +378,54 @@ async def test_the_password_cannot_be_removed_while_backups_use_it() -> None:
     async with swarm() as backups:
         with pytest.raises(InvalidInputError, match="in use by the backup settings"):
             await backups.world.store.propose([Delete(table="secret", id="key")])
+
+
+async def assigned_part(backups: FakeBackups) -> BackupPart:
+    await until_phase(backups, await backups.start(), BackupPhase.VOLUMES)
+    await backups.world.clock.advance(0.5)
+    [part] = backups.state.backup.assigned_to("n2")
+    return part
+
+
+async def test_a_new_dump_command_applies_to_a_task_that_needs_no_update() -> None:
+    async with swarm() as backups:
+        tasks = running(backups)
+        await backups.world.change_spec("db", labels={DUMP: "new"})
+        dumps = (await assigned_part(backups)).dumps
+        assert [(one.task_id, one.command) for one in dumps] == [(*tasks, "new")]
+
+
+@pytest.mark.parametrize("before", ["old", ""])
+async def test_a_task_of_an_earlier_spec_never_runs_the_dump_command_of_a_later_one(
+    before: str,
+) -> None:
+    """The earlier spec may have privileges that the author of the later one was not granted."""
+    async with swarm(**{DUMP: before}) as backups:
+        tasks, template = running(backups), backups.state.services["db"].spec.task_template
+        container = replace(template.container_spec, image="hang")
+        await backups.world.change_spec(
+            "db",
+            labels={DUMP: "new"},
+            task_template=replace(template, container_spec=container),
+            update_config=UpdateConfig(order=UpdateOrder.START_FIRST),
+        )
+        await backups.world.clock.advance(5)
+        dumps = (await assigned_part(backups)).dumps
+        assert running(backups) == tasks
+        assert [(one.task_id, one.command) for one in dumps] == [(*tasks, "old")] * bool(before)
+
+
+async def test_a_part_that_never_ends_does_not_discard_the_other_volumes(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(transitions, "BACKUP_SECONDS_MAX", 360.0)
+    async with swarm(**STOP, **{"swarmd.backup.timeout": "24h"}) as backups:
+        await create(backups, "other", "files", node="n1")
+        backups.pass_seconds = 200
+        backup = await backups.back_up()
+        assert (backup.outcome, len(running(backups))) == (BackupOutcome.PARTIAL, 2)
+        assert {one.name: one.error for one in backup.volumes} == {
+            "data": "the backup did not finish within 0.1 hours",
+            "files": "",
+            "wal": "the backup did not finish within 0.1 hours",
+        }

@@ -9,7 +9,6 @@ from typing import Final
 
 from common.errors import ConflictError, NotFoundError, SystemFailureError
 from common.model.backup import PartDump
-from worker.agent.container_config import SERVICE_ID_LABEL
 from worker.containers.engine import LocalEngine
 from worker.containers.execs import ExecConfig
 from worker.containers.health import SHELL
@@ -18,6 +17,8 @@ from worker.runtime.bundle import FurtherProcess
 from worker.volumes.local import LocalVolumes
 
 SILENCE_SECONDS_MAX: Final = 1800
+DUMP_SECONDS_MAX: Final = 6 * 3600
+"""The other volumes of the node wait meanwhile."""
 ERROR_BYTES_MAX: Final = 400
 """The end of the command's error output that is reported."""
 _STDOUT: Final = 1
@@ -33,8 +34,13 @@ async def dump_output(
     exec_id = execs.create(container.id, config).id
     streams = await execs.start(exec_id, detach=False)
     errors, has_output, code, problem = b"", False, None, ""
+    loop = asyncio.get_running_loop()
+    deadline = loop.time() + DUMP_SECONDS_MAX
     try:
         while streams is not None:
+            if loop.time() >= deadline:
+                problem = f"did not finish within {DUMP_SECONDS_MAX / 3600:g} hours"
+                break
             async with asyncio.timeout(SILENCE_SECONDS_MAX):
                 piece = await streams.read()
                 if piece is None:
@@ -62,7 +68,6 @@ async def dump_output(
 
 def _container(dump: PartDump, engine: LocalEngine, volumes: LocalVolumes) -> Container:
     for found in filter(None, map(engine.get, volumes.running(dump.volume))):
-        is_own = found.config.labels.get(SERVICE_ID_LABEL) == dump.service_id
-        if is_own and found.config.task_id and found.state is ContainerState.RUNNING:
+        if found.config.task_id == dump.task_id and found.state is ContainerState.RUNNING:
             return found
-    raise ConflictError(f"the dump command cannot run: no task is running with {dump.volume}")
+    raise ConflictError(f"the dump command cannot run: its task with {dump.volume} has ended")
