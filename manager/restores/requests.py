@@ -283,16 +283,24 @@ def _current_copies(state: State, name: str) -> list[VolumeCopy]:
 
 
 def _default_node(state: State, saved: VolumeBackup, name: str) -> Node:
-    """The node of the volume to replace; for a new one, the node of the original."""
+    """The node of the volume to replace; for a new one, the node of the original.
+
+    A node's own report of a name is not enough: the chosen node gets the data, and the key of its backups.
+    """
     for known in (name, saved.name):
         copies = _current_copies(state, known)
         claimed = [copy for copy in copies if any(user in copy.users for user in saved.users)]
         in_place = [copy for copy in copies if copy.node_id == saved.node_id]
-        found = claimed or in_place or [copy for copy in copies if copy.users] or copies
-        if len(found) > 1 and known == name:
-            hosts = and_more(sorted(host_of(state, copy) for copy in found))
+        found = claimed or in_place or [copy for copy in copies if copy.users]
+        if copies and len(found) != 1 and known == name:
+            hosts = and_more(sorted(host_of(state, copy) for copy in found or copies))
+            if len(copies) > 1:
+                raise InvalidInputError(
+                    f"volume {name} has copies on {hosts}", hint="choose one with --node"
+                )
             raise InvalidInputError(
-                f"volume {name} has copies on {hosts}", hint="choose one with --node"
+                f"volume {name} was saved on {saved.node_name}, but only {hosts} has it now",
+                hint="choose the node with --node",
             )
         node = state.nodes[found[0].node_id] if found else None
         if node is not None and (known == name or can_restore(node)):

@@ -16,6 +16,7 @@ from common.services.jobs import last_run
 from manager.dispatcher.restore_reports import restore_updates
 from manager.restores import requests, transitions
 from manager.restores.assignments import restore_assignments
+from manager.store.changes import Delete
 from manager.volume_moves import requests as moves
 from tests.support.restoring import Saved, Swarm, swarm
 
@@ -176,3 +177,23 @@ async def test_only_the_target_gets_the_key_and_may_report() -> None:
         installed = RestoreProgress(stage=RestoreStage.INSTALLED)
         assert not restore_updates(made.state, other, {assigned.id: installed})
         assert not restore_updates(made.state, target, {f"{assigned.id}0": installed})
+
+
+async def test_a_node_does_not_get_a_backup_by_reporting_the_name_of_its_volume() -> None:
+    async with database() as (made, saved):
+        original, other = saved.record.volumes[0].node_id, await made.join("w2")
+        await made.world.store.propose(
+            [Delete(table="service", id=made.state.service_named("db").id)]
+        )
+        await made.clock.advance(10)
+        made.world.disks.of(other)["data"] = made.world.disks.of(original).pop("data")
+        for node_id in (original, other):
+            await made.world.poke_disks(node_id)
+        await made.clock.advance(10)
+
+        with pytest.raises(InvalidInputError, match="saved on w1, but only w2 has it now"):
+            await made.restore(saved, "data", replaces=True)
+        started = await made.restore(saved, "data", new_name="monday")
+        assert [one.node_id for one in made.state.restore.volumes_of(started.restore_id)] == [
+            original
+        ]
