@@ -37,7 +37,8 @@ _FORMS: Final = {
     "azure": (rf"{_BUCKET}(:/\S*)?", "azure:CONTAINER[:/PATH]"),
     "gs": (rf"{_BUCKET}(:/\S*)?", "gs:BUCKET[:/PATH]"),
 }
-_URL_PASSWORD: Final = re.compile(r"(://[^/\s:@]*:)([^/\s]*)@")
+_URL_PASSWORD: Final = re.compile(r"(://[^/\s:@\[]*:)((?!\d+/)\S*)@")
+"""Also matches a password with an unescaped slash, as base64 has them, but not a port and a path."""
 
 
 def parse_location(text: str) -> str:

@@ -37,6 +37,9 @@ def test_other_locations_are_refused(location) -> None:
 
 def test_the_password_of_a_url_is_not_shown() -> None:
     assert public_location("rest:http://me:p@ss@host:8000/a") == "rest:http://me:***@host:8000/a"
+    assert public_location("rest:http://me:a/b+c=@host/a") == "rest:http://me:***@host/a"
+    for location in ("rest:http://host:8000/a@b", "rest:http://[::1]:8000/a@b"):
+        assert public_location(location) == location
 
 
 def test_an_environment_file_as_people_save_it() -> None:
