@@ -4,6 +4,7 @@ import asyncio
 import hmac
 import json
 import logging
+import random
 from dataclasses import replace
 
 import pytest
@@ -14,7 +15,10 @@ from common.errors import ForbiddenError, StaleVersionError
 from common.model.access import Credential
 from common.pki.authority import new_request
 from manager.access import identity_token, trust_rules
-from tests.support.api_swarm import NOW
+from manager.raft.log import Applied
+from manager.store.replica import Replica
+from manager.store.store import Store
+from tests.support.api_swarm import NOW, api_swarm
 from tests.support.mock_issuer import GITLAB, mock_issuer, private_key
 
 RULES, LOGIN, SELF = "/swarmd/access/trust", "/swarmd/access/login", "/swarmd/access/self"
@@ -128,6 +132,50 @@ async def test_a_token_is_accepted_once(port, issuer):
     port.swarm.clock.skip(600)
     assert (await login(port, issuer.token("swarm")))[0] == 201
     assert identity_token.parse_token(token).credential_id not in port.swarm.store.state.credentials
+
+
+class LaggingLog:
+    """A manager's copy of a shared log. It receives the entries of others only when it proposes one."""
+
+    def __init__(self, entries, replica):
+        self._entries, self._replica, self._applied = entries, replica, 0
+
+    async def propose(self, entry, request_id):
+        self._entries.append((request_id, entry))
+        for one in self._entries[self._applied :]:
+            self._applied += 1
+            answer = self._replica.apply(self._applied, *one)
+        return Applied(self._applied, answer)
+
+    async def up_to_date(self):
+        pass
+
+
+@pytest.mark.parametrize("has_caught_up", [True, False])
+async def test_a_token_is_refused_by_another_manager_after_a_leader_change(
+    port, issuer, has_caught_up
+):
+    await trust(port, issuer)
+    state, entries = port.swarm.store.state, []
+    body = {"Token": issuer.token("swarm"), "CSR": CSR.decode()}
+    async with api_swarm() as first, api_swarm() as second:
+        for seed, one in enumerate((first, second)):
+            replica = Replica()
+            one.manager.store = Store(
+                replica, LaggingLog(entries, replica), one.clock, random.Random(seed)
+            )
+        await first.add(state.cluster(), *state.trust_rules.values())
+        await second.store.begin_epoch()
+        await first.store.begin_epoch()
+        assert (await first.call("POST", LOGIN, json=body))[0] == 201
+        if has_caught_up:
+            await second.store.begin_epoch()
+        assert len(second.store.state.credentials) == has_caught_up
+
+        status, message = await second.call("POST", LOGIN, json=body)
+
+        assert (status, "already been used" in message) == (409, True)
+        assert second.store.state.credentials == first.store.state.credentials
 
 
 async def test_a_login_works_after_the_issuer_rotates_its_keys(port, issuer):
