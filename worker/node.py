@@ -148,7 +148,7 @@ class WorkerNode:
     """
 
     _image_port = 0
-    _snapshot_fault = ""
+    _snapshot_fault = _audit_fault = ""
     _trust: TlsInfo | None = None
     _agent: Agent | None = None
     _node_addresses = NodeAddresses()
@@ -593,6 +593,7 @@ class WorkerNode:
             disk_fault=self._disk.fault,
             image_port=self._image_port,
             snapshot_fault=self._snapshot_fault,
+            audit_fault=self._audit_fault,
         )
 
     def redescribe(
@@ -624,6 +625,12 @@ class WorkerNode:
         """Reports why this manager's last local snapshot failed; "" if it did not."""
         if fault != self._snapshot_fault:
             self._snapshot_fault = fault
+            self._description_changed.ring()
+
+    def show_audit_fault(self, fault: str) -> None:
+        """Reports why this node's audit log cannot be written; "" if it can."""
+        if fault != self._audit_fault:
+            self._audit_fault = fault
             self._description_changed.ring()
 
     def show_trust(self, trust: TlsInfo | None) -> None:

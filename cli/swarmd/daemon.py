@@ -87,6 +87,7 @@ class Daemon:
         if self._stop.is_set():
             return False
         audit = AuditLog(options.data_root / "audit", self._clock)
+        audit.on_fault = worker.show_audit_fault
         await stack.enter_async_context(audit.running())
         api = LocalApi()
         node = SwarmNode(

@@ -131,6 +131,8 @@ class NodeDescription:
     """Why this manager's last local snapshot failed; "" if it did not."""
     addresses: NodeAddresses = field(default=NodeAddresses(), metadata=NOT_IN_JSON)
     overlay: OverlayReport = field(default=OverlayReport(), metadata=NOT_IN_JSON)
+    audit_fault: str = field(default="", metadata=NOT_IN_JSON)
+    """Why the node's audit log cannot be written; "" if it can."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -11,6 +11,7 @@ from typing import Final
 
 from aiohttp import web
 
+from common.access.audit import audit_detail
 from common.engine_api.http import flag, json_list_response, json_response, read_json
 from common.engine_api.streaming import while_connected
 from common.errors import ConflictError, InvalidInputError, NotFoundError, SwarmdError
@@ -19,6 +20,7 @@ from common.ids import id_source
 from common.model.backup import CONFIG_ID, BackupConfig, BackupSpec
 from common.model.engine_json import parse
 from common.restic.errors import Failure, ResticError
+from common.restic.storage import public_location
 from common.system.clock import Clock
 from manager.api.client_store import ClientStore, state_of
 from manager.api.interfaces import SwarmNode
@@ -75,6 +77,7 @@ class Backups:
         body = parse(settings.SettingsRequest, body_object(await read_json(request)), "the request")
         require_feature(state, "a backup", BACKUPS)
         spec = settings.requested_spec(state, body, self._clock.now())
+        audit_detail(request, f"repository={public_location(spec.repository)}")
         _require_idle(state, spec)
         config, was_idle = state.backup.config(), state.backup.active() is None
         repository = (await self._storage(state, spec)).repository()

@@ -2,7 +2,7 @@
 
 import asyncio
 import logging
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager, suppress
 from pathlib import Path
 from typing import Final
@@ -17,6 +17,7 @@ STALL_SECONDS: Final = 10.0
 """A write that takes longer counts as a failure."""
 QUEUE_MAX: Final = 8192
 """Records in memory. Failures and refusals may take half of it."""
+_STALLED: Final = "the disk does not respond"
 _DAEMON: Final = Client("(swarmd)", "")
 
 log = logging.getLogger("swarmd.audit")
@@ -36,13 +37,15 @@ class AuditLog:
         self._next_write = asyncio.Event()
         """Set once the records that are in the queue now have been written, or that has failed."""
         self._is_stopping = False
+        self.on_fault: Callable[[str], None] = lambda _fault: None
+        """Called with ``fault`` after each write, and when a write stalls."""
 
     @property
     def fault(self) -> str:
         """Why the log cannot be written; "" if it can."""
         since = self._busy_since
         if since is not None and self._clock.monotonic() - since > STALL_SECONDS:
-            return "the disk does not respond"
+            return _STALLED
         return self._error
 
     def add(self, record: Record) -> None:
@@ -107,6 +110,7 @@ class AuditLog:
         batch, self._queue = self._queue, []
         written, self._next_write = self._next_write, asyncio.Event()
         self._unwritten += len(batch)
+        stall = asyncio.get_running_loop().call_later(STALL_SECONDS, self.on_fault, _STALLED)
         try:
             if self._unwritten:
                 self._busy_since = now = self._clock.monotonic()
@@ -117,6 +121,8 @@ class AuditLog:
         except Exception as error:  # noqa: BLE001 - reported as the fault, and retried
             self._set_error(getattr(error, "strerror", None) or repr(error))
         self._unwritten, self._busy_since = self._partitions.unwritten, None
+        stall.cancel()
+        self.on_fault(self._error)
         written.set()
         if self._unwritten or (self._dropped and not self._error):
             self._has_work.set()

@@ -26,6 +26,9 @@ def node_problems(node: Node, tasks: Iterable[Task], managers: Managers) -> Iter
         yield _problem(node, "unreachable", "manager unreachable", "")
     if manager is not None and state is NodeState.READY and node.description.snapshot_fault:
         yield _problem(node, "snapshot-failed", "snapshot failed", node.description.snapshot_fault)
+    if manager is not None and state is NodeState.READY and node.description.audit_fault:
+        reason = f"{node.description.audit_fault}: credentials cannot make changes on this manager"
+        yield _problem(node, "audit-failed", "audit log not writable", reason)
     if node.spec.availability is Availability.DRAIN and state is not NodeState.DOWN:
         names = sorted(
             f"{task.service_name}.{task.slot or hostname(node)}"

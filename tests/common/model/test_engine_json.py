@@ -12,7 +12,15 @@ from common.model.access import ApiSettings
 from common.model.cluster import DEFAULT_CERT_EXPIRY_SECONDS, Cluster, ClusterSpec, RootCa
 from common.model.container_spec import ContainerSpec, FileTarget, HealthConfig, SecretReference
 from common.model.engine_json import ZERO_TIME, from_rfc3339, parse, render, rfc3339
-from common.model.node import Availability, Node, NodeSpec, Role, TlsInfo
+from common.model.node import (
+    Availability,
+    Node,
+    NodeAddresses,
+    NodeSpec,
+    OverlayReport,
+    Role,
+    TlsInfo,
+)
 from common.model.policies import UpdateConfig
 from common.model.service import Global, Replicated, Rollout, Service, ServiceSpec
 from common.model.task import Task, TaskSpec, TaskState, TaskStatus, with_registry_auth
@@ -56,6 +64,10 @@ def without_kept_back(value: Any) -> Any:
                 wireguard_key=b"",
                 disk_fault="",
                 snapshot_fault="",
+                audit_fault="",
+                has_restic=False,
+                addresses=NodeAddresses(),
+                overlay=OverlayReport(),
                 image_port=0,
                 features=(),
             )

@@ -333,3 +333,32 @@ async def test_a_node_that_has_left_keeps_its_log_and_stops_recording(audited):
 
     assert (await audited.send("GET /swarmd/audit"))[0] == 503
     assert [one["Action"] for one in await audited.records("local=1")] == ["swarm leave"]
+
+
+async def test_a_manager_that_cannot_write_its_log_is_a_problem(audited):
+    async def reasons(fault):
+        node = audited.swarm.store.state.nodes[audited.swarm.node.node_id]
+        description = replace(node.description, audit_fault=fault)
+        await audited.swarm.store.propose([Update(object=replace(node, description=description))])
+        problems = (await audited.swarm.get("/swarmd/problems"))["Problems"]
+        return [one["Reasons"] for one in problems if one["Kind"] == "audit-failed"]
+
+    assert await reasons("No space left on device") == [
+        ["No space left on device: credentials cannot make changes on this manager"]
+    ]
+    assert await reasons("") == []
+
+
+async def test_the_new_location_of_backups_is_recorded_without_its_password(audited):
+    store = audited.swarm.store
+    await store.propose([Update(object=replace(store.state.cluster(), features=SUPPORTED))])
+    await audited.send("POST /secrets/create", {"Name": "key", "Data": "a2V5"})
+    settings = {
+        "Repository": f"rest:https://ann:{SECRET}@backups.example/",
+        "PasswordSecret": "key",
+    }
+    assert (await audited.send("POST /swarmd/backups/config", settings))[0] == 200
+    assert (await audited.summary("Action", "Detail", count=2))[-1] == (
+        "backup configure",
+        "repository=rest:https://ann:***@backups.example/",
+    )

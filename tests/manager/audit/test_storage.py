@@ -1,5 +1,6 @@
 """The files of the audit log."""
 
+import asyncio
 import json
 import threading
 
@@ -77,3 +78,29 @@ async def test_a_stalled_disk_is_a_fault_and_dropped_records_are_counted(tmp_pat
     found = stored(tmp_path)
     assert sorted(one["Result"] for one in found) == ["ok", "ok", "ok", "refused", "unknown"]
     assert [one["Detail"] for one in found if "Detail" in one] == ["3 records were dropped"]
+
+
+async def test_a_fault_and_its_end_are_reported(tmp_path, monkeypatch):
+    responds, append = threading.Event(), segments.Partition.append
+    monkeypatch.setattr(
+        segments.Partition, "append", lambda *given: responds.wait(10) and append(*given)
+    )
+    directory, faults = tmp_path / "audit", asyncio.Queue()
+    audit = AuditLog(directory, FakeClock())
+    audit.on_fault = faults.put_nowait
+
+    async def reported(*wanted):
+        while await faults.get() not in wanted:
+            pass
+
+    directory.touch()
+    responds.set()
+    async with asyncio.timeout(10), audit.running():
+        audit.add(record())
+        await reported("File exists", "Not a directory")
+        responds.clear()
+        monkeypatch.setattr(log, "STALL_SECONDS", 0.01)
+        directory.unlink()
+        await reported("the disk does not respond")
+        responds.set()
+        await reported("")
