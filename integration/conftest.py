@@ -18,11 +18,13 @@ __all__ = ["make_root", "make_runtime", "make_world"]
 _numbers = itertools.count(1)
 LONGEST = (
     "test_stateful", "test_migrations", "test_releases", "test_volume_upgrade",
+    "test_cluster_over_ssh", "test_dashboard", "test_addresses", "test_consistency",
+    "test_lose_every_host", "test_monitoring",
     "test_daemon", "test_updates_under_load", "test_managers", "test_leaving_hosts", "test_bench",
     "test_services", "test_runtime", "test_mesh", "test_swarmctl", "test_stack_application", "test_one_writer",
     "test_real_software", "test_published_ports", "test_former_release", "test_autolock", "test_install",
     "test_through_a_follower", "test_lost_hosts", "test_unable_nodes", "test_node_loss", "test_root_rotation",
-    "test_images_survive_kill", "test_start_faults", "test_other_firewalls", "test_monitoring",
+    "test_images_survive_kill", "test_start_faults", "test_other_firewalls",
 )  # fmt: skip
 """These files come first, so that none of them runs alone at the end of a run with several processes."""
 
