@@ -30,15 +30,21 @@ class Placed:
 
 
 def recognize_successors(state: State, restore: Restore) -> tuple[Change, ...]:
-    """Records the nodes that have joined under the name of a lost one, and gives them its labels, once."""
+    """Records the nodes that have joined under the name of a lost one, and gives them its labels, once.
+
+    A node can rename itself, so it succeeds a second lost node only if the user has mapped that one to it.
+    """
+    succeeded = {lost.successor_id: lost.successor_name for lost in restore.lost_nodes}
     ready = (node for node in state.nodes.values() if node.status.state is NodeState.READY)
     by_name = {node_name(node): node for node in ready}
     lost_nodes, heirs = [], dict[str, Node]()
     for lost in restore.lost_nodes:
         node = by_name.get(lost.successor_name)
+        is_renamed = node is not None and succeeded.get(node.id, lost.name) != lost.name
         if (
             node is None
             or lost.successor_id in state.nodes
+            or (is_renamed and lost.successor_name == lost.name)
             or len(heirs) >= SUCCESSORS_PER_ENTRY_MAX
         ):
             lost_nodes.append(lost)
