@@ -34,12 +34,12 @@ class ServiceUse:
         self._saved: dict[str, float] = {}
 
     async def load(self) -> None:
-        """Reads the file; release 0.1.0 wrote none."""
+        """Reads the file; a new node has none, and release 0.1.0 wrote none."""
         try:
-            self._saved = dict(decode(_Stored, await in_thread(self._path.read_bytes)).used_at)
-        except FileNotFoundError:
-            return
-        except (SwarmdError, OSError) as error:
+            if await in_thread(self._path.exists):
+                data = await in_thread(self._path.read_bytes)
+                self._saved = dict(decode(_Stored, data).used_at)
+        except SwarmdError as error:
             _log.warning("ignoring %s: %s", self._path, error)
         self.used_at = self._saved | self.used_at
 

@@ -179,6 +179,11 @@ async def test_an_image_that_is_used_while_the_leader_answers_is_kept(node: Node
     assert node.left() == [*"abc"]
 
 
+async def test_a_new_node_logs_nothing_about_its_missing_record(node: Node, caplog) -> None:
+    await node.use.load()
+    assert (node.use.used_at, caplog.messages) == ({}, [])
+
+
 async def test_a_damaged_record_keeps_all_images(node: Node) -> None:
     await node.add("app")
     await node.collect_after(0)
