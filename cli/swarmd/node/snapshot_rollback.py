@@ -17,7 +17,9 @@ from common.model.node import Availability
 from common.pki.lock import Lock
 from manager.features import downgrade_refusal
 from manager.raft.replicated_log import ReplicatedLog
+from manager.restores.rolled_back_state import rolled_back_objects
 from manager.store.snapshot import Copies, pack_snapshot, unpack_snapshot
+from manager.store.state import State
 
 INTERRUPTED = "a snapshot rollback was interrupted: run `swarmctl swarm snapshot rollback` again"
 """Stored as ``Membership.removed`` until the new log is complete, so that a restart does not use half of it."""
@@ -30,7 +32,7 @@ async def roll_back(lifecycle: Lifecycle, snapshot_id: str, key: str, *, force: 
     before = paths.manager_membership()
     _check_allowed(lifecycle, force=force)
     lock = Lock.parse(key) if key else paths.node_keys.lock
-    cluster, copies, lock = await asyncio.to_thread(_read, paths, snapshot_id, lock, before)
+    cluster, saved, lock = await asyncio.to_thread(_read, paths, snapshot_id, lock, before)
     after = replace(
         before, member_id=new_member_id(deps.rng), is_joining=False, is_promoted=False, removed=""
     )
@@ -40,9 +42,14 @@ async def roll_back(lifecycle: Lifecycle, snapshot_id: str, key: str, *, force: 
     )
     # Before anything is stopped: on a full disk the rollback ends here.
     paths.membership.write(replace(before, removed=INTERRUPTED))
+    replaced = lifecycle.running.member.manager if lifecycle.running else None
+    present = replaced.store.state if replaced is not None else None
     await lifecycle.stop()
     lifecycle.failure, lifecycle.locked = INTERRUPTED, None
     paths.membership.write(replace(before, removed=INTERRUPTED))  # the member may have rewritten it
+    objects = await asyncio.to_thread(rolled_back_objects, saved, present, deps.clock.now())
+    objects["cluster"] = [cluster]
+    copies = Copies(index=saved.index, epoch=saved.epoch, objects=objects, requests=(), answers=())
     await asyncio.to_thread(paths.forget_all_but_snapshots)
     if lock is not None:
         await asyncio.to_thread(paths.node_keys.begin, lock)
@@ -86,7 +93,7 @@ def _check_allowed(lifecycle: Lifecycle, *, force: bool) -> None:
 
 def _read(
     paths: NodePaths, snapshot_id: str, lock: Lock | None, membership: Membership
-) -> tuple[Cluster, Copies, Lock | None]:
+) -> tuple[Cluster, State, Lock | None]:
     """Verifies the whole snapshot; returns its state and the lock that protects it now.
 
     The state gets that lock too. Its own autolock setting may be older, with an unlock key that nobody has kept.
@@ -104,9 +111,4 @@ def _read(
         spec=replace(cluster.spec, encryption_config=encryption),
         unlock_key=lock.text if lock else "",
     )
-    objects = {
-        table: [cluster if isinstance(row, Cluster) else row for row in rows]
-        for table, rows in state.objects().items()
-    }
-    copies = Copies(index=state.index, epoch=state.epoch, objects=objects, requests=(), answers=())
-    return cluster, copies, lock
+    return cluster, state, lock

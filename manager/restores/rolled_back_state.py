@@ -1,0 +1,47 @@
+"""The state after a rollback to a local snapshot. The disks are not rolled back, so neither is what describes them."""
+
+from collections.abc import Iterator
+from dataclasses import replace
+
+from common.model.volume import VolumeCopy
+from manager.restores.swarm_state import rescheduled
+from manager.store.changes import StoredObject
+from manager.store.state import State
+
+
+def rolled_back_objects(
+    saved: State, present: State | None, now: float
+) -> dict[str, list[StoredObject]]:
+    """The objects by table. ``present`` is the state that is replaced; None if the Raft log cannot be read."""
+    objects = {table: [*rows] for table, rows in saved.objects().items()}
+    objects["service"] = [rescheduled(one, now) for one in saved.services.values()]
+    if present is None or present.cluster() is None:
+        return objects
+    moves = {
+        move.id: move
+        for move in present.moves.values()
+        if move.source_id in saved.nodes and move.target_id in saved.nodes
+    }
+    kept: dict[str, list[StoredObject]] = {
+        "volume": [
+            copy if copy.move_id in moves else replace(copy, move_id="")
+            for copy in _copies(saved, present)
+        ],
+        "volume_move": [*moves.values()],
+        "restore": [*present.restores.values()],
+        "volume_restore": [*present.volume_restores.values()],
+    }
+    return objects | {
+        table: [replace(row, version=saved.index) for row in rows] for table, rows in kept.items()
+    }
+
+
+def _copies(saved: State, present: State) -> Iterator[VolumeCopy]:
+    """The snapshot's records remain for a volume that is gone, or whose data is on a node that joined later.
+
+    A claim on an unknown node would count as abandoned, and its service would start on an empty volume.
+    """
+    for name in sorted({copy.name for state in (saved, present) for copy in state.copies.values()}):
+        copies = present.volumes.named(name)
+        is_known = all(copy.node_id in saved.nodes for copy in copies if copy.users)
+        yield from copies if copies and is_known else saved.volumes.named(name)
