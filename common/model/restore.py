@@ -4,6 +4,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from enum import StrEnum
 
+from common.model.backup import ImageBackup
 from common.model.fields import Seconds, Timestamp
 from common.model.meta import Stored
 from common.model.node import Role
@@ -42,6 +43,8 @@ class Restore(Stored):
     ended_at: Timestamp = 0.0
     error: str = ""
     """Why it failed."""
+    missing_images: tuple[ImageBackup, ...] = ()
+    """Those that a swarm restore could not load."""
 
     @property
     def is_active(self) -> bool:
@@ -118,8 +121,12 @@ class VolumeRestore(Stored):
     """The slots that claim the restored copy."""
     services: tuple[str, ...] = ()
     """The names of the services that use it."""
-    is_named_after_node: bool = False
-    """Its services derive its name from the node's, so all their tasks wait for it."""
+    name_template: str = ""
+    """For a volume that is named after its node: its name with the node's placeholders. ``name`` follows the target."""
+    residents: tuple[VolumeUser, ...] = ()
+    """The slots that ran with such a volume. They have no claim, so their first tasks are sent to its node."""
+    completed_jobs: Mapping[str, int] = field(default_factory=dict)
+    """By service id, the run of each global job that had completed with it. The new node does not repeat that run."""
     phase: RestorePhase = RestorePhase.WAITING
     may_be_installed: bool = False
     """An attempt has reached the phase INSTALLING, so the volume may have changed."""

@@ -2,20 +2,24 @@
 
 import re
 from collections.abc import Iterator, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Final
 
 from common.errors import InvalidInputError
 from common.model.container_spec import Driver, Mount, MountType, VolumeOptions
+from common.model.node import Node
 from common.model.service import ReplicatedJob, Service
 from common.model.task import Task, TaskSpec, slot_name
 from common.model.volume import options_digest
+from common.services.jobs import is_per_node
 from common.services.template import Facts, expand
 from common.services.volume_labels import is_pinned
 
 _ANY_SLOT: Final = "#"
 """Stands for the slot in the name of a volume; no real name contains it."""
 _PER_NODE_OR_TASK: Final = re.compile(r"\{\{-?\s*\.(Node\.|Task\.(ID|Name))")
+_PER_TASK: Final = re.compile(r"\{\{-?\s*\.Task\.(ID|Name)")
+_NODE_ID: Final = "{{.Node.ID}}"
 _NAME: Final = re.compile(r"[a-zA-Z0-9][a-zA-Z0-9_.-]{1,254}")
 _NO_OPTIONS: Final = VolumeOptions()
 _LOCAL: Final = Driver()
@@ -58,13 +62,49 @@ def volumes_of_task(task: Task) -> list[NamedVolume]:
     """The volumes of a task, like ``volumes_of_service``."""
     if not mounts_volumes(task.spec):
         return []
-    facts = Facts(
-        service_id=task.service_id,
-        service_name=task.service_name,
-        service_labels=task.service_labels,
-        task_slot=slot_name(task),
+    return _volumes(task.spec, _task_facts(task))
+
+
+def node_volumes_of_service(service: Service) -> list[NamedVolume]:
+    """The volumes of its first slot that are named after the node. Each name is a template for ``name_on_node``."""
+    slot = _NODE_ID if is_per_node(service.spec.mode) else str(1 - _offset(service))
+    return list(_node_volumes(service.spec.task_template, _facts(service, slot)))
+
+
+def node_volumes_of_task(task: Task) -> list[NamedVolume]:
+    """The volumes of a task, like ``node_volumes_of_service``."""
+    if not mounts_volumes(task.spec):
+        return []
+    facts = _task_facts(task)
+    return list(
+        _node_volumes(task.spec, facts if task.slot else replace(facts, task_slot=_NODE_ID))
     )
-    return _volumes(task.spec, facts)
+
+
+def name_on_node(template: str, node: Node) -> str:
+    """The name that a node gives to such a volume; "" if it would reject the task."""
+    described = node.description
+    facts = Facts(
+        node_id=node.id,
+        node_hostname=described.hostname,
+        platform_os=described.platform.os,
+        platform_architecture=described.platform.architecture,
+    )
+    try:
+        name = expand(template, facts)
+    except InvalidInputError:
+        return ""
+    return name if is_volume_name(name) else ""
+
+
+def volumes_on_node(task: Task, node: Node | None) -> list[NamedVolume]:
+    """The volumes of a task on its node, including those that are named after the node."""
+    found = volumes_of_task(task)
+    for volume in node_volumes_of_task(task):
+        name = name_on_node(volume.name, node) if node is not None else ""
+        if name and all(one.name != name for one in found):
+            found.append(replace(volume, name=name))
+    return found
 
 
 def is_volume_name(name: str) -> bool:
@@ -72,9 +112,9 @@ def is_volume_name(name: str) -> bool:
     return bool(_NAME.fullmatch(name))
 
 
-def depends_on_node_or_task(source: str) -> bool:
-    """Whether the name of a mount is a template that managers cannot expand for a slot."""
-    return bool(_PER_NODE_OR_TASK.search(source))
+def depends_on_task(source: str) -> bool:
+    """Whether the name of a mount is a template that gives each task a new volume."""
+    return bool(_PER_TASK.search(source))
 
 
 def volume_keys(service: Service) -> list[str]:
@@ -117,6 +157,15 @@ def _facts(service: Service, slot: str) -> Facts:
     )
 
 
+def _task_facts(task: Task) -> Facts:
+    return Facts(
+        service_id=task.service_id,
+        service_name=task.service_name,
+        service_labels=task.service_labels,
+        task_slot=slot_name(task),
+    )
+
+
 def _is_named(mount: Mount) -> bool:
     return mount.type is MountType.VOLUME and bool(mount.source)
 
@@ -132,23 +181,42 @@ def _volumes(spec: TaskSpec, facts: Facts) -> list[NamedVolume]:
 
 def _mounted(spec: TaskSpec, facts: Facts) -> Iterator[NamedVolume]:
     for mount in filter(_is_named, spec.container_spec.mounts if spec.container_spec else ()):
-        if depends_on_node_or_task(mount.source):
-            continue
-        options = mount.volume_options or _NO_OPTIONS
-        driver = options.driver_config or _LOCAL
-        try:
-            name = expand(mount.source, facts)
-            expanded = {key: expand(value, facts) for key, value in driver.options.items()}
-        except InvalidInputError:  # the agent rejects the task with this error
-            continue
-        if not is_volume_name(
-            name.replace(_ANY_SLOT, "1") if facts.task_slot == _ANY_SLOT else name
+        volume = None if _PER_NODE_OR_TASK.search(mount.source) else _expanded(mount, facts)
+        if volume is not None and is_volume_name(
+            volume.name.replace(_ANY_SLOT, "1") if facts.task_slot == _ANY_SLOT else volume.name
         ):
+            yield volume
+
+
+def _node_volumes(spec: TaskSpec, facts: Facts) -> Iterator[NamedVolume]:
+    """Expands all placeholders except those of the node."""
+    for mount in filter(_is_named, spec.container_spec.mounts if spec.container_spec else ()):
+        if "{{" not in mount.source or depends_on_task(mount.source):
             continue
-        yield NamedVolume(
-            name=name,
-            writes=not mount.read_only,
-            is_per_slot=".Task.Slot" in mount.source and name != mount.source,
-            options_digest=options_digest(expanded),
-            labels=options.labels,
+        any_node = replace(
+            facts,
+            node_id=_NODE_ID,
+            node_hostname="{{.Node.Hostname}}",
+            platform_os="{{.Node.Platform.OS}}",
+            platform_architecture="{{.Node.Platform.Architecture}}",
         )
+        volume = _expanded(mount, any_node)
+        if volume is not None and "{{.Node." in volume.name:
+            yield volume
+
+
+def _expanded(mount: Mount, facts: Facts) -> NamedVolume | None:
+    options = mount.volume_options or _NO_OPTIONS
+    driver = options.driver_config or _LOCAL
+    try:
+        name = expand(mount.source, facts)
+        expanded = {key: expand(value, facts) for key, value in driver.options.items()}
+    except InvalidInputError:  # the agent rejects the task with this error
+        return None
+    return NamedVolume(
+        name=name,
+        writes=not mount.read_only,
+        is_per_slot=".Task.Slot" in mount.source and name != mount.source,
+        options_digest=options_digest(expanded),
+        labels=options.labels,
+    )

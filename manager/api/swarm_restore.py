@@ -140,12 +140,17 @@ class SwarmRestore:
         saved = await asyncio.to_thread(self._first_state, state, source, decisions)
         for warning in await asyncio.to_thread(list, swarm_warnings(state)):
             await send({"Warning": warning})
+        missing = []
         for number, image in enumerate(manifest.images, 1):
-            name = next(iter(image.tags), f"{image.name}@{image.digest}")
+            name = image.shown_name
             if not image.error:
                 await send({"Status": f"Loading image {name} ({number}/{len(manifest.images)})"})
             if why := image.error or await self._load(restic, image):
                 await send({"MissingImage": name, "Reason": why})
+                missing.append(image)
+        if missing:
+            source = replace(source, missing_images=missing)
+            saved = await asyncio.to_thread(self._first_state, state, source, decisions)
         await send({"NodeID": await self._node.restore(init, saved)})
 
     def _first_state(self, state: State, source: SwarmSource, decisions: Decisions) -> SavedState:

@@ -13,7 +13,7 @@ from common.restic.layout import series_name
 from common.services.backup_labels import is_backed_up
 from common.services.service_volumes import (
     NamedVolume,
-    depends_on_node_or_task,
+    depends_on_task,
     mounts_volumes,
     slot_of_volume,
     volumes_of_service,
@@ -29,6 +29,7 @@ from manager.volumes.claims import (
     may_run,
     name_of_node,
 )
+from manager.volumes.node_volumes import node_volumes
 
 VOLUMES_MAX: Final = 2_000
 """In one backup, so that its record fits into a Raft entry."""
@@ -50,7 +51,7 @@ class Excluded:
 def covered_volumes(state: State) -> list[VolumeBackup]:
     """The volumes that a backup started now has to save, without results."""
     services: dict[_Place, set[str]] = {}
-    for place, service in (*_from_copies(state), *_from_tasks(state)):
+    for place, service in (*_from_copies(state), *_from_tasks(state), *_named_after_nodes(state)):
         services.setdefault(place, set()).add(service.spec.name)
     found = (_volume(state, *place, names) for place, names in sorted(services.items()))
     return [volume for volume in found if volume is not None]
@@ -116,6 +117,12 @@ def _from_tasks(state: State) -> Iterator[tuple[_Place, Service]]:
                     yield (volume.name, task.node_id), service
 
 
+def _named_after_nodes(state: State) -> Iterator[tuple[_Place, Service]]:
+    for found in node_volumes(state):
+        if _is_included(found.service, found.mount):
+            yield (found.name, found.node_id), found.service
+
+
 def _volume(state: State, name: str, node_id: str, services: set[str]) -> VolumeBackup | None:
     copy = state.volumes.copy(name, node_id)
     if copy is not None and (copy.stale or has_options(copy)):
@@ -143,7 +150,7 @@ def _why_excluded(state: State, service: Service, mount: Mount) -> str:
         "excluded by label": not is_backed_up(
             service.spec.labels, options.labels if options else {}
         ),
-        "its name depends on the node or the task": depends_on_node_or_task(mount.source),
+        "its name depends on the task": depends_on_task(mount.source),
         "volume with driver options": bool(driver and driver.options)
         or any(map(has_options, state.volumes.named(mount.source))),
     }

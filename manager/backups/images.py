@@ -1,15 +1,20 @@
 """Selects the images of a backup: those that services need and no registry has."""
 
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Collection, Iterator
+from dataclasses import replace
+from typing import Final
 
 from common.errors import InvalidInputError
-from common.images.reference import parse_reference
+from common.images.reference import id_prefix, is_image_reference, parse_reference
 from common.model.backup import ImageBackup
 from common.services.revisions import current_revision
 from manager.images.catalog import Catalog
-from manager.images.needs import Needs
+from manager.images.needs import SHORT_ID_LENGTH, Needs
 from manager.orchestrator.spec_changes import image_of
 from manager.store.state import State
+
+UNNAMED: Final = "docker.io/library/unnamed"
+"""Stands for the repository of an image that is named by its ID. No such name is restored."""
 
 
 def local_images(
@@ -17,7 +22,7 @@ def local_images(
     needs: Needs,
     catalog: Catalog,
     is_local: Callable[[str], bool],
-    saved: Iterable[ImageBackup],
+    saved: Collection[ImageBackup],
 ) -> list[ImageBackup]:
     """An image that no connected node has is included if it is known to be local, so that its absence is reported."""
     earlier = {f"{image.name}@{image.digest}": image for image in saved}
@@ -39,7 +44,37 @@ def local_images(
             found.append(earlier[key])
         elif key in current and name in built:
             found.append(image)
-    return found
+    return [*found, *_by_id(state, needs, catalog, found, saved)]
+
+
+def _by_id(
+    state: State,
+    needs: Needs,
+    catalog: Catalog,
+    found: Collection[ImageBackup],
+    saved: Collection[ImageBackup],
+) -> Iterator[ImageBackup]:
+    """The images that services name by ID. No registry can supply an image by its ID."""
+    current = {image_of(service.spec) for service in state.services.values()}
+    digests = {image.digest for image in found}
+    for text in sorted(needs.ids):
+        if is_image_reference(text) and parse_reference(text).tagged().key in catalog:
+            continue  # a name such as "cafe" takes precedence
+        prefix = f"sha256:{id_prefix(text)}"
+        held = [one for one in catalog.images.keys() if one.id.startswith(prefix)]  # noqa: SIM118
+        image = ImageBackup(name=UNNAMED, digest="", id=text)
+        if manifests := {one.manifest for one in held if one.manifest}:
+            yield from (replace(image, digest=one) for one in sorted(manifests - digests))
+            digests |= manifests
+        elif earlier := [one for one in saved if one.id == text]:
+            yield earlier[-1]
+        elif text in current and (held or _is_unmistakable_id(text)):
+            why = "it cannot be saved: load it again" if held else "no connected node has it"
+            yield replace(image, error=why)
+
+
+def _is_unmistakable_id(text: str) -> bool:
+    return len(text) >= SHORT_ID_LENGTH
 
 
 def _current_images(state: State) -> Iterator[str]:

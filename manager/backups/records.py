@@ -68,5 +68,5 @@ def snapshots_of(backup: Backup) -> Iterator[tuple[str, str]]:
 def failures_of(backup: Backup) -> list[str]:
     """What a backup lacks, and why."""
     volumes = (f"volume {one.name}: {one.error}" for one in backup.volumes if one.error)
-    images = (f"image {one.name}: {one.error}" for one in backup.images if one.error)
+    images = (f"image {one.id or one.name}: {one.error}" for one in backup.images if one.error)
     return [*filter(None, (backup.error,)), *volumes, *images]

@@ -150,7 +150,7 @@ class Runner:
         state_file, volumes = self._sources.state_file(), covered_volumes(self._state)
         self._check_size(volumes)
         earlier = {
-            (image.name, image.digest, image.tags): image
+            (image.name, image.digest, image.tags, image.id): image
             for one in self._state.backups.values()
             for image in one.images
             if one.is_restorable and image.snapshot_id in present
@@ -158,8 +158,8 @@ class Runner:
         needed = await self._sources.images(earlier.values())
 
         async def save_image(image: ImageBackup) -> ImageBackup:
-            saved = earlier.get((image.name, image.digest, image.tags))
-            return saved or await self._save_image(storage, backup, image)
+            saved = earlier.get((image.name, image.digest, image.tags, image.id))
+            return image if image.error else saved or await self._save_image(storage, backup, image)
 
         try:
             async with asyncio.TaskGroup() as group:

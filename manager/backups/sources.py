@@ -11,7 +11,7 @@ from typing import Final
 from common.encoding.saved_cluster import SavedHead, pack_saved
 from common.errors import SwarmdError, UnavailableError
 from common.images.oci import OCI_INDEX, Descriptor, ImageManifest, layout_path, parse_manifest
-from common.images.reference import parse_reference
+from common.images.reference import id_prefix, parse_reference
 from common.model.backup import ImageBackup
 from common.model.node import Role
 from common.protocol.byte_stream import ByteStream
@@ -60,7 +60,7 @@ class LeaderSources:
         sharing = self._images()
         needs = await sharing.present_needs(with_history=False)
         return local_images(
-            self._store.state, needs, sharing.catalog, sharing.resolver.is_local, saved
+            self._store.state, needs, sharing.catalog, sharing.resolver.is_local, list(saved)
         )
 
     async def image_file(self, image: ImageBackup) -> AsyncGenerator[bytes, None]:
@@ -86,6 +86,8 @@ class LeaderSources:
         manifest = parse_manifest(body)
         if not isinstance(manifest, ImageManifest):
             raise ImageUnavailableError("it is an index of several images: push it to a registry")
+        if image.id and not manifest.config.digest.startswith(f"sha256:{id_prefix(image.id)}"):
+            raise ImageUnavailableError("a node has reported a different image under this ID")
         return body, manifest
 
     async def _blob(self, image: ImageBackup, blob: Descriptor) -> AsyncGenerator[bytes, None]:

@@ -46,6 +46,8 @@ class Needs:
     """Those of ``placements``, and of workers' builds that wait for a deploy: these are not copied to other nodes."""
     names: set[str] = field(default_factory=set)
     """The tags and short image ids of revisions without a digest."""
+    ids: set[str] = field(default_factory=set)
+    """The images of those revisions that may be image ids, as the specs have them."""
     tagged_on: dict[str, set[str]] = field(default_factory=dict)
     """By digest, the nodes on which an image got a tag that was not pushed or removed. Only ``with_history``."""
 
@@ -141,6 +143,8 @@ def _add_revision(needs: Needs, service: Service, revision: Revision, cached: Ca
 def _add_names(needs: Needs, image: str) -> None:
     name = _parsed(image)
     needs.names.add(name.key if name else image)
+    if id_prefix(image) is not None:
+        needs.ids.add(image)
     needs.names.add((id_prefix(image) or image)[:SHORT_ID_LENGTH])
 
 

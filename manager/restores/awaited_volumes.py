@@ -2,21 +2,31 @@
 
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
+from typing import Final
 
-from common.errors import InvalidInputError
-from common.model.container_spec import MountType
 from common.model.restore import VolumeRestore
 from common.model.service import Service
-from common.model.task import Task
+from common.model.task import TaskState
 from common.model.volume import VolumeCopy, VolumeUser
 from common.restic.manifest import Manifest
-from common.services.service_volumes import slot_of_volume, volumes_of_service, volumes_of_task
-from common.services.template import expand, facts_of
+from common.services.jobs import is_of_run, last_run
+from common.services.service_volumes import slot_of_volume, volumes_of_service
 from common.services.volume_labels import is_pinned
 from manager.restores.requests import is_same_copy, source_of
 from manager.store.state import State
 from manager.store.verdict import NewId
-from manager.volumes.claims import has_data, has_options, is_missing, live_users, suits
+from manager.volumes.claims import (
+    has_data,
+    has_options,
+    is_missing,
+    live_users,
+    may_run,
+    suits,
+    tasks_mounting,
+)
+from manager.volumes.node_volumes import NodeVolume, node_volumes
+
+_NOT_INCLUDED: Final = "the backup does not include it"
 
 
 def awaited_volumes(
@@ -24,8 +34,8 @@ def awaited_volumes(
 ) -> list[VolumeRestore]:
     """One for each copy, with the groups that have to go to one node. ``state`` is that of the backup."""
     found = [
-        replace(volume, id=new_id(), restore_id=restore_id)
-        for volume in (*_of_copies(state, manifest), *_named_after_nodes(state))
+        replace(_with_tasks(state, volume), id=new_id(), restore_id=restore_id)
+        for volume in _with_node_volumes(state, _of_copies(state, manifest))
     ]
     return _grouped(found)
 
@@ -53,7 +63,7 @@ def _of_copies(state: State, manifest: Manifest) -> Iterator[VolumeRestore]:
             error = (
                 "it had driver options, so create it on the new nodes first"
                 if has_options(copy)
-                else "the backup does not include it"
+                else _NOT_INCLUDED
             )
             yield replace(_volume(state, copy.name, copy.node_id, copy.users), error=error)
 
@@ -98,37 +108,42 @@ def _needs_data(service: Service, name: str) -> bool:
     )
 
 
-def _named_after_nodes(state: State) -> Iterator[VolumeRestore]:
-    """No backup has volumes such as ``data-{{.Node.Hostname}}``."""
-    found = {
-        (name, task.node_id, task.service_name)
-        for task in state.tasks.values()
-        if task.service_id in state.services and is_pinned(task.service_labels)
-        for name in _node_volumes(state, task)
-        if (copy := state.volumes.copy(name, task.node_id)) is not None and has_data(copy)
-    }
-    for name, node_id, service in sorted(found):
-        yield replace(
-            _volume(state, name, node_id, ()),
-            services=(service,),
-            is_named_after_node=True,
-            error="backups do not include volumes that are named after their node",
-        )
-
-
-def _node_volumes(state: State, task: Task) -> Iterator[str]:
-    node, container = state.nodes.get(task.node_id), task.spec.container_spec
-    if node is None or container is None:
-        return
-    for mount in container.mounts:
-        is_cache = mount.volume_options is not None and not is_pinned(mount.volume_options.labels)
-        if mount.type is MountType.VOLUME and ".Node." in mount.source and not is_cache:
-            try:
-                name = expand(mount.source, facts_of(task, node.id, node.description))
-            except InvalidInputError:  # the agent has rejected the task with this error
+def _with_node_volumes(state: State, volumes: Iterable[VolumeRestore]) -> Iterable[VolumeRestore]:
+    """Marks the volumes that are named after their node, and adds those that the backup lacks."""
+    found = list(volumes)
+    places = {(one.name, one.lost_node_id): index for index, one in enumerate(found)}
+    for one in node_volumes(state):
+        if (place := (one.name, one.node_id)) not in places:
+            if not _is_missed_node_volume(state, one):
                 continue
-            if task.id not in name and all(one.name != name for one in volumes_of_task(task)):
-                yield name
+            places[place] = len(found)
+            found.append(replace(_volume(state, *place, ()), error=_NOT_INCLUDED))
+        volume = found[places[place]]
+        services = tuple(sorted({*volume.services, one.service.spec.name}))
+        found[places[place]] = replace(volume, name_template=one.mount.name, services=services)
+    return found
+
+
+def _is_missed_node_volume(state: State, found: NodeVolume) -> bool:
+    copy, mount = state.volumes.copy(found.name, found.node_id), found.mount
+    is_needed = is_pinned(found.service.spec.labels) and mount.is_pinned
+    return is_needed and not mount.options_digest and copy is not None and has_data(copy)
+
+
+def _with_tasks(state: State, volume: VolumeRestore) -> VolumeRestore:
+    """Adds what the tasks of the new swarm have to take over from those that used the volume."""
+    residents, completed = set(), {}
+    for task in tasks_mounting(state, volume.lost_node_id, (volume.name,)):
+        service = state.services.get(task.service_id)
+        if service is None:
+            continue
+        if task.slot and volume.name_template and may_run(task):
+            residents.add((task.service_name, task.slot))
+        is_done = task.status.state is TaskState.COMPLETE and is_of_run(task, last_run(service))
+        if is_done and not task.slot:
+            completed[service.id] = task.run
+    slots = tuple(VolumeUser(service=name, slot=slot) for name, slot in sorted(residents))
+    return replace(volume, residents=slots, completed_jobs=completed)
 
 
 def _grouped(volumes: Sequence[VolumeRestore]) -> list[VolumeRestore]:
@@ -147,5 +162,6 @@ def _grouped(volumes: Sequence[VolumeRestore]) -> list[VolumeRestore]:
 
 
 def _links(volume: VolumeRestore) -> Iterable[VolumeUser | str]:
-    claiming = {user.service for user in volume.users}
-    return *volume.users, *(name for name in volume.services if name not in claiming)
+    slots = *volume.users, *volume.residents
+    claiming = {user.service for user in slots}
+    return *slots, *(name for name in volume.services if name not in claiming)

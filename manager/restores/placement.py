@@ -12,6 +12,7 @@ from common.features import BACKUPS, supports
 from common.model.node import Node, NodeState, is_open, node_name
 from common.model.restore import LostNode, Restore, RestorePhase, VolumeRestore
 from common.model.service import Service
+from common.services.service_volumes import name_on_node
 from common.text.wording import and_more
 from manager.store.changes import Change, Update
 from manager.store.state import State
@@ -72,7 +73,7 @@ class Placement:
         self._origins: dict[str, set[str]] = defaultdict(set)
         """By node: the lost nodes that it succeeds, or whose volumes it has."""
         self._names: dict[tuple[str, str], str] = {}
-        """By node and name: the volume that is restored there."""
+        """By node and ``_key``: the volume that is restored there."""
         self._bytes = Counter[str]()
         self._suited: dict[object, frozenset[str]] = {}
         self._own: dict[str, list[Node]] = {}
@@ -85,14 +86,14 @@ class Placement:
         for volume in volumes:  # a successor keeps the name free for its own copy
             if not volume.is_finished and volume.node_id not in state.nodes:
                 successor_id = self._lost[volume.lost_node_id].successor_id
-                self._names.setdefault((successor_id, volume.name), volume.id)
+                self._names.setdefault((successor_id, _key(volume)), volume.id)
 
     def place(self, group: Sequence[VolumeRestore]) -> Placed:
         """The node for the volumes of a group that have none."""
         placed = self._choose(group)
         for volume in group if placed.node_id else ():
             if volume.node_id not in self._state.nodes and not volume.is_finished:
-                reserved = self._lost[volume.lost_node_id].successor_id, volume.name
+                reserved = self._lost[volume.lost_node_id].successor_id, _key(volume)
                 if self._names.get(reserved) == volume.id:
                     del self._names[reserved]
                 self._note(volume, placed.node_id)
@@ -101,7 +102,7 @@ class Placement:
     def _note(self, volume: VolumeRestore, node_id: str) -> None:
         if volume.phase is not RestorePhase.SKIPPED:
             self._origins[node_id].add(volume.lost_node_id)
-            self._names[node_id, volume.name] = volume.id
+            self._names[node_id, _key(volume)] = volume.id
             self._bytes[node_id] += 1 + (volume.source.size_bytes if volume.source else 0)
 
     def _choose(self, group: Sequence[VolumeRestore]) -> Placed:
@@ -119,11 +120,17 @@ class Placement:
             return Placed(node_id=min(free, key=lambda node: self._rank(node, lost)).id)
         if is_waiting:
             return Placed(waits_for=f"waiting for a node to join in place of {lost.name}")
+        if suitable and not any(
+            all(_can_be_named(state, one, node) for one in group) for node in suitable
+        ):
+            why = f"it cannot be renamed for another node: join one with the host name {lost.name}"
+            return Placed(waits_for=why, is_blocked=True)
         return Placed(waits_for=self._why_nowhere(lost, services, suitable), is_blocked=True)
 
     def _can_take(self, node: Node, group: Sequence[VolumeRestore]) -> bool:
         return all(
-            self._names.get((node.id, volume.name), volume.id) == volume.id
+            self._names.get((node.id, _key(volume)), volume.id) == volume.id
+            and _can_be_named(self._state, volume, node)
             for volume in group
             if not volume.is_finished
         )
@@ -177,6 +184,22 @@ class Placement:
             f"({and_more(constraints) or 'the platform'}): join or label such a node, or update the "
             "constraints"
         )
+
+
+def _key(volume: VolumeRestore) -> str:
+    """Volumes with the same key would get the same name on one node."""
+    return volume.name_template or volume.name
+
+
+def _can_be_named(state: State, volume: VolumeRestore, node: Node) -> bool:
+    """A volume that one service names after the node keeps its name if another service spells that name out."""
+    if not volume.name_template:
+        return True
+    name = name_on_node(volume.name_template, node)
+    if name == volume.name:
+        return True
+    mounting = state.volumes.services_mounting
+    return bool(name) and not (any(mounting(volume.name)) or any(mounting(name)))
 
 
 def can_restore(node: Node) -> bool:

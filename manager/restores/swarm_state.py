@@ -7,7 +7,7 @@ from collections.abc import Collection, Iterator, Sequence
 from dataclasses import dataclass, replace
 from typing import Final, TypeVar
 
-from common.model.backup import Backup
+from common.model.backup import Backup, ImageBackup
 from common.model.cluster import Cluster
 from common.model.node import node_name
 from common.model.restore import LostNode, Restore, VolumeRestore
@@ -46,6 +46,7 @@ class SwarmSource:
     """Its record, with the repository as the user has given it now."""
     cluster: Cluster
     """The cluster object of the new swarm."""
+    missing_images: Sequence[ImageBackup] = ()
 
 
 def restored_objects(
@@ -57,7 +58,7 @@ def restored_objects(
         NotFoundError: a decision names an unknown node or volume.
     """
     repository = source.record.repository
-    services = [_rescheduled(one, now) for one in state.services.values() if not _is_one_off(one)]
+    services = [rescheduled(one, now) for one in state.services.values() if not _is_one_off(one)]
     restore, volumes = decided(*_restore(state, source, new_id), decisions)
     records = {one.id: one for one in state.backups.values() if not one.is_active}
     records[source.record.id] = _stamped(source.record, state, now)
@@ -88,7 +89,7 @@ def swarm_warnings(state: State) -> Iterator[str]:
                 )
         is_job = service.job_status is not None and kind_of(service) is not Kind.SCHEDULED
         if is_job and is_per_node(service.spec.mode):
-            yield f"global job {name} will run on each new node, as on any node that joins"
+            yield f"global job {name} will run on each new node, except where its volumes are restored"
 
 
 def _stamped(item: S, state: State, now: float) -> S:
@@ -117,6 +118,7 @@ def _restore(
         is_swarm=True,
         lost_nodes=tuple(replace(one, successor_name=one.name) for one in lost.values()),
         node_wait_seconds=NODE_WAIT_SECONDS,
+        missing_images=tuple(source.missing_images),
     )
     return restore, volumes
 
@@ -125,7 +127,7 @@ def _is_one_off(service: Service) -> bool:
     return service.job_status is not None and service.job_status.one_off is not None
 
 
-def _rescheduled(service: Service, now: float) -> Service:
+def rescheduled(service: Service, now: float) -> Service:
     """A scheduled job does not make up for the instants since the backup: the lost swarm may have run them."""
     status = service.job_status
     if status is None or not 0.0 < status.next_run_at <= now:

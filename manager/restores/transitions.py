@@ -22,7 +22,9 @@ from common.model.restore import (
     VolumeRestore,
 )
 from common.model.task import Task
+from common.services.service_volumes import name_on_node
 from manager.restores.placement import Placed, Placement, node_wait_ends_at, recognize_successors
+from manager.restores.resumed_tasks import resumed_tasks
 from manager.store.changes import Change, Delete, Update
 from manager.store.state import State
 from manager.store.verdict import Verdict, soonest
@@ -131,7 +133,10 @@ class _Look:
         for volume in self._open:
             if len(changes) >= CHANGES_PER_LOOK_MAX:
                 break
-            changes += self._step(volume, placed.get(volume.group), may_install=may_install)
+            step = self._step(volume, placed.get(volume.group), may_install=may_install)
+            changes += step
+            if any(isinstance(one, Update) and isinstance(one.object, Task) for one in step):
+                break  # another volume may have the same task, and an entry changes it only once
         if self._restore.node_wait_seconds:
             self._look_again(node_wait_ends_at(self._state, self._restore))
         return Verdict(changes=tuple(changes), look_again_at=self._due)
@@ -290,6 +295,8 @@ class _Look:
     def _on_its_node(self, volume: VolumeRestore) -> VolumeRestore:
         node = self._state.nodes[volume.node_id]
         host = node_name(node)
+        if volume.name_template:
+            volume = replace(volume, name=name_on_node(volume.name_template, node) or volume.name)
         if node.status.state is NodeState.DOWN:
             why = (
                 f"node {host} is down: bring it back, or give it up with `swarmctl node rm {host}`"
@@ -319,6 +326,7 @@ class _Look:
         users = (user for user in volume.users if state.volumes.claimed(copy.name, user) is None)
         if self._restore.is_swarm:
             yield Update(object=replace(copy, users=(*copy.users, *users), stale=None))
+            yield from resumed_tasks(state, volume, self._now)
         yield Update(object=replace(finished(volume, RestorePhase.DONE), error=""))
 
 

@@ -17,6 +17,7 @@ from common.services.service_volumes import (
     slot_of_volume,
     volumes_of_service,
     volumes_of_task,
+    volumes_on_node,
 )
 from common.services.volume_labels import is_pinned, leaves_volumes
 from manager.store.state import State
@@ -149,11 +150,10 @@ def tasks_of_users(state: State, copy: VolumeCopy) -> Iterator[Task]:
 
 def tasks_mounting(state: State, node_id: str, names: Collection[str]) -> Iterator[Task]:
     """The tasks of a node that mount one of the volumes, in any state."""
-    return (task for task in state.tasks_of_node(node_id) if _mounts(task, names))
-
-
-def _mounts(task: Task, names: Collection[str]) -> bool:
-    return any(volume.name in names for volume in volumes_of_task(task))
+    node = state.nodes.get(node_id)
+    for task in state.tasks_of_node(node_id):
+        if any(volume.name in names for volume in volumes_on_node(task, node)):
+            yield task
 
 
 def may_run(task: Task) -> bool:

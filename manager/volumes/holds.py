@@ -10,7 +10,7 @@ from common.model.backup import BackupPart
 from common.model.restore import Restore, RestorePhase, VolumeRestore
 from common.model.service import Service
 from common.model.task import Task
-from common.services.service_volumes import NamedVolume, volumes_of_task
+from common.services.service_volumes import NamedVolume, node_volumes_of_task, volumes_on_node
 from manager.store.state import State
 from manager.store.watch import Changed
 from manager.volumes.claims import name_of_node, user_of
@@ -70,7 +70,7 @@ def why_held(state: State, task: Task) -> str:
     """Why a pending task may not be assigned now; "" if it may."""
     if not may_have_holds(state):
         return ""
-    for volume in volumes_of_task(task):
+    for volume in volumes_on_node(task, state.nodes.get(task.node_id)):
         for one in state.restore.named(volume.name):
             if is_held(state, one) and _awaits(state, task, volume, one):
                 return _restore_text(state, one)
@@ -78,9 +78,20 @@ def why_held(state: State, task: Task) -> str:
             is_saved = part.stops_users and any(one.name == volume.name for one in part.volumes)
             if is_saved and _destination(state, task, volume) in ("", part.node_id):
                 return _backup_text(volume.name)
-    for one in state.restore.of_service(task.service_name):
-        if one.is_named_after_node and is_held(state, one):
-            return _restore_text(state, one)
+    return _why_held_by_template(state, task)
+
+
+def _why_held_by_template(state: State, task: Task) -> str:
+    """The name of a volume that is named after its node is known only once it and the task have a node."""
+    for volume in node_volumes_of_task(task):
+        restores = state.restore.of_service(task.service_name)
+        same = [one for one in restores if one.name_template == volume.name]
+        here = [one for one in same if task.node_id and one.node_id == task.node_id]
+        possible = here or (one for one in same if not (task.node_id and one.node_id))
+        if held := next((one for one in possible if is_held(state, one)), None):
+            return _restore_text(state, held)
+        if not task.node_id and any(one.stops_users for one in _stopping(state, task.service_id)):
+            return _backup_text(volume.name)
     return ""
 
 

@@ -7,7 +7,7 @@ from functools import cached_property
 from common.model.service import Service
 from common.model.task import Task, TaskState
 from common.model.volume import VolumeCopy, VolumeMove, VolumeUser
-from common.services.service_volumes import volumes_of_service, volumes_of_task
+from common.services.service_volumes import volumes_of_service, volumes_on_node
 from manager.store.state import State
 from manager.store.watch import Changed
 from manager.volumes.claims import (
@@ -70,7 +70,7 @@ class PlacedTasks:
         """Why the task must stop now for the sake of a volume; "" if it need not."""
         state = self.state
         if self.held is not None and self.held.stops and task.status.state >= TaskState.ASSIGNED:
-            for volume in volumes_of_task(task):
+            for volume in volumes_on_node(task, state.nodes.get(task.node_id)):
                 if reason := self.held.stops.get((volume.name, task.node_id)):
                     return reason
         for volume in pinned_volumes(self.service, task) if task.node_id else ():

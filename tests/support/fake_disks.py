@@ -18,7 +18,7 @@ from common.model.volume import (
     VolumeMove,
 )
 from common.protocol.volume_messages import AssignedMove, MoveReports, VolumeInventory
-from common.services.service_volumes import volumes_of_task
+from common.services.service_volumes import volumes_on_node
 from manager.dispatcher.volume_reports import inventory_updates, progress_updates
 from manager.store.state import State
 from manager.store.verdict import NewId, Verdict
@@ -50,6 +50,7 @@ class FakeDisks:
         self.copy_seconds, self.sync_seconds = 10.0, 1.0
         self.errors: dict[str, tuple[MovePhase, str]] = {}
         """By target: its moves fail in this phase."""
+        self._nodes: dict[str, Node] = {}
         self._since: dict[tuple[str, MovePhase], float] = {}
 
     def of(self, node_id: str) -> dict[str, FakeVolume]:
@@ -58,10 +59,11 @@ class FakeDisks:
     def mount(self, task: Task, now: float) -> list[tuple[str, FakeVolume]]:
         """The task's volumes on its node, which are created if necessary."""
         disk = self.of(task.node_id)
-        for volume in volumes_of_task(task):
+        volumes = volumes_on_node(task, self._nodes.get(task.node_id))
+        for volume in volumes:
             new = FakeVolume(created_at=now, options_digest=volume.options_digest)
             disk.setdefault(volume.name, new)
-        return [(volume.name, disk[volume.name]) for volume in volumes_of_task(task)]
+        return [(volume.name, disk[volume.name]) for volume in volumes]
 
     def keys(self, state: State) -> Iterable[str]:
         return list(state.nodes)
@@ -73,6 +75,7 @@ class FakeDisks:
         node = state.nodes.get(key)
         if node is None or node.status.state is not NodeState.READY:
             return Verdict()
+        self._nodes[key] = node
         for task in state.tasks_of_node(key):
             if TaskState.READY <= task.status.state <= TaskState.RUNNING:
                 self.mount(task, now)

@@ -21,7 +21,7 @@ from common.model.restore import (
 from common.model.service import Mode, Replicated, ServiceSpec
 from common.model.task import Task, TaskSpec, TaskState
 from common.restic.manifest import Manifest
-from common.services.service_volumes import volumes_of_task
+from common.services.service_volumes import volumes_on_node
 from manager.control.loop import run_loop
 from manager.dispatcher.restore_reports import restore_updates
 from manager.restores import requests
@@ -106,8 +106,9 @@ class RestoringAgents:
         seconds = now - self._since.setdefault(assigned.id, now)
         if seconds < self.fetch_seconds:
             return RestoreProgress(bytes_done=int(seconds))
+        own = self.world.state.nodes[node_id]
         running = (t for t in self.world.state.tasks_of_node(node_id) if is_running(t))
-        if not assigned.may_install or any(name in names_of(task) for task in running):
+        if not assigned.may_install or any(name in names_of(task, own) for task in running):
             return RestoreProgress(stage=RestoreStage.STAGED)
         if error := self.install_errors.get(name):
             return RestoreProgress(error=error)
@@ -120,8 +121,8 @@ def is_running(task: Task) -> bool:
     return task.status.state is TaskState.RUNNING
 
 
-def names_of(task: Task) -> list[str]:
-    return [volume.name for volume in volumes_of_task(task)]
+def names_of(task: Task, own: Node | None = None) -> list[str]:
+    return [volume.name for volume in volumes_on_node(task, own)]
 
 
 class Swarm:
@@ -163,7 +164,8 @@ class Swarm:
     async def write(self, row: str) -> None:
         """Each running task appends a row, with its slot or its node, to its volumes."""
         for task in filter(is_running, list(self.state.tasks.values())):
-            written = {volume.name for volume in volumes_of_task(task) if volume.writes}
+            mounted = volumes_on_node(task, self.state.nodes[task.node_id])
+            written = {volume.name for volume in mounted if volume.writes}
             for name, volume in self.world.disks.mount(task, self.clock.now()):
                 if name in written:
                     volume.rows.append(f"{row} {name} {task.slot or self.host(task.node_id)}")

@@ -22,7 +22,7 @@ from cli.swarmctl.flags.swarm_flags import ADDRESS_FLAGS, LISTEN_ADDR
 from cli.swarmctl.output import formatting
 from cli.swarmctl.output.display import echo
 from cli.swarmctl.output.progress import wait_for_convergence
-from cli.swarmctl.output.restores import Restore, follow, labelled, unfinished
+from cli.swarmctl.output.restores import Restore, follow, labelled, selected, unfinished
 from cli.swarmctl.output.table import show_warnings
 from common.engine_client.client import messages
 from common.errors import SwarmdError
@@ -176,13 +176,11 @@ class _RestoreCommand:
             return
         body = {key: getattr(given, name) for name, key in _ADDRESSES.items()}
         body |= {"Repository": location, "Password": password, "Backup": given.backup or ""}
-        node_id, missing = self._create_swarm(body | decisions)
+        node_id = self._create_swarm(body | decisions)
         self.after_interrupt = f"The restore continues: {_RESUME} follows it."
         found = next(one for one in self._restores() if one["Swarm"])
         self._describe_swarm(node_id, found)
         self._finish(found)
-        if missing:
-            raise failure(f"the backup lacks {', '.join(missing)}: build or load the images again")
 
     def resume(self) -> None:
         """``--resume``."""
@@ -236,18 +234,18 @@ class _RestoreCommand:
                 )
         return None
 
-    def _create_swarm(self, body: dict[str, Any]) -> tuple[str, list[str]]:
-        """Returns the id of this node, and the images that could not be loaded."""
-        data, missing = BytesIO(json.dumps(body).encode()), list[str]()
+    def _create_swarm(self, body: dict[str, Any]) -> str:
+        """Returns the id of this node."""
+        data = BytesIO(json.dumps(body).encode())
         answer = self._client.upload(f"{_PATH}/swarm", data, content="application/json")
         for message in messages(answer):
             if "error" in message:
                 raise failure(message["error"])
             if "NodeID" in message:
-                return message["NodeID"], missing
+                return str(message["NodeID"])
             if "MissingImage" in message:
-                missing.append(message["MissingImage"])
-                message["Warning"] = f"image {missing[-1]} is missing: {message['Reason']}"
+                name = message["MissingImage"]
+                message["Warning"] = f"image {name} is missing: {message['Reason']}"
             if "Warning" in message:
                 show_warnings({"Warnings": [message["Warning"]]})
             elif "Status" in message and not self._quiet:
@@ -301,11 +299,16 @@ class _RestoreCommand:
                 f"It continues once that is resolved: {_RESUME} follows it."
             )
         if found["Swarm"] and not names:
+            if missing := ", ".join(found["MissingImages"]):
+                raise failure(
+                    f"the backup lacks {missing}: load the images again, or build them and "
+                    "update their services"
+                )
             skipped = [name for name, one in labelled(found) if one["Phase"] == "skipped"]
             without = f", without {', '.join(skipped)}" if skipped else ""
             echo(f"Restored the swarm from backup {found['BackupID']}{without}")
             return
-        volumes = [one for one in found["Volumes"] if not names or one["Name"] in names]
+        volumes = selected(found, names)
         for one in (one for one in volumes if one["Phase"] == "done"):
             echo(
                 f"Restored volume {one['Name']} on node {one['Node']} from backup {one['BackupID']}"

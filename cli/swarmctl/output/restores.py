@@ -26,10 +26,15 @@ _PHASES: Final = {
 }
 
 
+def selected(restore: Restore, names: Collection[str]) -> list[dict[str, Any]]:
+    """All volumes, or those with ``names``. A swarm restore renames a volume that is named after its node."""
+    volumes = restore["Volumes"]
+    return [one for one in volumes if not names or {one["Name"], one["SavedName"]} & {*names}]
+
+
 def unfinished(restore: Restore, names: Collection[str] = ()) -> list[dict[str, Any]]:
     """The volumes whose data is not in place, and that the user has not given up; all, or those with ``names``."""
-    volumes = (one for one in restore["Volumes"] if not names or one["Name"] in names)
-    return [one for one in volumes if one["Phase"] not in ("done", "skipped")]
+    return [one for one in selected(restore, names) if one["Phase"] not in ("done", "skipped")]
 
 
 def follow(

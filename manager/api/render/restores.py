@@ -5,6 +5,7 @@ from typing import Any
 from common.model.engine_json import rfc3339
 from common.model.restore import Restore, RestorePhase, RestoreStage, VolumeRestore
 from common.restic.storage import public_location
+from manager.restores.missing_images import missing_images
 from manager.store.state import State
 from manager.volumes.claims import name_of_node
 
@@ -26,6 +27,7 @@ def render_restore(state: State, restore: Restore) -> dict[str, Any]:
         "StartedAt": rfc3339(restore.created_at),
         "EndedAt": rfc3339(restore.ended_at),
         "NodeWaitSeconds": restore.node_wait_seconds,
+        "MissingImages": [image.shown_name for image in missing_images(state, restore)],
         "LostNodes": [
             {
                 "Name": one.name,
@@ -49,6 +51,7 @@ def _volume(state: State, restore: Restore, volume: VolumeRestore, lost: str) ->
     return {
         "ID": volume.id,
         "Name": volume.name,
+        "SavedName": source.volume if source else volume.name,
         "BackupID": source.backup_id if source else "",
         "Node": volume.node_id and name_of_node(state, volume.node_id),
         "LostNode": lost,

@@ -14,7 +14,7 @@ from common.model.backup import ImageBackup
 from common.model.image_tag import ImageTag
 from common.model.service import PinnedImage, ServiceSpec
 from common.protocol.image_messages import HeldImage, HeldImages
-from manager.backups.images import local_images
+from manager.backups.images import UNNAMED, local_images
 from manager.backups.interfaces import ImageUnavailableError
 from manager.backups.sources import LeaderSources
 from manager.images.catalog import Catalog
@@ -35,13 +35,13 @@ SAVED = replace(IMAGE, snapshot_id="a" * 64)
 TAG = ImageTag(id=f"{NAME}:1", digest=DIGEST)
 
 
-def swarm(*objects, holders=()) -> tuple[State, Catalog]:
+def swarm(*objects, holders=(), image="web:1") -> tuple[State, Catalog]:
     state, catalog = State(), Catalog()
     service = created(
         "web",
-        ServiceSpec(name="web", task_template=template("web:1")),
+        ServiceSpec(name="web", task_template=template(image)),
         0.0,
-        PinnedImage(digest=DIGEST),
+        PinnedImage(digest=DIGEST if image == "web:1" else ""),
     )
     state.put(1, [Changed(None, one) for one in (service, node("w1"), node("w2"), *objects)])
     held = HeldImage(
@@ -70,6 +70,31 @@ async def test_the_selection(tags, holders, is_local, saved, expected) -> None:
     state, catalog = swarm(*tags, holders=holders)
     needs = await needs_of(state, lambda *_: "")
     assert local_images(state, needs, catalog, lambda _: is_local, saved) == expected
+
+
+ID = digest_of(CONFIG)
+BY_ID = ImageBackup(name=UNNAMED, digest=DIGEST, id=ID)
+SAVED_BY_ID = replace(BY_ID, snapshot_id="a" * 64)
+ID_CASES = {
+    "a full ID": (ID, ("w1",), (), [BY_ID]),
+    "a short ID": (ID[7:19], ("w1",), (), [replace(BY_ID, id=ID[7:19])]),
+    "no node has it": (ID, (), (), [replace(BY_ID, digest="", error="no connected node has it")]),
+    "only an earlier backup has it": (ID, (), (SAVED_BY_ID,), [SAVED_BY_ID]),
+    "a name that consists of hexadecimal digits": ("cafe", (), (), []),
+}
+
+
+@pytest.mark.parametrize(("image", "holders", "saved", "expected"), ID_CASES.values(), ids=ID_CASES)
+async def test_an_image_that_is_named_by_id(image, holders, saved, expected) -> None:
+    state, catalog = swarm(holders=holders, image=image)
+    needs = await needs_of(state, lambda *_: "")
+    assert local_images(state, needs, catalog, lambda _: False, saved) == expected
+
+
+async def test_a_node_cannot_pass_off_another_image_under_an_id() -> None:
+    assert layout_path(ID) in await Sources(w1=LAYER).files(BY_ID)
+    with pytest.raises(ImageUnavailableError, match="a different image under this ID"):
+        await Sources(w1=LAYER).files(replace(BY_ID, id=digest_of(b"other")))
 
 
 class Stream:
@@ -101,8 +126,8 @@ class Sources(LeaderSources):
             raise UnavailableError(f"node {node_id} is not connected")
         return Stream((CONFIG if digest == digest_of(CONFIG) else layer)[offset:])
 
-    async def files(self) -> dict[str, bytes]:
-        data = b"".join([piece async for piece in self.image_file(IMAGE)])
+    async def files(self, image: ImageBackup = IMAGE) -> dict[str, bytes]:
+        data = b"".join([piece async for piece in self.image_file(image)])
         with tarfile.open(fileobj=io.BytesIO(data)) as archive:
             return {one.name: archive.extractfile(one).read() for one in archive}
 

@@ -5,11 +5,13 @@ from dataclasses import replace
 import pytest
 
 from common.errors import NotFoundError
+from common.model.backup import ImageBackup
 from common.model.node import NodeState, Role
 from common.model.policies import RestartCondition, RestartPolicy
 from common.model.service import Global, Outcome, ReplicatedJob
 from common.model.task import TaskState
 from common.services.jobs import last_run
+from manager.restores.missing_images import missing_images
 from manager.restores.problems import restore_problems
 from manager.restores.queries import awaits_swarm_restore, swarm_restore
 from manager.restores.requests import Decisions
@@ -154,10 +156,7 @@ async def test_only_caches_and_external_volumes_start_without_a_backup() -> None
         await old.create("cache", "tmp:cache", "remote:nfs")
         await old.create("agent", "logs", mode=Global())
         await old.create("exporter", "state-{{.Node.Hostname}}", mode=Global())
-        node_id = next(iter(old.state.nodes))
         await old.write("a")
-        old.world.disks.of(node_id)["state-m1"] = old.world.disks.of(node_id)["logs"]
-        await old.write("b")
         saved = old.back_up(omitted=["tmp", "remote", "logs", "state-m1"])
     async with restored(saved) as new:
         await new.join("m1", Role.MANAGER)
@@ -265,3 +264,17 @@ async def test_slots_keep_their_numbers() -> None:
         await new.join("m1", Role.MANAGER)
         await new.clock.advance(60)
         assert new.running("kv") == {"2@m1": ["a kv-2 2"], "3@m1": ["a kv-3 3"]}
+
+
+async def test_an_image_is_missing_until_a_task_has_run_with_it() -> None:
+    async with swarm() as old:
+        await old.join("m1", Role.MANAGER)
+        await old.create("web")
+        saved = old.back_up()
+    needed, unused = (ImageBackup(name="", digest="", id=name) for name in ("ok:1", "ok:0"))
+    async with restored(saved) as new:
+        restore = replace(swarm_restore(new.state), missing_images=(needed, unused))
+        assert missing_images(new.state, restore) == [needed]
+        await new.join("m1", Role.MANAGER)
+        await new.clock.advance(30)
+        assert missing_images(new.state, restore) == []

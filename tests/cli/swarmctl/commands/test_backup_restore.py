@@ -21,6 +21,7 @@ def restore(phase: str, state: str = "running", *, swarm: bool = False, **more: 
     names = {
         "ID": "v1",
         "Name": "db",
+        "SavedName": "db",
         "BackupID": "b1",
         "Node": "w1",
         "LostNode": "",
@@ -31,6 +32,7 @@ def restore(phase: str, state: str = "running", *, swarm: bool = False, **more: 
     head = {"ID": "r1", "BackupID": "b1", "Repository": "/backups", "Swarm": swarm, "LostNodes": []}
     return {
         **head,
+        "MissingImages": [],
         "State": state,
         "Error": "w1: disk full" * (state == "failed"),
         "Volumes": [volume],
@@ -120,7 +122,6 @@ def test_only_storage_credentials_are_taken_from_the_environment(
     [
         ([{"error": "wrong password"}], "wrong password"),
         ([{"Status": "Loading image"}], "Run the same command again"),
-        ([{"MissingImage": "web:1", "Reason": "damaged"}, {"NodeID": "n1"}], "lacks web:1"),
     ],
 )
 def test_an_incomplete_swarm_is_no_success(
@@ -129,6 +130,18 @@ def test_an_incomplete_swarm_is_no_success(
     api.answer(SWARM, lines(*messages))
     code, _, err = run(*swarm_command)
     assert (code, text in err) == (1, True), err
+
+
+def test_a_missing_image_also_fails_the_repeated_command(
+    api: UnixApi, run: Run, swarm_command
+) -> None:
+    lacking = restore("done", "complete", swarm=True) | {"MissingImages": ["web:1"]}
+    api.answer(SWARM, lines({"MissingImage": "web:1", "Reason": "damaged"}, {"NodeID": "n1"}))
+    api.answer(LIST, [lacking])
+    api.answer(RESUME, lacking)
+    for words in (swarm_command, ("backup", "restore", "--resume")):
+        code, _, err = run(*words)
+        assert (code, "the backup lacks web:1" in err) == (1, True), err
 
 
 @pytest.mark.parametrize(
