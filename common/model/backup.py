@@ -225,6 +225,13 @@ class ImageBackup:
     """The restic snapshot of its archive, in the state's repository. Backups share it while the image is unchanged."""
     size_bytes: int = 0
     error: str = ""
+    id: str = ""
+    """For an image that a service names by its ID: that ID, as the service has it."""
+
+    @property
+    def shown_name(self) -> str:
+        """What messages call it."""
+        return self.id or next(iter(self.tags), f"{self.name}@{self.digest}")
 
 
 class BackupPhase(StrEnum):

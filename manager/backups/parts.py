@@ -25,7 +25,7 @@ from common.model.task import Task, TaskState
 from common.services.backup_labels import consistency_of, dump_command, stop_seconds
 from common.services.disconnect import stop_grace_seconds
 from common.services.revisions import revision_of_task
-from common.services.service_volumes import volumes_of_task
+from common.services.service_volumes import volumes_on_node
 from manager.orchestrator.tasks import is_dirty
 from manager.store.changes import Change, Create, Delete, Update
 from manager.store.state import State
@@ -240,11 +240,11 @@ def _dumps(
     state: State, part: BackupPart, users: Sequence[tuple[Service, Task]]
 ) -> Iterator[PartDump]:
     """One for each task, unless its volumes have one already; volumes of a single slot come first."""
-    free = set(_names(part))
+    free, node = set(_names(part)), state.nodes.get(part.node_id)
     for service, task in sorted(users, key=lambda user: (user[0].spec.name, user[1].slot)):
         if _mode(service) is not Consistency.DUMP or not _is_serving(task):
             continue
-        mounted = [volume for volume in volumes_of_task(task) if volume.name in free]
+        mounted = [volume for volume in volumes_on_node(task, node) if volume.name in free]
         if mounted and (command := _dump_command(state, service, task)):
             first = min(mounted, key=lambda one: (not one.is_per_slot, not one.writes, one.name))
             free.remove(first.name)

@@ -36,6 +36,7 @@ from manager.volumes.claims import (
     tasks_mounting,
 )
 from manager.volumes.groups import group_of, suits_all
+from manager.volumes.node_volumes import node_volumes
 
 VOLUMES_MAX: Final = CLAIMS_PER_TASK_MAX
 """In one request."""
@@ -257,6 +258,8 @@ def _volume(  # noqa: PLR0913, PLR0917 - one row of the request
         labels = {key: source.labels[key] for key in kept if not key.startswith(_PROJECT_LABELS)}
         source = replace(source, labels=labels)
     services = {service.spec.name for service in state.volumes.services_mounting(name)}
+    named = [one for one in node_volumes(state) if (one.name, one.node_id) == (name, node.id)]
+    services.update(one.service.spec.name for one in named)
     return VolumeRestore(
         id=volume_id,
         restore_id=restore.id,
@@ -265,6 +268,7 @@ def _volume(  # noqa: PLR0913, PLR0917 - one row of the request
         replaces=wanted.replaces,
         node_id=node.id,
         services=tuple(sorted(services)),
+        name_template=named[0].mount.name if named else "",
     )
 
 
@@ -342,6 +346,8 @@ def _warnings(state: State, volumes: Sequence[VolumeRestore]) -> list[str]:
             found.append(
                 f"volume {name} is used together with {and_more(left)}, which will not be restored"
             )
+        if volume.replaces and copy is None and not volume.services:
+            found.append(f"node {host} has no volume {name} to replace, and no service mounts one")
         is_used = any(map(may_run, tasks_mounting(state, volume.node_id, (name,))))
         elsewhere = [host_of(state, one) for one in _current_copies(state, name) if one.users]
         if elsewhere and not is_used and not (copy is not None and copy.users):
@@ -419,7 +425,10 @@ def _referred(
 ) -> list[VolumeRestore]:
     name, _, node = reference.partition("@")
     nodes = {lost.id for lost in restore.lost_nodes if node in ("", lost.name, lost.id)}
-    found = [one for one in volumes if one.name == name and one.lost_node_id in nodes]
+    volumes = [one for one in volumes if one.lost_node_id in nodes]
+    found = [v for v in volumes if v.name == name] or [
+        v for v in volumes if v.source and v.source.volume == name
+    ]
     if not found:
         raise NotFoundError(f"the restore has no volume {reference[:300]}")
     return found

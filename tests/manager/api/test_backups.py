@@ -76,7 +76,7 @@ async def test_configure_lists_what_backups_leave_out(swarm: ApiSwarm) -> None:
             "VolumeOptions": {"Labels": {"swarmd.backup": "false"}},
         },
         {"Type": "volume", "Source": "nfs", "Target": "/d", "VolumeOptions": options},
-        {"Type": "volume", "Source": "x-{{.Node.ID}}", "Target": "/e"},
+        {"Type": "volume", "Source": "x-{{.Task.ID}}", "Target": "/e"},
         {"Type": "volume", "Source": "data", "Target": "/f"},
         {"Type": "tmpfs", "Target": "/g"},
     ]
@@ -88,7 +88,7 @@ async def test_configure_lists_what_backups_leave_out(swarm: ApiSwarm) -> None:
         ("/b", "anonymous volume"),
         ("/c", "excluded by label"),
         ("/d", "volume with driver options"),
-        ("/e", "its name depends on the node or the task"),
+        ("/e", "its name depends on the task"),
     ]
     assert "restic is not installed on node w1" in config["Warnings"]
 
