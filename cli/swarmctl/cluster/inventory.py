@@ -73,7 +73,8 @@ def _parse(name: str, content: bytes) -> Inventory:
         case {"ClusterID": str(cluster_id), "Hosts": dict(saved)}:
             hosts = {parse_host(host).destination: str(node) for host, node in saved.items()}
             return Inventory(name, cluster_id, hosts)
-    raise ValueError('expected {"ClusterID": "ID", "Hosts": {"USER@HOST": "NODE-ID"}}')
+        case _:
+            raise ValueError('expected {"ClusterID": "ID", "Hosts": {"USER@HOST": "NODE-ID"}}')
 
 
 def save(inventory: Inventory) -> None:
