@@ -90,11 +90,17 @@ def with_pending(webhook: Webhook, notification: Notification) -> Webhook:
     return replace(webhook, announced=(*kept, *added), pending=notification)
 
 
-def payload(notification: Notification, swarm_id: str) -> dict[str, Any]:
-    """The JSON body of a call; one without changes is a test."""
+def payload(
+    notification: Notification, swarm_id: str, still_open: Iterable[Alert] = ()
+) -> dict[str, Any]:
+    """The JSON body of a call; one without changes is a test. An object with an open problem is not called resolved."""
+    failing = {key_of(alert)[:2] for alert in still_open}
     lines = [
         *(f"Problem: {_describe(alert)}" for alert in notification.appeared),
-        *(f"Resolved: {_describe(alert)}" for alert in notification.cleared),
+        *(
+            _describe_cleared(alert, is_failing=key_of(alert)[:2] in failing)
+            for alert in notification.cleared
+        ),
     ] or ["Test: problems of this swarm will be reported here."]
     if len(lines) > LINES_MAX:
         lines[LINES_MAX:] = [f"… and {len(lines) - LINES_MAX} more changes"]
@@ -116,6 +122,12 @@ def _describe(alert: Alert) -> str:
     subject = f"{alert.type} {alert.name}".strip()
     state = "" if alert.state in ("", alert.kind) else f" ({alert.state})"
     return " - ".join([f"{subject}: {alert.kind}{state}", *alert.reasons[:1]])
+
+
+def _describe_cleared(alert: Alert, *, is_failing: bool) -> str:
+    if is_failing:
+        return f"Changed: {_describe(alert)} no longer applies, but another problem does"
+    return f"Resolved: {_describe(alert)}"
 
 
 def _inert(line: str) -> str:

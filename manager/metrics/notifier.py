@@ -172,7 +172,8 @@ class Notifier:
     async def _send(self, webhook: Webhook, notification: Notification) -> str:
         """One attempt; returns its error, or ""."""
         try:
-            await self._deps.deliver(webhook.url, payload(notification, self._swarm_id()))
+            body = payload(notification, self._swarm_id(), webhook.announced)
+            await self._deps.deliver(webhook.url, body)
         except UnavailableError as error:
             is_repeated = webhook.url == self._failed_url
             self._retry_seconds = (

@@ -72,6 +72,15 @@ def test_many_problems_of_one_type_are_bounded_and_hide_no_other():
     assert webhook.announced[-1].type == "node"
 
 
+def test_a_service_whose_problem_has_changed_is_not_called_resolved():
+    web, db = (Alert(type="service", id=name, name=name, kind="failed") for name in ("web", "db"))
+    body = payload(Notification(id="n", cleared=(web, db)), "s", [replace(web, kind="crash-loop")])
+    assert body["text"].splitlines()[1:] == [
+        "Changed: service web: failed no longer applies, but another problem does",
+        "Resolved: service db: failed",
+    ]
+
+
 def test_the_text_has_no_markup_of_a_task():
     alert = Alert(
         type="service",
