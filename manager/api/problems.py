@@ -11,7 +11,7 @@ from common.system.clock import Clock
 from manager.api.client_store import state_of
 from manager.api.interfaces import RunningManager, SwarmNode
 from manager.api.manager_access import has_leader, manager_of, takes_stale
-from manager.health.problem import Problem
+from manager.api.render.problems import render_problem
 from manager.health.survey import Survey
 
 STEPS_PER_TURN: Final = 500
@@ -37,7 +37,7 @@ class Problems:
         for count, _ in enumerate(survey.steps([*only.values()] if only else None), 1):
             if count % STEPS_PER_TURN == 0:
                 await asyncio.sleep(0)
-        problems = [_render(problem) for problem in survey.problems()]
+        problems = [render_problem(problem) for problem in survey.problems()]
         return json_response({"Problems": problems, "Summary": _summary(survey)})
 
 
@@ -48,17 +48,6 @@ async def _catch_up(manager: RunningManager) -> bool:
     except NoLeaderError:
         return False
     return True
-
-
-def _render(problem: Problem) -> dict[str, Any]:
-    return {
-        "Type": problem.type.value,
-        "ID": problem.id,
-        "Name": problem.name,
-        "Kind": problem.kind,
-        "State": problem.state,
-        "Reasons": problem.reasons,
-    }
 
 
 def _summary(survey: Survey) -> dict[str, Any]:

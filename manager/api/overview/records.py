@@ -12,7 +12,7 @@ from common.services import revisions
 from common.services.jobs import is_per_node, is_suspended, pending_run
 from manager.api.render.jobs import render_job
 from manager.api.services import service_status
-from manager.health.problem import Problem, hostname
+from manager.health.problem import hostname
 from manager.health.slots import is_down, why_unreachable
 from manager.orchestrator.node_loss import why_not_replaced
 from manager.orchestrator.slots import has_ended, has_failed, is_running, is_wanted
@@ -23,19 +23,10 @@ from manager.store.state import State
 RECENT_REVISIONS: Final = 3
 TEXT_CHARACTERS_MAX: Final = 1000
 """Of a task's error."""
+WAITS_FOR_SLOT: Final = (
+    "it starts once the previous task has stopped and any restart delay has passed"
+)
 Json = dict[str, Any]
-
-
-def problem_record(problem: Problem) -> Json:
-    """As in ``GET /swarmd/problems``."""
-    return {
-        "Type": problem.type.value,
-        "ID": problem.id,
-        "Name": problem.name,
-        "Kind": problem.kind,
-        "State": problem.state,
-        "Reasons": problem.reasons,
-    }
 
 
 def node_record(node: Node, manager: ManagerStatus | None) -> Json:
@@ -70,7 +61,7 @@ def task_record(task: Task, node: Node | None, waits_for: str) -> Json:
         or task.why_stopped
         or why_not_replaced(task, node)
         or why_unreachable(task, node)
-        or (waits_for if task.desired_state is TaskState.READY else "")
+        or ((waits_for or WAITS_FOR_SLOT) if task.desired_state is TaskState.READY else "")
     )
     record: Json = {
         "ID": task.id,

@@ -5,10 +5,12 @@ import json
 from collections.abc import Generator, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from itertools import chain
+from json.encoder import encode_basestring_ascii as _quote
 from typing import Final
 
-from common.model.task import Task
+from common.model.task import Task, shown_slot
 from manager.api.overview import records
+from manager.api.render.problems import render_problem
 from manager.health.nodes import Managers
 from manager.health.problem import ObjectType
 from manager.health.slots import is_down, is_serving
@@ -65,7 +67,7 @@ class Summarizer:
         swarm = {
             "HasQuorum": has_quorum,
             "Managers": len(managers),
-            "Problems": [records.problem_record(problem) for problem in problems],
+            "Problems": [render_problem(problem) for problem in problems],
             "ProblemCount": survey.counts.total(),
             "RunningTasks": survey.running_tasks,
             "OmittedTasks": sum(one.omitted for one in self._rendered.values()),
@@ -128,9 +130,22 @@ def _task_texts(
 ) -> Generator[None, None, dict[str, str]]:
     texts = {}
     for task in tasks:
-        texts[task.id] = _encode(records.task_record(task, state.nodes.get(task.node_id), waits))
+        if task.slot and not task.why_stopped and is_serving(task, state.nodes):
+            texts[task.id] = _serving_text(task)
+        else:
+            node = state.nodes.get(task.node_id)
+            texts[task.id] = _encode(records.task_record(task, node, waits))
         yield
     return texts
+
+
+def _serving_text(task: Task) -> str:
+    """The encoded ``task_record`` of a healthy replica. Most tasks are one, and this is several times faster."""
+    return (
+        f'{{"ID":{_quote(task.id)},"Service":{_quote(task.service_id)},"Node":{_quote(task.node_id)},'
+        f'"Revision":{task.revision},"Condition":"running",'
+        f'"Since":{int(task.status.applied_at or task.created_at)},"Slot":{shown_slot(task)}}}'
+    )
 
 
 def difference(old: Tables, new: Tables) -> list[str]:
@@ -139,9 +154,9 @@ def difference(old: Tables, new: Tables) -> list[str]:
     for name, table in new.items() if new is not old else ():
         before = old.get(name, {})
         changed = [
-            f"{_encode(key)}:{text}" for key, text in table.items() if before.get(key) != text
+            f"{_quote(key)}:{text}" for key, text in table.items() if before.get(key) != text
         ]
-        changed += [f"{_encode(key)}:null" for key in before.keys() - table.keys()]
+        changed += [f"{_quote(key)}:null" for key in before.keys() - table.keys()]
         if changed or name not in old:
             members.append(f'"{name}":{{{",".join(changed)}}}')
     return members

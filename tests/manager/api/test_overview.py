@@ -49,6 +49,19 @@ def test_conditions_of_tasks(observed, desired, node_state, condition, has_ended
     assert (record["Condition"], "Ended" in record) == (condition, has_ended)
 
 
+def test_the_fast_encoding_of_a_healthy_replica_matches_its_record():
+    one = replace(task(state=TaskState.RUNNING), revision=7)
+    assert one.slot
+    (record,) = summary(service(), node(), one)["Tasks"].values()
+    assert record == records.task_record(one, node(), "")
+
+
+def test_a_task_that_is_held_back_says_why():
+    one = task(state=TaskState.READY, desired=TaskState.READY)
+    assert records.task_record(one, node(), "")["Reason"] == records.WAITS_FOR_SLOT
+    assert records.task_record(one, node(), "waits for db")["Reason"] == "waits for db"
+
+
 def updating(state, **rollout):
     revisions = (Revision(number=1, spec=service().spec), Revision(number=2, version=10))
     status = UpdateStatus(state=state)
