@@ -10,6 +10,9 @@ import pytest
 ROOT = Path(__file__).resolve().parent.parent
 PACKAGES = ("manager", "worker", "common", "cli")
 SOURCES = sorted(path for package in PACKAGES for path in (ROOT / package).rglob("*.py"))
+DOCS = sorted(path for path in (ROOT / "docs").rglob("*") if path.is_file())
+IMAGE_SUFFIXES = {".png"}
+IMAGE_BYTES_MAX = 200 * 1024
 
 ONLY_IMPORTER = {
     "pysyncobj": "manager/raft/state.py",
@@ -71,13 +74,20 @@ def test_every_package_with_decisions_explains_itself() -> None:
     assert [name for name in packages if not (ROOT / name / "README.md").is_file()] == []
 
 
+def test_images_are_small_and_shown_in_the_manual() -> None:
+    manual = "".join(path.read_text() for path in DOCS if path.suffix == ".md")
+    for image in (path for path in DOCS if path.suffix in IMAGE_SUFFIXES):
+        assert f"]({image.relative_to(ROOT / 'docs')})" in manual
+        assert image.stat().st_size <= IMAGE_BYTES_MAX, name(image)
+
+
 def test_nothing_names_a_place_of_some_machine() -> None:
     home = re.compile(r"/(home|Users)/\w|/root/\.|/tmp/(wt|venv)\b")
     texts = [
         *SOURCES,
         *ROOT.glob("*.md"),
         *ROOT.glob("*.sh"),
-        *(ROOT / "docs").glob("*"),
+        *(path for path in DOCS if path.suffix not in IMAGE_SUFFIXES),
         *ROOT.glob("*/**/README.md"),
     ]
     assert [name(path) for path in texts if home.search(path.read_text())] == []
