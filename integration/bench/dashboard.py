@@ -1,8 +1,9 @@
 """How fast the dashboard's overview appears in a large swarm, and what open pages cost.
 
 The manager is a real one without workers, so its nodes report no usage. Each load is a new tab while no other is open:
-the manager computes the whole overview, and the browser has nothing cached. The first frame fills the screen, and a
-later one has all cells. What open pages cost is the difference in CPU time with and without them.
+the manager computes the whole overview, and the browser has nothing cached. The first frame fills the screen; the
+cells below it are drawn when they are scrolled to.
+What open pages cost is the difference in CPU time with and without them.
 """
 
 import os
@@ -22,17 +23,17 @@ from integration.support.browser import chromium, dashboard
 
 PERCENT = "% of a core"
 REPORTS_PER_SECOND = 10
+SETTLE_SECONDS_MAX, IDLE_CORES = 4, 0.1
 WAIT_MS = 300_000
 WATCH = """
-const drawn = (cells) => new Promise((resolve) => {
+window.shown = new Promise((resolve) => {
   const observer = new MutationObserver(() => {
-    if (document.querySelectorAll("a.cell").length < cells) return;
+    if (!document.querySelector("a.cell")) return;
     observer.disconnect();
     setTimeout(() => resolve(performance.now())); // the page renders in a frame; this runs after it
   });
   observer.observe(document, { childList: true, subtree: true });
 });
-window.shown = Promise.all([drawn(1), drawn(%d)]);
 """
 
 
@@ -47,7 +48,7 @@ class Size:
     seconds: int
 
 
-FULL = Size(nodes=50, tasks=5000, pages=20, loads=7, seconds=30)
+FULL = Size(nodes=50, tasks=5000, pages=20, loads=7, seconds=15)
 QUICK = Size(nodes=2, tasks=20, pages=1, loads=1, seconds=1)
 
 
@@ -61,7 +62,7 @@ def measure() -> Iterator[Row]:
             with dashboard(["-H", f"unix://{directory}/api.sock"]) as served, chromium() as browser:
                 context = browser.new_context(viewport={"width": 1440, "height": 900})
                 context.set_default_timeout(WAIT_MS)
-                context.add_init_script(WATCH % size.tasks)
+                context.add_init_script(WATCH)
                 _open(context, served.link).close()
                 yield from _rows(size, manager, served.process.pid, context, served.address)
         finally:
@@ -92,7 +93,7 @@ def _rows(
         with context.new_page() as page:
             session = context.new_cdp_session(page)
             session.send("Performance.enable", {"timeDomain": "threadTicks"})
-            time.sleep(min(size.seconds, 2))  # the manager notices that the last page has left
+            _settle(browser(), size)  # the manager also notices that the last page has left
             before = _cpu_seconds([manager.pid, server])
             page.goto(url, wait_until="commit")
             loads.append(page.evaluate("shown"))
@@ -102,9 +103,7 @@ def _rows(
             }
             served.append(1000 * (_cpu_seconds([manager.pid, server]) - before))
             rendered.append(1000 * metrics["TaskDuration"])
-    first, whole = zip(*loads, strict=True)
-    yield row("dashboard", f"overview of {size.nodes} nodes, {size.tasks} tasks", "ms", first)
-    yield row("dashboard", "overview, also the cells below the screen", "ms", whole)
+    yield row("dashboard", f"overview of {size.nodes} nodes, {size.tasks} tasks", "ms", loads)
     yield row("dashboard", "overview, cpu of manager and swarmctl", "ms", served)
     yield row("dashboard", "overview, cpu of the page's thread", "ms", rendered)
 
@@ -112,6 +111,9 @@ def _rows(
     without = {reports: use(reports)[0] for reports in (0, REPORTS_PER_SECOND)}
     idle = 100 * (_cpu_seconds([server]) - before) / (len(without) * size.seconds)
     yield row("dashboard", "cpu of swarmctl, no page", PERCENT, [idle])
+    for reports, baseline in without.items():
+        name = f"cpu of manager and swarmctl, no page, {reports} changes/s"
+        yield row("dashboard", name, PERCENT, [baseline])
     for _ in range(size.pages):
         _open(context, url)
     time.sleep(size.seconds / 3)
@@ -124,6 +126,15 @@ def _rows(
         yield row(
             "dashboard", f"cpu of the browser per page, {name}", PERCENT, [theirs / size.pages]
         )
+
+
+def _settle(browser: set[int], size: Size) -> None:
+    """Chromium loads its own interface for each new window, which takes more CPU time than the page."""
+    for _ in range(min(size.seconds, SETTLE_SECONDS_MAX)):
+        before = _cpu_seconds(browser)
+        time.sleep(1)
+        if _cpu_seconds(browser) - before < IDLE_CORES:
+            return
 
 
 def _open(context: BrowserContext, url: str) -> Page:

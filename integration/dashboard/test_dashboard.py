@@ -407,6 +407,41 @@ def test_hostile_text_stays_text_in_every_view(
     m1.ctl("service", "rm", "evil", "crash")
 
 
+def test_the_cells_of_a_large_swarm_are_drawn_when_they_are_scrolled_to(
+    cluster: Cluster, browser: Browser, served: Dashboard
+):
+    overview = cluster["m1"].engine.get("/swarmd/overview")
+    node, ids = next(iter(overview["Nodes"].values())), [f"n{number}" for number in range(50)]
+    task = {"Service": "s", "Revision": 1, "Condition": "running", "Since": 1}
+    overview["Nodes"] = {key: node | {"ID": key, "Name": key, "Role": "worker"} for key in ids}
+    overview["Tasks"] = {key: task | {"ID": key, "Node": key} for key in ids}
+    with opened(browser, served.new_link()) as page:
+        expect(page.locator(".verdict")).to_be_visible()
+        page.route_web_socket("**/api/overview", lambda socket: socket.send(json.dumps(overview)))
+        page.reload()
+        first, last = (page.get_by_role("article", name=key, exact=True) for key in ("n0", "n49"))
+        expect(first.locator("a.cell")).to_have_count(1)
+        expect(last.locator("a.cell")).to_have_count(0)
+        last.scroll_into_view_if_needed()
+        expect(last.locator("a.cell")).to_have_count(1)
+
+
+def test_without_a_quorum_nothing_is_shown_as_ready(
+    cluster: Cluster, browser: Browser, served: Dashboard
+):
+    overview = cluster["m1"].engine.get("/swarmd/overview")
+    lost = {"Type": "node", "ID": cluster["m1"].engine.get("/nodes/m3")["ID"], "Name": "m3"}
+    problem = lost | {"Kind": "unreachable", "State": "manager unreachable", "Reasons": []}
+    overview["Swarm"]["Status"] |= {"HasQuorum": False, "Problems": [problem], "ProblemCount": 1}
+    with opened(browser, served.new_link()) as page:
+        expect(page.locator(".verdict")).to_be_visible()
+        page.route_web_socket("**/api/overview", lambda socket: socket.send(json.dumps(overview)))
+        page.reload()
+        expect(page.locator(".outdated .node .badge")).to_have_text(
+            ["Was ready", "Was ready", "Unreachable"]
+        )
+
+
 def test_a_link_works_once_and_other_sites_get_nothing(browser: Browser, served: Dashboard):
     link = served.new_link()
     with opened(browser, link) as page:
@@ -543,6 +578,7 @@ def test_the_manager_is_lost_under_open_pages(
     create(cluster, "ticker", "--constraint", "node.hostname==m3")
     connection = credential(cluster, tmp_path, "view")
     follow(page, "ticker", "Logs")
+    expect_state(page, "Healthy")
     expect(page.locator(".log-line")).to_have_count(2)
     with serve(cluster, connection) as served, opened(browser, served.link) as remote:
         expect(remote.get_by_text("Read-only")).to_be_visible()
@@ -552,12 +588,14 @@ def test_the_manager_is_lost_under_open_pages(
             cluster.kill(name)
         expect(page.get_by_role("alert")).to_contain_text("No connection to the swarm")
         expect(page.get_by_role("button", name="Restart")).to_be_disabled()
+        expect_state(page, "Was healthy")
         expect(remote.get_by_text(re.compile(f"Live from (?!{via})"))).to_be_visible()
         expect(remote.get_by_role("link", name=f"Node {via}").first).to_be_visible()
         cluster.start(*lost)
         expect(page.get_by_role("alert")).to_have_count(0)
         act(page, "Scale", "service scale ticker=2", replicas="2")
-        expect(page.locator(".log-line")).to_have_count(4)
+        expect(page.locator(".log-line:not(.from-notice)")).to_have_count(4)
+        expect(page.get_by_role("log")).to_contain_text("lines of ticker may be missing")
 
         served.process.terminate()
         served.process.wait()

@@ -2,7 +2,7 @@
 
 import asyncio
 import json
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Iterator, Mapping
 from typing import Any, Final
 
 from cli.swarmctl.client import ApiError, CannotConnectError, Client
@@ -19,6 +19,18 @@ NO_QUORUM_SECONDS: Final = 5.0
 TABLES: Final = ("Swarm", "Nodes", "Services", "Tasks")
 Json = dict[str, Any]
 _encode: Final = json.JSONEncoder(separators=(",", ":")).encode
+
+
+def _parse(_headers: Mapping[str, str], chunks: Iterator[bytes]) -> Iterator[tuple[Json, str]]:
+    """Each message with its text, which pages get as it is. An incomplete last line is dropped."""
+    pending: list[bytes] = []
+    for chunk in chunks:
+        *ends, rest = chunk.split(b"\n")
+        for end in ends:
+            line, pending = b"".join([*pending, end]), []
+            for message in messages([line]):
+                yield message, line.decode(errors="replace")
+        pending.append(rest)
 
 
 class Feed:
@@ -77,7 +89,8 @@ class Feed:
                 pause = (
                     RETRY_SECONDS if self._version > version else min(2 * pause, RETRY_SECONDS_MAX)
                 )
-                self._apply({"Error": str(error)})
+                message = {"Error": str(error)}
+                self._apply(message, _encode(message))
             await self._clock.sleep(pause)
 
     async def _read(self) -> None:
@@ -85,9 +98,9 @@ class Feed:
         client, quorum_at = self._client, self._clock.monotonic()
         query = {"follow": "true"}
         try:
-            with Stream(client, "/swarmd/overview", query, lambda _, body: messages(body)) as lines:
-                async for message in lines:
-                    self._apply(message)
+            with Stream(client, "/swarmd/overview", query, _parse) as lines:
+                async for message, text in lines:
+                    self._apply(message, text)
                     if self._overview["Swarm"]["Status"]["HasQuorum"]:
                         quorum_at = self._clock.monotonic()
                     elif (
@@ -105,7 +118,7 @@ class Feed:
     def _has_alternative(self) -> bool:
         return len(self._client.endpoints or ()) > 1
 
-    def _apply(self, message: Json) -> None:
+    def _apply(self, message: Json, text: str) -> None:
         """A message with ``Client`` is the first of a connection, and replaces everything."""
         self._is_change_whole = "Client" in message
         if self._is_change_whole:
@@ -120,6 +133,6 @@ class Feed:
                     table.pop(record_id, None)
                 else:
                     table[record_id] = record
-        self._version, self._change = self._version + 1, _encode(message)
+        self._version, self._change = self._version + 1, text
         self._changed.set()
         self._changed = asyncio.Event()

@@ -17,6 +17,7 @@ READ_SECONDS_MAX: Final = 30.0
 READS_AT_ONCE_MAX: Final = 8
 SHARED_MAX: Final = 64
 """Responses that are kept."""
+SHARED_SECONDS_MAX: Final = 300.0
 FORBIDDEN: Final = 403
 
 
@@ -26,6 +27,8 @@ class Read(NamedTuple):
     pattern: str
     parameters: tuple[str, ...] = ()
     shared_seconds: float = 2.0
+    rest_factor: float = 0
+    """A slow response is shared for this many times its duration, up to ``SHARED_SECONDS_MAX``."""
 
 
 READS: Final = (
@@ -37,7 +40,7 @@ READS: Final = (
     Read("/swarmd/backups/status"),
     Read("/swarmd/usage", shared_seconds=1.0),
     Read(f"/swarmd/usage/(nodes|services|stacks)/{NAME}", ("seconds", "points"), 5.0),
-    Read("/system/df", ("type", "node"), 60.0),
+    Read("/system/df", ("type", "node"), 10.0, rest_factor=50),
 )
 
 
@@ -74,8 +77,11 @@ class Reads:
         async with shared.lock:
             if self._clock.monotonic() >= shared.expires_at:
                 async with self._room:
+                    started = self._clock.monotonic()
                     shared.body = await in_thread(lambda: self._fetch(path, dict(query)))
-                shared.expires_at = self._clock.monotonic() + read.shared_seconds
+                ended = self._clock.monotonic()
+                rest = min(read.rest_factor * (ended - started), SHARED_SECONDS_MAX)
+                shared.expires_at = ended + max(read.shared_seconds, rest)
             return shared.body
 
     def _fetch(self, path: str, query: dict[str, str]) -> bytes:

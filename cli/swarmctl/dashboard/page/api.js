@@ -41,8 +41,11 @@ export async function request(path, body, headers = {}) {
   throw new Error(answer?.message ?? `unexpected response with status ${response.status}`);
 }
 
-/** Exchanges the code of a login link, if there is one. A browser that is logged in needs none. */
-export async function logIn() {
+/**
+ * Exchanges the code of a login link, if there is one. A browser that is logged in needs none.
+ * @param {() => void} [onToken] is called as soon as there is a token, before it is checked
+ */
+export async function logIn(onToken) {
   const Code = location.hash.match(/^#login=(\w*)/)?.[1];
   session.reason = "";
   if (Code !== undefined) {
@@ -53,6 +56,7 @@ export async function logIn() {
       session.reason = messageOf(error);
     }
   }
+  if (localStorage.getItem("token")) onToken?.();
   try {
     Object.assign(session, await request("session"), { state: "active", reason: "" });
   } catch (error) {

@@ -4,24 +4,31 @@
 /** @type {Map<string, {state: unknown, stop: () => void}>} */
 const running = new Map();
 const used = new Set();
-let draw = () => {};
+/** @type {(() => void) | undefined} */
+let draw;
 let isScheduled = false;
+
+document.addEventListener("visibilitychange", () => {
+  used.clear();
+  if (document.hidden) stopUnused();
+  else redraw();
+});
 
 /** @param {() => void} render */
 export function start(render) {
   draw = render;
-  document.addEventListener("visibilitychange", () => (document.hidden ? stopUnused() : redraw()));
   redraw();
 }
 
 /** Renders again before the next frame. */
 export function redraw() {
-  if (isScheduled) return;
+  if (isScheduled || !draw) return;
   isScheduled = true;
   requestAnimationFrame(() => {
     isScheduled = false;
+    used.clear();
     try {
-      draw();
+      draw?.();
     } finally {
       stopUnused();
     }
@@ -34,7 +41,6 @@ function stopUnused() {
     running.delete(key);
     stop();
   }
-  used.clear();
 }
 
 /**

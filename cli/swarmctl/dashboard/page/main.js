@@ -1,6 +1,7 @@
-// Logs in, and renders the view that the URL names.
+// Renders the view that the URL names.
 
 import { logIn, messageOf, session } from "./api.js";
+import { loggedIn } from "./connect.js";
 import { h, patch } from "./dom.js";
 import { redraw, start } from "./live.js";
 import { dialogs } from "./parts/dialog.js";
@@ -10,13 +11,18 @@ import { currentRoute, href } from "./router.js";
 import { followSwarm, swarm } from "./swarm.js";
 import { overview } from "./views/overview.js";
 
+const PRELOAD_MS = 2000;
+
 /** @typedef {(route: Route) => View} Render */
-/** Views other than the overview are loaded once it is shown. @type {Map<string, Render> | undefined} */
+/** The other views are loaded when one is opened, or a moment after the overview. @type {Map<string, Render> | undefined} */
 let views;
 let hasAskedForViews = false;
+let preload = 0;
 let loadError = "";
 
 async function loadViews() {
+  if (hasAskedForViews) return;
+  hasAskedForViews = true;
   try {
     views = (await import("./views/table.js")).VIEWS;
   } catch (error) {
@@ -27,9 +33,9 @@ async function loadViews() {
 
 /** @param {Route} route @returns {View} */
 function viewOf(route) {
+  if (route.section) loadViews();
   if (!swarm.status) return { title: "Connecting", content: !swarm.error && loading("Connecting to the swarm") };
-  if (!hasAskedForViews) requestAnimationFrame(loadViews);
-  hasAskedForViews = true;
+  if (!preload) preload = setTimeout(loadViews, PRELOAD_MS);
   if (!route.section) return overview();
   if (!views) return { title: "Loading", content: loadError ? failure("Reload the page", loadError) : loading() };
   const link = h("a", { href: href() }, "Go to the overview");
@@ -38,7 +44,6 @@ function viewOf(route) {
 
 function render() {
   const root = /** @type {HTMLElement} */ (document.getElementById("app"));
-  if (session.state === "starting") return;
   if (session.state === "logged-out") {
     document.title = "Log in · swarmd";
     patch(root, [loggedOut()]);
@@ -71,5 +76,4 @@ addEventListener("keydown", (event) => {
   search.focus();
 });
 
-start(render);
-logIn();
+loggedIn.then(() => start(render));

@@ -1,6 +1,7 @@
 // The page's copy of the manager's overview, kept current by a stream of changes.
 
 import { listen } from "./api.js";
+import { memoized } from "./dom.js";
 import { byName } from "./format.js";
 import { redraw, subscribe } from "./live.js";
 
@@ -31,6 +32,9 @@ const NONE = [];
 
 /** The manager's time, in seconds: this machine's clock may be off. */
 export const now = () => Date.now() / 1000 + clockOffset;
+
+/** Whether the copy may be out of date: the manager is lost, or has no quorum and so learns nothing new. */
+export const isOutdated = () => Boolean(swarm.error) || swarm.status?.HasQuorum === false;
 
 /** Silence also makes the copy out of date: swarmctl may be suspended, or slow to connect for a tab that was hidden. */
 export function followSwarm() {
@@ -73,7 +77,8 @@ function apply(message) {
 
 /** @template T @param {Map<string, T>} table @param {Record<string, T | null>} [changes] */
 function merge(table, changes = {}) {
-  for (const [id, record] of Object.entries(changes)) {
+  for (const id in changes) {
+    const record = changes[id];
     if (record) table.set(id, record);
     else table.delete(id);
   }
@@ -83,8 +88,14 @@ function merge(table, changes = {}) {
 function applyTasks(changes) {
   /** @type {Map<string, Task[]>} */
   const changed = new Map();
-  for (const [id, record] of Object.entries(changes)) {
-    for (const task of [swarm.tasks.get(id), record]) if (task) changed.set(task.Node, []).set(task.Service, []);
+  /** @param {Task | null} [task] */
+  const mark = (task) => {
+    if (task && !changed.has(task.Node)) changed.set(task.Node, []);
+    if (task && !changed.has(task.Service)) changed.set(task.Service, []);
+  };
+  for (const id in changes) {
+    mark(swarm.tasks.get(id));
+    mark(changes[id]);
   }
   merge(swarm.tasks, changes);
   for (const task of swarm.tasks.values()) {
@@ -92,7 +103,7 @@ function applyTasks(changes) {
     changed.get(task.Service)?.push(task);
   }
   for (const [id, tasks] of changed) {
-    if (tasks.length) groups.set(id, tasks.sort(taskOrder));
+    if (tasks.length) groups.set(id, tasks);
     else groups.delete(id);
   }
 }
@@ -104,7 +115,10 @@ function taskOrder(a, b) {
 }
 
 /** The tasks of a node or a service, including some that have ended; "" has those without a node. @param {string} id */
-export const tasksOf = (id) => groups.get(id) ?? NONE;
+export const tasksOf = (id) => sorted(groups.get(id) ?? NONE);
+
+/** A list is sorted when it is first needed. */
+const sorted = memoized((/** @type {Task[]} */ tasks) => tasks.sort(taskOrder));
 
 /** @param {string} id */
 export const currentTasksOf = (id) => tasksOf(id).filter((task) => !task.Ended);

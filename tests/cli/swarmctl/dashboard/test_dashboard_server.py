@@ -2,17 +2,19 @@
 
 import asyncio
 import json
+import re
 import stat
 import threading
 from contextlib import asynccontextmanager
 from pathlib import Path
+from types import SimpleNamespace
 
 import aiohttp
 import pytest
 from aiohttp.test_utils import TestClient, TestServer
 
 from cli.swarmctl.client import Client
-from cli.swarmctl.dashboard import feed, logs, server
+from cli.swarmctl.dashboard import feed, logs, reads, server
 from cli.swarmctl.dashboard.actions import ACTIONS
 from cli.swarmctl.dashboard.command import program_words
 from cli.swarmctl.dashboard.launch import redirect_page
@@ -158,6 +160,24 @@ async def test_pages_share_reads_until_the_object_changes(api, page):
     assert len(api.requests) == 2
 
 
+@pytest.mark.parametrize(("takes", "shared"), [(0, 10), (1, 50), (20, 300)])
+async def test_volume_sizes_are_measured_again_the_sooner_the_faster_that_is(takes, shared):
+    class SlowNode(reads.Reads):
+        calls = 0
+
+        def _fetch(self, path, query):
+            self.calls += 1
+            clock.seconds += takes
+            return b"{}"
+
+    clock = SimpleNamespace(seconds=0, monotonic=lambda: clock.seconds)
+    sizes = SlowNode(Client("unix:///nonexistent"), clock)
+    for pause, calls in ((0, 1), (shared - 1, 1), (1, 2)):
+        clock.seconds += pause
+        await sizes.get("/system/df", {"node": "n"}, "")
+        assert sizes.calls == calls
+
+
 async def test_scaling_changes_nothing_but_the_replicas(api, page):
     api.answer("GET /services/s1", SERVICE)
     api.answer("POST /services/s1/update", {"Warnings": ["careful"]})
@@ -289,6 +309,17 @@ def test_log_lines_in_any_chunks(size):
     assert parsed({"Content-Type": RAW_STREAM}, b"".join(PREFIX + text for text in texts)) == lines
     frames = b"".join(frame(1, PREFIX + text) for text in texts) + frame(3, b"node w1 is down\n")
     assert parsed({}, frames) == [*lines, ("", "notice", "node w1 is down")]
+
+
+def test_the_page_preloads_exactly_the_modules_of_the_overview():
+    def imported(module):
+        for path in re.findall(r'from "(\..+)"', module.read_text()):
+            yield (found := (module.parent / path).resolve())
+            yield from imported(found)
+
+    named = re.findall(r'(?:href|src)="(.+\.js)"', (server.PAGE / "index.html").read_text())
+    main = server.PAGE.resolve() / "main.js"
+    assert {main.parent / path for path in named} == {main, *imported(main)}
 
 
 def test_an_older_daemon_or_a_worker_fails_at_once(api, run):

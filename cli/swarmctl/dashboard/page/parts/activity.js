@@ -16,7 +16,8 @@ function* entriesOf(service) {
   const run = service.Job?.LastRun;
   for (const { Revision, At, Outcome, Message, Reason, Author } of service.Revisions) {
     if (run?.Cause === "deploy" && run.Revision === Revision) continue; // the run says the same
-    const what = `revision ${Revision} ${Outcome === "pending" ? "deploying" : Outcome}`;
+    const isOnlyStored = Outcome === "succeeded" && service.Job?.Schedule; // it may not have run yet
+    const what = `revision ${Revision} ${Outcome === "pending" ? "deploying" : isOnlyStored ? "scheduled" : Outcome}`;
     yield {
       at: At,
       outcome: Outcome,

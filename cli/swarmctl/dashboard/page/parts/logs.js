@@ -16,15 +16,30 @@ const FIRST_LINES = 1000;
 const COLOURS = 6;
 
 /** @typedef {{key: string, time: string, task: string, name: string, stream: string, text: string}} Line */
-/** @typedef {{lines: Line[], errors: Map<string, string>, hasBegun: boolean, frozen?: Line[]}} Log */
+/** `latest` has the time of each source's last line. */
+/** @typedef {{lines: Line[], errors: Map<string, string>, latest: Map<string, string>, hasBegun: boolean, frozen?: Line[]}} Log */
+
+/**
+ * After a reconnect only the latest lines are read again, so the place of the interruption is marked.
+ * @param {Log} log @param {string} source @returns {LogLine[]}
+ */
+function gap({ latest }, source) {
+  const time = latest.get(source);
+  latest.set(source, time ?? "");
+  if (time === undefined) return [];
+  const name = swarm.services.get(source.split("/")[2] ?? "")?.Name ?? "this task";
+  return [[time, "", "notice", `The connection was interrupted: lines of ${name} may be missing after this point.`]];
+}
 
 /** @param {Log} log @param {Set<string>} keys of its lines @param {LogMessage} message */
-function receive(log, keys, { Source, Lines = [], Error: error }) {
+function receive(log, keys, { Source, Lines, Error: error }) {
   log.hasBegun = true;
   log.errors.delete("");
   if (error) log.errors.set(Source, error);
   else log.errors.delete(Source);
-  for (const [at, task, stream, text] of Lines) {
+  // Each stream begins with an empty batch.
+  for (const [at, task, stream, text] of Lines?.length === 0 ? gap(log, Source) : (Lines ?? [])) {
+    if (at > (log.latest.get(Source) ?? "")) log.latest.set(Source, at);
     const key = `${at} ${task} ${stream} ${text}`;
     if (keys.has(key)) continue; // sent again after a reconnect
     keys.add(key);
@@ -49,7 +64,7 @@ function follow(sources, run, tasks) {
     query.set("tail", String(Math.ceil(FIRST_LINES / Math.max(1, tasks))));
     if (run) query.set("run", run);
     /** @type {Log} */
-    const log = { lines: [], errors: new Map(), hasBegun: false };
+    const log = { lines: [], errors: new Map(), latest: new Map(), hasBegun: false };
     const keys = new Set();
     const stop = listen(
       `logs?${query}`,
@@ -95,7 +110,8 @@ function viewer(log, words) {
   const all = log.frozen ?? log.lines;
   const found = all.filter(
     (line) =>
-      !(onlyErrors && line.stream === "stdout") && (!pattern || pattern.test(line.text) || pattern.test(line.name)),
+      line.stream === "notice" || // it may say that matching lines are missing
+      (!(onlyErrors && line.stream === "stdout") && (!pattern || pattern.test(line.text) || pattern.test(line.name))),
   );
   const shown = found.slice(-SHOWN_LINES_MAX);
   /** @param {boolean} isFrozen */

@@ -3,18 +3,23 @@
 import { resource } from "../api.js";
 import { h, memoized } from "../dom.js";
 import { bytes, count, sentence } from "../format.js";
+import { subscribe } from "../live.js";
 import { href } from "../router.js";
 import { currentTasksOf, problemsOf, serviceName, tasksOf } from "../swarm.js";
 import { cell } from "./tasks.js";
 import { badge, bar, dotted, muted, serviceLink } from "./ui.js";
 
 const NAMED_SERVICES_MAX = 12;
+const FIRST_USAGE_MS = 20000;
 const NEARLY_FULL = 0.9;
 
 /** The latest usage of each node, by id. */
 export function nodeUsage() {
+  // Nodes that have not reported yet are asked for again sooner, but not for ever.
+  const { since } = subscribe("usage", () => ({ state: { since: performance.now() }, stop() {} }));
   /** @param {SwarmUsage} usage */
-  const seconds = (usage) => (usage.Nodes.some((node) => !node.Usage && !node.Error) ? 2 : 15);
+  const seconds = (usage) =>
+    performance.now() - since < FIRST_USAGE_MS && usage.Nodes.some((node) => !node.Usage && !node.Error) ? 2 : 15;
   const { data, error } = resource("/swarmd/usage", { seconds });
   const nodes = new Map(data?.Nodes.map((node) => [node.ID, node]));
   return (/** @type {string} */ id) => nodes.get(id) ?? { Usage: null, Error: error ?? "" };
@@ -50,6 +55,8 @@ export function meters({ Usage, Error: reason }) {
 
 /** @param {SwarmNode} node */
 export function nodeBadge(node) {
+  if (node.State === "ready" && problemsOf(node.ID).some(({ Kind }) => Kind === "unreachable"))
+    return badge("unknown", "Unreachable");
   if (node.State !== "ready" || node.Availability === "active") return badge(node.State);
   if (node.Availability === "pause") return badge("paused");
   return badge(
@@ -73,17 +80,22 @@ export const taskCells = memoized((/** @type {Task[]} */ all) => {
   return h("ul.node-services", {}, rows);
 });
 
-/** @param {SwarmNode} node @param {ReturnType<typeof nodeUsage>} usage @param {boolean} withTasks */
-export const nodeColumn = (node, usage, withTasks) =>
+/** @param {SwarmNode} node @param {ReturnType<typeof nodeUsage>} usage @param {boolean} isFull */
+export const nodeColumn = (node, usage, isFull) =>
   h(
     "article.card.node",
-    { key: node.ID, class: node.State === "down" && "down", "aria-label": node.Name },
+    {
+      key: node.ID,
+      class: node.State === "down" && "down",
+      "aria-label": node.Name,
+      "data-deferred": !isFull && node.ID,
+    },
     h(
       "header",
       {},
       h("div.node-title", {}, h("h3", {}, h("a", { href: href("nodes", node.ID) }, node.Name)), nodeBadge(node)),
       h("p.facts", {}, dotted(sentence(node.Role), node.Address)),
-      meters(usage(node.ID)),
+      isFull && meters(usage(node.ID)),
     ),
-    withTasks && taskCells(tasksOf(node.ID)),
+    isFull && taskCells(tasksOf(node.ID)),
   );

@@ -4,7 +4,7 @@ import { session } from "../api.js";
 import { h } from "../dom.js";
 import { clockTime, sentence } from "../format.js";
 import { href } from "../router.js";
-import { nodeName, swarm } from "../swarm.js";
+import { isOutdated, nodeName, swarm } from "../swarm.js";
 import { icon } from "./icons.js";
 import { notice } from "./ui.js";
 
@@ -40,7 +40,11 @@ function connection() {
     {},
     swarm.status && (session.ReadOnly || Role === "view") && h("span.badge.idle", {}, icon("lock"), "Read-only"),
     Name && h("span.caller", {}, `${Name} (${Role})`),
-    h("span.link", { class: isLive ? "good" : "warn" }, isLive ? `Live from ${nodeName(Via)}` : "Not connected"),
+    h(
+      "span.link",
+      { class: isLive && !isOutdated() ? "good" : "warn" },
+      isLive ? `Live from ${nodeName(Via)}` : "Not connected",
+    ),
     h(
       "button.quiet",
       { type: "button", "aria-label": "Switch between light and dark", onclick: switchTheme },
@@ -75,7 +79,7 @@ export function shell(route, content) {
       "main",
       { tabindex: -1 },
       banner(),
-      h("div.view", { key: `${route.section}/${route.name}`, class: Boolean(swarm.error) && "outdated" }, content),
+      h("div.view", { key: `${route.section}/${route.name}`, class: isOutdated() && "outdated" }, content),
     ),
   );
 }

@@ -5,7 +5,7 @@ import { h } from "../dom.js";
 import { dateAndTime, duration, secondsOf, sentence, shellWord } from "../format.js";
 import { redraw } from "../live.js";
 import { href, parameter, serviceHref, setParameter } from "../router.js";
-import { findService, nodeName, now, swarm } from "../swarm.js";
+import { findService, isOutdated, nodeName, now, swarm } from "../swarm.js";
 import { icon } from "./icons.js";
 
 const PAGE_ROWS = 100;
@@ -19,12 +19,18 @@ const TONES = new Map(
   }).flatMap(([tone, words]) => words.split(" ").map((word) => [word, tone])),
 );
 
+/** Good states that only a manager with a quorum can confirm. */
+const PRESENT_STATES = ["healthy", "running", "ready", "current"];
+
 /** @param {string} word */
 export const toneOf = (word) => TONES.get(word) ?? "idle";
 
 /** A state, as a word and an icon. @param {string} word @param {string} [label] */
-export const badge = (word, label = sentence(word.replace("-", " "))) =>
-  h("span.badge", { class: toneOf(word) }, icon(toneOf(word)), label);
+export function badge(word, label = sentence(word.replace("-", " "))) {
+  const isPast = isOutdated() && PRESENT_STATES.includes(word);
+  const tone = isPast ? "idle" : toneOf(word);
+  return h("span.badge", { class: tone }, icon(tone), isPast ? `Was ${label.toLowerCase()}` : label);
+}
 
 /** @param {Child[]} content */
 export const muted = (...content) => h("span.muted", {}, content);

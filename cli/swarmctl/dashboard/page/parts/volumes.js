@@ -13,7 +13,7 @@ export const volumeList = (nodeId) => resource(`/swarmd/volumes${nodeId ? `?node
 export const backupStatus = () =>
   swarm.client.Role === "deploy"
     ? { error: "the role deploy may not see backups" }
-    : resource("/swarmd/backups/status");
+    : resource("/swarmd/backups/status", { seconds: 5 });
 
 /** @param {string} reason */
 const unknown = (reason) => h("span.muted", { title: sentence(reason) }, "unknown");
@@ -23,7 +23,7 @@ function size({ Name, NodeID, NodeState }) {
   if (NodeState !== "ready") return unknown(`its node is ${NodeState}`);
   if (swarm.client.Role === "deploy") return unknown("the role deploy may not see disk usage");
   /** @type {import("../api.js").Resource<DiskUsage>} */
-  const { data, error } = resource(`/system/df?type=volume&node=${NodeID}`, { seconds: 300 });
+  const { data, error } = resource(`/system/df?type=volume&node=${NodeID}`, { seconds: 15 });
   if (!data) return error ? unknown(error) : muted("…");
   const value = data.Volumes?.find((one) => one.Name === Name)?.UsageData?.Size ?? -1;
   return value < 0 ? unknown("its node has not measured it") : bytes(value);

@@ -12,15 +12,30 @@ import { dotted, notice, paged, section } from "../parts/ui.js";
 import { allNodes, currentTasksOf, swarm, tasksOf } from "../swarm.js";
 
 const COLUMNS_PER_PAGE = 60;
-const FIRST_COLUMNS = 12;
+const FIRST_COLUMNS = 9;
+const NEAR_SCREEN = "200px";
 
-/** The first frame draws only the tasks of the columns at the top; the next one draws the rest. */
-function filledColumns() {
-  const frames = subscribe("frames", () => ({ state: { count: 0 }, stop() {} }));
-  if (frames.count++ > 0) return Number.POSITIVE_INFINITY;
-  redraw();
-  return FIRST_COLUMNS;
-}
+/** The ids of the nodes whose columns have been near the screen. Only those and the first ones are drawn in full. */
+const seenColumns = () =>
+  subscribe("columns", () => {
+    /** @type {Set<string | null>} */
+    const seen = new Set();
+    const observer = new IntersectionObserver(
+      (entries) => {
+        for (const { target, isIntersecting } of entries) {
+          if (!isIntersecting) continue;
+          observer.unobserve(target);
+          seen.add(target.getAttribute("data-deferred"));
+          redraw();
+        }
+      },
+      { rootMargin: NEAR_SCREEN },
+    );
+    const watch = () => {
+      for (const column of document.querySelectorAll("[data-deferred]")) observer.observe(column);
+    };
+    return { state: { seen, watch }, stop: () => observer.disconnect() };
+  });
 
 /** @param {SwarmStatus} status @returns {[string, string]} the tone and the headline */
 function verdict({ ProblemCount }) {
@@ -41,7 +56,8 @@ export function overview() {
   const [tone, headline] = verdict(status);
   const [nodes, more] = paged(allNodes(), COLUMNS_PER_PAGE);
   const usage = nodeUsage();
-  const filled = filledColumns();
+  const { seen, watch } = seenColumns();
+  queueMicrotask(watch); // once the document has the columns
   const totals = dotted(
     count(swarm.nodes.size, "node"),
     count(status.Managers, "manager"),
@@ -72,7 +88,7 @@ export function overview() {
           h(
             "div.nodes",
             {},
-            nodes.map((node, index) => nodeColumn(node, usage, index < filled)),
+            nodes.map((node, index) => nodeColumn(node, usage, index < FIRST_COLUMNS || seen.has(node.ID))),
             unplaced(),
           ),
           more,
