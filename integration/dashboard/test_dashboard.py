@@ -169,7 +169,7 @@ def test_an_empty_swarm_says_what_to_do_and_shows_usage(page: Page):
 def test_a_rollout_is_followed_and_controlled(cluster: Cluster, page: Page):
     m1 = cluster["m1"]
     create(cluster, "web")
-    follow(page, "web")
+    follow(page, "Services", "web")  # the overview also links to its history
     act(page, "Scale", "service scale web=2", replicas="2")
     expect(page.get_by_text("2 of 2 tasks running")).to_be_visible()
     wait_for(
