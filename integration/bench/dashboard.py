@@ -48,7 +48,7 @@ class Size:
     seconds: int
 
 
-FULL = Size(nodes=50, tasks=5000, pages=20, loads=7, seconds=15)
+FULL = Size(nodes=50, tasks=5000, pages=20, loads=5, seconds=10)
 QUICK = Size(nodes=2, tasks=20, pages=1, loads=1, seconds=1)
 
 
@@ -116,7 +116,7 @@ def _rows(
         yield row("dashboard", name, PERCENT, [baseline])
     for _ in range(size.pages):
         _open(context, url)
-    time.sleep(size.seconds / 3)
+    _settle(browser(), size)
     for reports, baseline in without.items():
         ours, theirs = use(reports)
         name = f"{size.pages} pages, {reports} changes/s"
