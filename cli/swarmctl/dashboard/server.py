@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from aiohttp import web
+from aiohttp.typedefs import Handler
 
 from cli.swarmctl.client import ApiError, Client
 from cli.swarmctl.dashboard.actions import ACTIONS, BAD_REQUEST
@@ -27,6 +28,7 @@ SOCKETS_MAX: Final = 200
 LOG_STREAMS_MAX: Final = 48
 """Of all pages together; a credential may have 64 connections."""
 PING_SECONDS: Final = 30.0
+CANCEL_SECONDS: Final = 2.0
 _TYPES: Final = {
     ".html": "text/html",
     ".js": "text/javascript",
@@ -46,6 +48,7 @@ class Dashboard:
         self._program, self._read_only = program, read_only
         self._feed, self._reads = Feed(client, clock), Reads(client, clock)
         self._sockets = self._log_streams = 0
+        self._requests: set[asyncio.Task[None]] = set()
         self._files = {
             file.relative_to(PAGE).as_posix(): (file.read_bytes(), _TYPES[file.suffix])
             for file in PAGE.rglob("*")
@@ -55,9 +58,10 @@ class Dashboard:
     def application(self) -> web.Application:
         """The web application."""
         application = web.Application(
-            middlewares=[guard(self.sessions)], client_max_size=BODY_BYTES_MAX
+            middlewares=[guard(self.sessions), self._track], client_max_size=BODY_BYTES_MAX
         )
         application.on_response_prepare.append(add_headers)
+        application.on_shutdown.append(self._cancel_requests)
         application.cleanup_ctx.append(self._running_feed)
         application.add_routes(
             [
@@ -71,6 +75,22 @@ class Dashboard:
             ]
         )
         return application
+
+    @web.middleware
+    async def _track(self, request: web.Request, handler: Handler) -> web.StreamResponse:
+        task = request.task
+        self._requests.add(task)
+        try:
+            return await handler(request)
+        finally:
+            self._requests.discard(task)
+
+    async def _cancel_requests(self, _application: web.Application) -> None:
+        """A request that ends just as the shutdown timeout expires would make aiohttp log an exception."""
+        if requests := [*self._requests]:
+            for task in requests:
+                task.cancel()
+            await asyncio.wait(requests, timeout=CANCEL_SECONDS)
 
     async def _running_feed(self, _application: web.Application) -> AsyncIterator[None]:
         async with asyncio.TaskGroup() as group:

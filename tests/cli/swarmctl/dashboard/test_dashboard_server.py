@@ -286,6 +286,15 @@ async def test_a_quiet_log_is_closed_with_its_page_and_logs_are_limited(api, pag
     assert api.sent("GET /services/s1/logs").query["tail"] == "5"
 
 
+async def test_open_requests_are_ended_before_the_shutdown_timeout(api, page):
+    upstream = Endless()
+    api.answer("GET /services/s1/logs", upstream.answer)
+    async with connect(page, "logs?source=services/s1") as socket:
+        await socket.receive_json()
+        await page.app.shutdown()
+        assert await asyncio.to_thread(upstream.closed.wait, 30)
+
+
 async def test_a_socket_needs_the_token(page):
     with pytest.raises(aiohttp.WSServerHandshakeError, match="401"):
         await page.ws_connect("/api/overview", protocols=["swarmd", "00"])
