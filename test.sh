@@ -181,9 +181,9 @@ integration() {
         "$venv/bin/pytest" -q "$@"
         return
     fi
-    # Hosts of their own wait most of the time: three files at once, the longest first (integration/conftest.py). What
+    # Hosts of their own wait most of the time: five files at once, the longest first (integration/conftest.py). What
     # acts on this host itself then has it alone.
-    "$venv/bin/pytest" -q integration --ignore integration/hosts/test_quickstart.py --numprocesses 3 --dist loadfile \
+    "$venv/bin/pytest" -q integration --ignore integration/hosts/test_quickstart.py --numprocesses 5 --dist loadfile \
         --no-loadscope-reorder
     "$venv/bin/pytest" -q integration/hosts/test_quickstart.py
 }
