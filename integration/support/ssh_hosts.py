@@ -133,6 +133,8 @@ def ssh_hosts(names: Sequence[str]) -> Iterator[SshHosts]:
             hosts[name], addresses[name] = start(name, namespace), port.address
             hosts[name].run(sshd, "-f", shared / "sshd_config", "-E", "/var/log/sshd.log")
         workstation = start("workstation", switch.namespace)
+        # The Python of these tests may be a link to /usr/bin/python3, whose stand-in would lose the venv.
+        workstation.run("ln", "-sf", Path(sys.executable).resolve(), "/usr/bin/python3")
         workstation.path("/run/home/.ssh/config").write_text(
             "".join(
                 f"Host {name}\n  HostName {address}\n  HostKeyAlias known\n"
