@@ -1,8 +1,9 @@
 """Whether disk usage and memory level off over many build-and-deploy cycles, with an age limit for images.
 
 One manager builds an image with a new layer of random data under the same tag, and updates a service to it. Disk usage
-is that of the whole data root. Memory is the proportional share (PSS) of swarmd and its supervisor. At each checkpoint
-the garbage collector first has time to catch up. At the end the service is rolled back to its oldest kept revision.
+is that of the whole data root. Memory is the anonymous memory of swarmd and its supervisor, which does not depend on
+what else uses their libraries. At each checkpoint the garbage collector first has time to catch up. At the end the
+service is rolled back to its oldest kept revision.
 """
 
 import contextlib
@@ -19,6 +20,7 @@ from typing import Any
 
 from integration.bench import processes
 from integration.bench.engine import Engine, EngineError, wait
+from integration.bench.fresh_process import pss_bytes
 from integration.bench.rows import QUICK_VARIABLE, Row, row
 from integration.bench.service import MIB, WAITS_FOR_SIGTERM, archive_of_busybox
 from integration.support.host import Host
@@ -47,7 +49,7 @@ def measure() -> Iterator[Row]:
 
 def _rows(host: Host, engine: Engine, number: int) -> Iterator[Row]:
     du = subprocess.run(["du", "-skx", host.data_root], capture_output=True, text=True, check=False)
-    memory = processes.memory_bytes(processes.with_words([str(host.directory)]))
+    memory = sum(pss_bytes(pid, "Pss_Anon") for pid in processes.with_words([str(host.directory)]))
     yield row("deploys", f"disk after {number}", "MiB", [int(du.stdout.split()[0]) / 1024])
     yield row("deploys", f"images after {number}", "", [len(engine.call("GET", "/images/json"))])
     yield row("deploys", f"memory after {number}", "MiB", [memory / MIB])

@@ -17,10 +17,10 @@ def in_fresh_process(function: Callable[P, T], *args: P.args, **kwargs: P.kwargs
         return pool.submit(function, *args, **kwargs).result()
 
 
-def pss_bytes(pid: int | str = "self") -> int:
+def pss_bytes(pid: int | str = "self", field: str = "Pss") -> int:
     """A process's proportional share of memory; 0 when it is gone or belongs to the kernel."""
     try:
         lines = Path(f"/proc/{pid}/smaps_rollup").read_text().splitlines()
     except OSError:
         return 0
-    return sum(int(line.split()[1]) * 1024 for line in lines if line.startswith("Pss:"))
+    return sum(int(line.split()[1]) * 1024 for line in lines if line.startswith(f"{field}:"))
