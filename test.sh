@@ -46,23 +46,34 @@ need_python() {
 }
 
 # Programs of a Debian package, not installed: the package would start a service, or change this host's firewall.
-need_program() {
-    package=$1 name=${2##*/}
-    shift
-    PATH=$PATH:$venv/bin
-    command -v "$name" >/dev/null && return
-    command -v apt-get >/dev/null || die "missing on this host: $name"
-    say "extracting $name from the Debian package $package into $venv"
+extract() {
+    package=$1 target=$2
+    shift 2
+    command -v apt-get >/dev/null || die "missing on this host: ${1##*/}"
+    say "extracting ${1##*/} from the Debian package $package into $venv"
     mkdir -p "$venv/unpacked"
     update_lists
     (
         cd "$venv/unpacked" && apt download "$package" 2>/dev/null &&
-            dpkg-deb -x "$package"_*.deb . && mv "$@" "$venv/bin/"
-    ) || die "could not download $name"
+            dpkg-deb -x "$package"_*.deb . && mv "$@" "$target"
+    ) || die "could not download ${1##*/}"
     rm -rf "$venv/unpacked"
 }
 
+need_program() {
+    package=$1
+    shift
+    PATH=$PATH:$venv/bin
+    command -v "${1##*/}" >/dev/null || extract "$package" "$venv/bin/" "$@"
+}
+
 need_docker_client() { need_program docker.io usr/bin/docker; }
+
+# Some tests need Debian's own client, also where a newer one is on the PATH.
+need_debian_client() {
+    command -v apt-get >/dev/null || return 0
+    [ -x /usr/bin/docker ] || [ -x "$venv/bin/docker-debian" ] || extract docker.io "$venv/bin/docker-debian" usr/bin/docker
+}
 
 # Newer than Debian's; without them their tests are skipped.
 need_newer_clients() {
@@ -103,6 +114,12 @@ need_newest_python() {
         >"$venv/newest.log" 2>&1 && cp pyproject.toml "$venv/newest/.test" && return
     rm -rf "$venv/newest"
     say "the installation failed ($venv/newest.log): skipping the smoke test under the newest Python"
+}
+
+need_conda_packages() {
+    need_newer_clients
+    need_backup_tools
+    need_newest_python
 }
 
 need_sshd() {
@@ -169,9 +186,8 @@ integration() {
     need $integration_needs
     need_python
     need_docker_client
-    need_newer_clients
-    need_backup_tools
-    need_newest_python
+    need_debian_client
+    need_conda_packages
     need_registry
     need_sshd
     need_prometheus
@@ -222,10 +238,22 @@ vm() {
     "$venv/bin/python" -m integration.real_hosts "$@"
 }
 
+# The lint uses one core, so the largest downloads run beside it.
+all() {
+    need python3
+    need_python
+    need_conda_packages &
+    trap wait EXIT
+    lint
+    wait
+    unit
+    integration
+}
+
 what=${1:-all}
 [ $# -gt 0 ] && shift
 case $what in
-    all) lint; unit; integration ;;
+    all) all ;;
     lint) lint ;;
     unit) unit "$@" ;;
     integration) integration "$@" ;;

@@ -21,7 +21,7 @@ from integration.support.host import Host, wait_for
 from integration.support.links import inside, run
 from integration.support.registries import PORT, Registry, User, running
 
-DEBIAN = shutil.which("docker", path=os.defpath)
+DEBIAN = shutil.which("docker", path=os.defpath) or shutil.which("docker-debian")
 pytestmark = pytest.mark.skipif(
     not (DOCKER and BUILDX), reason="there is no buildx: see ./test.sh integration"
 )
