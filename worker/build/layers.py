@@ -110,8 +110,8 @@ class Layers:
                 (place / name).mkdir()
                 (place / name).chmod(0o755)
 
-        await in_build_thread(make)
         try:
+            await in_build_thread(make)  # it completes even if the build is cancelled meanwhile
             yield step_id, place
         finally:
             await in_build_thread(lambda _: remove_tree(str(place)))
