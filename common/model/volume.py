@@ -59,6 +59,8 @@ class VolumeFacts:
     """The move that installed it, until the agent knows the outcome of that move."""
     was_stale: bool = False
     """It was stale when the host last left a swarm, and no manager has assigned it since."""
+    is_outdated: bool = False
+    """Another copy has replaced it, but the managers have lost that change, as in a snapshot rollback."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -10,7 +10,7 @@ from typing import Final
 
 from common.encoding.codec import tagged
 from common.model.backup import PartDump, PartPhase, PartProgress
-from common.model.fields import Seconds
+from common.model.fields import Seconds, Timestamp
 from common.model.restore import AssignedRestore, RestoreProgress
 from common.model.volume import MovePhase, MoveProgress, VolumeFacts
 from common.restic.repository import Repository
@@ -58,6 +58,10 @@ class AssignedVolume:
     """It is the source of a completed move: a move back may replace it."""
     is_expired: bool = False
     """It is replaceable and its week is over: the agent removes it, unless a standalone container has it."""
+    updated_at: Timestamp = 0.0
+    """Of the copy's record. An agent that has seen a later one knows that the swarm's state was rolled back."""
+    is_outdated: bool = False
+    """``VolumeFacts.is_outdated`` of the record: it stays set until the user chooses a copy."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -88,6 +88,33 @@ def test_a_rollback_brings_back_a_removed_service(cluster: Cluster) -> None:
     wait_for("the service to answer", lambda: m1.page(check=False))
 
 
+def test_a_lost_log_does_not_send_a_service_back_to_an_old_copy(cluster: Cluster) -> None:
+    m1, w1 = cluster["m1"], cluster["w1"]
+    m1.import_hello("1")
+    script = "echo $NODE >>/data/log; exec sleep 1000"
+    m1.ctl(
+        "service", "create", "--name", "db", *NOT_PULLED, "--no-healthcheck", "--stop-grace-period", "0s",
+        "--env", "NODE={{.Node.Hostname}}", "--mount", "source=db,target=/data", "hello:1", "sh", "-c", script,
+    )  # fmt: skip
+    logs = {name: host.data_root / "volumes/db/_data/log" for name, host in cluster.hosts.items()}
+    old, new = sorted(logs, key=lambda name: not logs[name].parent.exists())
+    wait_for("the first row", lambda: logs[old].exists() and logs[old].read_text())
+    before = next_snapshot(m1)
+    m1.ctl("volume", "move", "db", new)
+    wait_for("the second row", lambda: logs[new].read_text().split() == [old, new])
+    m1.stop()
+    shutil.rmtree(m1.data_root / "swarm" / "raft")
+    m1.start()
+    m1.ctl("swarm", "snapshot", "rollback", before)
+
+    wait_for("the problem", lambda: f"outdated on {old}" in m1.ctl("status", check=False).stdout)
+    wait_for("the new copy", lambda: not m1.ctl("volume", "use", "db", new, check=False).returncode)
+    wait_for("the third row", lambda: logs[new].read_text().split() == [old, new, new])
+    assert logs[old].read_text().split() == [old]
+    m1.ctl("service", "rm", "db")
+    wait_for("its container to be removed", lambda: "db." not in w1.ctl("ps").stdout)
+
+
 def test_a_locked_manager_recovers_from_a_damaged_log(cluster: Cluster, tmp_path: Path) -> None:
     m1, w1 = cluster["m1"], cluster["w1"]
     m1.ctl("secret", "create", "kept", "-", text="value")

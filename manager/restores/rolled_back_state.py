@@ -3,10 +3,11 @@
 from collections.abc import Iterator
 from dataclasses import replace
 
-from common.model.volume import VolumeCopy
+from common.model.volume import VolumeCopy, VolumeFacts
 from manager.restores.swarm_state import rescheduled
 from manager.store.changes import StoredObject
 from manager.store.state import State
+from manager.volumes.claims import is_outdated
 
 
 def rolled_back_objects(
@@ -39,9 +40,21 @@ def rolled_back_objects(
 def _copies(saved: State, present: State) -> Iterator[VolumeCopy]:
     """The snapshot's records remain for a volume that is gone, or whose data is on a node that joined later.
 
-    A claim on an unknown node would count as abandoned, and its service would start on an empty volume.
+    A claim on an unknown node would count as abandoned, and its service would start on an empty volume. It waits for
+    an outdated copy instead.
     """
     for name in sorted({copy.name for state in (saved, present) for copy in state.copies.values()}):
         copies = present.volumes.named(name)
-        is_known = all(copy.node_id in saved.nodes for copy in copies if copy.users)
-        yield from copies if copies and is_known else saved.volumes.named(name)
+        if copies and all(copy.node_id in saved.nodes for copy in copies if copy.users):
+            yield from copies
+        else:
+            yield from (_checked(copy, present) for copy in saved.volumes.named(name))
+
+
+def _checked(copy: VolumeCopy, present: State) -> VolumeCopy:
+    """Marks a claimed copy of the snapshot as outdated if it has become stale or was removed."""
+    now = present.copies.get(copy.id)
+    if not (copy.users and copy.is_created) or (now and not now.stale and not is_outdated(now)):
+        return copy
+    facts = copy.facts or VolumeFacts(name=copy.name, has_data=True)
+    return replace(copy, facts=replace(facts, is_outdated=True))

@@ -14,9 +14,10 @@ from manager.volume_moves import transitions
 from manager.volume_moves.planner import obstacle_to_move
 from manager.volumes.claims import (
     has_data,
+    has_disappeared,
     has_options,
     host_of,
-    is_missing,
+    is_outdated,
     is_single,
     live_users,
     may_run,
@@ -113,16 +114,22 @@ def _excluded_services(state: State, name: str, node: Node) -> list[str]:
 
 
 def _used_together(state: State, name: str, node: Node) -> list[str]:
-    """The volume, and the stale copies on the node that its services mount too: they are of the same age."""
+    """The volume, and the unused copies on the node that its services mount too: they are of the same age."""
     names = [name]
     for known in names:
         for slot in _single_slots(state, known, node):
             service = state.service_named(slot.service)
             for volume in volumes_of_service(service, slot.slot) if service else ():
                 copy = state.volumes.copy(volume.name, node.id)
-                if copy is not None and copy.stale and volume.is_pinned and copy.name not in names:
+                if copy is None or not volume.is_pinned or copy.name in names:
+                    continue
+                if copy.stale or is_outdated(copy) or _replaces_outdated(state, copy):
                     names.append(copy.name)
     return names
+
+
+def _replaces_outdated(state: State, copy: VolumeCopy) -> bool:
+    return not copy.users and any(map(is_outdated, state.volumes.named(copy.name)))
 
 
 def _choose(state: State, name: str, node: Node, now: float) -> tuple[list[Change], list[str]]:
@@ -145,7 +152,8 @@ def _choose(state: State, name: str, node: Node, now: float) -> tuple[list[Chang
         id=copy_id(name, node.id), name=name, node_id=node.id, node_name=host
     )
     users = tuple(dict.fromkeys((*new.users, *slots)))
-    new = replace(new, users=users, stale=None, is_created=True)
+    facts = new.facts and replace(new.facts, is_outdated=False)
+    new = replace(new, users=users, facts=facts, stale=None, is_created=True)
     changes.append(Update(object=new) if chosen else Create(object=new))
     return changes, warnings
 
@@ -162,7 +170,7 @@ def _check_usable(state: State, name: str, node: Node, *, may_be_empty: bool) ->
             f"node {host} has no volume {name}",
             hint=f"`swarmctl volume move {name} {host}` moves the data there; --empty starts without it",
         )
-    if chosen is not None and (is_missing(chosen) or has_options(chosen)):
+    if chosen is not None and (has_disappeared(chosen) or has_options(chosen)):
         raise ConflictError(f"the content of volume {name} is not on node {host}")
     if chosen is not None and may_be_empty and chosen.facts is not None and has_data(chosen):
         raise ConflictError(

@@ -22,7 +22,13 @@ from common.services.service_volumes import volume_keys, volumes_of_task
 from common.services.task_image import task_image
 from manager.store.state import State
 from manager.store.watch import Changed
-from manager.volumes.claims import follows_volumes, live_users, pinned_volume, tasks_mounting
+from manager.volumes.claims import (
+    follows_volumes,
+    is_outdated,
+    live_users,
+    pinned_volume,
+    tasks_mounting,
+)
 
 SERVICES_MAX = 8
 """The services that are named with each volume."""
@@ -126,6 +132,8 @@ def _volume(state: State, copy: VolumeCopy) -> AssignedVolume:
         stale="" if stale is None else stale_text(stale),
         is_replaceable=stale is not None and stale.reason is StaleReason.MOVED,
         is_expired=stale is not None and stale.is_expired,
+        updated_at=copy.updated_at,
+        is_outdated=is_outdated(copy),
     )
 
 

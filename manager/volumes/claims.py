@@ -189,8 +189,18 @@ def has_options(copy: VolumeCopy) -> bool:
 
 
 def is_missing(copy: VolumeCopy) -> bool:
+    """Whether its node lacks the current data: the directory has disappeared, or the copy is outdated."""
+    return has_disappeared(copy) or is_outdated(copy)
+
+
+def has_disappeared(copy: VolumeCopy) -> bool:
     """Whether its directory has disappeared."""
     return copy.facts is not None and copy.facts.is_missing
+
+
+def is_outdated(copy: VolumeCopy) -> bool:
+    """Whether another copy has replaced it in a change that the swarm's state has lost since."""
+    return copy.stale is None and copy.facts is not None and copy.facts.is_outdated
 
 
 def is_abandoned(state: State, copy: VolumeCopy) -> bool:

@@ -21,6 +21,7 @@ from manager.volumes.claims import (
     host_of,
     is_abandoned,
     is_missing,
+    is_outdated,
     is_replaced_while_down,
     is_single,
     is_void,
@@ -312,8 +313,13 @@ def why_misplaced(state: State, copy: VolumeCopy) -> str:
 
 
 def missing_text(state: State, copy: VolumeCopy) -> str:
-    """What to do about a volume that has disappeared."""
+    """What to do about a volume that has disappeared or is outdated."""
     host = host_of(state, copy)
+    if is_outdated(copy):
+        return (
+            f"volume {copy.name} on node {host} is outdated: it was moved or replaced before the swarm's "
+            f"state was rolled back. Choose a copy with `swarmctl volume use {copy.name} NODE`"
+        )
     return (
         f"volume {copy.name} has disappeared from node {host}: restore its directory, "
         f"or start without the data with `swarmctl volume rm --node {host} {copy.name}`"

@@ -12,6 +12,7 @@ from manager.volumes.claims import (
     has_options,
     host_of,
     is_missing,
+    is_outdated,
     live_users,
     mounted_volume,
     name_of_node,
@@ -29,6 +30,7 @@ class CopyState(StrEnum):
     STALE = "stale"
     MOVING = "moving"
     MISSING = "missing"
+    OUTDATED = "outdated"
     EXTERNAL = "external"
 
 
@@ -49,7 +51,8 @@ def copy_state(state: State, copy: VolumeCopy) -> tuple[CopyState, str]:
     if copy.stale is not None:
         return CopyState.STALE, stale_text(copy.stale)
     if is_missing(copy):
-        return CopyState.MISSING, missing_text(state, copy)
+        found = CopyState.OUTDATED if is_outdated(copy) else CopyState.MISSING
+        return found, missing_text(state, copy)
     if has_options(copy):
         return CopyState.EXTERNAL, ""
     if (move := state.moves.get(copy.move_id)) is not None:
@@ -69,7 +72,7 @@ def services_of(state: State, copy: VolumeCopy) -> list[str]:
 
 
 def volume_problems(state: State) -> Iterator[VolumeProblem]:
-    """Volumes that cannot move, have disappeared, or were left behind by a service that started without them."""
+    """Volumes that cannot move, are missing or outdated, or were left behind by their service."""
     for copy in state.copies.values():
         found = _problem(state, copy)
         if found is not None and (services := services_of(state, copy)):
@@ -95,6 +98,8 @@ def _problem(state: State, copy: VolumeCopy) -> tuple[str, str, str] | None:
         if copy.node_id not in state.nodes:
             reason += f" ({host} has to join again for that)"
         return "volume-abandoned", f"stale on {host}", reason
+    if is_outdated(copy):
+        return "volume-outdated", f"outdated on {host_of(state, copy)}", missing_text(state, copy)
     if stale is None and is_missing(copy):
         return "volume-missing", "missing", missing_text(state, copy)
     node = state.nodes.get(copy.node_id)

@@ -36,6 +36,7 @@ class FakeVolume:
     move_id: str = ""
     options_digest: str = ""
     is_missing: bool = False
+    is_outdated: bool = False
 
 
 class FakeDisks:
@@ -101,6 +102,7 @@ class FakeDisks:
                     has_data=bool(volume.rows),
                     options_digest=volume.options_digest,
                     is_missing=volume.is_missing,
+                    is_outdated=volume.is_outdated,
                     move_id=volume.move_id,
                 )
                 for name, volume in self.of(node_id).items()

@@ -17,6 +17,9 @@ from common.system.files import replace_durably, sync_directory
 from worker.volumes.volume import Volume
 
 NODE_REMOVED = "this node was removed from the swarm"
+OUTDATED = "it was moved or replaced before the swarm's state was rolled back"
+REPLACED_MAX = 1000
+"""How many stale copies are remembered beyond their assignment."""
 _FROZEN = ".frozen"
 """The suffix that the file gets when a full disk has no room to record a freeze: a rename needs none. After a restart
 all volumes that such a file lists are frozen, until a manager sends assignments."""
@@ -37,6 +40,8 @@ class _State:
     """Volumes that were created after their name was assigned as stale: the assignment is about another copy."""
     left_behind: Mapping[str, AssignedVolume] = field(default_factory=dict)
     """Stale copies of an earlier membership, until a manager assigns their names."""
+    replaced: Mapping[str, float] = field(default_factory=dict)
+    """``updated_at`` of the last stale assignment of each name, oldest first. It outlasts the copy."""
 
 
 def is_active(move: AssignedMove) -> bool:
@@ -140,6 +145,10 @@ class AssignedVolumes:
         found = self._state.left_behind.get(name)
         return found is not None and found.stale != NODE_REMOVED
 
+    def is_outdated(self, name: str) -> bool:
+        """Whether the volume is stale, although the swarm's state no longer says so."""
+        return self.stale(name) == OUTDATED and name in self._state.volumes
+
     def is_expired(self, name: str) -> bool:
         """Whether the volume is a stale copy that is to be removed."""
         found = self.get(name)
@@ -179,11 +188,18 @@ class AssignedVolumes:
         """Replaces the assignments."""
         before, self._is_all_frozen = self._state, False
         volumes = {volume.name: volume for volume in assignments.volumes}
+        outdated = [one for one in volumes.values() if _is_outdated(one, before.replaced)]
+        replaced = _replaced(before.replaced, volumes.values())
         held = {
             name: existing[name].created_at if name in existing else before.held[name]
             for name, volume in volumes.items()
             if (volume.is_claimed or volume.stale) and (name in existing or name in before.held)
         }
+        for one in outdated:
+            if one.name in existing:
+                volumes[one.name] = replace(one, stale=OUTDATED)
+            elif one.is_claimed:  # missing, so that no task creates an empty one
+                held.setdefault(one.name, 0.0)
         self._set(
             _State(
                 node_id=node_id,
@@ -196,6 +212,7 @@ class AssignedVolumes:
                 left_behind={
                     name: one for name, one in before.left_behind.items() if name not in volumes
                 },
+                replaced=replaced,
             )
         )
 
@@ -236,6 +253,22 @@ class AssignedVolumes:
         self._moving = {
             name: move for move in state.moves.values() if is_active(move) for name in move.volumes
         }
+
+
+def _is_outdated(assigned: AssignedVolume, replaced: Mapping[str, float]) -> bool:
+    """Whether the assignment calls a copy current by a record that is older than its replacement."""
+    is_rolled_back = assigned.updated_at < replaced.get(assigned.name, 0.0)
+    return not assigned.stale and (assigned.is_outdated or is_rolled_back)
+
+
+def _replaced(before: Mapping[str, float], assigned: Iterable[AssignedVolume]) -> dict[str, float]:
+    times = dict(before)
+    for one in assigned:
+        if one.stale:
+            times[one.name] = one.updated_at
+        elif not _is_outdated(one, before):
+            times.pop(one.name, None)
+    return dict(sorted(times.items(), key=lambda item: item[1])[-REPLACED_MAX:])
 
 
 def _write(path: Path, state: _State, *, is_frozen: bool) -> None:

@@ -83,6 +83,7 @@ class Inventory:
             options_digest=options_digest(volume.options),
             move_id=volume.move_id,
             was_stale=self._volumes.assigned.was_stale(volume.name),
+            is_outdated=self._volumes.assigned.is_outdated(volume.name),
         )
 
     def _missing(self) -> Iterator[VolumeFacts]:

@@ -72,7 +72,7 @@ def choose_node(name: str, copies: list[dict[str, Any]]) -> str:
     """The id of the node with the current copy, else with the only one that is not stale; "" without copies."""
     if not copies:
         return ""
-    usable = [copy for copy in copies if copy["State"] != "stale"]
+    usable = [copy for copy in copies if copy["State"] not in ("stale", "outdated")]
     chosen = [
         copy for copy in usable if copy["State"] in ("current", "moving", "missing")
     ] or usable

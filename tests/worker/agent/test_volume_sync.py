@@ -111,6 +111,45 @@ async def test_a_removed_node_keeps_its_copies_as_stale_until_a_manager_assigns_
         assert status(a)["State"] == "current"
 
 
+async def test_an_earlier_record_does_not_make_a_stale_copy_current(tmp_path):
+    async with volume_nodes(tmp_path) as (a, *_):
+        await a.volumes.create("db")
+        a.assign(replace(STALE, updated_at=20.0))
+        a.assign()
+        await a.volumes.membership.save()
+        await a.restart()
+
+        a.assign(replace(CLAIMED, updated_at=10.0))
+        assert status(a)["State"] == "stale"
+        await eventually(lambda: "db" in a.inventory() and a.inventory()["db"].is_outdated)
+        a.assign(replace(CLAIMED, updated_at=30.0, is_outdated=True))
+        assert status(a)["State"] == "stale"
+
+        a.assign(replace(CLAIMED, updated_at=40.0))  # volume use
+        assert status(a)["State"] == "current"
+        await eventually(lambda: not a.inventory()["db"].is_outdated)
+
+
+@pytest.mark.parametrize(
+    ("assigned", "is_missing"),
+    [
+        (replace(CLAIMED, updated_at=10.0), True),
+        (replace(CLAIMED, updated_at=30.0, is_outdated=True), True),
+        (replace(CLAIMED, updated_at=30.0), False),
+    ],
+)
+async def test_no_empty_volume_replaces_an_outdated_copy_that_was_removed(
+    tmp_path, assigned, is_missing
+):
+    async with volume_nodes(tmp_path) as (a, *_):
+        await a.volumes.create("db")
+        a.assign(replace(STALE, updated_at=20.0))
+        await a.volumes.remove("db")
+        a.assign()
+        a.assign(assigned)
+        assert a.volumes.is_missing("db") is is_missing
+
+
 async def test_registry_credentials_are_not_stored(tmp_path):
     image = MoveImage(task_id="t", image="pg", registry_auth="hunter2")
     move = AssignedMove(
