@@ -23,7 +23,7 @@ find_python() {
 has() {
     case $1 in
         python3) find_python >/dev/null ;;
-        lib*) python=$(find_python) && "$python" -I -c 'import ctypes, sys; ctypes.CDLL(sys.argv[1])' "$1" 2>/dev/null ;;
+        lib*) python=$(find_python || command -v python3) && "$python" -I -c 'import ctypes, sys; ctypes.CDLL(sys.argv[1])' "$1" 2>/dev/null ;;
         busybox) has_static_busybox ;;
         ps) ps --version >/dev/null 2>&1 ;; # not that of busybox, which lacks the options for `docker top`
         *) command -v "$1" >/dev/null || [ -x "/usr/sbin/$1" ] || [ -x "/sbin/$1" ] ;;

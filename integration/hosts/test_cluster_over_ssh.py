@@ -126,6 +126,15 @@ def test_add_reports_a_path_that_drops_full_size_packets(lab: SshHosts) -> None:
     assert not on(lab, "w1", "ps", "-aq") + on(lab, "w1", "images", "-q")
 
 
+def test_a_second_create_changes_nothing(lab: SshHosts) -> None:
+    saved = lab.workstation.path(f"{CLUSTERS}/default.json")
+    before = json.loads(saved.read_text())
+    assert before["Managers"] == [f"root@{name}" for name in MANAGERS]
+    assert "managers: 3, workers: 1" in output(lab.swarmctl(*CREATE))
+    assert lab.take_starts() == []
+    assert json.loads(saved.read_text()) == before
+
+
 def test_another_swarm_is_left_alone(lab: SshHosts) -> None:
     report = output(
         lab.swarmctl("cluster", "create", "--name=other", "--manager=root@m1", "--worker=root@w1"),

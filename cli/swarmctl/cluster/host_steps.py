@@ -17,12 +17,19 @@ from cli.swarmctl.cluster.ssh import HostError, Session
 from common.system.stopwatch import now
 
 INSTALL_SECONDS_MAX: Final = 3600.0
+_LOCK: Final = "/run/swarmd-install.lock"
 _FACTS: Final = (
     "scripts/requirements.sh",
     "scripts/leftovers.sh",
     "scripts/firewalls.sh",
     f"{REMOTE}/facts.sh",
 )
+
+
+def is_installing(session: Session) -> bool:
+    """Whether an installer that an interrupted command has started is still running."""
+    line = f"[ ! -e {_LOCK} ] || flock -n {_LOCK} true || echo installing"
+    return session.run(line).endswith("installing")
 
 
 def inspect_host(session: Session, release: Release) -> Facts:

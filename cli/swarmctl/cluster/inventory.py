@@ -24,6 +24,8 @@ class Inventory:
     """Empty until the first manager has created the swarm."""
     hosts: dict[str, str] = field(default_factory=dict)
     """Node IDs by ssh destination; the ID is empty until the host has joined."""
+    managers: tuple[str, ...] = ()
+    """The destinations that are trusted to report the state of the swarm."""
 
 
 def cluster_name(text: str) -> str:
@@ -70,15 +72,23 @@ def load(name: str) -> Inventory:
 
 def _parse(name: str, content: bytes) -> Inventory:
     match json.loads(content):
-        case {"ClusterID": str(cluster_id), "Hosts": dict(saved)}:
+        case {"ClusterID": str(cluster_id), "Hosts": dict(saved), "Managers": list(listed)}:
             hosts = {parse_host(host).destination: str(node) for host, node in saved.items()}
-            return Inventory(name, cluster_id, hosts)
+            managers = (parse_host(str(host)).destination for host in listed)
+            return Inventory(name, cluster_id, hosts, tuple(managers))
         case _:
-            raise ValueError('expected {"ClusterID": "ID", "Hosts": {"USER@HOST": "NODE-ID"}}')
+            raise ValueError(
+                'expected {"ClusterID": "ID", "Hosts": {"USER@HOST": "NODE-ID"}, "Managers": ["USER@HOST"]}'
+            )
 
 
 def save(inventory: Inventory) -> None:
     """Replaces the file atomically."""
     directory().mkdir(mode=0o700, parents=True, exist_ok=True)
-    text = json.dumps({"ClusterID": inventory.cluster_id, "Hosts": inventory.hosts}, indent=2)
+    content = {
+        "ClusterID": inventory.cluster_id,
+        "Hosts": inventory.hosts,
+        "Managers": inventory.managers,
+    }
+    text = json.dumps(content, indent=2)
     replace_durably(path_of(inventory.name), f"{text}\n".encode())

@@ -19,6 +19,7 @@ from cli.swarmctl.cluster.ports import Ports, can_probe
 from cli.swarmctl.cluster.release import Release
 from cli.swarmctl.cluster.restic import warn_of_missing_restic
 from cli.swarmctl.cluster.rollout import node_problem
+from cli.swarmctl.cluster.selection import manager_hosts
 from cli.swarmctl.cluster.ssh import HostError
 from cli.swarmctl.cluster.survey import Survey, survey
 
@@ -194,16 +195,17 @@ def _form_swarm(
         manager = min(found.managers, key=lambda name: not _is_leader(found, name))
     else:
         first = new.pop(manager := next(iter(new)))
-        inventories.save(
-            Inventory(inventory.name, "", {manager: ""})
-        )  # marks the new swarm as ours
+        # Marks the new swarm as ours.
+        inventories.save(Inventory(inventory.name, "", {manager: ""}, (manager,)))
         hosts[manager] = fleet.one(manager, lambda _: _init(fleet, first, data_path_port))
 
     def current(name: str) -> Swarm:
         return fleet.retry(lambda: fetch_swarm(fleet.sessions[name]), READY_SECONDS_MAX)
 
     swarm = fleet.one(manager, current)
-    inventory = replace(inventory, cluster_id=swarm.id, hosts=hosts)
+    joining = [name for name, target in new.items() if target.role == MANAGER]
+    managers = (*manager_hosts(hosts, swarm), *joining)
+    inventory = replace(inventory, cluster_id=swarm.id, hosts=hosts, managers=managers)
     hosts |= dict.fromkeys(new, "")
     inventories.save(inventory)
     address = swarm.nodes[hosts[manager]].manager_address

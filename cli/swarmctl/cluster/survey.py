@@ -7,10 +7,15 @@ from typing import Final
 from cli.swarmctl.cluster.checks import Problem
 from cli.swarmctl.cluster.facts import Swarm, Target
 from cli.swarmctl.cluster.fleet import Fleet
-from cli.swarmctl.cluster.host_steps import fetch_swarm, inspect_host
+from cli.swarmctl.cluster.host_steps import fetch_swarm, inspect_host, is_installing
 from cli.swarmctl.cluster.inventory import Inventory
 from cli.swarmctl.cluster.release import Release
-from cli.swarmctl.cluster.selection import current_hosts, own_managers
+from cli.swarmctl.cluster.selection import (
+    current_hosts,
+    manager_hosts,
+    trusted_managers,
+    unconfirmed_managers,
+)
 from cli.swarmctl.cluster.ssh import HostError
 
 LEADER_SECONDS_MAX: Final = 30.0
@@ -42,6 +47,8 @@ def survey(
     def inspect(name: str) -> Target:
         fleet.show(name, "checking")
         session = fleet.sessions[name]
+        if is_installing(session):
+            fleet.show(name, "waiting for a running installer")
         return Target(
             host=session.host, facts=inspect_host(session, release), role=roles.get(name, "")
         )
@@ -49,9 +56,8 @@ def survey(
     inspected, more = fleet.attempt(reached, inspect)
     failed += more
     targets = list(inspected.values())
-    managers = [
-        target.name for target in own_managers(targets, inventory.cluster_id, inventory.hosts)
-    ]
+    trusted = trusted_managers(targets, inventory.cluster_id, inventory.managers, roles)
+    managers = [target.name for target in trusted]
     problems = [problem for problem in failed if problem.host in roles]
     swarm, hosts = None, dict(inventory.hosts)
     if managers:
@@ -63,7 +69,11 @@ def survey(
                 target for target in targets if target.is_new
             ]  # the others' swarm is unknown
     if swarm:
+        unconfirmed = unconfirmed_managers(inventory.hosts, targets, swarm, roles)
+        problems += unconfirmed
         hosts = current_hosts(inventory.hosts, targets, swarm)
+        responding = inspected.keys() - dict(unconfirmed).keys()
+        managers = [name for name in manager_hosts(hosts, swarm) if name in responding] or managers
         for name in [name for name in fleet.sessions if name not in roles and name not in hosts]:
             fleet.show(name, "skipped: no longer a node, or listed under another name")
         targets = [target for target in targets if target.name in roles or target.name in hosts]

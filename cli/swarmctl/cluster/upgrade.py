@@ -52,7 +52,8 @@ def upgrade_hosts(
     if dry_run:
         return list(_plan(swarm, outdated, release))
 
-    inventories.save(replace(inventory, cluster_id=swarm.id, hosts=dict(found.hosts)))
+    hosts, managers = dict(found.hosts), tuple(found.managers)
+    inventories.save(replace(inventory, cluster_id=swarm.id, hosts=hosts, managers=managers))
     fleet.has_changed, count = True, len(outdated)
     if outdated:
         upgrade = _Upgrade(fleet, release, found)

@@ -2,7 +2,7 @@ import pytest
 
 from cli.swarmctl.cluster.checks import join_problems, upgrade_problems
 from cli.swarmctl.cluster.facts import MANAGER, WORKER, read_facts
-from cli.swarmctl.cluster.selection import current_hosts, own_managers
+from cli.swarmctl.cluster.selection import current_hosts, trusted_managers, unconfirmed_managers
 from tests.support.cluster_hosts import DAEMON, bare, member, swarm_of
 
 NO_PYTHON = {"python": "", "python_version": (), "has_usable_python": False}
@@ -141,9 +141,31 @@ OWN = {
 @pytest.mark.parametrize("name", OWN)
 def test_which_swarm_a_command_may_change(name):
     targets, cluster_id, saved, expected = OWN[name]
-    assert [one.node_id for one in own_managers(targets, cluster_id, saved)] == [
-        f"n{n}" for n in expected
-    ]
+    found = trusted_managers(targets, cluster_id, saved, [one.name for one in targets])
+    assert [one.node_id for one in found] == [f"n{n}" for n in expected]
+
+
+@pytest.mark.parametrize(
+    ("role", "saved", "named", "expected"),
+    [
+        ("", ["root@h2"], [], ["root@h2"]),
+        ("", ["root@h2"], ["root@h1"], ["root@h2"]),
+        ("", ["root@down"], [], []),
+        ("", ["root@down"], ["root@h1"], ["root@h1"]),
+        (WORKER, ["root@down"], ["root@h1"], []),
+    ],
+)
+def test_a_worker_that_poses_as_a_manager_is_not_asked(role, saved, named, expected):
+    targets = [member(1, role, cluster="a"), member(2, cluster="a")]
+    assert [one.name for one in trusted_managers(targets, "a", saved, named)] == expected
+
+
+def test_a_host_that_reports_the_id_of_a_manager_must_be_confirmed():
+    saved, swarm = {"root@h1": "n1", "root@h2": "n9", "root@h3": "n8"}, swarm_of("LMW")
+    targets = [member(1), member(2), member(3)]
+    (problem,) = unconfirmed_managers(saved, targets, swarm, ())
+    assert "confirm it with --member root@h2" in problem.text
+    assert not unconfirmed_managers(saved, targets, swarm, ["root@h2"])
 
 
 def test_saved_hosts_follow_the_swarm():

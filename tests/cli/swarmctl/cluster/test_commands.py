@@ -83,11 +83,11 @@ def test_create_does_not_replace_a_saved_cluster(run):
 
 
 def test_a_file_that_was_edited(run):
-    inventory.save(saved := Inventory("default", "id", {"root@a": "n1"}))
+    inventory.save(saved := Inventory("default", "id", {"root@a": "n1"}, ("root@a",)))
     path = inventory.path_of("default")
     path.write_bytes(b"\xef\xbb\xbf" + path.read_bytes().replace(b"\n", b"\r\n"))
     assert inventory.load("default") == saved
-    path.write_text('{"ClusterID": "id", "Hosts": {"-oOption=x": ""}}')
+    path.write_text('{"ClusterID": "id", "Hosts": {"-oOption=x": ""}, "Managers": []}')
     assert f"{path} is invalid" in run("cluster", "upgrade")[2]
     for text in ("[]", '{"Hosts": {}}', '{"ClusterID": null, "Hosts": {}}'):
         path.write_text(text)

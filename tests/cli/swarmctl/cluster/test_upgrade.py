@@ -61,6 +61,7 @@ class Hosts:
         for module in (survey, upgrade):
             monkeypatch.setattr(module, "inspect_host", self.inspect)
             monkeypatch.setattr(module, "fetch_swarm", self.fetch_swarm)
+        monkeypatch.setattr(survey, "is_installing", lambda _: False)
         monkeypatch.setattr(upgrade, "check_quorum", self.fetch_swarm)
         monkeypatch.setattr(upgrade, "prepare", lambda session, _: self.do(f"build {session.id}"))
         monkeypatch.setattr(upgrade, "activate", self.activate)
