@@ -36,6 +36,7 @@ from worker.agent.disk import Disk
 from worker.agent.image_requests import ImageRequests
 from worker.agent.lease import lease_file
 from worker.agent.network_attachments import NetworkAttachments
+from worker.agent.saved_ports import saved_mesh_ports, saved_task_ports
 from worker.agent.session import Connect
 from worker.agent.state_file import StateFile
 from worker.agent.tag_reporter import TagReporter
@@ -361,8 +362,7 @@ class WorkerNode:
             await stack.enter_async_context(self._published)
             await stack.enter_async_context(self._names)
             if self._state_path.exists():
-                self._owners.expect(self._ports)
-                self._owners.expect(self._mesh_ports)
+                self._expect_saved_ports()
             await stack.enter_async_context(self._engine)
             await stack.enter_async_context(self.builder)
             await stack.enter_async_context(self._disk.watched())
@@ -386,6 +386,11 @@ class WorkerNode:
         await self._cluster_networks.teardown()
         await self._network.teardown()
         log.info("no containers remain: restored the host's network settings")
+
+    def _expect_saved_ports(self) -> None:
+        path, namespace_of = self._state_path, self._cluster_networks.overlays.namespace
+        self._owners.expect(self._ports, partial(saved_task_ports, path, self._engine.all))
+        self._owners.expect(self._mesh_ports, partial(saved_mesh_ports, path, namespace_of))
 
     def _nameservers_of(self, container_id: str) -> Sequence[str]:
         """The ``--dns`` servers of a container."""

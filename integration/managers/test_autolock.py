@@ -11,7 +11,7 @@ import pytest
 
 from cli.swarmctl.client import ApiError
 from integration.support.cluster import Cluster, lab
-from integration.support.host import Host, wait_for
+from integration.support.host import NOT_PULLED, Host, wait_for
 
 MANAGERS = ("m1", "m2", "m3")
 LOCKED = "Swarm is encrypted and needs to be unlocked before it can be used."
@@ -103,6 +103,25 @@ def test_locked_managers_live_through_restarts_and_a_rotation_that_one_of_them_m
     wait_for("m1 and m2 to be in clear", lambda: not any(map(is_sealed, rest)))
     restarted(three, "m1", "m2")
     wait_for("both to be managers", lambda: reachable(m1) == 2)
+
+
+def test_the_ports_of_a_locked_manager_stay_published(three: Cluster) -> None:
+    host = three["m3"]
+    host.ctl("swarm", "leave", "--force", check=False)
+    host.ctl("swarm", "init", "--autolock", "--advertise-addr", host.address)
+    host.import_hello("1")
+    host.create_hello(*NOT_PULLED, "--publish", "published=8081,target=80,mode=host")
+    page, key = host.page(), key_of(host)
+    restarted(three, "m3")
+
+    # This waits for the agent, gives up, and rewrites all rules.
+    host.ctl("run", "--detach", "--publish", "8082:80", "hello:1")
+
+    assert state(host) == "locked"
+    assert (host.page(8080), host.page(8081)) == (page, page)
+    wait_for("the container to answer", lambda: host.page(8082, check=False))
+    unlock_with(host, key)
+    assert (host.page(8080), host.page(8081)) == (page, page)
 
 
 def rotated_without_m3(three: Cluster, old: str) -> str:

@@ -1,10 +1,11 @@
 """Pure: the published ports of this node, computed from its tasks and their state."""
 
+from collections import deque
 from collections.abc import Iterable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from common.model.endpoint import PortConfig, PublishMode
-from common.model.task import Task, TaskState
+from common.model.task import PortStatus, Task, TaskState
 from common.network.host_ports import ports_at_of
 from worker.balancer.table import Backend, Key, PublishedPort
 
@@ -35,6 +36,18 @@ def ports_of(task: Task) -> tuple[PortConfig, ...]:
     if task.networks:
         ports = tuple(port for port in ports if port.publish_mode is PublishMode.HOST)
     return (*ports, *ports_at_of(task.spec))
+
+
+def with_given_ports(
+    ports: tuple[PortConfig, ...], status: PortStatus | None
+) -> tuple[PortConfig, ...]:
+    """The task's ports, with the host ports that an earlier agent has chosen."""
+    given: dict[PortConfig, deque[PortConfig]] = {}
+    for one in (*status.ports, *status.at_addresses) if status else ():
+        given.setdefault(replace(one, published_port=0), deque()).append(one)
+    if not given:
+        return ports
+    return tuple(known.popleft() if (known := given.get(port)) else port for port in ports)
 
 
 def published_ports(tasks: Iterable[LiveTask]) -> tuple[PublishedPort, ...]:

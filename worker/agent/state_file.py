@@ -14,7 +14,7 @@ from collections import deque
 from collections.abc import Collection, Generator, Iterator, Mapping
 from dataclasses import dataclass
 from pathlib import Path
-from typing import BinaryIO, Final, assert_never
+from typing import BinaryIO, Final, Self, assert_never
 
 from common.encoding.codec import CodecError, decode, encode, tagged
 from common.model.task import Task, TaskStatus
@@ -83,6 +83,19 @@ class StateFile:
         self._compaction: Generator[bool, None, None] | None = None
         self._uncopied: deque[tuple[bool, str]] = deque()
         """The entries that the compaction has yet to copy, or to copy again."""
+
+    @classmethod
+    def read(cls, file: Path) -> Self:
+        """Reads the file without opening it for changes, so an agent may start meanwhile.
+
+        Raises:
+            OSError: the file cannot be read.
+        """
+        found = cls(file)
+        with file.open("rb") as stream:
+            for record, end in _records(stream):
+                found._note(record, end - found._bytes)
+        return found
 
     def load(self) -> Iterator[None]:
         """Opens and reads the file. It yields after each entry, so that the caller can pause.

@@ -3,7 +3,6 @@
 import asyncio
 import logging
 import random  # noqa: TID251 - only named as a type
-from collections import deque
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Final, Never
@@ -27,7 +26,7 @@ from worker.agent.last_line import last_line
 from worker.agent.lease import Lease
 from worker.agent.open_files import is_writing
 from worker.agent.port_table import PortTable
-from worker.agent.published import LiveTask, ports_of
+from worker.agent.published import LiveTask, ports_of, with_given_ports
 from worker.agent.secrets_and_configs import SecretsAndConfigs
 from worker.agent.state_file import StateFile
 from worker.agent.task_machine import (
@@ -110,7 +109,7 @@ class TaskRunner:
         self._container_id = ""
         if container is not None:
             self._set_container(container)
-        self._ports = _with_given_ports(ports_of(task) if task else (), status.port_status)
+        self._ports = with_given_ports(ports_of(task) if task else (), status.port_status)
         self._is_stopping = self._is_cut_off = self._has_image = False
         self._fault: Fault | None = None
         self._writers: set[str] = set()
@@ -511,15 +510,3 @@ def _port_status(given: Sequence[PortConfig]) -> PortStatus | None:
     ports = tuple(port for port in given if not isinstance(port, HostPort))
     at_addresses = tuple(port for port in given if isinstance(port, HostPort))
     return PortStatus(ports=ports, at_addresses=at_addresses) if ports or at_addresses else None
-
-
-def _with_given_ports(
-    ports: tuple[PortConfig, ...], status: PortStatus | None
-) -> tuple[PortConfig, ...]:
-    """The task's ports, those of the host that an earlier agent chose filled in."""
-    given: dict[PortConfig, deque[PortConfig]] = {}
-    for one in (*status.ports, *status.at_addresses) if status else ():
-        given.setdefault(replace(one, published_port=0), deque()).append(one)
-    if not given:
-        return ports
-    return tuple(known.popleft() if (known := given.get(port)) else port for port in ports)

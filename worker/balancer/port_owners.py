@@ -4,7 +4,8 @@ Each owner syncs its own ports only. A port that one owner holds is refused to t
 """
 
 import asyncio
-from collections.abc import Callable, Collection, Iterable, Sequence
+import logging
+from collections.abc import Awaitable, Callable, Collection, Iterable, Sequence
 from typing import Protocol as Interface
 
 from common.model.endpoint import PortConfig
@@ -21,7 +22,10 @@ from worker.balancer.table import (
 
 FIRST_SYNC_SECONDS_MAX = 10.0
 """How long the first sync waits for owners that had ports before swarmd was restarted: until then the rules of the
-earlier swarmd stay in force."""
+earlier swarmd stay in force. After that, their saved ports are published."""
+SavedPorts = Callable[[], Awaitable[Sequence[PublishedPort]]]
+"""Reads the ports that an owner had before the restart. It may raise ``OSError``."""
+_log = logging.getLogger(__name__)
 
 
 class Ports(Interface):
@@ -48,7 +52,7 @@ class PortOwners:
     def __init__(self, ports: Ports, clock: Clock) -> None:
         self._ports, self._clock = ports, clock
         self._owners: list[PortOwner] = []
-        self._expected: set[PortOwner] = set()
+        self._expected: dict[PortOwner, SavedPorts] = {}
         self._lock = asyncio.Lock()
         self._all_synced = asyncio.Event()
         self._all_synced.set()
@@ -59,9 +63,9 @@ class PortOwners:
         self._owners.append(made)
         return made
 
-    def expect(self, owner: "PortOwner") -> None:
-        """The owner had ports before swarmd was restarted: nothing is changed until its first sync."""
-        self._expected.add(owner)
+    def expect(self, owner: "PortOwner", saved: SavedPorts) -> None:
+        """The owner had ports before swarmd was restarted: they stay published until its first sync."""
+        self._expected[owner] = saved
         self._all_synced.clear()
 
     async def sync(
@@ -72,7 +76,7 @@ class PortOwners:
         Raises:
             SystemFailureError: the kernel refused.
         """
-        self._expected.discard(owner)
+        self._expected.pop(owner, None)
         if not self._expected:
             self._all_synced.set()
         # Before any await: the first owner to ask gets the port, and the first sync has the ports of all owners.
@@ -134,7 +138,21 @@ class PortOwners:
             await asyncio.wait((syncing, timer), return_when=asyncio.FIRST_COMPLETED)
             syncing.cancel()
             timer.cancel()
-        self._all_synced.set()
+        async with self._lock:
+            if not self._all_synced.is_set():
+                await self._claim_saved_ports()
+                self._all_synced.set()
+
+    async def _claim_saved_ports(self) -> None:
+        """Acts for the owners that are late: a manager may be locked, or still be loading its Raft log."""
+        for owner, saved in list(self._expected.items()):
+            try:
+                ports = await saved()
+            except OSError as error:
+                _log.warning("cannot read the saved ports of services: %s", error)
+                continue
+            if owner in self._expected:
+                self._claim(owner, ports)
 
     def _other_holders(self, owner: "PortOwner") -> Callable[[Key], str]:
         """A function that describes the other owner that holds a port, or returns ""."""

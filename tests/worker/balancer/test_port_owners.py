@@ -20,6 +20,10 @@ def tcp(port: int, *backends: str, address: str = "") -> PublishedPort:
     )
 
 
+async def saved() -> list[PublishedPort]:
+    return [tcp(80, "10.0.0.9")]
+
+
 class Node:
     def __init__(self) -> None:
         self.kernel, self.clock = FakePorts(), FakeClock()
@@ -77,7 +81,7 @@ async def test_a_port_of_the_hosts_own_processes_is_nobodys(node: Node) -> None:
 
 
 async def test_nothing_is_touched_before_those_who_had_ports_have_spoken(node: Node) -> None:
-    node.owners.expect(node.tasks)
+    node.owners.expect(node.tasks, saved)
     async with asyncio.TaskGroup() as group:
         group.create_task(node.containers.sync([tcp(81)]))
         await node.clock.advance(FIRST_SYNC_SECONDS_MAX - 1)
@@ -90,7 +94,7 @@ async def test_nothing_is_touched_before_those_who_had_ports_have_spoken(node: N
 
 async def test_a_port_stays_with_whom_it_had_before_a_restart(node: Node) -> None:
     """Containers speak first; a service that had been refused their port speaks last, and ends the waiting."""
-    node.owners.expect(node.tasks)
+    node.owners.expect(node.tasks, saved)
     async with asyncio.TaskGroup() as group:
         held = group.create_task(node.containers.sync([tcp(80, "10.0.0.2")]))
         await settle()
@@ -101,12 +105,14 @@ async def test_a_port_stays_with_whom_it_had_before_a_restart(node: Node) -> Non
     assert set(node.kernel.calls) == {"publish 81->10.0.0.1 80->10.0.0.2"}
 
 
-async def test_who_says_nothing_is_not_waited_for_for_ever(node: Node) -> None:
-    node.owners.expect(node.tasks)
+async def test_a_late_owner_keeps_its_saved_ports_until_its_first_sync(node: Node) -> None:
+    node.owners.expect(node.tasks, saved)
     async with asyncio.TaskGroup() as group:
         group.create_task(node.containers.sync([tcp(81)]))
         await node.clock.advance(FIRST_SYNC_SECONDS_MAX + 1)
 
+    assert node.kernel.table == (tcp(80, "10.0.0.9"), tcp(81))
+    await node.tasks.sync([])
     assert node.kernel.table == (tcp(81),)
 
 
