@@ -14,6 +14,7 @@ from typing import Final, Protocol
 from common.restic.cache import cache_in_use, cached_snapshot_id, trim_in_thread
 from common.restic.errors import Failure, ResticError
 from common.restic.layout import HOST
+from common.restic.lock_markers import left_markers, marked
 from common.restic.process import Command, Execution, FailedError, LineSplitter
 from common.restic.program import find_program
 from common.restic.repository import Repository
@@ -311,12 +312,24 @@ class Restic:
     async def _run_locked(self, command: Command) -> None:
         """Runs a command that takes a lock, which restic does before anything else."""
         try:
-            await self._run(command)
+            await self._run_marked(command)
         except ResticError as error:
             if error.failure is not Failure.LOCKED:
                 raise
             await self.unlock()
-            await self._run(command)
+            await self._run_marked(command)
+
+    async def _run_marked(self, command: Command) -> None:
+        cache, location = self._cache, self._repository.location
+        try:
+            if left := left_markers(cache, location):
+                await self.unlock()
+                for marker in left:
+                    marker.unlink(missing_ok=True)
+            with marked(cache, location):
+                await self._run(command)
+        except OSError as error:
+            raise self._error(Failure.OTHER, [str(error)]) from None
 
     async def _run(self, command: Command) -> None:
         program = self._program or find_program()

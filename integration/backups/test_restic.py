@@ -222,12 +222,18 @@ async def test_no_lock_outlasts_a_killed_process(setup: Setup, tmp_path: Path, v
                 assert [lock.is_exclusive for lock in await restic.locks()] == [False]
                 os.kill(int(children[0]), signal.SIGKILL)
                 assert parent.wait(30) == 1
-                await restic.check()
+                # A backup is not blocked by that lock, and still removes it.
+                saved = await restic.backup_stream("next", one_piece())
+                snapshots.add(tmp_path / "snapshots" / await restic.full_id(saved.snapshot_id))
         finally:
             parent.kill()
     wait_for(lambda: not list(locks.iterdir()))
     wait_for(lambda: not any(map(is_running, children)))
     assert set((tmp_path / "snapshots").iterdir()) == snapshots
+
+
+async def one_piece() -> AsyncIterator[bytes]:
+    yield b"data"
 
 
 def is_running(pid: str) -> bool:

@@ -5,7 +5,7 @@ from collections.abc import Awaitable, Callable, Iterable, Sequence
 from dataclasses import replace
 from typing import Final, TypeVar
 
-from common.aio.gather import first_error
+from common.aio.gather import gather_all
 from common.errors import ConflictError
 from common.model.backup import Backup, BackupOutcome
 from common.restic.client import Snapshot
@@ -31,12 +31,7 @@ async def for_each(items: Iterable[T], work: Callable[[T], Awaitable[R]]) -> lis
         async with places:
             return await work(item)
 
-    try:
-        async with asyncio.TaskGroup() as group:
-            tasks = [group.create_task(one(item)) for item in items]
-    except ExceptionGroup as errors:
-        raise first_error(errors) from None
-    return [task.result() for task in tasks]
+    return await gather_all(map(one, items))
 
 
 async def unknown_backups(

@@ -54,7 +54,7 @@ export function patch(parent, children) {
   });
 }
 
-/** Siblings are told apart by tag and key, and then by their order. @param {(VNode | string)[]} children */
+/** Siblings are distinguished by tag and key, and then by their order. @param {(VNode | string)[]} children */
 function identities(children) {
   /** @type {Map<string, number>} */
   const counts = new Map();
