@@ -21,30 +21,25 @@ from common.events import EventLog
 from common.ids import container_id_source, id_source
 from common.images.lookup import ImageLookup
 from common.images.reference import Reference
-from common.images.registry_auth import decode_credentials
 from common.metrics.activity import Activity
 from common.model.network import Network
 from common.model.node import NodeAddresses, NodeDescription, TlsInfo
 from common.model.resources import GenericResource
 from common.protocol.volume_messages import AssignedPart
-from common.services.service_labels import PullPolicy
 from common.system.clock import Clock
 from common.system.files import replace_durably
 from worker.agent.agent import Agent, AgentDependencies
 from worker.agent.container_config import SERVICE_ID_LABEL
 from worker.agent.disk import Disk
-from worker.agent.image_requests import ImageRequests
 from worker.agent.lease import lease_file
 from worker.agent.network_attachments import NetworkAttachments
 from worker.agent.saved_ports import saved_mesh_ports, saved_task_ports
 from worker.agent.session import Connect
 from worker.agent.state_file import StateFile
-from worker.agent.tag_reporter import TagReporter
 from worker.agent.volume_sync import VolumeSync
 from worker.api import NodeParts, routes
 from worker.api.interfaces import ApiDependencies
 from worker.api.networks import OwnNetworks, report_route
-from worker.api.transfers import Transfers
 from worker.balancer.port_owners import PortOwners
 from worker.balancer.published_ports import PublishedPorts
 from worker.balancer.routing_mesh import RoutingMesh
@@ -62,23 +57,12 @@ from worker.dataplane.network_events import NetworkEvents
 from worker.dataplane.return_path import ReturnPathHook
 from worker.dns.name_servers import NameServers
 from worker.facts import describe, machine_facts
-from worker.images.collector import CollectorDependencies, ImageCollector, disk_usage
+from worker.image_parts import ImageParts, ImageUsers
 from worker.images.gc_policy import GcPolicy
-from worker.images.held import HeldContent
-from worker.images.kept import KeptImages
-from worker.images.named_images import NamedImages
-from worker.images.progress import size_text
-from worker.images.prune_guard import needed_ids
-from worker.images.pull import Puller
-from worker.images.pull_policy import ImageSupply, Swarm
-from worker.images.push import Pusher
-from worker.images.registry.client import LOOKUP_LIMITED_SECONDS_MAX, Registries
+from worker.images.pull_policy import Swarm
 from worker.images.registry.settings import RegistrySettings
-from worker.images.service_use import ServiceUse
 from worker.images.sharing.interfaces import NodeBlobs
-from worker.images.sharing.rate import ShareRate
-from worker.images.sharing.server import BlobServer
-from worker.images.store import Image, ImageStore
+from worker.images.store import Image
 from worker.kernel.net import netlink
 from worker.kernel.net.established import Established
 from worker.kernel.nft.nftables import Netfilter
@@ -99,7 +83,6 @@ if TYPE_CHECKING:
     from common.access.rulings import Rulings
     from common.metrics.reports import NodeMonitor
     from worker.agent.backups.part import PartSaver
-    from worker.images.registry.address_filter import AddressFilter
     from worker.volumes.moves.target import SourceLinks
 
 REMOVALS_AT_A_TIME = 16
@@ -205,35 +188,26 @@ class WorkerNode:
         self._runtimes = Runtimes(options.default_runtime)
         self._runtime = RuntimeClient(options.exec_root, options.cgroup_parent, clock=clock)
         self._build_cache = BuildCache(options.data_root / "build", clock)
-        self._images = ImageStore(
-            str(options.data_root / "images"), clock, events, kept=self._build_cache.digests
-        )
-        self._registries = Registries(
-            options.registries, clock, rng, stored=self._images.catalog.stored_manifest
-        )
-        self._puller = puller = Puller(self._images, self._registries)
-        self._image_supply = ImageSupply(self._images.catalog, self._registries, puller)
-        self._named_images = NamedImages(self._images, self._registries, puller, self._image_supply)
-        self._kept_images = KeptImages(self._image_supply.has, self._bring_image, clock)
-        self._tags = TagReporter(self._images.tagger, clock)
-        held = HeldContent(self._images, puller.readable, self._kept_images.keep)
-        self.image_requests = ImageRequests(held, clock, id_source(rng), self._tags)
-        """Asks the managers about images, and tells them what is here."""
-        puller.readable.on_change = self.image_requests.changed.ring
-        self._share_rate = ShareRate(options.share_rate, clock)
-        self.blob_server = BlobServer(puller.readable, self.image_requests, self._share_rate, clock)
-        """Gives layers to other nodes."""
-        self._transfers = Transfers(
-            self._registries,
-            Pusher(self._images, self._registries),
-            self._named_images,
-            clock,
+        self.images = ImageParts(
+            options.data_root / "images",
+            ImageUsers(
+                cached_digests=self._build_cache.digests,
+                expire_cache=self._expire_build_cache,
+                has_task=self._has_task,
+                is_in_swarm=self._is_in_swarm,
+            ),
+            settings=options.registries,
+            gc_policy=options.image_gc,
+            share_rate=options.share_rate,
+            events=events,
+            clock=clock,
+            rng=rng,
         )
         new_name = container_id_source(rng)
         self._volumes = LocalVolumes(str(options.data_root / "volumes"), clock, events, new_name)
         backends = EngineBackends(
             runtime=self._runtime,
-            images=self._images.catalog,
+            images=self.images.store.catalog,
             networks=self._network,
             volumes=self._volumes,
             ports=self._owners.owner(lambda key: self._engine.port_holder(*key)),
@@ -250,8 +224,8 @@ class WorkerNode:
         )
         self.builder = ImageBuilder(
             BuilderPaths(data_root=options.data_root, exec_root=options.exec_root),
-            self._images,
-            self._named_images,
+            self.images.store,
+            self.images.named,
             backends,
             self._build_cache,
             clock=clock,
@@ -275,7 +249,7 @@ class WorkerNode:
     @cached_property
     def volume_sync(self) -> VolumeSync:
         """Reports the volumes to the managers, and moves, backs up and restores them."""
-        return VolumeSync(self._volumes, self._image_supply, self._clock, self._new_saver)
+        return VolumeSync(self._volumes, self.images.supply, self._clock, self._new_saver)
 
     def _new_saver(self, assigned: AssignedPart) -> "PartSaver":
         from worker.agent.backups import hold, part  # noqa: PLC0415 - only with backups
@@ -307,28 +281,12 @@ class WorkerNode:
 
         return Monitor(self._sampler, self._activity, self.facts, self._clock)
 
-    @cached_property
-    def image_collector(self) -> ImageCollector:
-        """Removes images that services no longer need."""
-        root = self._options.data_root / "images"
-        deps = CollectorDependencies(
-            find_needed=partial(self.image_requests.find_needed, is_automatic=True),
-            is_in_use=self._is_used_by_service,
-            expire_cache=self.builder.expire_cache,
-            disk_usage=partial(disk_usage, root),
-            reserve=root / "reserve",
-            clock=self._clock,
-        )
-        use = ServiceUse(root / "service-use", self._clock)
-        return ImageCollector(self._images, use, self._options.image_gc, deps)
+    async def _expire_build_cache(self, unused_seconds: float, wanted_bytes: int | None) -> int:
+        return await self.builder.expire_cache(unused_seconds, wanted_bytes)
 
-    def _on_images_changed(self) -> None:
-        self.image_requests.changed.ring()
-        self.image_collector.changed.ring()
-
-    def _is_used_by_service(self, image: Image) -> bool:
+    def _has_task(self, image: Image) -> bool:
         containers = filter(None, map(self._engine.get, image.container_ids))
-        return self._kept_images.is_kept(image) or any(one.config.task_id for one in containers)
+        return any(one.config.task_id for one in containers)
 
     def _has_service(self, service_id: str) -> bool:
         return (self._agent is not None and self._agent.has_service(service_id)) or any(
@@ -339,11 +297,6 @@ class WorkerNode:
         self._runtimes.settled("")
         self._make_directories()
         self._engine_id = self._load_engine_id()
-        pruner, tagger = self._images.pruner, self._images.tagger
-        pruner.find_needed = self._needed_images
-        self._images.writer.on_change = self._on_images_changed
-        self._image_supply.on_supplied = self.image_collector.note_supplied
-        tagger.share_tags, tagger.warn_of_tags = self._share_tags, self._tag_warning
         async with contextlib.AsyncExitStack() as stack:
             stack.callback(self._netfilter.close)
             stack.callback(self._network.close)
@@ -352,8 +305,8 @@ class WorkerNode:
             await stack.enter_async_context(self._network.watched())
             await self._encryption.start(self._description_changed.ring)
             await asyncio.to_thread(self._build_cache.open)
-            await self._images.open()
-            await stack.enter_async_context(self._registries)
+            await self.images.store.open()
+            await stack.enter_async_context(self.images.registries)
             self._volumes.remove_container = partial(self._engine.remove, force=False)
             self._volumes.has_service = self._has_service
             await self._volumes.open(self._state_path.with_name("volumes"))
@@ -429,39 +382,17 @@ class WorkerNode:
     def routes(self) -> list[web.RouteDef]:
         """The routes of the Engine API that concern this node alone."""
         return [
-            *routes(self._parts(), self._clock, self._events, self._transfers),
+            *routes(self._parts(), self._clock, self._events, self.images.transfers),
             report_route(self.network_report),
         ]
 
     def rulings(self) -> "Rulings":
         """Which roles may call each of ``routes``. Only credentials need these modules."""
         from worker.api.rulings import rulings  # noqa: PLC0415
-        from worker.images.confined import ImageSources  # noqa: PLC0415
 
-        sources = ImageSources(
-            store=self._images,
-            registries=self._registries,
-            puller=self._puller,
-            supply=self._image_supply,
-            named=self._named_images,
-            filtered_registries=self._filtered_registries,
-        )
-        return rulings(self._parts(), sources, self._address_filter, self._clock, self._events)
-
-    @cached_property
-    def _address_filter(self) -> "AddressFilter":
-        from worker.api.access.node_addresses import read_node_networks  # noqa: PLC0415
-        from worker.images.registry.address_filter import AddressFilter  # noqa: PLC0415
-
-        return AddressFilter(read_node_networks)
-
-    def _filtered_registries(self) -> Registries:
-        return Registries(
-            self._options.registries,
-            self._clock,
-            self._rng,
-            stored=self._images.catalog.stored_manifest,
-            address_filter=self._address_filter,
+        images = self.images
+        return rulings(
+            self._parts(), images.sources(), images.address_filter, self._clock, self._events
         )
 
     def find_container(self, reference: str) -> Container:
@@ -470,7 +401,7 @@ class WorkerNode:
 
     def _parts(self) -> NodeParts:
         return NodeParts(
-            images=self._images,
+            images=self.images.store,
             engine=self._engine,
             network=self._network,
             volumes=self._volumes,
@@ -503,8 +434,8 @@ class WorkerNode:
         )
         return replace(
             machine,
-            driver_status=self._image_traffic(),
-            images=len(self._images.catalog.all()),
+            driver_status=self.images.traffic(),
+            images=len(self.images.store.catalog.all()),
             containers_running=running,
             containers_paused=paused,
             containers_stopped=len(states) - running - paused,
@@ -517,21 +448,12 @@ class WorkerNode:
                 for fault in (
                     self._disk.fault,
                     *self._network.firewall_faults,
-                    self._image_supply.fault,
-                    self._tags.fault if self._is_in_swarm() else "",
+                    *self.images.faults(),
                 )
                 if fault
             ),
             registry_mirrors=self._options.registries.mirrors,
             insecure_registries=self._options.registries.insecure_registries,
-        )
-
-    def _image_traffic(self) -> tuple[tuple[str, str], ...]:
-        """Where images came from and went to since swarmd started, for people."""
-        return (
-            ("Images from registries", size_text(self._registries.received_bytes)),
-            ("Images from other nodes", size_text(self._image_supply.received_bytes)),
-            ("Images to other nodes", size_text(self._share_rate.given_bytes)),
         )
 
     async def resolve_image(self, image: str, auth: str) -> ImageLookup:
@@ -540,11 +462,11 @@ class WorkerNode:
         Raises:
             UnavailableError: the leader does not answer.
         """
-        return await self._named_images.resolve_image(image, auth)
+        return await self.images.named.resolve_image(image, auth)
 
     async def load_images(self, archive: AsyncIterator[bytes]) -> None:
         """Loads the images of an archive."""
-        await self._images.load(archive)
+        await self.images.store.load(archive)
 
     async def image_manifest(
         self, name: Reference, registry_auth: str, *, is_filtered: bool = False
@@ -554,34 +476,11 @@ class WorkerNode:
         Raises:
             SwarmdError: it has none, refuses, or cannot be reached.
         """
-        credentials = decode_credentials(registry_auth)
-        client = (
-            self._filtered_registries() if is_filtered else contextlib.nullcontext(self._registries)
-        )
-        async with client as registries:
-            found = await registries.manifest(
-                name, credentials, limited_seconds_max=LOOKUP_LIMITED_SECONDS_MAX
-            )
-        return found.descriptor.digest, found.body
+        return await self.images.manifest(name, registry_auth, is_filtered=is_filtered)
 
     def _is_in_swarm(self) -> bool:
         """Also while the agent does not run yet: after a restart, or in a locked swarm."""
         return self._agent is not None or self._state_path.exists()
-
-    async def _share_tags(self, names: Sequence[str]) -> None:
-        if self._is_in_swarm():
-            await self.image_requests.share_tags(names)
-
-    def _tag_warning(self, names: Sequence[str]) -> str:
-        return self._tags.warning(names) if self._is_in_swarm() else ""
-
-    async def _needed_images(self, images: Sequence[Image]) -> Collection[str]:
-        if not self._is_in_swarm():
-            return ()
-        return await needed_ids(images, self.image_requests.find_needed, self._kept_images.is_kept)
-
-    async def _bring_image(self, image: str) -> None:
-        await self._image_supply.ensure(image, policy=PullPolicy.MISSING, auth="", task_id=image)
 
     # ------------------------------------------------------------------------ in a swarm
 
@@ -663,7 +562,7 @@ class WorkerNode:
         async with self._cluster_networks.dataplane(node_id) as dataplane:
             machine = AgentDependencies(
                 containers=self._engine,
-                images=self._image_supply,
+                images=self.images.supply,
                 ports=self._ports,
                 describe=self.describe,
                 description_changed=self._description_changed,
@@ -672,22 +571,22 @@ class WorkerNode:
                 rng=self._rng,
                 dataplane=dataplane,
                 attachments=self.network_attachments,
-                image_requests=self.image_requests,
+                image_requests=self.images.requests,
                 connections=Established(self._clock),
                 volumes=self.volume_sync,
             )
             self.volume_sync.begin(node_id)
-            self.image_requests.expect_session()
+            self.images.requests.expect_session()
             self._agent = agent = Agent(node_id, connect, machine)
-            self._image_supply.swarm = Swarm(managers=self.image_requests, nodes=blobs)
+            self.images.supply.swarm = Swarm(managers=self.images.requests, nodes=blobs)
             try:
                 async with asyncio.TaskGroup() as group:
-                    group.create_task(self._kept_images.run())
-                    group.create_task(self.image_collector.run())
+                    group.create_task(self.images.kept.run())
+                    group.create_task(self.images.collector.run())
                     group.create_task(self.volume_sync.run(sources))
                     await agent.run()
             finally:
-                self._image_supply.swarm = self._agent = None
+                self.images.supply.swarm = self._agent = None
         raise AssertionError("unreachable: the agent runs until cancelled")
 
     async def abandon_volumes(self) -> None:

@@ -150,7 +150,7 @@ class Daemon:
         set_up_logging(fresh.log_level)
         if self._worker is not None:
             self._worker.redescribe(fresh.labels, fresh.generic_resources)
-            self._worker.image_collector.policy = fresh.image_gc
+            self._worker.images.collector.policy = fresh.image_gc
         self._options = replace(
             self._options, **{name: getattr(fresh, name) for name in RELOADABLE}
         )

@@ -115,7 +115,7 @@ class Member:
         self._tunnel = NodeTunnel(self._dial_back, deps.api.connect)
         self._peers = PeerLinks(deps.worker, self._dial_back, deps.clock)
         self._peers.on_manager_moved = self._on_manager_moved
-        deps.worker.image_requests.on_send_blob = self._peers.on_request
+        deps.worker.images.requests.on_send_blob = self._peers.on_request
         deps.worker.volume_sync.on_send_volumes = self._peers.on_request
         self.renewal = CertificateRenewal(
             self.tls,

@@ -94,7 +94,7 @@ class PeerLinks:
 
     def _routes(self) -> list[ClusterRoute]:
         async def handler(request: web.Request, caller: Caller) -> web.StreamResponse:
-            return await self._worker.blob_server.answer(request, caller.identity.node_id)
+            return await self._worker.images.blob_server.answer(request, caller.identity.node_id)
 
         blobs = [
             ClusterRoute(method=method, path=PATH, access=Access.NODE, handler=handler)
@@ -144,7 +144,7 @@ class PeerLinks:
         try:
             stream = await self._answer(wanted.request_id)
             if isinstance(wanted, SendBlob):
-                await self._worker.blob_server.send(stream, wanted.digest, wanted.offset)
+                await self._worker.images.blob_server.send(stream, wanted.digest, wanted.offset)
             else:
                 await self._worker.volume_sync.serve_relayed(stream, wanted.move_id)
         except (SwarmdError, OSError) as error:

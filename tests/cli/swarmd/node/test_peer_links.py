@@ -14,7 +14,9 @@ class Node:
     def __init__(self) -> None:
         self.sent: list[str] = []
         self.fault: Exception | None = None
-        worker = SimpleNamespace(blob_server=SimpleNamespace(send=self.send))
+        worker = SimpleNamespace(
+            images=SimpleNamespace(blob_server=SimpleNamespace(send=self.send))
+        )
         self.links = PeerLinks(cast("Any", worker), self.answer, FakeClock())
 
     async def answer(self, request_id: str) -> Any:

@@ -41,7 +41,9 @@ async def addresses() -> Mapping[str, Sequence[str]]:
 class FakeWorker:
     trust: TlsInfo | None = None
     data_path_address: str = ""
-    image_requests: SimpleNamespace = field(default_factory=SimpleNamespace)
+    images: SimpleNamespace = field(
+        default_factory=lambda: SimpleNamespace(requests=SimpleNamespace())
+    )
     volume_sync: SimpleNamespace = field(default_factory=SimpleNamespace)
 
     def show_trust(self, trust: TlsInfo | None) -> None:
