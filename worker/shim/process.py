@@ -20,7 +20,7 @@ from worker.shim.scope import leave_service
 
 logger = logging.getLogger(__name__)
 
-START_SECONDS = 10.0
+START_SECONDS = 30.0
 """For such a process to come up, or to replace itself."""
 REQUEST_SECONDS = 60.0
 """For anything that does not wait for a container by its nature."""
