@@ -6,6 +6,7 @@ from dataclasses import replace
 
 from aiohttp import web
 
+from common.access.audit import audit_detail
 from common.access.rulings import caller_of
 from common.engine_api.http import flag, integer, json_response, read_json
 from common.errors import (
@@ -126,6 +127,13 @@ class Swarm:
         if self._node.local_state() is LocalState.INACTIVE:
             raise NotInSwarmError(NOT_IN_SWARM)
         await self._node.set_addresses(requested)
+        addresses = (
+            ("advertise-addr", requested.advertise_addr and self._node.node_addr),
+            ("data-path-addr", requested.data_path_addr),
+            ("listen-addr", requested.listen_addr),
+            ("manager", ",".join(requested.managers)),
+        )
+        audit_detail(request, " ".join(f"{name}={value}" for name, value in addresses if value))
         return json_response({"NodeAddr": self._node.node_addr})
 
     async def leave(self, request: web.Request) -> web.Response:

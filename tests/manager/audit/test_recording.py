@@ -144,6 +144,16 @@ async def test_a_node_update_names_the_new_role_and_availability(audited):
     ]
 
 
+async def test_new_addresses_are_recorded(audited):
+    await audited.send("POST /swarmd/addresses", {"AdvertiseAddr": "192.0.2.7"})
+    await audited.send("POST /swarmd/addresses", {"ListenAddr": "wg0", "Managers": ["192.0.2.1"]})
+
+    assert await audited.summary("Action", "Detail") == [
+        ("swarm set-address", "advertise-addr=192.0.2.7"),
+        ("swarm set-address", "listen-addr=wg0 manager=192.0.2.1:2377"),
+    ]
+
+
 async def test_api_settings_that_were_stored_are_recorded_as_a_change(audited, monkeypatch):
     monkeypatch.setattr(access, "LISTEN_SECONDS_MAX", 0.0)
     store, root = audited.swarm.store, new_root(NOW)
