@@ -64,6 +64,8 @@ class Encryption:
         self._node_id = ""
         self._records: Mapping[str, Record] | None = None
         self._configured: list[dict[bytes, Peer]] = [{} for _ in range(SLOTS)]
+        self._sources = [""] * SLOTS
+        """This node's address when the peers of each device were configured."""
         self._has: list[Present | None] = [None] * SLOTS
         """The state of each device; None if it must be read."""
         self._in_use = -1
@@ -227,8 +229,10 @@ class Encryption:
         self, slot: int, device: Device, own: NodeRecord, records: Mapping[str, Record]
     ) -> None:
         present, self._has[slot] = self._has[slot] or await device.look(), None
-        if not present.peers:
+        # wireguard-go keeps sending from a previous address until the peer's endpoint is set again.
+        if not present.peers or self._sources[slot] != own.address:
             self._configured[slot].clear()
+        self._sources[slot] = own.address
         wanted = peers.peers_of(records, own, slot, WIREGUARD_PORTS[slot])
         change = peers.change_of(wanted, present, self._configured[slot])
         private = self._slots[slot].installed

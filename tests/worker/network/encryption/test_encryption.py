@@ -161,3 +161,19 @@ async def test_an_address_that_was_told_in_vain_is_told_again(tmp_path: Path) ->
     device.fails = False
     await configure("192.0.2.2")
     assert [peer.address for peer in device.peers.values()] == ["192.0.2.2"]
+
+
+async def test_peers_are_configured_again_when_this_node_has_a_new_address(tmp_path: Path) -> None:
+    made, _ = await started(tmp_path, FakeClock(0.0))
+    device = FailingDevice()
+    known = records(
+        NodeRecord(node_id="there", number=2, address="192.0.2.2", wireguard_key=b"k" * 64)
+    )
+
+    async def configures_peer(address: str) -> bool:
+        before = device.peers.get(b"k" * 32)
+        await made._have(0, device, NodeRecord(node_id="here", number=1, address=address), known)
+        return device.peers[b"k" * 32] is not before
+
+    found = [await configures_peer(one) for one in ("192.0.2.1", "192.0.2.1", "192.0.2.9")]
+    assert found == [True, False, True]
