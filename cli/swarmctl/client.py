@@ -35,6 +35,12 @@ def is_unknown_route(error: ApiError) -> bool:
     return str(error) == "page not found"
 
 
+def error_line(error: ApiError) -> str:
+    """The error as swarmctl prints it, with a hint if the daemon lacks the route."""
+    hint = " (this daemon does not support the command: upgrade swarmd)"
+    return f"Error response from daemon: {error}{hint if is_unknown_route(error) else ''}"
+
+
 def chosen_host(flag: str | None, environment: Mapping[str, str]) -> str:
     """The address to talk to: ``-H``, else ``SWARM_HOST``, else ``DOCKER_HOST``, else the default socket."""
     return flag or environment.get("SWARM_HOST") or environment.get("DOCKER_HOST") or DEFAULT_HOST

@@ -4,7 +4,7 @@ import sys
 from collections.abc import Sequence
 from contextvars import copy_context
 
-from cli.swarmctl.client import ApiError, CannotConnectError
+from cli.swarmctl.client import ApiError, CannotConnectError, error_line
 from cli.swarmctl.errors import CommandError
 from cli.swarmctl.output.display import echo, protect_terminal
 from cli.swarmctl.parser import HELP, Level, bind, split
@@ -17,7 +17,7 @@ def main(arguments: list[str] | None = None) -> None:
     try:
         sys.exit(copy_context().run(_run, words))  # context variables last for one command
     except ApiError as error:
-        echo(f"Error response from daemon: {error}", err=True)
+        echo(error_line(error), err=True)
         sys.exit(1)
     except CommandError as error:
         if error.message:

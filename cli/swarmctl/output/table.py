@@ -5,7 +5,7 @@ import sys
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any
 
-from cli.swarmctl.client import ApiError
+from cli.swarmctl.client import ApiError, error_line
 from cli.swarmctl.errors import exit_with, wrong_usage
 from cli.swarmctl.output.columns import for_pipe, for_terminal
 from cli.swarmctl.output.display import columns as terminal_columns
@@ -129,6 +129,6 @@ def exit_on_failure(failed: Sequence[tuple[str, ApiError]], *, named: bool = Fal
         click.exceptions.Exit: something did; exit code 1.
     """
     for name, error in failed:
-        echo(f"{name + ': ' if named else ''}Error response from daemon: {error}", err=True)
+        echo(f"{name + ': ' if named else ''}{error_line(error)}", err=True)
     if failed:
         raise exit_with(1)
