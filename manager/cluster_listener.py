@@ -239,7 +239,9 @@ class ClusterListener:
             raise UnauthorizedError("the certificate expired after the connection was established")
         if route is None:
             raise NotFoundError("page not found")
-        request[_CALLER] = Caller(peer=peer, address=request.remote or "", expires_at=expires_at)
+        # A listener on [::] sees an IPv4 client at a mapped address, to which no overlay packet can be sent.
+        address = (request.remote or "").removeprefix("::ffff:")
+        request[_CALLER] = Caller(peer=peer, address=address, expires_at=expires_at)
         return await handler(request)
 
     def _check(self, peer: PeerIdentity | None, access: Access) -> None:

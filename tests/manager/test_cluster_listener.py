@@ -116,6 +116,15 @@ async def test_a_handler_knows_who_asks(listener: ClusterListener, tmp_path: Pat
     ]
 
 
+async def test_an_ipv4_client_of_an_ipv6_listener_has_its_ipv4_address(tmp_path: Path) -> None:
+    callers.clear()
+    context = files_of(tmp_path, MANAGER).server_context()
+    address = "[::ffff:127.0.0.1]:0"
+    async with ClusterListener(address, lambda: context, CLUSTER_ID, ROUTES) as listener:
+        await ask(listener, client_of(tmp_path, WORKER), "POST", "/dispatch")
+    assert callers == [Caller(peer=WORKER, address="127.0.0.1")]
+
+
 async def refused(listener: ClusterListener, context: ssl.SSLContext) -> str:
     """What the client learns, whose TLS is not to come about."""
     with pytest.raises((aiohttp.ClientError, ssl.SSLError, OSError)) as told:
