@@ -89,19 +89,26 @@ def _package_problems(facts: Facts) -> Iterator[str]:
         yield f"packages are missing: {facts.missing_packages}"
 
 
-def _membership_problems(target: Target, swarm: Swarm | None) -> Iterator[str]:
-    facts, state = target.facts, target.facts.membership.state
-    node = swarm.nodes.get(target.node_id) if swarm else None
+def state_problem(facts: Facts) -> str:
+    """Why a host that is in a swarm does not take part in it; empty if it does, or is in none."""
+    state = facts.membership.state
     if facts.has_swarm_data and not facts.daemon:
-        yield "is in a swarm, but swarmd is not running: start it (systemctl start swarmd)"
-    elif state == "inactive":
+        return "is in a swarm, but swarmd is not running: start it (systemctl start swarmd)"
+    if state == "locked":
+        return "is a locked manager: run swarmctl swarm unlock there"
+    if state not in {"active", "inactive"}:
+        reason = f" ({facts.membership.error})" if facts.membership.error else ""
+        return f"its swarm state is {state}{reason}: try again later, or run swarmctl swarm leave --force there"
+    return ""
+
+
+def _membership_problems(target: Target, swarm: Swarm | None) -> Iterator[str]:
+    node = swarm.nodes.get(target.node_id) if swarm else None
+    if problem := state_problem(target.facts):
+        yield problem
+    elif target.facts.membership.state == "inactive":
         if not target.role:
             yield "is not in a swarm"
-    elif state == "locked":
-        yield "is a locked manager: run swarmctl swarm unlock there"
-    elif state != "active":
-        reason = f" ({facts.membership.error})" if facts.membership.error else ""
-        yield f"its swarm state is {state}{reason}: try again later, or run swarmctl swarm leave --force there"
     elif node is None:
         if swarm or target.role:
             yield (
@@ -117,7 +124,10 @@ def _address_problems(target: Target, targets: Sequence[Target]) -> Iterator[str
     hint = f"set its address with {target.name},advertise-addr=IP"
     if not target.is_new:
         if target.host.advertise_addr not in ("", target.address):
-            yield f"has already joined with the address {target.address}"
+            yield (
+                f"has already joined with the address {target.address}: "
+                f"to change it, run swarmctl swarm set-address --advertise-addr {target.host.advertise_addr} there"
+            )
     elif not is_routable(target.address):
         yield f"other hosts cannot reach it at {target.address or 'an unknown address'}: {hint}"
     else:

@@ -66,6 +66,8 @@ def closed_port_problems(lost: Iterable[Flow], targets: Sequence[Target]) -> Ite
         hint = "check the address, and the firewalls of the host and of its provider"
         if target.facts.firewall:
             hint = f"--open-firewall opens them in {target.facts.firewall}; also check the provider's firewall"
+        if target.is_new and not target.host.advertise_addr:
+            hint += f". Behind NAT, give the public address: {destination},advertise-addr=IP"
         text = f"{listed} at {target.address} cannot be reached from {', '.join(names)}: {hint}"
         yield Problem(destination, text)
 

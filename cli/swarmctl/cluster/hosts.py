@@ -55,8 +55,3 @@ def parse_host(text: str) -> Host:
         except ValueError:
             raise ValueError(f"advertise-addr must be an IP address, not {value!r}") from None
     return Host(destination, address)
-
-
-def with_port(address: str, port: int) -> str:
-    """``ADDRESS:PORT``, with brackets around an IPv6 address."""
-    return f"[{address}]:{port}" if ":" in address else f"{address}:{port}"

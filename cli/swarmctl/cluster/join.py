@@ -9,10 +9,9 @@ from typing import Final
 
 from cli.swarmctl.cluster import inventory as inventories
 from cli.swarmctl.cluster.checks import Problem, is_routable, join_problems
-from cli.swarmctl.cluster.facts import DATA_PATH_PORT, MANAGER, MANAGER_PORT, WORKER, Swarm, Target
+from cli.swarmctl.cluster.facts import DATA_PATH_PORT, MANAGER, WORKER, Swarm, Target
 from cli.swarmctl.cluster.fleet import Fleet, ProblemsError
 from cli.swarmctl.cluster.host_steps import activate, fetch_membership, fetch_swarm
-from cli.swarmctl.cluster.hosts import with_port
 from cli.swarmctl.cluster.inventory import Inventory
 from cli.swarmctl.cluster.overlay_test import check_overlay
 from cli.swarmctl.cluster.ports import Ports, can_probe
@@ -46,7 +45,7 @@ def join_hosts(
     Raises:
         ProblemsError: a check or a step failed.
     """
-    found = survey(fleet, release, inventory, request.roles)
+    found = survey(fleet, release, inventory, request.roles, may_create=request.may_create)
     swarm, targets = found.swarm, found.targets
     ports = Ports(
         fleet,
@@ -124,14 +123,10 @@ def _swarm_problems(found: Survey, inventory: Inventory, request: JoinRequest) -
         yield Problem(
             "swarm", f"it already exists, with the data path port {found.swarm.data_path_port}"
         )
-    if found.managers:
-        return
-    if not request.may_create:
+    if found.swarm is None:
         yield from found.unreached
-        yield Problem(
-            "swarm", f"found no manager of the cluster {inventory.name}: name one with --member"
-        )
-    elif inventory.cluster_id and not inventory.hosts.keys() <= request.roles.keys():
+    creates = request.may_create and not found.managers
+    if creates and inventory.cluster_id and not inventory.hosts.keys() <= request.roles.keys():
         yield Problem(
             "swarm",
             f"the cluster {inventory.name} already exists ({', '.join(inventory.hosts)}): use cluster add, "
@@ -233,9 +228,8 @@ def _is_leader(found: Survey, name: str) -> bool:
 def _init(fleet: Fleet, target: Target, data_path_port: int) -> str:
     fleet.show(target.name, "creating the swarm")
     with fleet.sessions[target.name].api() as client:
-        return str(
-            client.post("/swarm/init", _addresses(target) | {"DataPathPort": data_path_port})
-        )
+        body = {"AdvertiseAddr": target.address, "DataPathPort": data_path_port}
+        return str(client.post("/swarm/init", body))
 
 
 def _join(fleet: Fleet, target: Target, manager: str, manager_address: str) -> str:
@@ -255,7 +249,8 @@ def _join(fleet: Fleet, target: Target, manager: str, manager_address: str) -> s
             )
         return membership.node_id
 
-    body = _addresses(target) | {
+    body = {
+        "AdvertiseAddr": target.address,
         "RemoteAddrs": [manager_address],
         "JoinToken": fleet.retry(fetch_token, READY_SECONDS_MAX),
     }
@@ -266,11 +261,6 @@ def _join(fleet: Fleet, target: Target, manager: str, manager_address: str) -> s
         if fetch_membership(session).state == "inactive":  # a slow join continues in the background
             raise HostError(f"cannot join: {error}") from error
     return fleet.retry(node_id, READY_SECONDS_MAX)
-
-
-def _addresses(target: Target) -> dict[str, object]:
-    everywhere = "::" if ":" in target.address else "0.0.0.0"  # noqa: S104 - as swarm init and join
-    return {"AdvertiseAddr": target.address, "ListenAddr": with_port(everywhere, MANAGER_PORT)}
 
 
 def _wait_until_ready(fleet: Fleet, name: str, node_id: str, manager: str) -> None:

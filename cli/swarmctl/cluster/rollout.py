@@ -33,7 +33,10 @@ def restart_problems(swarm: Swarm, outdated: Collection[str]) -> Iterator[Proble
     """
     for node in swarm.nodes.values():
         if problem := node_problem(node):
-            yield Problem(node.hostname, f"{problem}: bring it back, or remove it from the swarm")
+            # By ID: a host that has rejoined is listed twice under its name.
+            steps = ("demote", "rm") if node.role == MANAGER else ("rm",)
+            removal = " and ".join(f"swarmctl node {step} {node.id}" for step in steps)
+            yield Problem(node.hostname, f"{problem}: bring it back, or remove it with {removal}")
     managers = [node for node in swarm.nodes.values() if node.manager_address]
     if not any(node.is_leader for node in managers):
         yield Problem("swarm", "it has no leader")

@@ -32,6 +32,23 @@ def trusted_managers(
     ]
 
 
+def no_manager_problem(targets: Sequence[Target], cluster_id: str, saved: Sequence[str]) -> Problem:
+    """What to do if no host is trusted as a manager."""
+    text = f"no saved manager ({', '.join(saved)}) responds as one" if saved else "found no manager"
+    claimants = [
+        target.name
+        for target in targets
+        if cluster_id and target.facts.membership.cluster_id == cluster_id
+    ]
+    if not claimants:
+        return Problem("swarm", f"{text}: name a manager with --member of cluster add or upgrade")
+    return Problem(
+        "swarm",
+        f"{text}. These hosts report that they are managers: {', '.join(claimants)}\n"
+        f"If that is expected, run cluster add or upgrade with --member {claimants[0]}",
+    )
+
+
 def unconfirmed_managers(
     saved: Mapping[str, str], targets: Sequence[Target], swarm: Swarm, named: Collection[str]
 ) -> list[Problem]:

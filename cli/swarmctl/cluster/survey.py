@@ -4,7 +4,7 @@ from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final
 
-from cli.swarmctl.cluster.checks import Problem
+from cli.swarmctl.cluster.checks import Problem, state_problem
 from cli.swarmctl.cluster.facts import Swarm, Target
 from cli.swarmctl.cluster.fleet import Fleet
 from cli.swarmctl.cluster.host_steps import fetch_swarm, inspect_host, is_installing
@@ -13,12 +13,14 @@ from cli.swarmctl.cluster.release import Release
 from cli.swarmctl.cluster.selection import (
     current_hosts,
     manager_hosts,
+    no_manager_problem,
     trusted_managers,
     unconfirmed_managers,
 )
 from cli.swarmctl.cluster.ssh import HostError
 
 LEADER_SECONDS_MAX: Final = 30.0
+_MOVED: Final = "If its address has changed, name the new one with --member."
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -34,28 +36,19 @@ class Survey:
     problems: Sequence[Problem]
     """Of the swarm, and of hosts on the command line that could not be inspected."""
     unreached: Sequence[Problem]
-    """Of saved hosts that could not be inspected."""
+    """Of saved hosts that could not be inspected, or whose swarmd is stopped or locked."""
 
 
 def survey(
-    fleet: Fleet, release: Release, inventory: Inventory, roles: Mapping[str, str]
+    fleet: Fleet,
+    release: Release,
+    inventory: Inventory,
+    roles: Mapping[str, str],
+    *,
+    may_create: bool = False,
 ) -> Survey:
     """``roles`` has the hosts on the command line; the fleet's other hosts come from the inventory."""
-    failed = fleet.connect()
-    reached = [name for name in fleet.sessions if name not in dict(failed)]
-
-    def inspect(name: str) -> Target:
-        fleet.show(name, "checking")
-        session = fleet.sessions[name]
-        if is_installing(session):
-            fleet.show(name, "waiting for a running installer")
-        return Target(
-            host=session.host, facts=inspect_host(session, release), role=roles.get(name, "")
-        )
-
-    inspected, more = fleet.attempt(reached, inspect)
-    failed += more
-    targets = list(inspected.values())
+    targets, failed = _inspect(fleet, release, roles)
     trusted = trusted_managers(targets, inventory.cluster_id, inventory.managers, roles)
     managers = [target.name for target in trusted]
     problems = [problem for problem in failed if problem.host in roles]
@@ -68,11 +61,14 @@ def survey(
             targets = [
                 target for target in targets if target.is_new
             ]  # the others' swarm is unknown
+    elif not may_create or any(one.node_id == hosts.get(one.name) != "" for one in targets):
+        problems.append(no_manager_problem(targets, inventory.cluster_id, inventory.managers))
+        targets = [target for target in targets if not target.node_id]  # their swarm is unknown
     if swarm:
         unconfirmed = unconfirmed_managers(inventory.hosts, targets, swarm, roles)
         problems += unconfirmed
         hosts = current_hosts(inventory.hosts, targets, swarm)
-        responding = inspected.keys() - dict(unconfirmed).keys()
+        responding = {target.name for target in targets} - dict(unconfirmed).keys()
         managers = [name for name in manager_hosts(hosts, swarm) if name in responding] or managers
         for name in [name for name in fleet.sessions if name not in roles and name not in hosts]:
             fleet.show(name, "skipped: no longer a node, or listed under another name")
@@ -88,6 +84,33 @@ def survey(
         problems=problems,
         unreached=unreached,
     )
+
+
+def _inspect(
+    fleet: Fleet, release: Release, roles: Mapping[str, str]
+) -> tuple[list[Target], list[Problem]]:
+    """The hosts that were inspected, and a problem for each other one.
+
+    A saved host whose swarmd is stopped or locked reports no node ID. It counts as down, so that it stays saved.
+    """
+    failed = [
+        Problem(name, text if name in roles else f"{text}\n{_MOVED}")
+        for name, text in fleet.connect()
+    ]
+
+    def inspect(name: str) -> Target:
+        fleet.show(name, "checking")
+        session = fleet.sessions[name]
+        if is_installing(session):
+            fleet.show(name, "waiting for a running installer")
+        facts = inspect_host(session, release)
+        if name not in roles and not facts.membership.node_id and (text := state_problem(facts)):
+            raise HostError(text)
+        return Target(host=session.host, facts=facts, role=roles.get(name, ""))
+
+    reached = [name for name in fleet.sessions if name not in dict(failed)]
+    inspected, more = fleet.attempt(reached, inspect)
+    return list(inspected.values()), failed + more
 
 
 def ask_managers(fleet: Fleet, managers: Collection[str]) -> Swarm:

@@ -86,10 +86,6 @@ def _checked(fleet: Fleet, release: Release, found: Survey, outdated: Collection
         *found.unreached,
         *upgrade_problems(found.targets, swarm, release.version, release.digest),
     ]
-    if not found.managers:
-        problems.append(
-            Problem("swarm", "found no manager of this cluster: name its hosts with --member")
-        )
     if swarm:
         problems += restart_problems(swarm, outdated)
         problems += [
@@ -98,7 +94,7 @@ def _checked(fleet: Fleet, release: Release, found: Survey, outdated: Collection
                 f"its ssh destination is unknown: add --member USER@{node.address or 'HOST'}",
             )
             for node in swarm.nodes.values()
-            if node.id not in found.hosts.values()
+            if node.is_ready and node.id not in found.hosts.values()
         ]
     for target in found.targets:
         state = (

@@ -32,6 +32,7 @@ def test_closed_ports_are_grouped_by_host():
     ((host, text),) = flows.closed_port_problems(lost, targets)
     assert host == "root@h1"
     assert "51841/udp at 10.0.0.1 cannot be reached from root@h2, root@h3: --open-firewall" in text
+    assert "root@h1,advertise-addr=IP" in text
 
 
 def test_a_full_size_packet_fills_the_smaller_mtu():

@@ -7,12 +7,15 @@ from dataclasses import replace
 import pytest
 
 from cli.swarmctl.cluster import inventory, survey, upgrade
+from cli.swarmctl.cluster.facts import MANAGER, Membership
 from cli.swarmctl.cluster.fleet import Fleet, ProblemsError
 from cli.swarmctl.cluster.hosts import Host
 from cli.swarmctl.cluster.release import Release
 from cli.swarmctl.cluster.rollout import restart_problems, upgrade_order
 from cli.swarmctl.cluster.ssh import HostError
 from tests.support.cluster_hosts import member, swarm_of
+
+RELEASE = Release({}, "new", b"")
 
 
 def test_managers_come_first_and_the_leader_last():
@@ -57,6 +60,8 @@ class Hosts:
     def __init__(self, monkeypatch, roles):
         self.swarm, self.steps, self.after = swarm_of(roles), [], {}
         self.upgraded, self.silent, self.broken = set(), set(), set()
+        self.reported = {}
+        """Facts that differ, by node ID."""
         self.seconds, self.has_restic = 0.0, True
         for module in (survey, upgrade):
             monkeypatch.setattr(module, "inspect_host", self.inspect)
@@ -88,6 +93,7 @@ class Hosts:
             digest="new" if session.id in self.upgraded else "",
             has_restic=self.has_restic,
             install_command="apt-get install",
+            **self.reported.get(session.id, {}),
         ).facts
 
     def fetch_swarm(self, session):
@@ -102,14 +108,14 @@ class Hosts:
         self.do(f"restart {session.id}")
         self.upgraded.add(session.id)
 
-    def run(self, *, without=(), dry_run=False):
-        sessions = {
-            f"root@h{id_[1:]}": Session(self, id_) for id_ in self.swarm.nodes if id_ not in without
-        }
-        release, saved = Release({}, "new", b""), inventory.load("default")
-        return upgrade.upgrade_hosts(
-            Fleet(sessions, self), release, saved, sessions, dry_run=dry_run
-        )
+    def fleet(self, without=()):
+        ids = (id_ for id_ in self.swarm.nodes if id_ not in without)
+        return Fleet({f"root@h{id_[1:]}": Session(self, id_) for id_ in ids}, self)
+
+    def run(self, *, without=(), dry_run=False, members=None):
+        fleet, saved = self.fleet(without), inventory.load("default")
+        members = fleet.sessions if members is None else members
+        return upgrade.upgrade_hosts(fleet, RELEASE, saved, members, dry_run=dry_run)
 
     @property
     def restarted(self):
@@ -227,3 +233,41 @@ def test_a_failed_installation_of_restic_is_a_warning(hosts, capsys):
     assert warning.startswith("WARNING: root@h2: restic is not installed")
     assert "run apt-get install restic there" in warning
     assert len(hosts.restarted) == 4
+
+
+@pytest.mark.parametrize(
+    ("facts", "advice"),
+    [
+        ({"membership": Membership(), "daemon": ""}, "systemctl start swarmd"),
+        ({"membership": Membership(state="locked")}, "swarm unlock"),
+    ],
+)
+def test_a_stopped_or_locked_node_stays_saved(hosts, facts, advice):
+    hosts.run()
+    saved = inventory.load("default")
+    hosts.reported["n2"] = facts
+    assert survey.survey(hosts.fleet(), RELEASE, saved, {}).hosts == saved.hosts
+    ((host, text),) = problems_of(hosts, members=()).items()
+    assert (host, advice in text) == ("root@h2", True)
+
+
+def test_a_host_that_has_left_is_to_be_removed_by_its_node_id(hosts):
+    hosts.run()
+    hosts.swarm = swarm_of("LMMW", n4={"is_ready": False})
+    hosts.reported["n4"] = {"membership": Membership(), "has_swarm_data": False}
+    ((host, text),) = problems_of(hosts, members=()).items()
+    assert (host, text.endswith("remove it with swarmctl node rm n4")) == ("h4", True)
+
+
+def test_a_new_manager_must_be_confirmed_if_all_saved_ones_were_demoted(hosts):
+    hosts.run()
+    hosts.swarm = swarm_of("WWWL")
+    ((_, text),) = problems_of(hosts, members=()).items()
+    assert text.endswith("with --member root@h4")
+
+    saved, roles = inventory.load("default"), {"root@h1": MANAGER}
+    created = survey.survey(hosts.fleet(), RELEASE, saved, roles, may_create=True)
+    assert (created.targets, created.problems) == ([], [("swarm", text)])
+
+    hosts.run(members=["root@h4"])
+    assert inventory.load("default").managers == ("root@h4",)
