@@ -33,6 +33,7 @@ from worker.agent.container_config import SERVICE_ID_LABEL
 from worker.agent.disk import Disk
 from worker.agent.lease import lease_file
 from worker.agent.network_attachments import NetworkAttachments
+from worker.agent.saved_dataplane import SavedDataplane
 from worker.agent.saved_ports import saved_mesh_ports, saved_task_ports
 from worker.agent.session import Connect
 from worker.agent.state_file import StateFile
@@ -266,6 +267,10 @@ class WorkerNode:
         return part.PartSaver(assigned, deps)
 
     @cached_property
+    def _saved_dataplane(self) -> SavedDataplane:
+        return SavedDataplane(self._state_path, self._cluster_networks.dataplane, self._clock)
+
+    @cached_property
     def _activity(self) -> Activity:
         return Activity(self._clock)
 
@@ -320,6 +325,7 @@ class WorkerNode:
             await stack.enter_async_context(self.builder)
             await stack.enter_async_context(self._disk.watched())
             await stack.enter_async_context(self._sampler.sampling())
+            await stack.enter_async_context(self._saved_dataplane.opened())
             await self._names.begin(self._clock)
             self._network_events.begin()
             self._stack = stack.pop_all()
@@ -554,10 +560,16 @@ class WorkerNode:
                 found.setdefault(names[item.interface], []).append(str(item.address.ip))
         return found
 
+    def resume_dataplane(self, node_id: str) -> None:
+        """Runs the data path from the saved records until an agent runs; not after a reboot, which ends all tasks."""
+        if self._cluster_networks.overlays.segments():
+            self._saved_dataplane.start(node_id)
+
     async def run_agent(
         self, node_id: str, connect: Connect, blobs: NodeBlobs, sources: "SourceLinks"
     ) -> Never:
         """Runs the agent until cancelled; containers keep running. ``blobs`` and ``sources`` lead to other nodes."""
+        await self._saved_dataplane.stop()
         self._cluster_networks.on_reachability = self._description_changed.ring
         async with self._cluster_networks.dataplane(node_id) as dataplane:
             machine = AgentDependencies(
@@ -603,6 +615,7 @@ class WorkerNode:
         Raises:
             SystemFailureError: some could not be removed; all others are gone, and nothing is remembered.
         """
+        await self._saved_dataplane.stop()
         await self._ports.sync([])
         await self._mesh.clear()
         removals = asyncio.Semaphore(REMOVALS_AT_A_TIME)

@@ -105,12 +105,14 @@ def test_locked_managers_live_through_restarts_and_a_rotation_that_one_of_them_m
     wait_for("both to be managers", lambda: reachable(m1) == 2)
 
 
-def test_the_ports_of_a_locked_manager_stay_published(three: Cluster) -> None:
+def test_a_locked_manager_keeps_serving_ports_and_names(three: Cluster) -> None:
     host = three["m3"]
     host.ctl("swarm", "leave", "--force", check=False)
     host.ctl("swarm", "init", "--autolock", "--advertise-addr", host.address)
     host.import_hello("1")
-    host.create_hello(*NOT_PULLED, "--publish", "published=8081,target=80,mode=host")
+    host.ctl("network", "create", "--driver", "overlay", "app")
+    host.create_hello(*NOT_PULLED, "--network=app", "--publish=published=8081,target=80,mode=host")
+    task = host.running("hello")[0]["Status"]["ContainerStatus"]["ContainerID"]
     page, key = host.page(), key_of(host)
     restarted(three, "m3")
 
@@ -120,6 +122,8 @@ def test_the_ports_of_a_locked_manager_stay_published(three: Cluster) -> None:
     assert state(host) == "locked"
     assert (host.page(8080), host.page(8081)) == (page, page)
     wait_for("the container to answer", lambda: host.page(8082, check=False))
+    # The first query for this name, so no answer is cached.
+    assert host.ctl("exec", task, "wget", "-qO-", "http://hello/").stdout.strip() == page
     unlock_with(host, key)
     assert (host.page(8080), host.page(8081)) == (page, page)
 

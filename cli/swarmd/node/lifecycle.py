@@ -7,7 +7,7 @@ from collections.abc import Callable, Coroutine
 from dataclasses import dataclass
 from typing import Any, Final
 
-from cli.swarmd.node.address_history import HistoryFile, lost_addresses, recorded
+from cli.swarmd.node.address_history import HistoryFile, lost_addresses, recorded, reported
 from cli.swarmd.node.member import Member, MemberDependencies, Start
 from cli.swarmd.node.state_directory import Membership, NodePaths
 from common.aio.background import BackgroundTasks
@@ -133,6 +133,13 @@ class Lifecycle:
         return self.running is not None and self.running.member is member
 
     # ------------------------------------------------------------------------ members
+
+    def resume_dataplane(self, membership: Membership) -> None:
+        """Keeps the networks of running containers working until a member starts."""
+        worker = self.deps.worker
+        worker.show_data_path(membership.data_path_address)
+        worker.show_addresses(reported(self.history_file.read(), membership, ()))
+        worker.resume_dataplane(membership.node_id)
 
     async def start(self, membership: Membership, start: Start) -> Running:
         """Starts a member and waits until it is ready; if this raises, nothing of it runs."""

@@ -262,6 +262,7 @@ async def _resume(lifecycle: Lifecycle) -> None:
     if membership.member_id and not membership.is_joining and not lifecycle.paths.has_log():
         # With an empty log it could elect a leader that lacks entries which this manager has acknowledged.
         log.error(LOG_GONE)
+        lifecycle.resume_dataplane(membership)
         has_snapshots = await asyncio.to_thread(lifecycle.paths.snapshots.names)
         lifecycle.failure = f"{LOG_GONE}. {SNAPSHOTS_LEFT}" if has_snapshots else LOG_GONE
         return
@@ -270,6 +271,7 @@ async def _resume(lifecycle: Lifecycle) -> None:
             log.error(reason)
             lifecycle.failure = reason
             return
+        lifecycle.resume_dataplane(membership)
         if await asyncio.to_thread(lifecycle.paths.node_keys.is_locked):
             log.warning("this manager is locked", extra={"node": membership.node_id})
             lifecycle.locked = membership

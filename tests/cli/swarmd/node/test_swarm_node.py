@@ -55,6 +55,9 @@ class FakeWorker:
     def show_addresses(self, addresses: object) -> None:
         self.addresses = addresses
 
+    def resume_dataplane(self, node_id: str) -> None:
+        pass
+
     async def abandon_volumes(self) -> None:
         pass
 
