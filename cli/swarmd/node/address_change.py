@@ -6,8 +6,9 @@ from dataclasses import replace
 from typing import Final
 
 from cli.swarmd.node.address_history import followed, lost_addresses
+from cli.swarmd.node.addresses import DEFAULT_SWARM_PORT
 from cli.swarmd.node.lifecycle import Lifecycle
-from cli.swarmd.node.manager_client import ask
+from cli.swarmd.node.manager_client import RefusedError, ask
 from cli.swarmd.node.member import Member
 from cli.swarmd.node.member_address import readdressed
 from cli.swarmd.node.state_directory import Membership
@@ -94,7 +95,13 @@ async def set_addresses(lifecycle: Lifecycle, request: AddressRequest) -> None:
 
 async def _verify_manager(member: Member, address: str) -> None:
     """Raises UnavailableError unless a manager of this swarm answers at the address."""
-    await ask(address, "/ca/root", member.tls.client(), seconds_max=VERIFY_SECONDS_MAX)
+    try:
+        await ask(address, "/ca/root", member.tls.client(), seconds_max=VERIFY_SECONDS_MAX)
+    except RefusedError as error:
+        raise UnavailableError(
+            f"{address} is not the swarm port of a manager: {error}",
+            hint=f"the default port is {DEFAULT_SWARM_PORT}",
+        ) from None
 
 
 async def _restart(lifecycle: Lifecycle, member: Member, after: Membership) -> None:
