@@ -555,7 +555,7 @@ class WorkerNode:
     def _addresses(self) -> Mapping[str, Sequence[str]]:
         names = {link.index: link.name for link in netlink.interfaces() if not is_ours(link)}
         found: dict[str, list[str]] = {}
-        for item in netlink.addresses():
+        for item in (*netlink.addresses(), *netlink.stable_ipv6_addresses()):
             if not item.address.ip.is_loopback and item.interface in names:
                 found.setdefault(names[item.interface], []).append(str(item.address.ip))
         return found

@@ -64,6 +64,31 @@ def test_nodes_follow_their_own_addresses_and_that_of_their_only_manager() -> No
         wait_until_settled(cluster, m1)
 
 
+def test_a_swarm_of_ipv6_hosts_follows_a_new_address() -> None:
+    with lab(NAME, ("m1", "w1")) as cluster:
+        m1, w1 = cluster.hosts.values()
+
+        def set_address(host: Host, address: str) -> None:
+            host.inside("ip", "address", "flush", "dev", "eth0", "scope", "global")
+            host.inside("ip", "address", "add", f"{address}/64", "dev", "eth0", "nodad")
+
+        def serves(host: Host) -> str:
+            return host.inside("curl", "-sm1", "http://127.0.0.1:8080/", check=False).stdout
+
+        set_address(m1, "fd00::1")
+        set_address(w1, "fd00::2")
+        cluster.start()
+        m1.ctl("swarm", "init")
+        token = m1.ctl("swarm", "join-token", "-q", "worker").stdout.strip()
+        w1.ctl("swarm", "join", "--token", token, "--advertise-addr", "eth0", "[fd00::1]:2377")
+        serve_on(m1, "m1")
+        wait_for("the page through w1", lambda: serves(w1))
+
+        set_address(w1, "fd00::22")
+        wait_for("w1 to follow", lambda: w1.engine.get("/info")["Swarm"]["NodeAddr"] == "fd00::22")
+        wait_for("the page through w1", lambda: serves(w1))
+
+
 def test_overlays_work_behind_one_to_one_nat() -> None:
     with lab(NAME, ("m1", "w1")) as cluster:
         m1, w1 = cluster.hosts.values()

@@ -24,9 +24,10 @@ def advertised(given: str, own: Mapping[str, Sequence[str]]) -> str:
     """
     if given:
         return _given_address(given, own)
-    choices = {
+    usable = {
         name: _preferred(addresses) for name, addresses in own.items() if _preferred(addresses)
     }
+    choices = {name: address for name, address in usable.items() if ":" not in address} or usable
     if len(choices) > 1:
         listed = ", ".join(f"{address} on {name}" for name, address in sorted(choices.items()))
         raise InvalidInputError(

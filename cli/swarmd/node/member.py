@@ -286,7 +286,11 @@ class Member:
                 self.tls.client, self._blob_through_managers, self._deps.clock
             ) as blobs,
             peers.listening(
-                membership.listen_host, self._deps.share_port, self.tls, membership.cluster_id
+                membership.listen_host,
+                self._deps.share_port,
+                self.tls,
+                membership.cluster_id,
+                may_be_missing=membership.listen_host in self.history.origins,
             ),
             asyncio.TaskGroup() as group,
         ):

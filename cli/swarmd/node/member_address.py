@@ -8,7 +8,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import replace
 
 from cli.swarmd.node.address_history import HostAddresses, has_address
-from cli.swarmd.node.addresses import advertised, listening, port_of
+from cli.swarmd.node.addresses import advertised, listening, port_of, without_port
 from cli.swarmd.node.member import MemberDependencies
 from cli.swarmd.node.state_directory import Membership
 from common.errors import ConflictError, InvalidInputError
@@ -27,7 +27,7 @@ async def new_membership(
     """
     own = await deps.addresses()
     host, port = listening(request.listen_addr, own)
-    return Membership(
+    membership = Membership(
         node_id=node_id,
         cluster_id=cluster_id,
         member_id=new_member_id(deps.rng),
@@ -37,6 +37,14 @@ async def new_membership(
         listen_port=port,
         data_path_address=_data_path_address(request, own),
     )
+    return _with_ipv6_listener(membership)
+
+
+def _with_ipv6_listener(membership: Membership) -> Membership:
+    """As with Docker, the default listen address covers an advertised IPv6 address. ``::`` accepts both families."""
+    if ":" in membership.address and membership.listen_host == without_port(DEFAULT_LISTEN_ADDR):
+        return replace(membership, listen_host="::")
+    return membership
 
 
 def _data_path_address(request: InitRequest | JoinRequest, own: Mapping[str, Sequence[str]]) -> str:
@@ -70,7 +78,7 @@ def readdressed(before: Membership, request: AddressRequest, own: HostAddresses)
         after = replace(after, listen_host=host, listen_port=port)
         if before.port == before.listen_port:
             after = replace(after, port=port)
-    return replace(after, port=port_of(request.advertise_addr, after.port))
+    return _with_ipv6_listener(replace(after, port=port_of(request.advertise_addr, after.port)))
 
 
 def refuse_taken_port(port: int) -> None:
@@ -117,10 +125,7 @@ async def with_new_address(
         after = replace(after, listen_host=host, listen_port=port, port=port)
     if request.advertise_addr or request.data_path_addr:
         after = replace(after, data_path_address=_data_path_address(request, own))
-    if not request.advertise_addr:
-        return after
-    return replace(
-        after,
-        address=advertised(request.advertise_addr, own),
-        port=port_of(request.advertise_addr, after.port),
-    )
+    if request.advertise_addr:
+        address = advertised(request.advertise_addr, own)
+        after = replace(after, address=address, port=port_of(request.advertise_addr, after.port))
+    return _with_ipv6_listener(after)

@@ -67,14 +67,18 @@ class PeerLinks:
 
     @asynccontextmanager
     async def listening(
-        self, host: str, port: int, tls: Tls, cluster_id: str
+        self, host: str, port: int, tls: Tls, cluster_id: str, *, may_be_missing: bool = False
     ) -> AsyncIterator[None]:
         """Other nodes can get blobs and volumes directly within this context, if the port is free; 0 is none."""
         if not port:
             yield
             return
         listener = ClusterListener(
-            with_port(host or ANY_HOST, port), tls.server, cluster_id, self._routes()
+            with_port(host or ANY_HOST, port),
+            tls.server,
+            cluster_id,
+            self._routes(),
+            may_be_missing=may_be_missing,
         )
         try:
             await listener.__aenter__()

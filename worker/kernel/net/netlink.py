@@ -56,6 +56,7 @@ RTM_NEWROUTE, RTM_DELROUTE, _RTM_GETROUTE = 24, 25, 26
 _IFLA_EXT_MASK = 29
 _SKIP_STATISTICS = 8
 _IFA_ADDRESS, _IFA_LOCAL = 1, 2
+_IFA_F_TEMPORARY = 1
 _RTA_DST, _RTA_OIF = 1, 4
 _FAMILIES = {4: socket.AF_INET, 6: socket.AF_INET6}
 _PACKED_BYTES: Mapping[int, int] = {socket.AF_INET: 4, socket.AF_INET6: 16}
@@ -123,10 +124,20 @@ def routes(version: int = 4) -> Sequence[Route]:
 
 def addresses(version: int = 4) -> Sequence[HostAddress]:
     """The addresses of all links, of IPv4 or IPv6."""
-    family = _FAMILIES[version]
+    return [address_of(body) for body in _address_messages(_FAMILIES[version])]
+
+
+def stable_ipv6_addresses() -> Sequence[HostAddress]:
+    """The IPv6 addresses at which other hosts can keep reaching this one: neither link-local nor temporary."""
+    bodies = _address_messages(socket.AF_INET6)
+    found = (address_of(one) for one in bodies if not IFADDR.unpack_from(one)[2] & _IFA_F_TEMPORARY)
+    return [one for one in found if not one.address.ip.is_link_local]
+
+
+def _address_messages(family: int) -> Sequence[bytes]:
     with NetlinkSocket() as kernel:
         bodies = kernel.dump(Message(_RTM_GETADDR, IFADDR.pack(family, 0, 0, 0, 0)))
-    return [address_of(body) for body in bodies if body[0] == family]
+    return [body for body in bodies if body[0] == family]
 
 
 def set_up(index: int, *, mtu: int) -> None:

@@ -12,6 +12,7 @@ CASES: dict[str, tuple[str, Mapping[str, Sequence[str]], str]] = {
     "the only one": ("", ONE, "192.0.2.2"),
     "none but the loopback": ("", {}, "127.0.0.1"),
     "IPv6 where there is nothing else": ("", {"eth0": ("fe80::1", "fd00::2")}, "fd00::2"),
+    "IPv4 before another interface's IPv6": ("", ONE | {"eth1": ("fd01::2",)}, "192.0.2.2"),
     "an interface without an address does not count": (
         "",
         ONE | {"tap": ("fe80::2",)},

@@ -66,6 +66,18 @@ async def test_a_forced_cluster_applies_a_listen_address() -> None:
     assert (after.address, after.data_path_address) == (before.address, before.data_path_address)
 
 
+async def test_the_default_listen_address_covers_an_ipv6_address() -> None:
+    async def new(**body: str) -> Membership:
+        return await new_membership(deps(), parse_init_request(body), "c", "n")
+
+    ipv4, ipv6 = await new(AdvertiseAddr="eth0"), {"AdvertiseAddr": "2001:db8::1"}
+    assert ipv4.listen_host == "0.0.0.0"
+    assert (await new(**ipv6)).listen_host == "::"
+    assert (await new(**ipv6, ListenAddr="eth0")).listen_host == "192.0.2.1"
+    assert readdressed(ipv4, parse_address_request(ipv6), await own()).listen_host == "::"
+    assert (await with_new_address(deps(), ipv4, parse_init_request(ipv6))).listen_host == "::"
+
+
 FIRST = Membership(
     node_id="n",
     address="192.0.2.9",

@@ -19,6 +19,14 @@ assert netlink.interface("lo").mtu == 1400 and netlink.addresses()
 netlink.remove_address(1, netlink.Address("127.0.0.1/8"))
 assert not netlink.addresses()
 """
+WITH_A_TEMPORARY_ADDRESS = """
+ip link add v type veth peer name w && ip link set v up && ip link set w up
+echo 2 >/proc/sys/net/ipv6/conf/v/use_tempaddr
+ip address add fd00::1/64 dev v nodad mngtmpaddr && ip address add fe80::1/64 dev v nodad
+ip address show temporary | grep -q fd00 && exec "$0" -c '
+from worker.kernel.net import netlink
+print(*(one.address for one in netlink.stable_ipv6_addresses()))'
+"""
 
 
 def test_the_kernel_tells_of_links_addresses_and_routes() -> None:
@@ -49,3 +57,9 @@ async def test_a_thread_may_ask_while_a_loop_runs_elsewhere() -> None:
 @pytest.mark.skipif(os.geteuid() != 0, reason="needs root")
 def test_pyroute2_is_imported_late_and_whatever_another_library_does_to_the_socket_module() -> None:
     subprocess.run(["unshare", "--net", sys.executable, "-c", BROKEN_BY_ANOTHER], check=True)
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="needs root")
+def test_temporary_and_link_local_addresses_are_not_stable() -> None:
+    command = ["unshare", "--net", "sh", "-c", WITH_A_TEMPORARY_ADDRESS, sys.executable]
+    assert subprocess.check_output(command, text=True).split() == ["fd00::1/64"]
