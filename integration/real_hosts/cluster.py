@@ -60,9 +60,9 @@ def cluster_create(machines: Machines) -> str:
         )
         assert sorted(listed.splitlines()) == ["Ready Leader", "Ready Reachable", "Ready Reachable"]
     assert not hosts[1].run("ufw status | grep -E '2377|4789' | grep -v ' 10.77.0.[13] ' || true")
-    assert not hosts[2].run("firewall-cmd --permanent --list-ports")
+    assert not hosts[2].run("firewall-cmd --permanent --zone=public --list-ports")
     hosts[2].run(
-        "firewall-cmd --permanent --list-rich-rules | grep -c 'address=.10.77.0.[12]' | grep -x 10"
+        "firewall-cmd --permanent --zone=public --list-rich-rules | grep -c 'address=.10.77.0.[12]' | grep -x 10"
     )
     for host in hosts:
         host.run(
