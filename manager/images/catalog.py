@@ -60,6 +60,10 @@ class Catalog:
                 self._by_reference.setdefault(reference, set()).add(image)
         return image
 
+    def count_references(self) -> int:
+        """The number of names and digests that nodes have images for."""
+        return len(self._by_reference)
+
     def forget(self, node_id: str) -> None:
         """The node is no longer connected."""
         held = self.images.held(node_id)

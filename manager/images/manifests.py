@@ -1,6 +1,7 @@
 """The manifests that the leader knows: a bounded cache, in which each has the digest that it is kept under."""
 
 from collections import OrderedDict
+from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Final
 
@@ -13,7 +14,9 @@ from common.protocol.image_messages import MANIFEST_BYTES_MAX
 BYTES_MAX: Final = 64 * 1024 * 1024
 """Of all manifests together; those used longest ago go first."""
 MANIFESTS_MAX: Final = 10_000
-"""Each deploy adds one, and a small one takes several times its size in memory."""
+"""A small one takes several times its size in memory."""
+SPARE: Final = 128
+"""Manifests that are kept beyond those of the images on nodes. Each deploy adds one."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -48,9 +51,10 @@ def read_manifest(digest: str, body: bytes) -> Manifest:
 
 
 class Manifests:
-    """The cache."""
+    """The cache. Its size follows the images on nodes, not the number of deploys."""
 
-    def __init__(self) -> None:
+    def __init__(self, count_references: Callable[[], int]) -> None:
+        self._count_references = count_references
         self._known: OrderedDict[str, Manifest] = OrderedDict()
         self._bytes = 0
 
@@ -67,6 +71,7 @@ class Manifests:
             return
         self._known[manifest.digest] = manifest
         self._bytes += len(manifest.body)
-        while self._bytes > BYTES_MAX or len(self._known) > MANIFESTS_MAX:
+        count_max = min(MANIFESTS_MAX, SPARE + 2 * self._count_references())  # index and manifest
+        while self._bytes > BYTES_MAX or len(self._known) > count_max:
             _, oldest = self._known.popitem(last=False)
             self._bytes -= len(oldest.body)

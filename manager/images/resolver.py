@@ -79,7 +79,7 @@ class ImageResolver:
         self._tags = tags
         self._catalog, self._nodes, self._clock = catalog, nodes, clock
         self._ask_registry, self._ask_node = ask_registry, ask_node
-        self._manifests = Manifests()
+        self._manifests = Manifests(catalog.count_references)
         self._key_locks = KeyLocks()
         self._silent: OrderedDict[str, float] = OrderedDict()
         """Until when a name is not looked up again."""
