@@ -82,6 +82,8 @@ class VolumeCopy(Stored):
     """The move in progress of which it is the source."""
     blocked: str = ""
     """Why it cannot move although a drain or a constraint requires it."""
+    restated_at: Timestamp = 0.0
+    """When its facts last changed, or it became stale or current; written by the store. 0.0: at its creation."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

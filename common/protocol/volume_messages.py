@@ -58,7 +58,7 @@ class AssignedVolume:
     """It is the source of a completed move: a move back may replace it."""
     is_expired: bool = False
     """It is replaceable and its week is over: the agent removes it, unless a standalone container has it."""
-    updated_at: Timestamp = 0.0
+    restated_at: Timestamp = 0.0
     """Of the copy's record. An agent that has seen a later one knows that the swarm's state was rolled back."""
     is_outdated: bool = False
     """``VolumeFacts.is_outdated`` of the record: it stays set until the user chooses a copy."""

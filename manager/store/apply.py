@@ -263,6 +263,9 @@ def _update(draft: _Draft, change: Update) -> None:
         _only_labels(old, new)
     elif isinstance(new, BackupConfig):
         _check_backup_secrets(draft, new)
+    elif isinstance(new, VolumeCopy) and isinstance(old, VolumeCopy):
+        is_same = (old.facts, old.stale is None) == (new.facts, new.stale is None)
+        stamp["restated_at"] = old.restated_at if is_same else draft.at
     draft.put(changed(new, **stamp))
 
 
@@ -492,7 +495,9 @@ def _claim(draft: _Draft, change: ClaimVolume) -> None:
         if left is not None and not left.has_abandoned_volumes:
             raise StaleVersionError(f"node {left.id} is back with volume {change.name}")
         stale = Staleness(reason=StaleReason.ABANDONED, since=draft.at, successor=node_name(node))
-        draft.put(changed(previous, **stamp, users=(), stale=stale, blocked=""))
+        draft.put(
+            changed(previous, **stamp, users=(), stale=stale, blocked="", restated_at=draft.at)
+        )
     elif previous is not None:
         others = tuple(user for user in previous.users if user != change.user)
         draft.put(changed(previous, **stamp, users=others))

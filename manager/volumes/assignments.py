@@ -132,7 +132,7 @@ def _volume(state: State, copy: VolumeCopy) -> AssignedVolume:
         stale="" if stale is None else stale_text(stale),
         is_replaceable=stale is not None and stale.reason is StaleReason.MOVED,
         is_expired=stale is not None and stale.is_expired,
-        updated_at=copy.updated_at,
+        restated_at=copy.restated_at or copy.created_at,
         is_outdated=is_outdated(copy),
     )
 

@@ -18,6 +18,7 @@ from manager.volumes.claims import (
     DRAINED,
     active_move,
     follows_volumes,
+    has_data,
     host_of,
     is_abandoned,
     is_missing,
@@ -320,8 +321,11 @@ def missing_text(state: State, copy: VolumeCopy) -> str:
             f"volume {copy.name} on node {host} is outdated: it was moved or replaced before the swarm's "
             f"state was rolled back. Choose a copy with `swarmctl volume use {copy.name} NODE`"
         )
+    has_others = any(map(has_data, state.volumes.named(copy.name)))
+    choose = f"choose another copy with `swarmctl volume use {copy.name} NODE`, "
     return (
-        f"volume {copy.name} has disappeared from node {host}: restore its directory, "
+        f"volume {copy.name} has disappeared from node {host}: restore its directory or a backup, "
+        f"{choose if has_others else ''}"
         f"or start without the data with `swarmctl volume rm --node {host} {copy.name}`"
     )
 

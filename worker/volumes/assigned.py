@@ -37,11 +37,11 @@ class _State:
     held: Mapping[str, float] = field(default_factory=dict)
     """The creation time of each claimed or stale volume that this node has had. Only these can be missing."""
     recreated: tuple[str, ...] = ()
-    """Volumes that were created after their name was assigned as stale: the assignment is about another copy."""
+    """Volumes that were created or became current after the record that calls them stale, which is about other data."""
     left_behind: Mapping[str, AssignedVolume] = field(default_factory=dict)
     """Stale copies of an earlier membership, until a manager assigns their names."""
     replaced: Mapping[str, float] = field(default_factory=dict)
-    """``updated_at`` of the last stale assignment of each name, oldest first. It outlasts the copy."""
+    """``restated_at`` of the last stale assignment of each name, oldest first. It outlasts the copy."""
 
 
 def is_active(move: AssignedMove) -> bool:
@@ -207,7 +207,9 @@ class AssignedVolumes:
                 moves={move.id: replace(move, images=()) for move in assignments.moves},
                 held=held,
                 recreated=tuple(
-                    name for name in before.recreated if name in volumes and volumes[name].stale
+                    name
+                    for name, one in volumes.items()
+                    if one.stale and (name in before.recreated or _has_returned(one, before))
                 ),
                 left_behind={
                     name: one for name, one in before.left_behind.items() if name not in volumes
@@ -257,15 +259,21 @@ class AssignedVolumes:
 
 def _is_outdated(assigned: AssignedVolume, replaced: Mapping[str, float]) -> bool:
     """Whether the assignment calls a copy current by a record that is older than its replacement."""
-    is_rolled_back = assigned.updated_at < replaced.get(assigned.name, 0.0)
+    is_rolled_back = assigned.restated_at < replaced.get(assigned.name, 0.0)
     return not assigned.stale and (assigned.is_outdated or is_rolled_back)
+
+
+def _has_returned(assigned: AssignedVolume, before: _State) -> bool:
+    """Whether the volume became current after this record, as when a move back is lost. It must not expire."""
+    last = before.volumes.get(assigned.name)
+    return last is not None and not last.stale and assigned.restated_at < last.restated_at
 
 
 def _replaced(before: Mapping[str, float], assigned: Iterable[AssignedVolume]) -> dict[str, float]:
     times = dict(before)
     for one in assigned:
         if one.stale:
-            times[one.name] = one.updated_at
+            times[one.name] = one.restated_at
         elif not _is_outdated(one, before):
             times.pop(one.name, None)
     return dict(sorted(times.items(), key=lambda item: item[1])[-REPLACED_MAX:])

@@ -7,7 +7,7 @@ import pytest
 from common.errors import StaleVersionError
 from common.model.volume import MovePhase, Staleness, StaleReason, VolumeMove, VolumeUser
 from common.services.service_volumes import volumes_of_service
-from manager.store.changes import ClaimVolume, Delete
+from manager.store.changes import ClaimVolume, Delete, Update
 from manager.store.snapshot import Copies, pack_snapshot, unpack_snapshot
 from tests.support.builders import NOW, applied
 from tests.support.volume_builders import DB, copy, mounting, new_node, tracking
@@ -29,6 +29,23 @@ def test_claims_in_one_entry_share_a_new_copy() -> None:
     state = applied(tracking(), [claim("n1"), claim("n1", WEB)])
     assert state.copies["data@n1"].users == (DB, WEB)
     assert state.volumes.claimed("data", WEB) is state.copies["data@n1"]
+
+
+@pytest.mark.parametrize(
+    ("fields", "is_restated"),
+    [
+        ({"stale": STALE}, True),
+        ({"facts": None}, True),
+        ({"blocked": "no node can take it"}, False),
+        ({"move_id": "m"}, False),
+        ({"users": (DB, WEB)}, False),
+    ],
+)
+def test_only_news_about_the_data_restates_a_copy(fields, is_restated) -> None:
+    """Otherwise any write after a rollback would hide from a node that its copy is outdated."""
+    state = tracking(copy("n1", DB))
+    state = applied(state, [Update(object=replace(state.copies["data@n1"], **fields))])
+    assert state.copies["data@n1"].restated_at == (NOW if is_restated else 0.0)
 
 
 def test_a_repeated_claim_writes_nothing() -> None:

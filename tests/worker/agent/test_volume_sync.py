@@ -114,18 +114,18 @@ async def test_a_removed_node_keeps_its_copies_as_stale_until_a_manager_assigns_
 async def test_an_earlier_record_does_not_make_a_stale_copy_current(tmp_path):
     async with volume_nodes(tmp_path) as (a, *_):
         await a.volumes.create("db")
-        a.assign(replace(STALE, updated_at=20.0))
+        a.assign(replace(STALE, restated_at=20.0))
         a.assign()
         await a.volumes.membership.save()
         await a.restart()
 
-        a.assign(replace(CLAIMED, updated_at=10.0))
+        a.assign(replace(CLAIMED, restated_at=10.0))
         assert status(a)["State"] == "stale"
         await eventually(lambda: "db" in a.inventory() and a.inventory()["db"].is_outdated)
-        a.assign(replace(CLAIMED, updated_at=30.0, is_outdated=True))
+        a.assign(replace(CLAIMED, restated_at=30.0, is_outdated=True))
         assert status(a)["State"] == "stale"
 
-        a.assign(replace(CLAIMED, updated_at=40.0))  # volume use
+        a.assign(replace(CLAIMED, restated_at=40.0))  # volume use
         assert status(a)["State"] == "current"
         await eventually(lambda: not a.inventory()["db"].is_outdated)
 
@@ -133,9 +133,9 @@ async def test_an_earlier_record_does_not_make_a_stale_copy_current(tmp_path):
 @pytest.mark.parametrize(
     ("assigned", "is_missing"),
     [
-        (replace(CLAIMED, updated_at=10.0), True),
-        (replace(CLAIMED, updated_at=30.0, is_outdated=True), True),
-        (replace(CLAIMED, updated_at=30.0), False),
+        (replace(CLAIMED, restated_at=10.0), True),
+        (replace(CLAIMED, restated_at=30.0, is_outdated=True), True),
+        (replace(CLAIMED, restated_at=30.0), False),
     ],
 )
 async def test_no_empty_volume_replaces_an_outdated_copy_that_was_removed(
@@ -143,11 +143,26 @@ async def test_no_empty_volume_replaces_an_outdated_copy_that_was_removed(
 ):
     async with volume_nodes(tmp_path) as (a, *_):
         await a.volumes.create("db")
-        a.assign(replace(STALE, updated_at=20.0))
+        a.assign(replace(STALE, restated_at=20.0))
         await a.volumes.remove("db")
         a.assign()
         a.assign(assigned)
         assert a.volumes.is_missing("db") is is_missing
+
+
+async def test_a_copy_does_not_expire_by_a_record_from_before_it_moved_back(tmp_path):
+    async with volume_nodes(tmp_path) as (a, *_):
+        await a.volumes.create("db")
+        a.assign(replace(CLAIMED, restated_at=20.0))
+        expired = replace(STALE, restated_at=10.0, is_replaceable=True, is_expired=True)
+        for _ in range(2):
+            a.assign(expired)
+            assert a.volumes.assigned.expired() == []
+            assert not a.volumes.assigned.is_replaceable("db")
+
+        a.assign(replace(CLAIMED, restated_at=30.0))  # volume use
+        a.assign(replace(expired, restated_at=40.0))
+        assert a.volumes.assigned.expired() == ["db"]
 
 
 async def test_registry_credentials_are_not_stored(tmp_path):
