@@ -18,7 +18,7 @@ from common.restic.lock_markers import left_markers, marked
 from common.restic.process import Command, Execution, FailedError, LineSplitter
 from common.restic.program import find_program
 from common.restic.repository import Repository
-from common.restic.storage import check_storage, public_location, secrets_in
+from common.restic.storage import check_storage, public_location, secrets_in, with_credentials
 
 STALL_SECONDS: Final = 45.0
 """How long a command may make no progress, or retry one request."""
@@ -126,12 +126,17 @@ class Restic:
         await self.version()
         await self._run(Command(arguments=("init", "--repository-version=2")))
 
-    async def ensure(self) -> list[Snapshot]:
-        """Creates the repository unless it exists; returns its snapshots."""
+    async def ensure(self, *, beside: Path | None = None) -> list[Snapshot]:
+        """Creates the repository unless it exists; returns its snapshots.
+
+        It is not created if the directory ``beside`` is missing: a share that is not mounted would fill the local disk.
+        """
         try:
             return await self.snapshots()
         except ResticError as error:
             if error.failure is not Failure.NO_REPOSITORY:
+                raise
+            if beside is not None and not await asyncio.to_thread(beside.is_dir):
                 raise
         await self.init()
         return []
@@ -335,10 +340,11 @@ class Restic:
         program = self._program or find_program()
         if program is None:
             raise ResticError(Failure.NOT_INSTALLED)
+        repository = self._repository
         environment = {
-            **self._repository.environment,
-            "RESTIC_REPOSITORY": self._repository.location,
-            "RESTIC_PASSWORD": self._repository.password,
+            **repository.environment,
+            "RESTIC_REPOSITORY": with_credentials(repository.location, repository.environment),
+            "RESTIC_PASSWORD": repository.password,
             "RESTIC_CACHE_DIR": str(self._cache),
             "RESTIC_PROGRESS_FPS": "1",
             "TMPDIR": str(self._cache),  # packs are assembled there, and /tmp may be in memory

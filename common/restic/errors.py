@@ -45,7 +45,7 @@ _MESSAGES: Final = {
     ),
     Failure.NO_REPOSITORY: (
         "there is no repository at {}",
-        "check the address; a directory must be shared by all nodes",
+        "check the address; a directory must be shared, and mounted on all nodes",
     ),
     Failure.ALREADY_EXISTS: ("repository {} already exists", None),
     Failure.WRONG_PASSWORD: (

@@ -2,9 +2,10 @@
 
 All keys of one restic repository unlock the same master key, so data with separate keys needs separate repositories:
 
-    LOCATION/state             the user's password
-    LOCATION/volumes/SERIES    a key that is derived from the password and SERIES
+    LOCATION/state            the user's password
+    LOCATION/volume-SERIES    a key that is derived from the password and SERIES
 
+They are one level deep, because rest-server allows only that below the directory of a user.
 Stored backups depend on these names and on the derivation: never change them.
 """
 
@@ -14,6 +15,7 @@ import re
 import threading
 from collections.abc import Mapping
 from functools import lru_cache
+from pathlib import Path
 from typing import Final
 
 from common.errors import InvalidInputError
@@ -89,8 +91,13 @@ def volume_repository(
     if not _SERIES.fullmatch(series):
         raise InvalidInputError(f"invalid backup series name {series[:200]!r}")
     return Repository(
-        location=_join(location, f"volumes/{series}"), password=key, environment=environment
+        location=_join(location, f"volume-{series}"), password=key, environment=environment
     )
+
+
+def state_directory(volume: Repository) -> Path | None:
+    """The state's repository beside that of a volume; None unless they are directories."""
+    return Path(volume.location).with_name("state") if volume.location.startswith("/") else None
 
 
 def _join(location: str, path: str) -> str:

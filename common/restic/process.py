@@ -38,6 +38,8 @@ _OOM_SCORE: Final = "500"
 """The memory of restic grows with the repository. It must not inherit swarmd's protection from the OOM killer."""
 _RETRIED_MAX: Final = 1000
 _RETRY: Final = re.compile(r"(.{1,200}?) returned error, retrying after [^:]*: (.*)")
+_NOT_REMOVED: Final = "unable to remove snapshot"
+"""After this line restic 0.18 prunes the data of the snapshot anyway, and exits with 0."""
 _WATCHDOG: Final = Path(__file__).with_name("watchdog_main.py")
 
 
@@ -183,6 +185,8 @@ class Execution:
         if not line:
             return
         self._errors.append(line)
+        if line.startswith(_NOT_REMOVED):
+            raise FailedError(classify("\n".join(self._errors)), list(self._errors))
         if (match := _RETRY.match(line)) is None:
             return
         if len(self._retried) >= _RETRIED_MAX:

@@ -6,7 +6,7 @@ restic runs as root on every node, so neither may make it run a command.
 import re
 from collections.abc import Iterator, Mapping
 from typing import Final
-from urllib.parse import unquote
+from urllib.parse import quote, unquote
 
 from common.errors import InvalidInputError
 
@@ -39,6 +39,7 @@ _FORMS: Final = {
 }
 _URL_PASSWORD: Final = re.compile(r"(://[^/\s:@\[]*:)((?!\d+/)\S*)@")
 """Also matches a password with an unescaped slash, as base64 has them, but not a port and a path."""
+_NEEDS_ESCAPE: Final = re.compile(r"[/?#]|%(?![0-9A-Fa-f]{2})")
 
 
 def parse_location(text: str) -> str:
@@ -51,6 +52,11 @@ def parse_location(text: str) -> str:
     scheme, _, rest = location.partition(":")
     if scheme in _FORMS:
         pattern, form = _FORMS[scheme]
+        if (match := _URL_PASSWORD.search(location)) and _NEEDS_ESCAPE.search(match[2]):
+            raise InvalidInputError(  # restic's message would quote a part of the password
+                f"invalid repository {public_location(location)!r}",
+                hint="percent-encode the password, or set RESTIC_REST_USERNAME and RESTIC_REST_PASSWORD",
+            )
         if not re.fullmatch(pattern, rest):
             hint = "" if scheme == "rest" else "; a bucket name has at least 3 characters"
             raise InvalidInputError(
@@ -67,6 +73,14 @@ def parse_location(text: str) -> str:
 def public_location(location: str) -> str:
     """The location without the password of its URL."""
     return _URL_PASSWORD.sub(r"\1***@", location)
+
+
+def with_credentials(location: str, environment: Mapping[str, str]) -> str:
+    """The location with the credentials of a REST server in its URL: restic 0.14 ignores their variables."""
+    user, password = (environment.get(f"RESTIC_REST_{key}", "") for key in ("USERNAME", "PASSWORD"))
+    if not (user and re.match(r"rest:https?://[^/@]+(/|$)", location)):
+        return location
+    return location.replace("://", f"://{quote(user, safe='')}:{quote(password, safe='')}@", 1)
 
 
 def parse_environment(data: bytes) -> dict[str, str]:
@@ -106,7 +120,7 @@ def check_storage(location: str, environment: Mapping[str, str]) -> None:
 def secrets_in(location: str, environment: Mapping[str, str]) -> Iterator[str]:
     """The values that must not appear in messages."""
     yield from (value for name, value in environment.items() if _SECRET_VARIABLE.search(name))
-    for text in (location, *environment.values()):
+    for text in (with_credentials(location, environment), *environment.values()):
         for match in _URL_PASSWORD.finditer(text):
             yield from (match[2], unquote(match[2]))
 

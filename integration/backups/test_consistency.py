@@ -140,7 +140,7 @@ def test_each_mode_saves_what_it_promises(host: Host) -> None:
 
     def saved(volume: str, tag: str, path: str) -> str:
         series = volumes[volume]
-        location, key = repository / "volumes" / series, manifest["Keys"][series]
+        location, key = repository / f"volume-{series}", manifest["Keys"][series]
         return restic_dump(location, key, f"--tag={tag}", "latest", path)
 
     assert sorted(volumes) == ["graceful", "pair-a", "pair-b"]

@@ -128,7 +128,7 @@ def test_a_partial_backup_fails_the_command_and_check_finds_deleted_data(swarm: 
     assert swarm.backup("ls", "--format", "{{.Status}}").stdout.split() == ["partial", "complete"]
     assert swarm.problems() == ["backup-partial"]
     key = volume_key(derive_root_key(PASSWORD), series)
-    removed = swarm.shell(f'RESTIC_PASSWORD={key} restic -r "$REPO/volumes/{series}" forget latest')
+    removed = swarm.shell(f'RESTIC_PASSWORD={key} restic -r "$REPO/volume-{series}" forget latest')
     assert removed.returncode == 0, removed.stderr
     damaged = swarm.backup("check", check=False)
     assert (damaged.returncode, "a snapshot is missing" in damaged.stdout) == (1, True)

@@ -24,9 +24,11 @@ from common.restic.repository import Repository
 from tests.support.restic_programs import (
     CURRENT_RESTIC,
     NO_TOOLS,
+    REST_ENVIRONMENT,
     S3_ENVIRONMENT,
     SYSTEM_RESTIC,
     S3Server,
+    serve_append_only,
     serve_s3,
 )
 
@@ -241,3 +243,15 @@ def is_running(pid: str) -> bool:
         return bool(Path(f"/proc/{pid}/cmdline").read_bytes())
     except OSError:
         return False
+
+
+async def test_an_append_only_rest_server(setup: Setup, tmp_path: Path) -> None:
+    async def content() -> AsyncIterator[bytes]:
+        yield b"row"
+
+    shutil.copytree(setup.files, tmp_path / "files/state")
+    with serve_append_only(tmp_path) as location:
+        restic = setup.restic(location=f"{location}/state", environment=REST_ENVIRONMENT)
+        saved = (await restic.backup_stream("dump", content())).snapshot_id
+        assert (await failure_of(restic.forget([saved], prune=True))).failure is Failure.DENIED
+        assert await restic.read_file(saved, "dump") == b"row"

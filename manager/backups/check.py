@@ -60,7 +60,7 @@ async def check_storage(
             if failure.failure in _NO_VERDICT:
                 raise
             error = str(failure)
-        result = Checked(name=f"volumes/{series}" if series else "state", error=error)
+        result = Checked(name=f"volume-{series}" if series else "state", error=error)
         await report(result)
         return result
 

@@ -4,7 +4,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from typing import Final
 
-from common.model.backup import Backup, BackupOutcome
+from common.model.backup import Backup, BackupOutcome, Retention
 from common.restic.errors import Failure, ResticError
 from common.system.clock import Clock
 from manager.backups.catalog import for_each
@@ -64,6 +64,9 @@ class Cleanup:
         except ResticError as error:
             if error.failure is Failure.UNREACHABLE:
                 raise
+            keeps_all = require_config(self._state).spec.retention == Retention()
+            if keeps_all and error.failure is Failure.DENIED:
+                return ""  # append-only storage keeps the first passes too
             return "" if series and error.failure is Failure.NO_REPOSITORY else str(error)
         return ""
 

@@ -70,6 +70,8 @@ class FakeRepository:
     async def forget(self, ids: Sequence[str], *, prune: bool = False) -> None:
         """A cancelled prune leaves its lock, as a leader does that loses power."""
         await self._command(locks=True)
+        if self.storage.is_append_only:
+            raise ResticError(Failure.DENIED, self.name)
         self.files = {one: file for one, file in self.files.items() if one.id not in ids}
         self.held.append(
             Lock(hostname=self.storage.hostname, time=self.storage.now(), is_exclusive=True)
@@ -98,6 +100,7 @@ class FakeStorage:
     def __init__(self) -> None:
         self.repositories: dict[str, FakeRepository] = {}
         self.failure: Failure | None = None
+        self.is_append_only = False
         self.written, self.hostname = 0, "n1"
         self.now: Callable[[], float] = lambda: 0.0
         self.delay: Callable[[], Awaitable[None]] = _at_once

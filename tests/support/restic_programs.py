@@ -1,4 +1,4 @@
-"""Debian's restic, conda-forge's restic, and an S3 server (`rclone serve s3`), which test.sh installs."""
+"""Debian's restic, conda-forge's restic, and S3 and REST servers (`rclone serve`), which test.sh installs."""
 
 import re
 import shutil
@@ -18,6 +18,7 @@ CURRENT_RESTIC = shutil.which("restic", path=TOOLS)
 RCLONE = shutil.which("rclone", path=TOOLS)
 NO_TOOLS = "restic and rclone from conda-forge are not installed"
 S3_ENVIRONMENT = {"AWS_ACCESS_KEY_ID": "test-key", "AWS_SECRET_ACCESS_KEY": "test-secret-value"}
+REST_ENVIRONMENT = {"RESTIC_REST_USERNAME": "test", "RESTIC_REST_PASSWORD": "se/cr@et+%"}
 
 
 @dataclass(frozen=True)
@@ -37,27 +38,41 @@ def serve_s3(
     root: Path, address: str = "127.0.0.1", port: int = 0, prefix: Sequence[str] = ()
 ) -> Iterator[S3Server]:
     """Serves ``root``, which may be served again later. ``prefix`` enters a namespace: `ip netns exec NAME`."""
+    bucket = root / "buckets/swarm"
+    bucket.mkdir(parents=True, exist_ok=True)
+    arguments = ["s3", "--auth-key", ",".join(S3_ENVIRONMENT.values()), str(bucket.parent)]
+    with _serve(root, arguments, f"{address}:{port}", prefix) as (url, process):
+        yield S3Server(f"s3:{url}/swarm", bucket, process)
+
+
+@contextmanager
+def serve_append_only(root: Path) -> Iterator[str]:
+    """A REST server on loopback that requires ``REST_ENVIRONMENT``; yields its location."""
+    user, password = REST_ENVIRONMENT.values()
+    arguments = ["restic", "--append-only", "--user", user, "--pass", password, str(root / "files")]
+    with _serve(root, arguments, "127.0.0.1:0", ()) as (url, _):
+        yield f"rest:{url}"
+
+
+@contextmanager
+def _serve(
+    root: Path, arguments: Sequence[str], address: str, prefix: Sequence[str]
+) -> Iterator[tuple[str, subprocess.Popen[bytes]]]:
     if RCLONE is None:
         pytest.skip(NO_TOOLS)
-    bucket, log = root / "buckets/swarm", root / "rclone.log"
-    bucket.mkdir(parents=True, exist_ok=True)
-    options = ["--addr", f"{address}:{port}", "--auth-key", ",".join(S3_ENVIRONMENT.values())]
-    options += ["--config", "/dev/null", "--cache-dir", str(root / "cache")]
+    log = root / "rclone.log"
+    options = ["--addr", address, "--config", "/dev/null", "--cache-dir", str(root / "cache")]
     with log.open("wb") as output:
         process = subprocess.Popen(
-            [*prefix, RCLONE, "serve", "s3", *options, str(bucket.parent)],
-            stdout=output,
-            stderr=output,
+            [*prefix, RCLONE, "serve", *arguments, *options], stdout=output, stderr=output
         )
     try:
         deadline = time.monotonic() + 60
-        while not (
-            match := re.search(r"Starting s3 server on \[?http://\S+:(\d+)", log.read_text())
-        ):
+        while not (match := re.search(r"(?:server|API) on \[?(http://\S+:\d+)", log.read_text())):
             assert process.poll() is None, log.read_text()
             assert time.monotonic() < deadline, log.read_text()
             time.sleep(0.02)
-        yield S3Server(f"s3:http://{address}:{match[1]}/swarm", bucket, process)
+        yield match[1], process
     finally:
         process.kill()
         process.wait()

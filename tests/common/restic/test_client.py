@@ -8,6 +8,7 @@ import pytest
 from common.restic import client
 from common.restic.cache import cache_in_use, trim_cache
 from common.restic.errors import Failure, ResticError
+from common.restic.layout import state_directory, state_repository, volume_repository
 from common.restic.repository import Repository
 
 REPOSITORY = Repository(
@@ -70,3 +71,30 @@ def test_the_least_recently_used_caches_are_removed_while_nothing_runs(tmp_path:
     assert len(list(tmp_path.iterdir())) == 3
     trim_cache(tmp_path, 250)
     assert sorted(path.name for path in tmp_path.iterdir()) == ["a", "b"]
+
+
+async def test_a_snapshot_that_was_not_removed_is_an_error(tmp_path: Path) -> None:
+    script = (
+        "echo 'Remove(<snapshot/ab>) failed: unexpected HTTP response (403): 403 Forbidden' >&2\n"
+        "echo 'unable to remove snapshot/ab from the repository' >&2"
+    )
+    assert (await failure_of(tmp_path, script)).failure is Failure.DENIED
+
+
+async def test_no_repository_is_created_on_a_share_that_is_not_mounted(tmp_path: Path) -> None:
+    program = tmp_path / "restic"
+    program.write_text(
+        '#!/bin/sh\ncase $1 in\nversion) echo restic 0.14.0;;\ninit) mkdir -p "$RESTIC_REPOSITORY";;\n'
+        "*) echo repository does not exist >&2; exit 10;;\nesac\n"
+    )
+    program.chmod(0o755)
+    share = tmp_path / "share"
+    repository = volume_repository(str(share), "db", "key", {})
+    restic = client.Restic(repository, tmp_path / "cache", program=str(program))
+    with pytest.raises(ResticError, match="mounted on all nodes"):
+        await restic.ensure(beside=state_directory(repository))
+    assert not share.exists()
+
+    Path(state_repository(str(share), "password", {}).location).mkdir(parents=True)
+    assert await restic.ensure(beside=state_directory(repository)) == []
+    assert Path(repository.location).is_dir()

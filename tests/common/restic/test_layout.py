@@ -33,7 +33,7 @@ def test_series_names_are_readable_safe_and_distinct() -> None:
     names = {layout.series_name(*pair) for pair in pairs}
     assert len(names) == len(pairs)
     for name in names:
-        assert layout.volume_repository("/r", name, "k", {}).location == f"/r/volumes/{name}"
+        assert layout.volume_repository("/r", name, "k", {}).location == f"/r/volume-{name}"
 
 
 @pytest.mark.parametrize("series", ["", "..", "../state", "a/b", "a\n"])

@@ -27,6 +27,7 @@ def test_supported_locations(location) -> None:
         *("", "/", "relative", "--help", "/a\nb", "/" + "a" * 2000, "rclone:remote:path"),
         *("sftp:host:/path", "s3:https://example.com", "s3:https://example.com/ab"),
         *("https://user:secret@example.com/swarm", "s3:https://user:secret@example.com/swarm"),
+        *("rest:https://user:secret/1@example.com/", "rest:https://user:secret%@example.com/"),
     ],
 )
 def test_other_locations_are_refused(location) -> None:

@@ -22,7 +22,7 @@ from common.model.backup import PartDump, PartPhase, PartProgress, PartStage, Sa
 from common.protocol.volume_messages import AssignedPart
 from common.restic.cache import CACHE_DIRECTORY, cache_kept
 from common.restic.client import Progress, Restic, Summary
-from common.restic.layout import DATA_DIRECTORY, DUMP_FILE
+from common.restic.layout import DATA_DIRECTORY, DUMP_FILE, state_directory
 from common.restic.manifest import backup_tag
 from worker.agent.backups.dump import dump_output
 from worker.agent.backups.hold import BackupDependencies, hold_volumes
@@ -122,14 +122,14 @@ class PartSaver:
         return tuple(await gather_all(map(self._result, sources)))
 
     async def _first_passes(self, name: str) -> _Source:
-        deps = self._deps
+        deps, repository = self._deps, self.assigned.repositories[name]
         source = _Source(
             volume=await self._existing(name),
             path=deps.volumes.path(name),
-            restic=Restic(self.assigned.repositories[name], self._cache),
+            restic=Restic(repository, self._cache),
         )
         async with self._slots:
-            for snapshot in await source.restic.ensure():
+            for snapshot in await source.restic.ensure(beside=state_directory(repository)):
                 for tag in snapshot.tags:
                     if (digits := tag.removeprefix(_SETTLED_TAG)) != tag and digits.isdecimal():
                         source.parent, source.settled_ns = snapshot.id, int(digits)
