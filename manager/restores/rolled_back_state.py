@@ -1,8 +1,9 @@
-"""The state after a rollback to a local snapshot. The disks are not rolled back, so neither is what describes them."""
+"""The state after a rollback to a local snapshot. Disks and backups are not rolled back, nor are their records."""
 
 from collections.abc import Iterator
 from dataclasses import replace
 
+from common.model.backup import Backup, BackupPhase
 from common.model.volume import VolumeCopy, VolumeFacts
 from manager.restores.swarm_state import rescheduled
 from manager.store.changes import StoredObject
@@ -32,9 +33,22 @@ def rolled_back_objects(
         "restore": [*present.restores.values()],
         "volume_restore": [*present.volume_restores.values()],
     }
+    if (repository := _repository(present)) and repository == _repository(saved):
+        kept["backup"] = [one for one in present.backups.values() if _has_outcome(one)]
+        kept["backup_part"] = []
     return objects | {
         table: [replace(row, version=saved.index) for row in rows] for table, rows in kept.items()
     }
+
+
+def _repository(state: State) -> str:
+    config = state.backup.config()
+    return config.spec.repository if config else ""
+
+
+def _has_outcome(backup: Backup) -> bool:
+    """The next leader continues a cleanup, and removes the locks that it has left."""
+    return backup.phase in (BackupPhase.RETENTION, BackupPhase.ENDED)
 
 
 def _copies(saved: State, present: State) -> Iterator[VolumeCopy]:

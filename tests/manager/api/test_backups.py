@@ -215,7 +215,7 @@ async def test_damage_is_a_problem_until_a_check_that_could_find_it_succeeds(
     swarm.manager.storage.failure = None
     repository.files.clear()
     assert {
-        "Repository": "volumes/db",
+        "Repository": "volume-db",
         "Problem": "a snapshot is missing from backup aaaaaaaaaaaa",
     } in await check(swarm)
 
@@ -227,3 +227,11 @@ async def test_unlock_reaches_the_repositories_of_volumes(swarm: ApiSwarm) -> No
     held = swarm.manager.storage.repository("db").held
     held.append(Lock(hostname="laptop", time=0.0, is_exclusive=True))
     assert ((await swarm.call("POST", f"{BACKUPS}/unlock"))[0], held) == (204, [])
+
+
+async def test_a_restore_finds_a_backup_that_the_state_has_lost(swarm: ApiSwarm) -> None:
+    await prepare(swarm)
+    await configure(swarm)
+    write_backup(swarm)
+    _, message = await swarm.call("POST", "/swarmd/restores", json={"Volumes": ["other"]})
+    assert f"backup {KEY} has no volume other" in message

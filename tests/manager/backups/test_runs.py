@@ -28,7 +28,9 @@ from manager.backups import transitions
 from manager.backups.last_good import last_good
 from manager.backups.records import failures_of, snapshots_of
 from manager.health.survey import Survey
+from manager.restores.rolled_back_state import rolled_back_objects
 from manager.store.changes import Delete, Update
+from manager.store.snapshot import unpack_snapshot
 from manager.volume_moves import requests
 from tests.stories.volume_commands import mount_of
 from tests.support.fake_backups import SPEC, FakeBackups, install_restic, with_backups
@@ -344,6 +346,28 @@ async def test_the_repository_is_authoritative() -> None:
         assert backups.state.backups[unknown.id].volumes == unknown.volumes
         assert backups.state.backups[lost.id].error == "its manifest is no longer in the repository"
         assert (problems(backups), backups.rows(lost.volumes[0])) == (["backup-damaged"], ["row"])
+
+
+async def test_a_rollback_keeps_the_records_of_the_backups_in_the_repository() -> None:
+    async with swarm() as backups:
+        await backups.back_up()
+        saved = unpack_snapshot(backups.world.store.snapshot()).state
+        later = [(await backups.back_up()).id for _ in range(2)]
+        await backups.start()
+        objects = rolled_back_objects(saved, backups.state, backups.world.clock.now())
+        assert [one.id for one in objects["backup"]] == later
+
+
+@pytest.mark.parametrize(("last", "expected"), [(0, []), (1, ["backup-retention"])])
+async def test_append_only_storage_is_a_problem_only_if_backups_are_to_be_removed(
+    last: int, expected: list[str]
+) -> None:
+    async with swarm() as backups:
+        await backups.configure(replace(SPEC, retention=replace(SPEC.retention, last=last)))
+        backups.storage.is_append_only = True
+        for _ in range(2):
+            backup = await backups.back_up()
+        assert (backup.outcome, problems(backups)) == (BackupOutcome.COMPLETE, expected)
 
 
 async def test_the_schedule_makes_up_for_missed_instants_once() -> None:
