@@ -61,6 +61,8 @@ class VolumeFacts:
     """It was stale when the host last left a swarm, and no manager has assigned it since."""
     is_outdated: bool = False
     """Another copy has replaced it, but the managers have lost that change, as in a snapshot rollback."""
+    is_unconfirmed: bool = False
+    """These facts are from a snapshot, and the volume may have been removed since. Agents never set it."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

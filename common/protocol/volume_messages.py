@@ -62,6 +62,8 @@ class AssignedVolume:
     """Of the copy's record. An agent that has seen a later one knows that the swarm's state was rolled back."""
     is_outdated: bool = False
     """``VolumeFacts.is_outdated`` of the record: it stays set until the user chooses a copy."""
+    is_unconfirmed: bool = False
+    """``VolumeFacts.is_unconfirmed`` of the record: unless the volume exists, it is missing."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

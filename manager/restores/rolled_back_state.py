@@ -18,7 +18,7 @@ def rolled_back_objects(
     objects = {table: [*rows] for table, rows in saved.objects().items()}
     objects["service"] = [rescheduled(one, now) for one in saved.services.values()]
     if present is None or present.cluster() is None:
-        return objects
+        return objects | {"volume": [*map(_unconfirmed, saved.copies.values())]}
     moves = {
         move.id: move
         for move in present.moves.values()
@@ -39,6 +39,13 @@ def rolled_back_objects(
     return objects | {
         table: [replace(row, version=saved.index) for row in rows] for table, rows in kept.items()
     }
+
+
+def _unconfirmed(copy: VolumeCopy) -> VolumeCopy:
+    """Its node then reports a removed volume as missing, and creates no empty one."""
+    if copy.users and copy.facts is not None and copy.facts.has_data:
+        return replace(copy, facts=replace(copy.facts, is_unconfirmed=True))
+    return copy
 
 
 def _repository(state: State) -> str:

@@ -134,6 +134,7 @@ def _volume(state: State, copy: VolumeCopy) -> AssignedVolume:
         is_expired=stale is not None and stale.is_expired,
         restated_at=copy.restated_at or copy.created_at,
         is_outdated=is_outdated(copy),
+        is_unconfirmed=copy.facts is not None and copy.facts.is_unconfirmed,
     )
 
 

@@ -195,6 +195,9 @@ class AssignedVolumes:
             for name, volume in volumes.items()
             if (volume.is_claimed or volume.stale) and (name in existing or name in before.held)
         }
+        for one in volumes.values():
+            if one.is_claimed and one.is_unconfirmed:
+                held.setdefault(one.name, 0.0)
         for one in outdated:
             if one.name in existing:
                 volumes[one.name] = replace(one, stale=OUTDATED)

@@ -39,6 +39,8 @@ async def test_a_volume_stays_on_the_node_that_it_has_moved_to() -> None:
         assert {one.version for one in objects["volume"]} == {saved.index}
         assert claimed_on(made, rolled_back_objects(saved, None, now)) == ["m1"]
         assert not any(map(is_outdated, objects["volume"]))
+        [copy] = rolled_back_objects(saved, None, now)["volume"]
+        assert copy.facts.is_unconfirmed
 
 
 async def test_the_old_copy_is_outdated_if_the_volume_is_on_a_node_that_joined_later() -> None:

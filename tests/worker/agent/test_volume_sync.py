@@ -135,6 +135,7 @@ async def test_an_earlier_record_does_not_make_a_stale_copy_current(tmp_path):
     [
         (replace(CLAIMED, restated_at=10.0), True),
         (replace(CLAIMED, restated_at=30.0, is_outdated=True), True),
+        (replace(CLAIMED, restated_at=30.0, is_unconfirmed=True), True),
         (replace(CLAIMED, restated_at=30.0), False),
     ],
 )
