@@ -165,6 +165,7 @@ class ImageCollector:
             if image.id in self._use.used_at
             and not image.containers
             and not has_local_tag(image.names, is_local=image.stored.is_local)
+            and not any(name.key in image.stored.unpushed_tags for name in image.names)
             and image.stored.manifest not in pending
             and image.id not in parents
             and not (image.stored.layers and in_transit.issuperset(image.stored.layers))

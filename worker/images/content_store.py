@@ -94,6 +94,8 @@ class StoredImage:
     """It came from another node of the swarm, and no registry has it."""
     is_removed: bool = False
     """It was removed by force, and is kept only for its stopped containers."""
+    unpushed_tags: tuple[str, ...] = ()
+    """Keys of the names that ``image tag`` has set and no push has sent. They may have moved to other images since."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -69,6 +69,7 @@ class IndexWriter:
                         manifest=self._manifest_digest(old, new),
                         parent=new.parent or (old.parent if old else ""),
                         is_local=self._is_local(old, new),
+                        unpushed_tags=old.unpushed_tags if old else (),
                     )
                 self._catalog.add_configs({key: new.config for key, new in images.items()})
                 made = {

@@ -39,7 +39,11 @@ class ImageTagger:
         """
         check_tags([name])
         async with self._catalog.lock:
-            stored = replace(self._catalog.lookup.find(reference), tagged_at=self._clock.now())
+            stored, known = self._catalog.lookup.find(reference), self._catalog.index.names
+            unpushed = [key for key in stored.unpushed_tags if known.get(key) == stored.id]
+            if known.get(name.key) != stored.id:
+                unpushed.append(name.key)
+            stored = replace(stored, tagged_at=self._clock.now(), unpushed_tags=tuple(unpushed))
             change = PendingTag(at=stored.tagged_at, digest=stored.manifest)
             pending = with_changes(self.pending_tags, {name.key: change})
             await self._write(stored, {name.key: stored.id}, pending)
@@ -48,6 +52,12 @@ class ImageTagger:
 
     async def note_pushed(self, name: Reference, digest: str) -> None:
         """A tag was pushed: from now on its registry says what it means in the swarm."""
+        async with self._catalog.lock:
+            index = self._catalog.index
+            stored = index.images.get(index.names.get(name.key, ""))
+            if stored is not None and name.key in stored.unpushed_tags:
+                left = tuple(key for key in stored.unpushed_tags if key != name.key)
+                await self._write(replace(stored, unpushed_tags=left), {}, self.pending_tags)
         await self.note_tags([name.key], digest, is_pushed=True)
         await self.share([name])
 

@@ -194,6 +194,20 @@ async def test_a_damaged_record_keeps_all_images(node: Node) -> None:
     assert node.left() == ["app"]
 
 
+async def test_a_second_tag_in_the_repository_keeps_an_image_until_it_is_pushed(node: Node) -> None:
+    pulled, tagger = await node.add("pulled"), node.store.tagger
+    await tagger.name(pulled, map(parse_reference, ("app:1", f"app{DIGEST}")))
+    await tagger.tag("app:1", name := parse_reference("app:before-upgrade"))
+    await tagger.forget_pending(tagger.pending_tags)
+    await node.collect_after(2 * DAY)
+    assert node.left() == ["pulled"]
+
+    await tagger.note_pushed(name, DIGEST[1:])
+    await tagger.forget_pending(tagger.pending_tags)
+    await node.collect_after(2 * DAY)
+    assert node.left() == []
+
+
 TAGS = {
     "no name": ([], False, False),
     "built": (["app:1"], False, True),
