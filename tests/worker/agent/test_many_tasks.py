@@ -15,7 +15,7 @@ from tests.support.fake_clock import settle
 from tests.support.steps import steps
 from worker.agent.agent import STEPS_PER_TURN_MAX, Agent
 from worker.agent.assignments import AssignmentSet
-from worker.agent.task_runner import _with_given_ports
+from worker.agent.published import with_given_ports
 
 MODEL = Task(
     id="",
@@ -90,5 +90,5 @@ def test_the_host_ports_of_an_adopted_task_are_matched_in_linear_time() -> None:
     asked = [PortConfig(target_port=1 + n // 2, publish_mode=PublishMode.HOST) for n in range(400)]
     given = tuple(replace(port, published_port=30_000 + n) for n, port in enumerate(asked))
     fixed = tuple(replace(port, published_port=1 + n) for n, port in enumerate(asked))
-    assert _with_given_ports(tuple(asked), PortStatus(ports=given)) == given
-    assert steps(lambda: _with_given_ports(fixed, PortStatus(ports=fixed))) < 1000 * len(fixed)
+    assert with_given_ports(tuple(asked), PortStatus(ports=given)) == given
+    assert steps(lambda: with_given_ports(fixed, PortStatus(ports=fixed))) < 1000 * len(fixed)
