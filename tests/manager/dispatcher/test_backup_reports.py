@@ -95,7 +95,7 @@ async def test_a_node_gets_only_the_keys_of_its_assigned_volumes() -> None:
     [part] = assigner.parts(state, "n1")
     root = derive_root_key("secret")
     assert {name: (one.location, one.password) for name, one in part.repositories.items()} == {
-        "db": ("/r/volumes/db-1", volume_key(root, "db-1"))
+        "db": ("/r/volume-db-1", volume_key(root, "db-1"))
     }
     assert b"secret" not in encode(part)
     assert root not in encode(part)
