@@ -25,7 +25,7 @@ from integration.bench.rows import QUICK_VARIABLE, Row, row
 from integration.bench.service import MIB, WAITS_FOR_SIGTERM, archive_of_busybox
 from integration.support.host import Host
 
-CHECKPOINTS, QUICK_CHECKPOINTS = (1, 20, 60, 100, 200, 300, 400, 500), (1, 15)
+CHECKPOINTS, QUICK_CHECKPOINTS = (1, 20, 100, 300, 500, 1000, 1500), (1, 15)
 LAYER_BYTES = 4 * MIB
 AGE_SECONDS = 5
 SETTLE_SECONDS = 4 * AGE_SECONDS

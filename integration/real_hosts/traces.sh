@@ -2,7 +2,7 @@
 # Prints what programs can leave on a host, a line each: compare it before and after.
 set -eu
 each() { sed "s|^|$1 |" | sort -u; }
-ps -e -o ppid=,comm= | awk '$1 != 2 && $2 !~ /^(ps|awk|sed|sort|sh|bash|timeout|sshd|kthreadd|systemd-.*|\(sd-pam\))$/ { print $2 }' | each process
+ps -e -o ppid=,comm= | awk '$1 != 2 && $2 !~ /^(ps|awk|sed|sort|sh|bash|timeout|sshd|kthreadd|systemd-.*|\((sd-pam|udev-worker)\))$/ { print $2 }' | each process
 awk '{ print $5 }' /proc/self/mountinfo | grep -v -e ^/run/user/ -e ^/mnt | each mount
 ip -o link | awk -F': ' '{ print $2 }' | each link
 ip route | each route
