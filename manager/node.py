@@ -18,10 +18,10 @@ from common.model.node import ManagerStatus, Reachability
 from common.protocol.channel import Channel
 from common.protocol.upgrade import StreamTarget
 from common.system.clock import Clock
-from manager.backups import interfaces as backups
-from manager.backups.driver import Work, drive_backups
 from manager.ca.root_rotation_loop import RootRotationLoop
 from manager.control.registry import run_loops
+from manager.data.backups import interfaces as backups
+from manager.data.backups.driver import Work, drive_backups
 from manager.dispatcher.assignments.networks import ExpectedRecords
 from manager.dispatcher.dispatcher import Dispatcher
 from manager.features import FeatureGate
@@ -193,7 +193,7 @@ class Manager:
 
     async def open_storage(self, state: State, spec: BackupSpec) -> backups.Storage:
         """The repositories of backup settings."""
-        from manager.backups.storage import open_storage  # noqa: PLC0415 - only with backups
+        from manager.data.backups.storage import open_storage  # noqa: PLC0415 - only with backups
 
         return await open_storage(self.restic_cache, state, spec)
 
@@ -233,8 +233,8 @@ class Manager:
         raise AssertionError("they run until they are cancelled")
 
     def _backup_work(self, store: Store) -> Work:
-        from manager.backups.runner import Runner  # noqa: PLC0415 - only with backups
-        from manager.backups.sources import LeaderSources  # noqa: PLC0415
+        from manager.data.backups.runner import Runner  # noqa: PLC0415 - only with backups
+        from manager.data.backups.sources import LeaderSources  # noqa: PLC0415
 
         clock = self._clock
         sources = LeaderSources(store, lambda: self.dispatcher.images, self.dial_backs, clock)

@@ -18,15 +18,15 @@ from common.version import VERSION
 from manager.api import routes as cluster_routes
 from manager.api.interfaces import SwarmNode
 from manager.api.node_proxy import NODE, node_proxy
-from manager.audit.log import AuditLog
-from manager.audit.names import Named, Names
-from manager.audit.recorder import Recorder, with_trails
-from manager.audit.trail import Auditor
+from manager.security.audit.log import AuditLog
+from manager.security.audit.names import Named, Names
+from manager.security.audit.recorder import Recorder, with_trails
+from manager.security.audit.trail import Auditor
 from manager.store.state import State
 from worker.node import WorkerNode
 
 if TYPE_CHECKING:
-    from manager.access.gate import Gate
+    from manager.security.access.gate import Gate
 
 
 class Applications:

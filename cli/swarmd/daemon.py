@@ -27,7 +27,7 @@ from common.system.log import set_up_logging
 from common.text.numbers import seconds
 from common.version import VERSION
 from manager.api.monitoring import Monitoring, lazily
-from manager.audit.log import AuditLog
+from manager.security.audit.log import AuditLog
 from worker.images.sharing.rate import bytes_per_second
 from worker.node import WorkerNode, WorkerOptions
 from worker.runtime.userns_remap import remap_of

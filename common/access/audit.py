@@ -7,7 +7,7 @@ from aiohttp import web
 
 
 class RequestAudit(Protocol):
-    """The audit record of one request (``manager.audit.trail``)."""
+    """The audit record of one request (``manager.security.audit.trail``)."""
 
     body: bytes | bytearray
     """The request's JSON. Only a name, or the program of an exec, is taken from it."""

@@ -54,7 +54,7 @@ class TrustSpec:
 
     name: str = ""
     provider: str = ""
-    """A key of ``manager.access.ci_jobs.PROVIDERS``."""
+    """A key of ``manager.security.access.ci_jobs.PROVIDERS``."""
     issuer: str = ""
     issuer_ca: str = called("IssuerCA", default="")
     """PEM certificates that replace the system's roots for the issuer."""

@@ -36,10 +36,10 @@ from common.system.clock import SystemClock
 from common.system.process_limits import tune_garbage_collection
 from integration.bench.told import obey
 from manager.api import routes, tell_swarm_events
-from manager.audit.log import AuditLog
 from manager.node import Manager
 from manager.raft.membership import Peer
 from manager.raft.storage.open_storage import Storage
+from manager.security.audit.log import AuditLog
 from manager.store.changes import Change, Create, ObserveTask, StoredObject
 from manager.store.store import MAX_CHANGES_PER_ENTRY
 from tests.support.builders import node as node_named

@@ -20,7 +20,7 @@ from integration.support.browser import SWARMCTL, Dashboard, chromium, dashboard
 from integration.support.cluster import Cluster, lab
 from integration.support.host import REPOSITORY, wait_for
 from integration.support.links import run
-from manager.backups.last_good import VolumeAge
+from manager.data.backups.last_good import VolumeAge
 
 MANAGERS = ("m1", "m2", "m3")
 HOSTILE = "<img src=x onerror=alert(1)>\"'><script>alert(2)</script>\u202e" + "W" * 150

@@ -20,8 +20,6 @@ from common.model.engine_json import parse, render
 from common.model.fields import Seconds, called
 from common.model.node import Reachability, node_name
 from common.system.clock import Clock
-from manager.access import credentials
-from manager.access.settings import checked_settings, client_addresses
 from manager.api.client_store import ClientStore
 from manager.api.interfaces import RunningManager, SwarmNode
 from manager.api.manager_access import manager_of
@@ -30,6 +28,8 @@ from manager.api.rollouts import require_feature
 from manager.api.services import until
 from manager.api.version_check import update_in_sequence
 from manager.ca.roots import ca_cluster, issuing_root, trust_of
+from manager.security.access import credentials
+from manager.security.access.settings import checked_settings, client_addresses
 from manager.store.changes import Change, Create, Update
 from manager.store.state import State
 

@@ -27,9 +27,9 @@ from common.protocol.byte_stream import ByteStream
 from common.system.clock import Clock
 from manager.api.interfaces import RunningManager, SwarmNode
 from manager.api.manager_access import manager_of
-from manager.audit.log import AuditLog
-from manager.audit.reading import FILTERS, LINE_BYTES_MAX, Reader, Selection, time_of
-from manager.audit.record import LINE_START, Result
+from manager.security.audit.log import AuditLog
+from manager.security.audit.reading import FILTERS, LINE_BYTES_MAX, Reader, Selection, time_of
+from manager.security.audit.record import LINE_START, Result
 
 TAIL_MAX: Final = 10_000
 BATCH_LINES: Final = 256

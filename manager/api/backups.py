@@ -29,12 +29,12 @@ from manager.api.parse.raw import body_object
 from manager.api.render import backups as render
 from manager.api.rollouts import require_feature
 from manager.api.version_check import update_in_sequence
-from manager.backups import schedule, settings, transitions
-from manager.backups.catalog import for_each, reconciled, unknown_backups
-from manager.backups.check import Checked, check_storage
-from manager.backups.interfaces import Storage
-from manager.backups.records import find_backup, newest_first
-from manager.restores.queries import is_restoring
+from manager.data.backups import schedule, settings, transitions
+from manager.data.backups.catalog import for_each, reconciled, unknown_backups
+from manager.data.backups.check import Checked, check_storage
+from manager.data.backups.interfaces import Storage
+from manager.data.backups.records import find_backup, newest_first
+from manager.data.restores.queries import is_restoring
 from manager.store.changes import Change, Create, Delete, Update
 from manager.store.state import State
 

@@ -2,7 +2,7 @@
 
 ```
  handler ── reads ──▶ state: for the role deploy, only its stacks
-         ── propose ─▶ admission (manager.policy) ─▶ confirm images ─▶ record the author ─▶ store
+         ── propose ─▶ admission (manager.security.policy) ─▶ confirm images ─▶ record the author ─▶ store
 ```
 """
 
@@ -23,15 +23,15 @@ from common.model.stack import Release
 from manager.api.interfaces import LocalEngine, SwarmNode
 from manager.api.manager_access import manager_of
 from manager.api.parse.references import with_network_ids
-from manager.audit.trail import trail_of
 from manager.orchestrator import transitions
+from manager.security.audit.trail import trail_of
 from manager.store.changes import Change, Create, StoredObject, Update
 from manager.store.state import State
 from manager.store.store import Store
 from manager.store.watch import Watch
 
 if TYPE_CHECKING:
-    from manager.policy.images import ImageClaim
+    from manager.security.policy.images import ImageClaim
 
 COMMIT_HEADER: Final = "X-Swarmd-Commit"
 LOCAL_AUTHOR: Final = "local"
@@ -55,7 +55,7 @@ def visible_state(state: State, caller: Caller) -> State:
     """The state without the objects that the caller may not see."""
     if not caller.is_confined:
         return state
-    from manager.policy.ownership import Ownership  # noqa: PLC0415 - only with credentials
+    from manager.security.policy.ownership import Ownership  # noqa: PLC0415 - only with credentials
 
     return Ownership(state, caller).visible_state()
 
@@ -101,7 +101,7 @@ class ClientStore:
         if not (spec.task_template.networks or spec.networks):
             return spec
         if self.caller.is_confined:
-            from manager.policy.admission import check_network_references  # noqa: PLC0415
+            from manager.security.policy.admission import check_network_references  # noqa: PLC0415
 
             check_network_references(self._store.state, self.caller, spec)
         own = engine.own_networks
@@ -114,7 +114,7 @@ class ClientStore:
             ForbiddenError: the client may not make these changes.
         """
         if changes and not self.caller.is_admin:
-            from manager.policy.admission import admit  # noqa: PLC0415 - only with credentials
+            from manager.security.policy.admission import admit  # noqa: PLC0415 - only with credentials
 
             admitted = admit(self._store.state, self.caller, changes)
             for claim in admitted.images:

@@ -113,7 +113,7 @@ class Events:
     def _is_visible(self, caller: Caller, event: Event) -> bool:
         if not caller.is_confined:
             return True
-        from manager.policy.events import is_visible  # noqa: PLC0415 - only with credentials
+        from manager.security.policy.events import is_visible  # noqa: PLC0415 - only with credentials
 
         manager = self._node.manager
         return is_visible(manager.store.state if manager else None, caller, event)

@@ -88,7 +88,7 @@ def _image_filter(state: State, caller: Caller) -> Callable[[Reference], bool] |
     """Which names the caller may see; None: all images, also those without a name."""
     if not caller.is_confined:
         return None
-    from manager.policy.ownership import Ownership  # noqa: PLC0415 - only with credentials
+    from manager.security.policy.ownership import Ownership  # noqa: PLC0415 - only with credentials
 
     return Ownership(state, caller).may_use_image
 

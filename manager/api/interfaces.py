@@ -27,7 +27,7 @@ from common.model.node import Availability, ManagerStatus
 from common.pki.renewal import CertificateFacts
 from common.protocol.byte_stream import ByteStream
 from common.protocol.messages import LogLine
-from manager.backups.interfaces import Storage
+from manager.data.backups.interfaces import Storage
 from manager.images.listing import SwarmImages
 from manager.store.changes import StoredObject
 from manager.store.state import State

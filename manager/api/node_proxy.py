@@ -31,8 +31,8 @@ from manager.api.client_store import ClientStore
 from manager.api.interfaces import SwarmNode
 from manager.api.manager_access import manager_of
 from manager.api.volumes import forget_on_removed_node
-from manager.audit.forwarded import ForwardedResponse
-from manager.audit.trail import Trail, trail_of
+from manager.security.audit.forwarded import ForwardedResponse
+from manager.security.audit.trail import Trail, trail_of
 from manager.store.state import State
 
 NODE: Final = "X-Swarmd-Node"
@@ -107,7 +107,7 @@ def _on_node(state: State, caller: Caller, node: Node) -> Caller:
             f"node {node_name(node)} runs a release that cannot enforce the role {caller.rights.role}",
             hint="upgrade swarmd on that node",
         )
-    from manager.policy.scope import on_node  # noqa: PLC0415 - only with credentials
+    from manager.security.policy.scope import on_node  # noqa: PLC0415 - only with credentials
 
     return on_node(state, caller, node.id) if caller.is_confined else caller
 

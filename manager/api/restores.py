@@ -25,11 +25,11 @@ from manager.api.manager_access import manager_of
 from manager.api.parse.raw import body_object
 from manager.api.render.restores import render_restore
 from manager.api.version_check import update_in_sequence
-from manager.backups.catalog import unknown_backups
-from manager.backups.records import LATEST, find_backup
-from manager.backups.schedule import require_config
-from manager.restores import requests
-from manager.restores.queries import is_restoring
+from manager.data.backups.catalog import unknown_backups
+from manager.data.backups.records import LATEST, find_backup
+from manager.data.backups.schedule import require_config
+from manager.data.restores import requests
+from manager.data.restores.queries import is_restoring
 from manager.store.changes import Change, Create, Update
 from manager.store.state import State
 from manager.store.store import MAX_CHANGES_PER_ENTRY

@@ -35,7 +35,7 @@ from manager.api.system import System
 from manager.api.tasks import Tasks
 from manager.api.trust import Trust
 from manager.api.volumes import Volumes
-from manager.audit.log import AuditLog
+from manager.security.audit.log import AuditLog
 
 _Handler = Callable[[web.Request], Awaitable[web.StreamResponse]]
 

@@ -155,14 +155,14 @@ class _DryRun:
     def _admit(self, old: StoredObject | None, new: StoredObject | None) -> None:
         """The admission of the write. Registries are not asked: this request has no credentials for them."""
         if not self._caller.is_admin:
-            from manager.policy import admission, ownership  # noqa: PLC0415 - only with credentials
+            from manager.security.policy import admission, ownership  # noqa: PLC0415 - only with credentials
 
             with _as_refusal():
                 admission.check_write(ownership.Ownership(self._state, self._caller), old, new)
 
     def _with_network_ids(self, spec: ServiceSpec) -> ServiceSpec:
         if not self._caller.is_admin:
-            from manager.policy import admission  # noqa: PLC0415 - only with credentials
+            from manager.security.policy import admission  # noqa: PLC0415 - only with credentials
 
             with _as_refusal():
                 admission.check_network_references(self._actual, self._caller, spec)

@@ -22,7 +22,6 @@ from common.model.node import ManagerStatus, NodeState, Reachability
 from common.pki.lock import Lock
 from common.pki.tokens import new_token
 from common.system.clock import Clock
-from manager.access.credentials import rotation_warnings
 from manager.api.client_store import ClientStore, state_of
 from manager.api.interfaces import LocalState, SwarmNode
 from manager.api.manager_access import has_leader, manager_of, swarm_exists
@@ -39,6 +38,7 @@ from manager.api.services import until
 from manager.api.version_check import out_of_sequence
 from manager.ca.removed_nodes import longest_life
 from manager.ca.root_request import requests_rotation, rotated_root, without_signing_key
+from manager.security.access.credentials import rotation_warnings
 from manager.store.changes import Update
 from manager.store.state import State
 

@@ -1,7 +1,7 @@
 """``POST /swarmd/restores/swarm``: creates a swarm from a backup, on a node outside any swarm.
 
 It reads the manifest and the state, loads the images, and only then creates the swarm. Until that last step the request
-can simply be repeated; afterwards the leader restores the volumes (``manager.restores``).
+can simply be repeated; afterwards the leader restores the volumes (``manager.data.restores``).
 """
 
 import asyncio
@@ -52,10 +52,10 @@ from manager.api.parse.cluster_spec import parse_init_request
 from manager.api.parse.raw import body_object
 from manager.api.restores import parse_decisions
 from manager.api.snapshots import SAVED_BYTES_MAX, read_saved, saved_state
-from manager.backups.records import LATEST, record_of
 from manager.ca.removed_nodes import with_removed_node
-from manager.restores.requests import Decisions
-from manager.restores.swarm_state import SwarmSource, restored_objects, swarm_warnings
+from manager.data.backups.records import LATEST, record_of
+from manager.data.restores.requests import Decisions
+from manager.data.restores.swarm_state import SwarmSource, restored_objects, swarm_warnings
 from manager.store.snapshot import Copies, pack_snapshot
 from manager.store.state import State
 

@@ -15,7 +15,7 @@ from manager.api.manager_access import has_leader
 from manager.api.parse import no_effect
 from manager.api.render.cluster import render_cluster_info
 from manager.api.render.system import render_info, render_version
-from manager.audit.log import AuditLog
+from manager.security.audit.log import AuditLog
 
 CLASSIC_BUILDER = "1"
 """Never "2": Docker's command line would then require BuildKit."""

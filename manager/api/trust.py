@@ -27,7 +27,6 @@ from common.model.access import Credential, TrustRule, TrustSpec
 from common.model.engine_json import parse, render
 from common.model.fields import called
 from common.system.clock import Clock
-from manager.access import ci_jobs, trust_rules
 from manager.api.access import issued, signed
 from manager.api.client_store import LOCAL_AUTHOR, ClientStore
 from manager.api.interfaces import SwarmNode
@@ -36,13 +35,14 @@ from manager.api.parse.raw import body_object
 from manager.api.rollouts import require_feature
 from manager.api.version_check import update_in_sequence
 from manager.ca.roots import ca_cluster
+from manager.security.access import ci_jobs, trust_rules
 from manager.store.changes import Change, Create, Update
 from manager.store.state import State
 from manager.store.store import Store
 
 if TYPE_CHECKING:
-    from manager.access.identity_token import IdentityToken
-    from manager.access.issuer_keys import IssuerKeys
+    from manager.security.access.identity_token import IdentityToken
+    from manager.security.access.issuer_keys import IssuerKeys
 
 LOGIN_BYTES_MAX: Final = 32 * 1024
 LOGIN_ATTEMPTS_MAX: Final = 10
@@ -84,7 +84,7 @@ class Trust:
         wanted = parse(TrustSpec, body_object(await read_json(request)), "TrustSpec")
         spec = trust_rules.checked_spec(wanted, ca_cluster(store.state).id)
         if spec.issuer_ca:
-            from manager.access.issuer_keys import tls_context  # noqa: PLC0415 - slow to load
+            from manager.security.access.issuer_keys import tls_context  # noqa: PLC0415 - slow to load
 
             tls_context(spec.issuer_ca)
         creator = caller_of(request).name or LOCAL_AUTHOR
@@ -148,7 +148,7 @@ class Trust:
         self, request: web.Request, state: State, wanted: _LoginRequest
     ) -> "tuple[IdentityToken, TrustRule]":
         """The rule is chosen first, because it says how to fetch the keys. Only a verified token learns the result."""
-        from manager.access.identity_token import parse_token  # noqa: PLC0415 - slow to load
+        from manager.security.access.identity_token import parse_token  # noqa: PLC0415 - slow to load
 
         token = parse_token(wanted.token)
         rules = [rule for rule in state.trust_rules.values() if rule.spec.issuer == token.issuer]
@@ -179,7 +179,7 @@ class Trust:
 
     @cached_property
     def _keys(self) -> "IssuerKeys":
-        from manager.access.issuer_keys import IssuerKeys  # noqa: PLC0415 - slow to load
+        from manager.security.access.issuer_keys import IssuerKeys  # noqa: PLC0415 - slow to load
 
         return IssuerKeys(self._clock)
 

@@ -21,12 +21,18 @@ from manager.api.client_store import ClientStore, state_of
 from manager.api.interfaces import SwarmNode
 from manager.api.parse.raw import body_object
 from manager.api.version_check import update_in_sequence
+from manager.data.moves import requests, transitions
+from manager.data.volumes.claims import (
+    active_move,
+    host_of,
+    live_users,
+    name_of_node,
+    tracks_volumes,
+)
+from manager.data.volumes.problems import copy_state, services_of
+from manager.data.volumes.warnings import service_warnings
 from manager.store.changes import Change, Delete
 from manager.store.state import State
-from manager.volume_moves import requests, transitions
-from manager.volumes.claims import active_move, host_of, live_users, name_of_node, tracks_volumes
-from manager.volumes.problems import copy_state, services_of
-from manager.volumes.warnings import service_warnings
 
 LISTED_MAX: Final = 100_000
 """Copies in one response."""

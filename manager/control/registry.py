@@ -10,8 +10,11 @@ from common.system.clock import Clock
 from manager.allocator.loop import AllocatorLoop
 from manager.allocator.network_loop import NetworkLoop
 from manager.allocator.node_numbers import NodeNumberLoop
-from manager.backups.loops import BackupPartLoop, BackupScheduleLoop
 from manager.control.loop import Loop, run_together
+from manager.data.backups.loops import BackupPartLoop, BackupScheduleLoop
+from manager.data.moves.loops import EvacuationLoop, GatheringLoop, MoveLoop
+from manager.data.restores.loop import RestoreLoop
+from manager.data.volumes.loops import AdoptionLoop, CopyLoop
 from manager.one_off.loop import OneOffLoop
 from manager.orchestrator.loops import (
     AttachmentTaskLoop,
@@ -23,12 +26,9 @@ from manager.orchestrator.loops import (
 )
 from manager.orchestrator.service_loop import ServiceLoop
 from manager.rebalance.loop import RebalanceLoop
-from manager.restores.loop import RestoreLoop
 from manager.scheduler.loop import run_scheduler
 from manager.stacks.loop import ReleaseLoop
 from manager.store.store import Store
-from manager.volume_moves.loops import EvacuationLoop, GatheringLoop, MoveLoop
-from manager.volumes.loops import AdoptionLoop, CopyLoop
 
 
 async def run_loops(store: Store, clock: Clock, rng: random.Random) -> Never:

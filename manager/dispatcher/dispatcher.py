@@ -27,6 +27,7 @@ from common.protocol.messages import (
     TaskReport,
 )
 from common.system.clock import Clock
+from manager.data.volumes.assignments import affected_nodes
 from manager.dispatcher.assignments.network_records import RecordTable, Touched
 from manager.dispatcher.endpoint_drain import EndpointDrain
 from manager.dispatcher.leadership_check import LeadershipCheck
@@ -46,7 +47,6 @@ from manager.store.state import State
 from manager.store.store import Store
 from manager.store.watch import Changed, Watch, WatchLaggedError
 from manager.subscriptions import Subscriptions
-from manager.volumes.assignments import affected_nodes
 
 REGISTER_SECONDS_MAX: Final = 10.0
 """How long an agent may take to register."""

@@ -18,11 +18,11 @@ from common.model.volume import (
 )
 from common.protocol.volume_messages import MoveReports, VolumeInventory
 from common.services.service_volumes import is_volume_name
+from manager.data.volumes.claims import live_users, may_run, tasks_mounting, tracks_volumes
 from manager.dispatcher.status_reports import TEXT_CHARS_MAX
 from manager.dispatcher.status_writer import StatusUpdate
 from manager.store.changes import Change, Create, Delete, Update
 from manager.store.state import State
-from manager.volumes.claims import live_users, may_run, tasks_mounting, tracks_volumes
 
 _TOKEN_CHARS_MAX: Final = 64
 _INHERITED: Final = Staleness(reason=StaleReason.INHERITED, since=0.0, successor="")

@@ -7,8 +7,8 @@ from common.model.access import Credential
 from common.model.cluster import Cluster
 from common.model.engine_json import rfc3339
 from common.model.node import Node, Role
-from manager.access.credentials import DAY_SECONDS, issuer_digest
 from manager.health.problem import ObjectType, Problem, hostname
+from manager.security.access.credentials import DAY_SECONDS, issuer_digest
 
 WARNING_SECONDS: Final = 14 * DAY_SECONDS
 WARNING_FRACTION: Final = 0.2

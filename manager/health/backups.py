@@ -7,8 +7,8 @@ from common.features import BACKUPS, supports
 from common.model.backup import Backup, BackupConfig, BackupOutcome
 from common.model.engine_json import rfc3339
 from common.model.node import Node, NodeState, Role
-from manager.backups.records import failures_of, newest_first
-from manager.backups.schedule import next_run
+from manager.data.backups.records import failures_of, newest_first
+from manager.data.backups.schedule import next_run
 from manager.health.problem import ObjectType, Problem, hostname
 from manager.store.state import State
 

@@ -6,6 +6,8 @@ from typing import Final
 
 from common.model.service import Service
 from common.model.volume import copy_id
+from manager.data.restores.problems import restore_problems
+from manager.data.volumes.problems import volume_problems
 from manager.health.access import api_port_problems, credential_problems
 from manager.health.addresses import AddressCheck
 from manager.health.nodes import (
@@ -18,9 +20,7 @@ from manager.health.nodes import (
 from manager.health.problem import ObjectType, Problem, natural
 from manager.health.services import ServiceCheck
 from manager.health.webhook import webhook_problems
-from manager.restores.problems import restore_problems
 from manager.store.state import State
-from manager.volumes.problems import volume_problems
 
 LISTED_PER_TYPE_MAX: Final = 500
 """Per type, so that many nodes that are down do not hide the services. All problems are counted."""

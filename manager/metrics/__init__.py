@@ -1,1 +1,1 @@
-"""Prometheus metrics, resource usage across nodes, and the webhook (README.md)."""
+"""Prometheus metrics and resource usage across nodes (README.md)."""

@@ -13,7 +13,7 @@ from common.model.task import TaskState
 from common.pki.certificate import expiry_in
 from common.services.jobs import last_success_at, pending_run
 from common.services.revisions import awaits_promotion, current_revision
-from manager.backups.last_good import last_good
+from manager.data.backups.last_good import last_good
 from manager.health.nodes import Managers
 from manager.health.survey import Survey
 from manager.metrics.exposition import Families, Labels

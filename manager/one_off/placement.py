@@ -8,10 +8,10 @@ from common.model.service import Service
 from common.model.task import Task, TaskState
 from common.services.service_volumes import NamedVolume, mounts_volumes
 from common.text.wording import and_more
+from manager.data.volumes.anchors import Anchor, Bond, anchor_of_claim, anchor_without_claim
+from manager.data.volumes.claims import is_missing, pinned_volumes, suits, user_of
+from manager.data.volumes.location import missing_text
 from manager.store.state import State
-from manager.volumes.anchors import Anchor, Bond, anchor_of_claim, anchor_without_claim
-from manager.volumes.claims import is_missing, pinned_volumes, suits, user_of
-from manager.volumes.location import missing_text
 
 
 def node_with_volumes(state: State, service: Service, model: Task) -> str:

@@ -8,6 +8,7 @@ from typing import TypeVar
 
 from common.model.service import Service
 from common.model.task import TaskSpec
+from manager.data.volumes.placed_tasks import placed_tasks, work_per_task
 from manager.orchestrator.dependencies import WaitingServices, waits_for, waits_for_update
 from manager.orchestrator.node_loss import takes_no_tasks
 from manager.orchestrator.slots import ServiceView, is_wanted
@@ -15,7 +16,6 @@ from manager.orchestrator.task_reaper import HistoryView
 from manager.store.indexes import dependencies_of
 from manager.store.state import State
 from manager.store.verdict import INLINE_TASKS_MAX, Deferred, Verdict
-from manager.volumes.placed_tasks import placed_tasks, work_per_task
 
 View = TypeVar("View", ServiceView, HistoryView)
 _NETWORK_ID = re.compile(r"[0-9a-z]{25}")

@@ -15,7 +15,7 @@ from common.model.task import Task, TaskSpec
 from common.network.host_ports import ports_at_of
 from common.services.constraints import Constraint, attribute, parse_constraints
 from common.services.volume_labels import keeps_anonymous_volumes
-from manager.volumes.location import ANYWHERE, Location
+from manager.data.volumes.location import ANYWHERE, Location
 
 REQUIREMENTS_MAX = 4096
 """The cache size."""

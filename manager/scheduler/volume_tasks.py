@@ -8,10 +8,10 @@ from common.model.service import Service
 from common.model.task import Task, TaskState
 from common.model.volume import VolumeCopy, VolumeMove
 from common.services.service_volumes import mounts_volumes, volumes_of_task
+from manager.data.volumes.location import Located, Location, Locator
 from manager.store.changes import StoredObject
 from manager.store.indexes import ObjectsByKeys
 from manager.store.state import State
-from manager.volumes.location import Located, Location, Locator
 
 VOLUME_KINDS = (Cluster, Service, VolumeCopy, VolumeMove)
 """What locations depend on, besides nodes and tasks."""

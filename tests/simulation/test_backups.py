@@ -12,8 +12,8 @@ import pytest
 from common.errors import SwarmdError
 from common.model.backup import BackupOutcome
 from common.restic.errors import Failure
-from manager.backups import transitions
-from manager.backups.records import snapshots_of
+from manager.data.backups import transitions
+from manager.data.backups.records import snapshots_of
 from tests.simulation.invariants import check_settled
 from tests.simulation.test_seeds import SETTLE_SECONDS, seeds
 from tests.simulation.test_volumes import SERVICES, Databases, Operator

@@ -9,8 +9,8 @@ from common.errors import SwarmdError
 from common.model.node import NodeState, Role
 from common.model.service import Global
 from common.model.task import Task, TaskState
-from manager.restores import requests
-from manager.restores.queries import awaits_swarm_restore, is_restoring
+from manager.data.restores import requests
+from manager.data.restores.queries import awaits_swarm_restore, is_restoring
 from tests.simulation.test_seeds import SETTLE_SECONDS, SlowAgents, seeds
 from tests.support.restoring import Saved, Swarm, restored, swarm
 

@@ -21,8 +21,8 @@ from common.model.task import Task, TaskSpec, TaskState
 from common.model.volume import MovePhase
 from common.services.jobs import pending_run
 from common.services.volume_labels import DRAIN_VOLUMES, WAIT
+from manager.data.moves import requests, transitions
 from manager.store.changes import Delete
-from manager.volume_moves import requests, transitions
 from tests.simulation.invariants import check_settled
 from tests.simulation.test_seeds import SETTLE_SECONDS, SlowAgents, seeds
 from tests.stories.volume_commands import mount_of

@@ -19,10 +19,10 @@ from common.features import SUPPORTED
 from common.model.access import ApiSettings
 from common.model.cluster import RootCa
 from common.pki.authority import new_request, new_root
-from manager.access.gate import Gate
-from manager.access.port import ApiPort, ManagerHost
 from manager.api.rulings import rulings
 from manager.api.services import until
+from manager.security.access.gate import Gate
+from manager.security.access.port import ApiPort, ManagerHost
 from manager.store.changes import Update
 from tests.support.api_swarm import NOW, ApiSwarm, api_swarm
 from tests.support.fake_swarm import NODE_ID, standing

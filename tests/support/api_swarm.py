@@ -13,7 +13,7 @@ from common.events import EventLog
 from common.model.service import Service
 from common.model.task import Task, TaskState, TaskStatus
 from manager.api import routes
-from manager.audit.log import AuditLog
+from manager.security.audit.log import AuditLog
 from manager.store.changes import Create, StoredObject
 from manager.store.store import Store
 from tests.support.api_client import Client, api_client

@@ -19,12 +19,12 @@ from common.model.volume import (
 )
 from common.protocol.volume_messages import AssignedMove, MoveReports, VolumeInventory
 from common.services.service_volumes import volumes_on_node
+from manager.data.volumes.assignments import volume_assignments
+from manager.data.volumes.claims import tracks_volumes
 from manager.dispatcher.volume_reports import inventory_updates, progress_updates
 from manager.store.state import State
 from manager.store.verdict import NewId, Verdict
 from manager.store.watch import Changed
-from manager.volumes.assignments import volume_assignments
-from manager.volumes.claims import tracks_volumes
 
 LOOK_SECONDS = 1.0
 

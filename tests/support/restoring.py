@@ -23,11 +23,11 @@ from common.model.task import Task, TaskSpec, TaskState
 from common.restic.manifest import Manifest
 from common.services.service_volumes import volumes_on_node
 from manager.control.loop import run_loop
+from manager.data.restores import requests
+from manager.data.restores.assignments import restore_assignments
+from manager.data.restores.queries import swarm_restore
+from manager.data.restores.swarm_state import SwarmSource, restored_objects
 from manager.dispatcher.restore_reports import restore_updates
-from manager.restores import requests
-from manager.restores.assignments import restore_assignments
-from manager.restores.queries import swarm_restore
-from manager.restores.swarm_state import SwarmSource, restored_objects
 from manager.store.changes import Create, Delete, Update
 from manager.store.snapshot import Copies, pack_snapshot, unpack_snapshot
 from manager.store.state import State

@@ -20,7 +20,7 @@ from common.model.stack import STACK_LABEL
 from common.model.volume import VolumeCopy, VolumeFacts, VolumeMove, VolumeUser, copy_id
 from common.protocol.messages import LogLine
 from manager.api.rulings import rulings
-from manager.policy.scope import on_node
+from manager.security.policy.scope import on_node
 from manager.store.changes import Update
 from tests.support.api_client import Client
 from tests.support.api_swarm import NOW, ApiSwarm, Json, api_swarm, task_of

@@ -20,6 +20,7 @@ from common.services.revisions import current_revision, is_under_way, is_unfinis
 from manager.api.rollouts import acted, changes_of
 from manager.control.loop import run_loop
 from manager.control.registry import run_loops
+from manager.data.moves.drains import with_spec
 from manager.orchestrator import transitions
 from manager.orchestrator.spec_changes import image_of
 from manager.store.changes import Create, Delete, ObserveTask, Update
@@ -27,7 +28,6 @@ from manager.store.state import State
 from manager.store.store import Store, memory_store
 from manager.store.verdict import NewId, Verdict
 from manager.store.watch import Changed
-from manager.volume_moves.drains import with_spec
 from tests.support.builders import node
 from tests.support.fake_clock import FakeClock
 from tests.support.fake_disks import FakeDisks

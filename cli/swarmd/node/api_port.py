@@ -30,8 +30,8 @@ def _is_needed(cluster: Cluster | None, node_id: str) -> bool:
 
 
 async def _serve(manager: Manager, membership: Membership, api: LocalApi, clock: Clock) -> None:
-    from manager.access.gate import Gate  # noqa: PLC0415 - only with an open port
-    from manager.access.port import ApiPort, ManagerHost  # noqa: PLC0415
+    from manager.security.access.gate import Gate  # noqa: PLC0415 - only with an open port
+    from manager.security.access.port import ApiPort, ManagerHost  # noqa: PLC0415
 
     applications = await asyncio.shield(api.applications)
     host = ManagerHost(

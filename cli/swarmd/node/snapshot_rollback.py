@@ -15,9 +15,9 @@ from common.errors import ConflictError, InvalidInputError
 from common.model.cluster import DEFAULT_CERT_EXPIRY_SECONDS, Cluster
 from common.model.node import Availability
 from common.pki.lock import Lock
+from manager.data.restores.rolled_back_state import rolled_back_objects
 from manager.features import downgrade_refusal
 from manager.raft.replicated_log import ReplicatedLog
-from manager.restores.rolled_back_state import rolled_back_objects
 from manager.store.snapshot import Copies, pack_snapshot, unpack_snapshot
 from manager.store.state import State
 

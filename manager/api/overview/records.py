@@ -17,7 +17,7 @@ from manager.health.slots import is_down, why_unreachable
 from manager.orchestrator.node_loss import why_not_replaced
 from manager.orchestrator.slots import has_ended, has_failed, is_running, is_wanted
 from manager.orchestrator.spec_changes import image_of
-from manager.policy.ownership import stack_of
+from manager.security.policy.ownership import stack_of
 from manager.store.state import State
 
 RECENT_REVISIONS: Final = 3

@@ -5,12 +5,12 @@ from typing import Any
 from common.model.backup import Backup, BackupConfig, BackupOutcome, BackupPart, BackupPhase
 from common.model.engine_json import render, rfc3339
 from common.restic.storage import public_location
-from manager.backups.coverage import excluded_mounts
-from manager.backups.last_good import last_good
-from manager.backups.records import failures_of, newest_first
-from manager.backups.transitions import volume_results
+from manager.data.backups.coverage import excluded_mounts
+from manager.data.backups.last_good import last_good
+from manager.data.backups.records import failures_of, newest_first
+from manager.data.backups.transitions import volume_results
+from manager.data.volumes.claims import name_of_node
 from manager.store.state import State
-from manager.volumes.claims import name_of_node
 
 Json = dict[str, Any]
 

@@ -5,9 +5,9 @@ from typing import Any
 from common.model.engine_json import rfc3339
 from common.model.restore import Restore, RestorePhase, RestoreStage, VolumeRestore
 from common.restic.storage import public_location
-from manager.restores.missing_images import missing_images
+from manager.data.restores.missing_images import missing_images
+from manager.data.volumes.claims import name_of_node
 from manager.store.state import State
-from manager.volumes.claims import name_of_node
 
 
 def render_restore(state: State, restore: Restore) -> dict[str, Any]:

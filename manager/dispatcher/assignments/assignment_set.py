@@ -14,6 +14,9 @@ from common.protocol.messages import (
     TaskReport,
 )
 from common.protocol.volume_messages import PROTOCOL_OF_VOLUMES, VolumeAssignments
+from manager.data.restores.assignments import restore_assignments
+from manager.data.volumes.assignments import volume_assignments
+from manager.data.volumes.claims import tracks_volumes
 from manager.dispatcher.assignments.dependencies import Dependencies, find_in, needs_among
 from manager.dispatcher.assignments.diffs import DependencyDiff, RecordDiff
 from manager.dispatcher.assignments.network_records import Before, RecordTable, networks_of_task
@@ -30,10 +33,7 @@ from manager.dispatcher.assignments.tasks import (
     with_default_log_driver,
 )
 from manager.dispatcher.drain_rounds import AcknowledgedRounds
-from manager.restores.assignments import restore_assignments
 from manager.store.state import State
-from manager.volumes.assignments import volume_assignments
-from manager.volumes.claims import tracks_volumes
 
 if TYPE_CHECKING:
     from manager.dispatcher.assignments.backup_parts import PartAssigner

@@ -24,10 +24,10 @@ asyncio.run(assemble())
 print(*sys.modules)
 """
 LOADED_ON_FIRST_USE = {
-    "manager.api.overview", "manager.api.audit", "manager.audit.reading",
+    "manager.api.overview", "manager.api.audit", "manager.security.audit.reading",
     "prometheus_client", "manager.metrics", "common.metrics.reports", "worker.metrics.monitor",
-    "manager.api.backups", "manager.backups.runner", "manager.backups.transitions", "manager.health.backups",
-    "jwt", "manager.access.identity_token", "manager.access.issuer_keys",
+    "manager.api.backups", "manager.data.backups.runner", "manager.data.backups.transitions", "manager.health.backups",
+    "jwt", "manager.security.access.identity_token", "manager.security.access.issuer_keys",
     "google.protobuf", "grpclib", "h2", "worker.api.buildkit.control", "worker.api.buildkit.session",
     "worker.volumes.moves.source", "worker.volumes.moves.target", "worker.volumes.transfer.session", "xxhash",
     "pyroute2", "yaml", "cli.swarmd.node.snapshot_rollback",

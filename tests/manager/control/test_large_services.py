@@ -15,6 +15,9 @@ from common.model.service import ReplicatedJob, Service
 from common.model.task import NetworkAttachment, Task, TaskSpec, TaskState, TaskStatus
 from common.model.volume import VolumeUser
 from common.protocol.network_records import EndpointRecord
+from manager.data.volumes import adoption
+from manager.data.volumes.loops import AdoptionLoop
+from manager.data.volumes.placed_tasks import placed_tasks
 from manager.dispatcher.assignments.diffs import split_records
 from manager.dispatcher.assignments.network_records import RecordTable
 from manager.dispatcher.assignments.tasks import complete_messages
@@ -27,9 +30,6 @@ from manager.store.changes import AllocateTask, Create
 from manager.store.state import TRACKED_TASKS_MAX
 from manager.store.verdict import INLINE_TASKS_MAX, Deferred, Verdict
 from manager.store.watch import Changed
-from manager.volumes import adoption
-from manager.volumes.loops import AdoptionLoop
-from manager.volumes.placed_tasks import placed_tasks
 from tests.manager.control.test_loop import Probe, create, running
 from tests.support.builders import NOW, network, node, numbered_ids, service, state_of, task
 from tests.support.state_files import load

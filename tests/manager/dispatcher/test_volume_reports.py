@@ -14,8 +14,8 @@ from common.model.volume import (
     VolumeMove,
 )
 from common.protocol.volume_messages import MoveReports, VolumeInventory
+from manager.data.volumes.assignments import is_moving_to, volume_assignments
 from manager.dispatcher.volume_reports import inventory_updates, progress_updates
-from manager.volumes.assignments import is_moving_to, volume_assignments
 from tests.support.builders import applied, node, state_of, task
 from tests.support.volume_builders import DB, copy, mounting, tracking
 

@@ -1,0 +1,1 @@
+"""Users' data: volumes, their moves between nodes, backups and restores."""

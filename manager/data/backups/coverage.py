@@ -1,0 +1,157 @@
+"""Which volumes a backup includes, and which mounts it leaves out. Pure."""
+
+from collections.abc import Iterator
+from dataclasses import dataclass
+from typing import Final
+
+from common.model.backup import VolumeBackup
+from common.model.container_spec import Mount, MountType
+from common.model.node import NodeState
+from common.model.service import Service
+from common.model.volume import VolumeCopy
+from common.restic.layout import series_name
+from common.services.backup_labels import is_backed_up
+from common.services.service_volumes import (
+    NamedVolume,
+    depends_on_task,
+    mounts_volumes,
+    slot_of_volume,
+    volumes_of_service,
+    volumes_of_task,
+)
+from manager.data.volumes.claims import (
+    follows_volumes,
+    has_had_container,
+    has_options,
+    host_of,
+    live_users,
+    may_run,
+    name_of_node,
+)
+from manager.data.volumes.node_volumes import node_volumes
+from manager.store.state import State
+
+VOLUMES_MAX: Final = 2_000
+"""In one backup, so that its record fits into a Raft entry."""
+
+_Place = tuple[str, str]
+"""The name of a volume, and the id of its node."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Excluded:
+    """A mount whose data no backup has."""
+
+    service: str
+    source: str
+    target: str
+    reason: str
+
+
+def covered_volumes(state: State) -> list[VolumeBackup]:
+    """The volumes that a backup started now has to save, without results."""
+    services: dict[_Place, set[str]] = {}
+    for place, service in (*_from_copies(state), *_from_tasks(state), *_named_after_nodes(state)):
+        services.setdefault(place, set()).add(service.spec.name)
+    found = (_volume(state, *place, names) for place, names in sorted(services.items()))
+    return [volume for volume in found if volume is not None]
+
+
+def excluded_mounts(state: State) -> list[Excluded]:
+    """The mounts of services with data that backups leave out."""
+    return [
+        Excluded(service=service.spec.name, source=mount.source, target=mount.target, reason=reason)
+        for service in sorted(state.services.values(), key=lambda one: one.spec.name)
+        if (container := service.spec.task_template.container_spec) is not None
+        for mount in container.mounts
+        if (reason := _why_excluded(state, service, mount))
+    ]
+
+
+def _is_included(service: Service, volume: NamedVolume) -> bool:
+    if volume.options_digest or (service.job_status is not None and service.job_status.one_off):
+        return False
+    return is_backed_up(service.spec.labels, volume.labels)
+
+
+def _from_copies(state: State) -> Iterator[tuple[_Place, Service]]:
+    """Also finds the volumes of services that have no task now."""
+    for copy in state.copies.values():
+        if not copy.is_created:
+            continue
+        place = copy.name, copy.node_id
+        users = [*live_users(state, copy)]
+        for user in users:
+            if _is_included(user.service, user.volume):
+                yield place, user.service
+        node = state.nodes.get(copy.node_id)
+        if node is not None and node.status.state is not NodeState.DOWN:
+            yield from (
+                (place, service)
+                for service in _unpinned_users(state, copy, {one.service.id for one in users})
+            )
+
+
+def _unpinned_users(state: State, copy: VolumeCopy, pinned: set[str]) -> Iterator[Service]:
+    for service in state.volumes.services_mounting(copy.name):
+        if service.id in pinned:
+            continue
+        for volume in volumes_of_service(service, slot_of_volume(service, copy.name) or 1):
+            is_pinned = follows_volumes(service) and volume.is_pinned
+            if volume.name == copy.name and not is_pinned and _is_included(service, volume):
+                yield service
+
+
+def _from_tasks(state: State) -> Iterator[tuple[_Place, Service]]:
+    """Also finds volumes that their node has not reported: it is too old, or has only just created them."""
+    for service in state.services.values():
+        if not mounts_volumes(service.spec.task_template):
+            continue
+        for task in state.tasks_of_service(service.id):
+            has_claims = not may_run(task) and follows_volumes(service)
+            if has_claims or task.node_id not in state.nodes or not has_had_container(task):
+                continue
+            for volume in volumes_of_task(task):
+                exists = may_run(task) or state.volumes.copy(volume.name, task.node_id)
+                if exists and _is_included(service, volume):
+                    yield (volume.name, task.node_id), service
+
+
+def _named_after_nodes(state: State) -> Iterator[tuple[_Place, Service]]:
+    for found in node_volumes(state):
+        if _is_included(found.service, found.mount):
+            yield (found.name, found.node_id), found.service
+
+
+def _volume(state: State, name: str, node_id: str, services: set[str]) -> VolumeBackup | None:
+    copy = state.volumes.copy(name, node_id)
+    if copy is not None and (copy.stale or has_options(copy)):
+        return None
+    users = copy.users if copy else ()
+    return VolumeBackup(
+        name=name,
+        series=series_name(name, f"{users[0].service}.{users[0].slot}" if users else node_id),
+        node_id=node_id,
+        node_name=host_of(state, copy) if copy else name_of_node(state, node_id),
+        users=users,
+        services=tuple(sorted(services)),
+    )
+
+
+def _why_excluded(state: State, service: Service, mount: Mount) -> str:
+    if mount.type is MountType.BIND:
+        return "bind mount"
+    if mount.type is not MountType.VOLUME:
+        return ""
+    options = mount.volume_options
+    driver = options.driver_config if options else None
+    reasons = {
+        "anonymous volume": not mount.source,
+        "excluded by label": not is_backed_up(
+            service.spec.labels, options.labels if options else {}
+        ),
+        "its name depends on the task": depends_on_task(mount.source),
+        "volume with driver options": bool(driver and driver.options)
+        or any(map(has_options, state.volumes.named(mount.source))),
+    }
+    return next((reason for reason, applies in reasons.items() if applies), "")

@@ -1,0 +1,125 @@
+"""Decides which backups expire, and which restic snapshots are then removed. Pure."""
+
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
+from datetime import datetime
+from typing import Final, Protocol
+
+from common.model.backup import Backup, BackupOutcome, BackupSpec, Retention
+from common.restic.manifest import backup_tag
+from common.services.schedule import time_zone
+from manager.data.backups.records import newest_first, snapshots_of
+from manager.store.state import State
+
+BACKUPS_MAX: Final = 1_000
+"""Restorable backups of a swarm. Each has a record in the store."""
+KEEP_MAX: Final = 200
+"""The largest value of a ``--keep`` option."""
+FAILED_KEPT: Final = 10
+"""Records of failed backups."""
+ORPHAN_SECONDS: Final = 7 * 24 * 3600.0
+"""The age from which a snapshot of an unknown backup is removed. A younger one may be of a copy of this swarm."""
+
+_PERIODS: Final[dict[str, Callable[[datetime], object]]] = {
+    "daily": lambda moment: moment.date(),
+    "weekly": lambda moment: moment.isocalendar()[:2],
+    "monthly": lambda moment: (moment.year, moment.month),
+}
+
+
+class Snapshot(Protocol):
+    """A restic snapshot."""
+
+    @property
+    def id(self) -> str:
+        """Its complete id."""
+        ...
+
+    @property
+    def time(self) -> float:
+        """When it was started."""
+        ...
+
+    @property
+    def tags(self) -> tuple[str, ...]:
+        """Its tags."""
+        ...
+
+
+def expiring(state: State, spec: BackupSpec) -> list[Backup]:
+    """The backups that expire now. Partial backups never displace complete ones, or the last snapshot of a volume."""
+    backups = newest_first(state)
+    restorable = [backup for backup in backups if backup.is_restorable]
+    complete = [backup for backup in restorable if backup.outcome is BackupOutcome.COMPLETE]
+    failed = [backup for backup in backups if backup.outcome is BackupOutcome.FAILED]
+    kept = {
+        *_kept_by_policy(restorable, spec),
+        *_kept_by_policy(complete, spec),
+        *_last_of_volumes(state, restorable),
+        *(backup.id for backup in failed[:FAILED_KEPT]),
+    }
+    return [backup for backup in backups if backup.id not in kept and not backup.is_active]
+
+
+def series_to_clean(state: State) -> list[str]:
+    """The repositories of volumes that may have snapshots to remove."""
+    return sorted(
+        {
+            volume.series
+            for backup in state.backups.values()
+            if backup.is_active or not backup.is_restorable or backup.retention_error
+            for volume in backup.volumes
+        }
+    )
+
+
+class Garbage:
+    """Finds snapshots that no backup needs: those of expired and failed backups, and first passes."""
+
+    def __init__(self, backups: Collection[Backup], now: float) -> None:
+        # Also those whose manifest has disappeared: it may come back, and restic alone can restore their volumes.
+        kept = (one for one in backups if one.snapshot_id and not one.is_expired)
+        self._needed = {pair for one in kept for pair in snapshots_of(one)}
+        self._known = {backup_tag(backup.id) for backup in backups}
+        self._expired = {pair for one in backups if one.is_expired for pair in snapshots_of(one)}
+        self._now = now
+
+    def among(self, series: str, snapshots: Iterable[Snapshot]) -> list[str]:
+        """The ids to remove from a repository. Snapshots that swarmd has not written stay."""
+        return [
+            snapshot.id
+            for snapshot in snapshots
+            if (series, snapshot.id) not in self._needed
+            and ((series, snapshot.id) in self._expired or self._is_left_over(snapshot))
+        ]
+
+    def _is_left_over(self, snapshot: Snapshot) -> bool:
+        tags = [tag for tag in snapshot.tags if tag.startswith(backup_tag(""))]
+        is_old = snapshot.time < self._now - ORPHAN_SECONDS
+        return bool(tags) and (is_old or not self._known.isdisjoint(tags))
+
+
+def _kept_by_policy(backups: Sequence[Backup], spec: BackupSpec) -> Iterator[str]:
+    """As ``restic forget``: the newest backup of each of the last periods that have one."""
+    policy = spec.retention
+    yield from (one.id for one in (backups if policy == Retention() else backups[: policy.last]))
+    zone = time_zone(spec.timezone, "--timezone")
+    for name, period_of in _PERIODS.items():
+        newest: dict[object, str] = {}
+        for backup in backups:
+            newest.setdefault(period_of(datetime.fromtimestamp(backup.started_at, zone)), backup.id)
+        yield from [*newest.values()][: getattr(policy, name)]
+
+
+def _last_of_volumes(state: State, backups: Sequence[Backup]) -> Iterator[str]:
+    """For the volumes of the newest backup, and for those that outlive their service, as after ``stack rm``."""
+    current = {volume.series for backup in backups[:1] for volume in backup.volumes}
+    seen: set[str] = set()
+    for backup in backups:
+        for volume in backup.volumes:
+            if volume.error or volume.series in seen:
+                continue
+            seen.add(volume.series)
+            copy = state.volumes.copy(volume.name, volume.node_id)
+            is_left = copy is not None and not state.volumes.services_mounting(volume.name)
+            if volume.series in current or is_left:
+                yield backup.id

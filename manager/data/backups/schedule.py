@@ -1,0 +1,71 @@
+"""Starts backups: on request, and by the schedule. Pure."""
+
+from dataclasses import replace
+from typing import Final
+
+from common.errors import ConflictError
+from common.model.backup import Backup, BackupConfig, BackupSpec
+from common.services.schedule import next_cron_instant
+from manager.data.restores.queries import awaits_swarm_restore
+from manager.store.changes import Change, Create, Update
+from manager.store.state import State
+from manager.store.verdict import NewId, Verdict
+
+_NAMES: Final = ("--schedule", "--timezone")
+
+
+def next_run(spec: BackupSpec, after: float) -> float:
+    """The next instant of the schedule; 0.0 without one.
+
+    Raises:
+        ValueError: the expression or the time zone is invalid.
+    """
+    return next_cron_instant(spec.schedule, spec.timezone, after, _NAMES) if spec.schedule else 0.0
+
+
+def require_config(state: State) -> BackupConfig:
+    """The settings.
+
+    Raises:
+        ConflictError: there are none.
+    """
+    config = state.backup.config()
+    if config is None:
+        raise ConflictError("backups are not configured", hint="run `swarmctl backup configure`")
+    return config
+
+
+def obstacle(state: State) -> str:
+    """Why no backup can start now; "" if one can."""
+    if (active := state.backup.active()) is not None:
+        return f"backup {active.id} is still running"
+    if awaits_swarm_restore(state):
+        return "the restore of this swarm is not complete"
+    return ""
+
+
+def start(
+    config: BackupConfig, backup_id: str, now: float, *, is_scheduled: bool = False
+) -> tuple[Change, ...]:
+    """Starts a backup. It updates the settings, so that of two concurrent ones only one starts."""
+    backup = Backup(
+        id=backup_id,
+        repository=config.spec.repository,
+        started_at=now,
+        phase_at=now,
+        is_scheduled=is_scheduled,
+    )
+    return Create(object=backup), Update(object=config)
+
+
+def start_when_due(state: State, now: float, new_id: NewId) -> Verdict:
+    """Instants that passed without a leader, or during another backup, result in one backup."""
+    config = state.backup.config()
+    if config is None or config.is_paused or not config.next_run_at:
+        return Verdict()
+    if now < config.next_run_at:
+        return Verdict(look_again_at=config.next_run_at)
+    if obstacle(state):
+        return Verdict(look_again_at=now + 60)
+    config = replace(config, next_run_at=next_run(config.spec, now))
+    return Verdict(changes=start(config, new_id(), now, is_scheduled=True))

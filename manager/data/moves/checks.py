@@ -1,0 +1,90 @@
+"""Whether a node can take the tasks of a group of volumes."""
+
+from collections.abc import Collection, Iterator
+from dataclasses import replace
+
+from common.model.node import Node, NodeState
+from common.model.service import Service
+from common.model.task import TaskState
+from common.network.host_ports import ports_at_of
+from common.services.jobs import slot_count
+from manager.data.volumes.claims import (
+    may_run,
+)
+from manager.data.volumes.groups import VolumeGroup, group_of, suits_all
+from manager.data.volumes.obstacles import unsuitable_target
+from manager.scheduler.filters import all_filters
+from manager.scheduler.node_load import NodeLoad
+from manager.scheduler.requirements import Requirement, requirement_from
+from manager.store.state import State
+
+
+def target_obstacle(
+    state: State, group: VolumeGroup, target: Node, staying: Collection[str] = ()
+) -> str:
+    """Why the target cannot take the group's tasks; "" if it can. Those of ``staying`` services do not count."""
+    if why := unsuitable_target(target):
+        return why
+    for service in group.services:
+        if service.spec.name not in staying and not suits_all((service,), target):
+            return f"the constraints of service {service.spec.name} exclude it"
+    return _lack_of_room(state, group, target, staying)
+
+
+def why_not_ready(node: Node) -> str:
+    """The state of a node that is not ready; "" for one that is."""
+    state = node.status.state
+    return "" if state is NodeState.READY else f"it is {state.value}"
+
+
+def _lack_of_room(state: State, group: VolumeGroup, target: Node, staying: Collection[str]) -> str:
+    load, counts = NodeLoad(target.id), dict[str, int]()
+    load.set_node(_as_ready(target))
+    for task in filter(may_run, state.tasks_of_node(target.id)):
+        ports = (*task.ports, *ports_at_of(task.spec))
+        load.take(requirement_from(task.spec, ports), task.generic_resources)
+        if task.desired_state <= TaskState.RUNNING:
+            counts[task.service_id] = counts.get(task.service_id, 0) + 1
+    for service, is_ours in _arriving(state, group, target, staying):
+        requirement = _requirement(service)
+        for check in all_filters(requirement, {load: counts.get(service.id, 0)}) if is_ours else ():
+            if not check.room(load):
+                return f"service {service.spec.name} does not fit ({check.details([load])})"
+        load.take(requirement, load.claim(requirement, ()) if is_ours else ())
+        counts[service.id] = counts.get(service.id, 0) + 1
+    return ""
+
+
+def _as_ready(node: Node) -> Node:
+    """The state of the node is checked separately: a change of leader does not cancel a move."""
+    return replace(node, status=replace(node.status, state=NodeState.READY))
+
+
+def _arriving(
+    state: State, group: VolumeGroup, target: Node, staying: Collection[str]
+) -> Iterator[tuple[Service, bool]]:
+    """The service of each task that will need room: of moves that have stopped their users, then of this group."""
+    for move in state.volumes.moves_of_node(target.id):
+        first = state.volumes.copy(move.volumes[0], move.source_id)
+        is_arriving = move.stops_users and move.target_id == target.id
+        if is_arriving and first is not None and first not in group.copies:
+            yield from ((one, False) for one in _with_tasks(group_of(state, first), move.staying))
+    yield from ((one, True) for one in _with_tasks(group, staying))
+
+
+def _with_tasks(group: VolumeGroup, staying: Collection[str]) -> Iterator[Service]:
+    left: dict[str, int] = {}
+    active = {
+        (user.service.id, user.slot): user.service for user in group.users if not user.is_dormant
+    }
+    for service in active.values():
+        count = left.get(service.id, slot_count(service.spec.mode) or 0)
+        left[service.id] = count - 1
+        if count > 0 and service.spec.name not in staying:
+            yield service
+
+
+def _requirement(service: Service) -> Requirement:
+    spec = service.spec.task_template
+    ports = (*service.endpoint.ports, *ports_at_of(spec))
+    return requirement_from(spec, ports, joins=bool(service.endpoint.virtual_ips))

@@ -1,0 +1,50 @@
+"""What a change of a node's availability does to its volumes."""
+
+from dataclasses import replace
+from itertools import islice
+
+from common.labels.table import DRAIN_DEADLINE
+from common.model.node import Availability, Node, NodeSpec, NodeState, node_name
+from common.model.volume import MoveCause
+from common.services.volume_labels import DRAIN_VOLUMES, leaves_volumes
+from common.text.wording import and_more
+from manager.data.moves.planner import can_use_other_copies, plan
+from manager.data.volumes.claims import is_evacuated
+from manager.data.volumes.groups import groups_on
+from manager.data.volumes.warnings import WARNINGS_MAX, abandonment_warnings
+from manager.store.state import State
+
+_OF_ONE_DRAIN = (DRAIN_VOLUMES, DRAIN_DEADLINE.name)
+"""Labels that are removed when the drain ends."""
+
+
+def with_spec(node: Node, spec: NodeSpec, now: float, *, abandons: bool = False) -> Node:
+    """The node after a user's update.
+
+    Only a drain that starts while the node is down, or one that ``abandons``, gives up its volumes: a node that fails
+    during a drain keeps them.
+    """
+    was_drained = node.spec.availability is Availability.DRAIN
+    if spec.availability is not Availability.DRAIN:
+        labels = {key: text for key, text in spec.labels.items() if key not in _OF_ONE_DRAIN}
+        spec = replace(spec, labels=labels) if was_drained else spec
+        return replace(node, spec=spec, has_abandoned_volumes=False, drained_at=0.0)
+    gives_up = node.status.state is NodeState.DOWN and (abandons or not was_drained)
+    has_abandoned = (node.has_abandoned_volumes or gives_up) and not leaves_volumes(spec.labels)
+    since = (node.drained_at or node.updated_at) if was_drained else now
+    return replace(node, spec=spec, has_abandoned_volumes=has_abandoned, drained_at=since)
+
+
+def drain_warnings(state: State, old: Node, new: Node, now: float) -> list[str]:
+    """The data that tasks will not take with them."""
+    if new.has_abandoned_volumes:
+        return [] if old.has_abandoned_volumes else abandonment_warnings(state, new)
+    if not is_evacuated(new) or is_evacuated(old):
+        return []
+    spread = (group for group in groups_on(state, new.id) if can_use_other_copies(group))
+    return [
+        f"volume {and_more(group.names)} stays on {node_name(new)}: "
+        f"{and_more([one.spec.name for one in group.services])} will use the copies of other nodes"
+        for group in islice(spread, WARNINGS_MAX)
+        if plan(state, group, MoveCause.DRAIN, now).leaves_data
+    ]

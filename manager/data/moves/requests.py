@@ -1,0 +1,207 @@
+"""What users ask for: move a volume, or choose the copy that services use."""
+
+from collections.abc import Collection, Iterator
+from dataclasses import replace
+
+from common.errors import ConflictError, InvalidInputError, NotFoundError
+from common.model.node import Node, node_name
+from common.model.volume import MoveCause, Staleness, StaleReason, VolumeCopy, VolumeUser, copy_id
+from common.services.service_volumes import slot_of_volume, volumes_of_service
+from common.text.wording import and_more
+from manager.data.moves import transitions
+from manager.data.moves.planner import obstacle_to_move
+from manager.data.volumes.claims import (
+    has_data,
+    has_disappeared,
+    has_options,
+    host_of,
+    is_outdated,
+    is_single,
+    live_users,
+    may_run,
+    pinned_volume,
+    suits,
+    tasks_mounting,
+    user_of,
+)
+from manager.data.volumes.groups import group_of
+from manager.store.changes import Change, Create, Update
+from manager.store.state import State
+
+
+def source_of_move(state: State, name: str, source: Node | None) -> VolumeCopy:
+    """The copy that a user means: the one on ``source``, else the one that services use, else the only one.
+
+    Raises:
+        NotFoundError: there is none.
+        InvalidInputError: there are several.
+        ConflictError: it is stale.
+    """
+    copies = [
+        one for one in state.volumes.named(name) if source is None or one.node_id == source.id
+    ]
+    if not copies:
+        where = f"node {node_name(source)} has no" if source else "no node has a"
+        raise NotFoundError(f"{where} volume {name}")
+    current = [copy for copy in copies if not copy.stale]
+    if not current:
+        host = host_of(state, copies[0])
+        raise ConflictError(
+            f"the copy of volume {name} on {host} is stale",
+            hint=f"`swarmctl volume use {name} {host}` makes it the current one",
+        )
+    found = (
+        [copy for copy in current if any(live_users(state, copy))]
+        or [copy for copy in current if has_data(copy)]
+        or current
+    )
+    if len(found) > 1:
+        hosts = and_more(sorted(host_of(state, copy) for copy in found))
+        raise InvalidInputError(
+            f"volume {name} has copies on {hosts}", hint="choose one with --from"
+        )
+    return found[0]
+
+
+def move(state: State, copy: VolumeCopy, target: Node, move_id: str) -> tuple[Change, ...]:
+    """Starts a move of the copy and of those that are used together with it.
+
+    Raises:
+        ConflictError: it cannot start, and why.
+    """
+    group = group_of(state, copy)
+    if why := obstacle_to_move(state, group, target):
+        raise ConflictError(f"cannot move volume {copy.name}: {why}")
+    return transitions.start(move_id, group, target.id, MoveCause.USER)
+
+
+def use(
+    state: State, name: str, node: Node, now: float, *, may_be_empty: bool
+) -> tuple[list[Change], list[str]]:
+    """Makes the node's copy the one that single-replica services use; returns the changes and warnings.
+
+    Raises:
+        NotFoundError: the node has no copy, and an empty one was not asked for.
+        ConflictError: a move is in progress, or the copy has no data of its own.
+    """
+    _check_usable(state, name, node, may_be_empty=may_be_empty)
+    changes: list[Change] = []
+    warnings = _excluded_services(state, name, node)
+    for one in _used_together(state, name, node):
+        if one != name:
+            _check_usable(state, one, node, may_be_empty=False)
+            warnings.append(
+                f"volume {one} is used together with {name}: its copy on {node_name(node)} is used too"
+            )
+        more_changes, more_warnings = _choose(state, one, node, now)
+        changes += more_changes
+        warnings += more_warnings
+    return changes, warnings
+
+
+def _excluded_services(state: State, name: str, node: Node) -> list[str]:
+    """Warns about the services that cannot use the node's copy.
+
+    Raises:
+        ConflictError: none can.
+    """
+    services = state.volumes.services_mounting(name)
+    excluded = sorted(one.spec.name for one in services if not suits(one.spec.task_template, node))
+    text = f"the constraints of {and_more(excluded)} exclude node {node_name(node)}"
+    if excluded and len(excluded) == len(services):
+        raise ConflictError(text, hint="choose another node, or change the constraints first")
+    return [f"{text}: nothing changes there"] if excluded else []
+
+
+def _used_together(state: State, name: str, node: Node) -> list[str]:
+    """The volume, and the unused copies on the node that its services mount too: they are of the same age."""
+    names = [name]
+    for known in names:
+        for slot in _single_slots(state, known, node):
+            service = state.service_named(slot.service)
+            for volume in volumes_of_service(service, slot.slot) if service else ():
+                copy = state.volumes.copy(volume.name, node.id)
+                if copy is None or not volume.is_pinned or copy.name in names:
+                    continue
+                if copy.stale or is_outdated(copy) or _replaces_outdated(state, copy):
+                    names.append(copy.name)
+    return names
+
+
+def _replaces_outdated(state: State, copy: VolumeCopy) -> bool:
+    return not copy.users and any(map(is_outdated, state.volumes.named(copy.name)))
+
+
+def _choose(state: State, name: str, node: Node, now: float) -> tuple[list[Change], list[str]]:
+    host, copies = node_name(node), state.volumes.named(name)
+    chosen = state.volumes.copy(name, node.id)
+    slots = list(_single_slots(state, name, node))
+    services = {slot.service for slot in slots}
+    stale = Staleness(reason=StaleReason.REPLACED, since=now, successor=host)
+    changes: list[Change] = []
+    warnings: list[str] = []
+    for copy in copies:
+        if copy is chosen:
+            continue
+        other = _released(state, copy, services, stale)
+        if other != copy:
+            changes.append(Update(object=other))
+        if other.stale and not copy.stale:
+            warnings.append(f"the copy of volume {name} on {host_of(state, copy)} is now stale")
+    new = chosen or VolumeCopy(
+        id=copy_id(name, node.id), name=name, node_id=node.id, node_name=host
+    )
+    users = tuple(dict.fromkeys((*new.users, *slots)))
+    facts = new.facts and replace(new.facts, is_outdated=False)
+    new = replace(new, users=users, facts=facts, stale=None, is_created=True)
+    changes.append(Update(object=new) if chosen else Create(object=new))
+    return changes, warnings
+
+
+def _check_usable(state: State, name: str, node: Node, *, may_be_empty: bool) -> None:
+    host, copies = node_name(node), state.volumes.named(name)
+    chosen = state.volumes.copy(name, node.id)
+    if not copies:
+        raise NotFoundError(f"no node has a volume {name}")
+    if any(copy.move_id for copy in copies):
+        raise ConflictError(f"volume {name} is being moved", hint="wait for the move or cancel it")
+    if chosen is None and not may_be_empty:
+        raise NotFoundError(
+            f"node {host} has no volume {name}",
+            hint=f"`swarmctl volume move {name} {host}` moves the data there; --empty starts without it",
+        )
+    if chosen is not None and (has_disappeared(chosen) or has_options(chosen)):
+        raise ConflictError(f"the content of volume {name} is not on node {host}")
+    if chosen is not None and may_be_empty and chosen.facts is not None and has_data(chosen):
+        raise ConflictError(
+            f"volume {name} on node {host} is not empty",
+            hint=f"omit --empty, or remove it first with `swarmctl volume rm --node {host} {name}`",
+        )
+
+
+def _single_slots(state: State, name: str, node: Node) -> Iterator[VolumeUser]:
+    """The slots that want one copy of the volume, and may run on the node."""
+    for service in state.volumes.services_mounting(name):
+        own_slot = slot_of_volume(service, name)
+        volume = pinned_volume(service, own_slot or 1, name)
+        if volume and is_single(service, volume) and suits(service.spec.task_template, node):
+            numbers = {
+                user_of(task, volume).slot for task in state.tasks_of_service(service.id)
+            } or {1}
+            for number in (own_slot,) if own_slot else sorted(numbers):
+                yield VolumeUser(service=service.spec.name, slot=number)
+
+
+def _released(
+    state: State, copy: VolumeCopy, services: Collection[str], stale: Staleness
+) -> VolumeCopy:
+    """Another copy after the choice: it is stale, unless a service that cannot follow still uses it."""
+    if copy.stale is not None:
+        is_abandoned = copy.stale.reason is StaleReason.ABANDONED
+        return replace(copy, stale=stale) if is_abandoned else copy
+    staying = {user.service.spec.name for user in live_users(state, copy)}.difference(services)
+    users = tuple(user for user in copy.users if user.service in staying)
+    tasks = tasks_mounting(state, copy.node_id, (copy.name,))
+    is_used = any(may_run(task) and task.service_name not in services for task in tasks)
+    is_stale = not (users or is_used or has_options(copy)) and (has_data(copy) or bool(copy.users))
+    return replace(copy, users=users, stale=stale if is_stale else None, blocked="")

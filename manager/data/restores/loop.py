@@ -1,0 +1,64 @@
+"""The controller of restores: which keys a change touches."""
+
+from collections.abc import Iterable
+
+from common.model.backup import BackupPart
+from common.model.node import Node
+from common.model.restore import Restore, VolumeRestore
+from common.model.service import Service
+from common.model.task import Task, TaskState
+from common.model.volume import VolumeCopy
+from manager.store.state import State
+from manager.store.verdict import NewId, Verdict
+from manager.store.watch import Changed
+
+
+class RestoreLoop:
+    """Advances restores; its key is the id of a restore."""
+
+    name = "restores"
+    kinds = (Node, Service, Task, VolumeCopy, BackupPart, Restore, VolumeRestore)
+    settle_seconds = 0.0
+
+    def keys(self, state: State) -> Iterable[str]:
+        """All restores."""
+        return list(state.restores)
+
+    def touched(self, state: State, changed: Changed) -> Iterable[str]:
+        """The restore of a volume, and the restores that wait for a node, a constraint or the end of a task."""
+        if not state.restores or _only_counts_bytes(changed):
+            return ()
+        volumes: Iterable[VolumeRestore]
+        match changed.new or changed.old:
+            case VolumeRestore() as volume:
+                volumes = (volume,)
+            case VolumeCopy(name=name):
+                volumes = (one for one in state.restore.named(name) if one.is_assigned)
+            case Task(node_id=node_id, status=status):
+                has_ended = changed.new is None or status.state > TaskState.RUNNING
+                volumes = state.restore.assigned_to(node_id) if has_ended else ()
+            case Service(spec=spec):
+                volumes = (
+                    one for one in state.restore.of_service(spec.name) if not one.is_finished
+                )
+            case BackupPart(node_id=node_id):
+                volumes = state.restore.assigned_to(node_id)
+            case _:
+                return list(state.restores)
+        return [volume.restore_id for volume in volumes]
+
+    def reconcile(self, state: State, key: str, now: float, new_id: NewId) -> Verdict:  # noqa: ARG002 - a Loop's
+        """Decides about one restore."""
+        from manager.data.restores.transitions import advance  # noqa: PLC0415 - most swarms never restore
+
+        restore = state.restores.get(key)
+        return Verdict() if restore is None else advance(state, restore, now)
+
+
+def _only_counts_bytes(changed: Changed) -> bool:
+    match changed.old, changed.new:
+        case VolumeRestore(progress=old) as before, VolumeRestore(progress=new) as after:
+            is_same = (before.phase, old.stage, old.error) == (after.phase, new.stage, new.error)
+            return is_same and old.bytes_done != new.bytes_done
+        case _:
+            return False

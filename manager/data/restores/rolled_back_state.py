@@ -1,0 +1,81 @@
+"""The state after a rollback to a local snapshot. Disks and backups are not rolled back, nor are their records."""
+
+from collections.abc import Iterator
+from dataclasses import replace
+
+from common.model.backup import Backup, BackupPhase
+from common.model.volume import VolumeCopy, VolumeFacts
+from manager.data.restores.swarm_state import rescheduled
+from manager.data.volumes.claims import is_outdated
+from manager.store.changes import StoredObject
+from manager.store.state import State
+
+
+def rolled_back_objects(
+    saved: State, present: State | None, now: float
+) -> dict[str, list[StoredObject]]:
+    """The objects by table. ``present`` is the state that is replaced; None if the Raft log cannot be read."""
+    objects = {table: [*rows] for table, rows in saved.objects().items()}
+    objects["service"] = [rescheduled(one, now) for one in saved.services.values()]
+    if present is None or present.cluster() is None:
+        return objects | {"volume": [*map(_unconfirmed, saved.copies.values())]}
+    moves = {
+        move.id: move
+        for move in present.moves.values()
+        if move.source_id in saved.nodes and move.target_id in saved.nodes
+    }
+    kept: dict[str, list[StoredObject]] = {
+        "volume": [
+            copy if copy.move_id in moves else replace(copy, move_id="")
+            for copy in _copies(saved, present)
+        ],
+        "volume_move": [*moves.values()],
+        "restore": [*present.restores.values()],
+        "volume_restore": [*present.volume_restores.values()],
+    }
+    if (repository := _repository(present)) and repository == _repository(saved):
+        kept["backup"] = [one for one in present.backups.values() if _has_outcome(one)]
+        kept["backup_part"] = []
+    return objects | {
+        table: [replace(row, version=saved.index) for row in rows] for table, rows in kept.items()
+    }
+
+
+def _unconfirmed(copy: VolumeCopy) -> VolumeCopy:
+    """Its node then reports a removed volume as missing, and creates no empty one."""
+    if copy.users and copy.facts is not None and copy.facts.has_data:
+        return replace(copy, facts=replace(copy.facts, is_unconfirmed=True))
+    return copy
+
+
+def _repository(state: State) -> str:
+    config = state.backup.config()
+    return config.spec.repository if config else ""
+
+
+def _has_outcome(backup: Backup) -> bool:
+    """The next leader continues a cleanup, and removes the locks that it has left."""
+    return backup.phase in (BackupPhase.RETENTION, BackupPhase.ENDED)
+
+
+def _copies(saved: State, present: State) -> Iterator[VolumeCopy]:
+    """The snapshot's records remain for a volume that is gone, or whose data is on a node that joined later.
+
+    A claim on an unknown node would count as abandoned, and its service would start on an empty volume. It waits for
+    an outdated copy instead.
+    """
+    for name in sorted({copy.name for state in (saved, present) for copy in state.copies.values()}):
+        copies = present.volumes.named(name)
+        if copies and all(copy.node_id in saved.nodes for copy in copies if copy.users):
+            yield from copies
+        else:
+            yield from (_checked(copy, present) for copy in saved.volumes.named(name))
+
+
+def _checked(copy: VolumeCopy, present: State) -> VolumeCopy:
+    """Marks a claimed copy of the snapshot as outdated if it has become stale or was removed."""
+    now = present.copies.get(copy.id)
+    if not (copy.users and copy.is_created) or (now and not now.stale and not is_outdated(now)):
+        return copy
+    facts = copy.facts or VolumeFacts(name=copy.name, has_data=True)
+    return replace(copy, facts=replace(facts, is_outdated=True))

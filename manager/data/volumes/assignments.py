@@ -1,0 +1,190 @@
+"""What each agent is sent about its volumes and moves."""
+
+from collections.abc import Iterable, Iterator
+from dataclasses import replace
+
+from common.model.backup import BackupPart
+from common.model.cluster import Cluster
+from common.model.node import share_address
+from common.model.restore import VolumeRestore
+from common.model.service import Service
+from common.model.task import Task, TaskState
+from common.model.volume import MovePhase, Staleness, StaleReason, VolumeCopy, VolumeMove
+from common.protocol.volume_messages import (
+    AssignedMove,
+    AssignedVolume,
+    MoveImage,
+    VolumeAssignments,
+)
+from common.services.revisions import last_good_revision, spec_of
+from common.services.service_labels import PULL
+from common.services.service_volumes import volume_keys, volumes_of_task
+from common.services.task_image import task_image
+from manager.data.volumes.claims import (
+    follows_volumes,
+    is_outdated,
+    live_users,
+    pinned_volume,
+    tasks_mounting,
+)
+from manager.store.state import State
+from manager.store.watch import Changed
+
+SERVICES_MAX = 8
+"""The services that are named with each volume."""
+
+
+def volume_assignments(state: State, node_id: str) -> VolumeAssignments:
+    """The volumes of a node that services refer to or that are stale, and its moves."""
+    volumes = (_volume(state, copy) for copy in state.volumes.on_node(node_id))
+    moves = state.volumes.moves_of_node(node_id)
+    return VolumeAssignments(
+        volumes=tuple(volume for volume in volumes if volume.services or volume.stale),
+        moves=tuple(
+            _move(state, move, node_id)
+            for move in moves
+            if move.is_active or move.target_id == node_id
+        ),
+    )
+
+
+def stale_text(stale: Staleness) -> str:
+    """Why a copy is stale, for users."""
+    match stale.reason:
+        case StaleReason.MOVED:
+            return f"it was moved to {stale.successor}"
+        case StaleReason.ABANDONED:
+            return (
+                f"its node was abandoned, and its service started without it on {stale.successor}"
+            )
+        case StaleReason.REPLACED:
+            return f"the copy on {stale.successor} was chosen instead"
+        case StaleReason.INHERITED:
+            return "it was stale when its host last left a swarm"
+
+
+def is_moving_to(state: State, task: Task, node_id: str) -> bool:
+    """Whether a move is copying the task's volumes to that node, which may then pull its image."""
+    return any(
+        move.phase is MovePhase.COPYING
+        and (move.source_id, move.target_id) == (task.node_id, node_id)
+        and _follows(state, task, move)
+        for move in state.volumes.moves_of_node(node_id)
+    )
+
+
+def affected_nodes(state: State, changed: Changed) -> Iterable[str]:
+    """The nodes whose volume assignments a change may affect. Called for every change."""
+    old, new = changed.old, changed.new
+    match new or old:
+        case Task(node_id=node_id) if state.moves:
+            return [
+                move.target_id for move in state.volumes.moves_of_node(node_id) if move.is_active
+            ]
+        case VolumeCopy(node_id=node_id):
+            return (node_id,)
+        case VolumeMove() as move:
+            is_progress = (
+                isinstance(old, VolumeMove) and new is not None and old.phase is move.phase
+            )
+            return () if is_progress else (move.source_id, move.target_id)
+        case Service():
+            return {copy.node_id for copy in copies_of_changed_service(state, changed)}
+        case Cluster(features=features) if isinstance(old, Cluster) and old.features != features:
+            return list(state.nodes)
+        case _:
+            return _nodes_at_work(changed)
+
+
+def _nodes_at_work(changed: Changed) -> set[str]:
+    """The nodes that work on a part or a restore before or after a change, unless it is a report of progress."""
+    versions = [
+        one for one in (changed.old, changed.new) if isinstance(one, (BackupPart, VolumeRestore))
+    ]
+    if len(versions) > 1:
+        old, new = versions
+        if old.phase is new.phase and old.progress != new.progress and old.node_id == new.node_id:
+            return set()
+    return {one.node_id for one in versions if one.is_assigned}
+
+
+def copies_of_changed_service(state: State, changed: Changed) -> Iterator[VolumeCopy]:
+    """The copies that a service referred to or refers to now, if its spec has changed."""
+    if not state.copies:
+        return
+    services = [one for one in (changed.old, changed.new) if isinstance(one, Service)]
+    if len(services) > 1 and services[0].spec is services[1].spec:
+        return
+    for service in services:
+        yield from state.volumes.of_service(service.spec.name)
+        for name in volume_keys(service):
+            yield from state.volumes.named(name)
+
+
+def _volume(state: State, copy: VolumeCopy) -> AssignedVolume:
+    mounting = state.volumes.services_mounting(copy.name) or _rolling_back_to(state, copy)
+    services = sorted({service.spec.name for service in mounting})
+    stale = copy.stale
+    return AssignedVolume(
+        name=copy.name,
+        services=tuple(services[:SERVICES_MAX]),
+        is_claimed=bool(services) and any(live_users(state, copy)),
+        stale="" if stale is None else stale_text(stale),
+        is_replaceable=stale is not None and stale.reason is StaleReason.MOVED,
+        is_expired=stale is not None and stale.is_expired,
+        restated_at=copy.restated_at or copy.created_at,
+        is_outdated=is_outdated(copy),
+        is_unconfirmed=copy.facts is not None and copy.facts.is_unconfirmed,
+    )
+
+
+def _rolling_back_to(state: State, copy: VolumeCopy) -> Iterator[Service]:
+    """The services whose rollback would return to the copy."""
+    for user in copy.users:
+        service = state.service_named(user.service)
+        good = None if service is None else last_good_revision(service)
+        if service is not None and good is not None:
+            earlier = replace(service, spec=spec_of(service, good))
+            if pinned_volume(earlier, user.slot, copy.name) is not None:
+                yield service
+
+
+def _move(state: State, move: VolumeMove, node_id: str) -> AssignedMove:
+    source = state.nodes.get(move.source_id) if move.is_active else None
+    pulls = move.phase is MovePhase.COPYING and move.target_id == node_id
+    return AssignedMove(
+        id=move.id,
+        volumes=move.volumes,
+        phase=move.phase,
+        source_id=move.source_id,
+        target_id=move.target_id,
+        source_address="" if source is None else share_address(source),
+        images=_images(state, move) if pulls else (),
+    )
+
+
+def _images(state: State, move: VolumeMove) -> tuple[MoveImage, ...]:
+    images: dict[str, MoveImage] = {}
+    for task in tasks_mounting(state, move.source_id, move.volumes):
+        container = task.spec.container_spec
+        runs = task.status.state is task.desired_state is TaskState.RUNNING
+        if runs and container is not None and _follows(state, task, move):
+            image = task_image(task)
+            images[image] = MoveImage(
+                task_id=task.id,
+                image=image,
+                registry_auth=container.registry_auth,
+                pull_policy=task.service_labels.get(PULL, ""),
+            )
+    return tuple(images.values())
+
+
+def _follows(state: State, task: Task, move: VolumeMove) -> bool:
+    """Whether the task's slot will run on the target."""
+    service = state.services.get(task.service_id)
+    return (
+        service is not None
+        and follows_volumes(service)
+        and service.spec.name not in move.staying
+        and any(volume.name in move.volumes for volume in volumes_of_task(task))
+    )

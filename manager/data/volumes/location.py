@@ -1,0 +1,371 @@
+"""Where the volumes of a task let it run, and what it claims there."""
+
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, replace
+
+from common.features import VOLUMES
+from common.model.node import Node, NodeState, node_name
+from common.model.service import Service
+from common.model.task import Task
+from common.model.volume import MoveCause, MovePhase, VolumeCopy
+from common.services.service_volumes import NamedVolume, volumes_of_service, volumes_of_task
+from common.text.wording import and_more
+from manager.data.volumes.anchors import Anchor, Bond, anchor_of_claim, anchor_without_claim
+from manager.data.volumes.claims import (
+    DOWN,
+    DRAINED,
+    active_move,
+    follows_volumes,
+    has_data,
+    host_of,
+    is_abandoned,
+    is_missing,
+    is_outdated,
+    is_replaced_while_down,
+    is_single,
+    is_void,
+    name_of_node,
+    pinned_volumes,
+    shares_claim,
+    suits,
+    user_of,
+    why_unusable,
+)
+from manager.data.volumes.groups import can_meet, group_of, services_of_groups, suits_all
+from manager.data.volumes.obstacles import copy_obstacle, source_obstacle, unsuitable_target
+from manager.store.changes import ClaimVolume
+from manager.store.state import State
+
+NEIGHBOURS_MAX = 64
+"""How many services that are connected by shared volumes a first placement considers."""
+_WAYS_OUT = {
+    DOWN: ": bring it back, choose another copy with `swarmctl volume use`, "
+    "or start without the data with `swarmctl node rm {}`",
+    DRAINED: ": make it active again, or move the data with `swarmctl node drain {}`",
+}
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Location:
+    """The nodes that a task's volumes permit."""
+
+    nodes: frozenset[str] | None = None
+    """Those with its data, which may be paused or still being drained; None: any node. Empty: it waits."""
+    reason: str = ""
+    """Why only these, for users."""
+    preferred: frozenset[str] = frozenset()
+    excluded: frozenset[str] = frozenset()
+    ignores_constraints: bool = False
+    """A failed move has stopped the task: it runs where its data is until the next attempt."""
+
+
+ANYWHERE = Location()
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Located:
+    """The location of a task, and what its assignment and its wait involve."""
+
+    location: Location = ANYWHERE
+    claims: tuple[ClaimVolume, ...] = ()
+    """For the node of its assignment, which is still to be filled in."""
+    gather: tuple[VolumeCopy, str] | None = None
+    """A copy that has to move to this node before the task can run."""
+    affects_others: bool = False
+    """Its assignment may change the location of other tasks."""
+    decides_for_job: bool = False
+    """It makes a claim that the other slots of its job share, so it is assigned before them."""
+
+
+class Locator:
+    """Locates tasks in one state. Slots without a claim share the work, so use a new one after each change."""
+
+    def __init__(self, state: State) -> None:
+        self._state = state
+        self._unclaimed: dict[tuple[str, int, str], Anchor] = {}
+
+    def locate(self, task: Task) -> Located:
+        """Where a task that has no node yet may run."""
+        state = self._state
+        service, cluster = state.services.get(task.service_id), state.cluster()
+        if service is None or cluster is None or VOLUMES not in cluster.features:
+            return Located()
+        volumes = pinned_volumes(service, task)
+        if not volumes:
+            return Located(location=_without_stale_copies(state, task))
+        if not cluster.has_adopted_volumes:
+            return Located(location=_waiting("the swarm is recording where its volumes are"))
+        anchors = [self._anchor(service, task, volume) for volume in volumes]
+        located = _combine(state, service, task, anchors)
+        claims = {
+            volume.name: _claim(state, service, task, volume)
+            for volume, anchor in zip(volumes, anchors, strict=True)
+            if anchor.bond is not Bond.EXTERNAL
+        }
+        decides_for_job = any(
+            shares_claim(task, volume)
+            and located.location.nodes != frozenset((claim.previous_node_id,))
+            for volume in volumes
+            if (claim := claims.get(volume.name))
+        )
+        is_shared = any(
+            (one.bond is not Bond.CLAIMED and not _joins_others(located, one))
+            and len(state.volumes.services_mounting(one.name)) > 1
+            for one in anchors
+        )
+        return replace(
+            located,
+            claims=tuple(claims.values()),
+            affects_others=is_shared or decides_for_job or bool(located.location.preferred),
+            decides_for_job=decides_for_job,
+        )
+
+    def _anchor(self, service: Service, task: Task, volume: NamedVolume) -> Anchor:
+        state = self._state
+        claimed = state.volumes.claimed(volume.name, user_of(task, volume))
+        anchor = None if claimed is None else anchor_of_claim(state, service, task, volume, claimed)
+        if anchor is not None:
+            return anchor
+        key = service.id, task.spec_version, volume.name
+        if key not in self._unclaimed:
+            self._unclaimed[key] = anchor_without_claim(state, service, task.spec, volume)
+        return self._unclaimed[key]
+
+
+def _joins_others(located: Located, anchor: Anchor) -> bool:
+    """Whether the task can only use a copy that other services have claimed already."""
+    nodes = located.location.nodes
+    return anchor.bond is Bond.SHARED and nodes == _nodes_of(anchor)
+
+
+def _claim(state: State, service: Service, task: Task, volume: NamedVolume) -> ClaimVolume:
+    user = user_of(task, volume)
+    previous = state.volumes.claimed(volume.name, user)
+    abandons = (
+        previous is not None
+        and is_abandoned(state, previous)
+        and not is_void(state, previous)
+        and not is_replaced_while_down(service)
+    )
+    return ClaimVolume(
+        name=volume.name,
+        node_id="",
+        user=user,
+        previous_node_id=previous.node_id if previous else "",
+        abandons=abandons,
+    )
+
+
+def _without_stale_copies(state: State, task: Task) -> Location:
+    """A task that follows no volume still cannot run on a stale copy."""
+    copies = (copy for one in volumes_of_task(task) for copy in state.volumes.named(one.name))
+    stale = [copy for copy in copies if copy.stale]
+    names = and_more(sorted({copy.name for copy in stale}))
+    return Location(excluded=frozenset(copy.node_id for copy in stale), reason=names)
+
+
+def _waiting(reason: str) -> Location:
+    return Location(nodes=frozenset(), reason=reason)
+
+
+def _combine(state: State, service: Service, task: Task, anchors: Sequence[Anchor]) -> Located:
+    for anchor in anchors:
+        if reason := anchor.waits or _being_moved(state, anchor):
+            return Located(location=_waiting(reason))
+    tied = [anchor for anchor in anchors if anchor.copies]
+    if tied and not _meets(state, task, tied):
+        tied = _without_separated(state, service, tied)
+        if tied and not _meets(state, task, tied):
+            return _gathering(state, service, tied)
+    free = [anchor for anchor in anchors if anchor not in tied]
+    excluded = frozenset[str]().union(*(anchor.excluded for anchor in free))
+    if tied:
+        return Located(location=_on_copies(state, task, tied, excluded))
+    preferred = frozenset[str]().union(*(anchor.preferred for anchor in free))
+    preferred = preferred or _near_neighbours(state, service, task.slot)
+    names = and_more([anchor.name for anchor in free if anchor.excluded])
+    return Located(location=Location(preferred=preferred, excluded=excluded, reason=names))
+
+
+def _being_moved(state: State, anchor: Anchor) -> str:
+    for copy in anchor.copies:
+        move = active_move(state, copy)
+        if move is not None and move.stops_users:
+            return _moving_text(state, copy, move.target_id)
+    return ""
+
+
+def _moving_text(state: State, copy: VolumeCopy, target_id: str) -> str:
+    source, target = host_of(state, copy), name_of_node(state, target_id)
+    return f"volume {copy.name} is being moved from {source} to {target}"
+
+
+def _common_nodes(state: State, anchors: Sequence[Anchor]) -> list[Node]:
+    ids = set.intersection(*({copy.node_id for copy in anchor.copies} for anchor in anchors))
+    return [state.nodes[node_id] for node_id in sorted(ids)]
+
+
+def _meets(state: State, task: Task, anchors: Sequence[Anchor]) -> bool:
+    """Whether one node has all the copies and suits the task. Its own claims move when it does not suit."""
+    nodes = _common_nodes(state, anchors)
+    if all(anchor.bond is Bond.CLAIMED for anchor in anchors):
+        return bool(nodes)
+    return any(suits(task.spec, node) for node in nodes)
+
+
+def _without_separated(state: State, service: Service, anchors: Sequence[Anchor]) -> list[Anchor]:
+    """Drops the shared copies from whose users constraints separate the task: it gets its own."""
+    kept = [anchor for anchor in anchors if anchor.bond is not Bond.SHARED]
+    for anchor in anchors:
+        copies = [one.copies[0] for one in (*kept, anchor)]
+        if anchor.bond is Bond.SHARED and can_meet(state, service, copies):
+            kept.append(anchor)
+    return kept
+
+
+def _gathering(state: State, service: Service, anchors: Sequence[Anchor]) -> Located:
+    """Waits for the move that brings the task's volumes to one node that suits all their users."""
+    # The copies that others use stay where they are, if possible.
+    ordered = sorted(anchors, key=lambda anchor: anchor.bond is not Bond.SHARED)
+    services = [service, *services_of_groups(state, (one.copies[0] for one in ordered))]
+    first = [state.nodes[copy.node_id] for anchor in ordered for copy in anchor.copies]
+    others = sorted(state.nodes.values(), key=lambda node: len(state.tasks_of_node(node.id)))
+    refusal = ""
+    for node in (*first, *others):
+        away = [one.copies[0] for one in ordered if node.id not in _nodes_of(one)]
+        if not away or not suits_all(services, node):
+            continue
+        why = next(filter(None, (_gathering_obstacle(state, copy, node) for copy in away)), "")
+        if not why:
+            return Located(
+                location=_waiting(_gathering_text(state, away[0], node)), gather=(away[0], node.id)
+            )
+        refusal = refusal or why
+    where = and_more([f"{one.name} is on {host_of(state, one.copies[0])}" for one in anchors])
+    why = refusal or "no node satisfies the constraints of all services that use them"
+    return Located(location=_waiting(f"volume {where}, and has to move first: {why}"))
+
+
+def _nodes_of(anchor: Anchor) -> frozenset[str]:
+    return frozenset(copy.node_id for copy in anchor.copies)
+
+
+def _gathering_obstacle(state: State, copy: VolumeCopy, target: Node) -> str:
+    for node in (state.nodes[copy.node_id], target):
+        if node.status.state is NodeState.DOWN:
+            return f"node {node_name(node)} is down"
+    group = group_of(state, copy)
+    why = unsuitable_target(target) or copy_obstacle(state, group, target)
+    return source_obstacle(state, group) or (
+        why and f"node {node_name(target)} cannot take it: {why}"
+    )
+
+
+def _gathering_text(state: State, copy: VolumeCopy, target: Node) -> str:
+    if (move := active_move(state, copy)) is not None:
+        return _moving_text(state, copy, move.target_id)
+    host = node_name(target)
+    return (
+        f"volume {copy.name} has to move from {host_of(state, copy)} to {host}; if that does not "
+        f"start, `swarmctl volume move {copy.name} {host}` says why"
+    )
+
+
+def _on_copies(
+    state: State, task: Task, anchors: Sequence[Anchor], excluded: frozenset[str]
+) -> Location:
+    found = [
+        _on_node(state, task, anchors, node, excluded) for node in _common_nodes(state, anchors)
+    ]
+    usable = [location for location in found if location.nodes]
+    if not usable:
+        return found[0]
+    ids = frozenset[str]().union(*(location.nodes or () for location in usable))
+    return replace(usable[0], nodes=ids)
+
+
+def _on_node(
+    state: State, task: Task, anchors: Sequence[Anchor], node: Node, excluded: frozenset[str]
+) -> Location:
+    copies = [copy for anchor in anchors for copy in anchor.copies if copy.node_id == node.id]
+    first, host = copies[0], host_of(state, copies[0])
+    where = f"volume {first.name} is on node {host}"
+    if unusable := why_unusable(node):
+        return _waiting(f"{where}, which is {unusable}{_WAYS_OUT[unusable].format(host)}")
+    if missing := next(filter(is_missing, copies), None):
+        return _waiting(missing_text(state, missing))
+    if node.id in excluded:
+        return _waiting(f"{where}, where another volume of the task is stale or being moved")
+    location = Location(nodes=frozenset((node.id,)), reason=where)
+    if suits(task.spec, node):
+        return location
+    if _was_stopped_for_nothing(state, first):
+        return replace(location, ignores_constraints=True)
+    return _waiting(why_misplaced(state, first))
+
+
+def why_misplaced(state: State, copy: VolumeCopy) -> str:
+    """What a task waits for whose constraints exclude the node of its volume."""
+    move = active_move(state, copy)
+    if move is not None:
+        return _moving_text(state, copy, move.target_id)
+    where = f"volume {copy.name} is on node {host_of(state, copy)}, which the constraints exclude"
+    return f"{where}; {copy.blocked}" if copy.blocked else where
+
+
+def missing_text(state: State, copy: VolumeCopy) -> str:
+    """What to do about a volume that has disappeared or is outdated."""
+    host = host_of(state, copy)
+    if is_outdated(copy):
+        return (
+            f"volume {copy.name} on node {host} is outdated: it was moved or replaced before the swarm's "
+            f"state was rolled back. Choose a copy with `swarmctl volume use {copy.name} NODE`"
+        )
+    has_others = any(map(has_data, state.volumes.named(copy.name)))
+    choose = f"choose another copy with `swarmctl volume use {copy.name} NODE`, "
+    return (
+        f"volume {copy.name} has disappeared from node {host}: restore its directory or a backup, "
+        f"{choose if has_others else ''}"
+        f"or start without the data with `swarmctl volume rm --node {host} {copy.name}`"
+    )
+
+
+def _was_stopped_for_nothing(state: State, copy: VolumeCopy) -> bool:
+    """Whether a move for a changed constraint has stopped the users of the copy and then failed."""
+    moves = sorted(state.volumes.moves_of(copy.name), key=lambda move: move.created_at)
+    for move in reversed(moves):
+        if move.phase is MovePhase.DONE:
+            break
+        is_failed = move.phase is MovePhase.FAILED and move.source_id == copy.node_id
+        if is_failed and move.stopped_at and move.cause is MoveCause.CONSTRAINT:
+            return True
+    return False
+
+
+def _near_neighbours(state: State, service: Service, slot: int) -> frozenset[str]:
+    """Where a new volume saves a later move: with the data, and within the constraints, of connected services."""
+    neighbours = list(_neighbours(state, service, slot))
+    if not neighbours:
+        return frozenset()
+    with_data = frozenset(
+        copy.node_id for other in neighbours for copy in state.volumes.of_service(other.spec.name)
+    )
+    constrained = [one for one in neighbours if one.spec.task_template.placement is not None]
+    if with_data or not constrained:
+        return with_data
+    return frozenset(node.id for node in state.nodes.values() if suits_all(constrained, node))
+
+
+def _neighbours(state: State, service: Service, slot: int) -> Iterator[Service]:
+    """The single-replica services that are connected with this one by shared volumes."""
+    seen, queue = {service.id}, [service]
+    while queue and len(seen) < NEIGHBOURS_MAX:
+        present = queue.pop()
+        for volume in volumes_of_service(present, slot):
+            if not (volume.is_pinned and is_single(present, volume)) or volume.options_digest:
+                continue
+            for other in state.volumes.services_mounting(volume.name):
+                if other.id not in seen and follows_volumes(other) and is_single(other, volume):
+                    seen.add(other.id)
+                    queue.append(other)
+                    yield other

@@ -1,0 +1,115 @@
+"""The state of each copy as users see it, and those states that need attention."""
+
+from collections.abc import Iterator
+from dataclasses import dataclass
+from enum import StrEnum
+
+from common.model.node import NodeState
+from common.model.volume import StaleReason, VolumeCopy
+from manager.data.volumes.assignments import stale_text
+from manager.data.volumes.claims import (
+    has_options,
+    host_of,
+    is_missing,
+    is_outdated,
+    live_users,
+    mounted_volume,
+    name_of_node,
+    same_directory,
+)
+from manager.data.volumes.location import missing_text
+from manager.store.state import State
+
+
+class CopyState(StrEnum):
+    """The state of a copy in ``volume ls``."""
+
+    CURRENT = "current"
+    UNUSED = "unused"
+    UNPINNED = "unpinned"
+    STALE = "stale"
+    MOVING = "moving"
+    MISSING = "missing"
+    OUTDATED = "outdated"
+    EXTERNAL = "external"
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class VolumeProblem:
+    """A copy that needs attention."""
+
+    volume: str
+    node_id: str
+    kind: str
+    state: str
+    reason: str
+    services: tuple[str, ...]
+
+
+def copy_state(state: State, copy: VolumeCopy) -> tuple[CopyState, str]:
+    """The state of a copy, and a sentence about it if there is more to say."""
+    if copy.stale is not None:
+        return CopyState.STALE, stale_text(copy.stale)
+    if is_missing(copy):
+        found = CopyState.OUTDATED if is_outdated(copy) else CopyState.MISSING
+        return found, missing_text(state, copy)
+    if has_options(copy):
+        return CopyState.EXTERNAL, ""
+    if (move := state.moves.get(copy.move_id)) is not None:
+        return CopyState.MOVING, f"to {name_of_node(state, move.target_id)}"
+    if copy.users:
+        return CopyState.CURRENT, ""
+    services = state.volumes.services_mounting(copy.name)
+    follows = (mounted_volume(one, copy.name) for one in services)
+    return CopyState.UNUSED if all(follows) else CopyState.UNPINNED, ""
+
+
+def services_of(state: State, copy: VolumeCopy) -> list[str]:
+    """The existing services that have claimed the copy; if nothing has, those that refer to its name."""
+    if copy.users:
+        return sorted({user.service.spec.name for user in live_users(state, copy)})
+    return sorted({service.spec.name for service in state.volumes.services_mounting(copy.name)})
+
+
+def volume_problems(state: State) -> Iterator[VolumeProblem]:
+    """Volumes that cannot move, are missing or outdated, or were left behind by their service."""
+    for copy in state.copies.values():
+        found = _problem(state, copy)
+        if found is not None and (services := services_of(state, copy)):
+            kind, shown, reason = found
+            yield VolumeProblem(
+                volume=copy.name,
+                node_id=copy.node_id,
+                kind=kind,
+                state=shown,
+                reason=reason,
+                services=tuple(services),
+            )
+
+
+def _problem(state: State, copy: VolumeCopy) -> tuple[str, str, str] | None:
+    stale = copy.stale
+    if stale is not None and stale.reason is StaleReason.ABANDONED:
+        host = host_of(state, copy)
+        reason = (
+            f"its service started on {stale.successor} without the data on {host}: choose the copy "
+            f"to keep with `swarmctl volume use {copy.name} NODE`"
+        )
+        if copy.node_id not in state.nodes:
+            reason += f" ({host} has to join again for that)"
+        return "volume-abandoned", f"stale on {host}", reason
+    if is_outdated(copy):
+        return "volume-outdated", f"outdated on {host_of(state, copy)}", missing_text(state, copy)
+    if stale is None and is_missing(copy):
+        return "volume-missing", "missing", missing_text(state, copy)
+    node = state.nodes.get(copy.node_id)
+    is_down = node is not None and node.status.state is NodeState.DOWN
+    if is_down and copy.users and same_directory(state, copy) is not None:
+        reason = (
+            f"its host has joined as a new node: `swarmctl node rm {copy.node_id}` transfers the "
+            "volume to the new node"
+        )
+        return "volume-rejoined", f"waits for {host_of(state, copy)}", reason
+    if copy.blocked:
+        return "volume-blocked", f"cannot leave {host_of(state, copy)}", copy.blocked
+    return None

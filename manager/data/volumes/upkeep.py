@@ -1,0 +1,107 @@
+"""Upkeep of one copy's record: confirms or releases its claims, follows a host that joins again, expires it."""
+
+from common.model.copy import changed
+from common.model.node import NodeState
+from common.model.volume import StaleReason, VolumeCopy
+from manager.data.volumes.claims import (
+    has_had_container,
+    has_options,
+    is_abandoned,
+    is_missing,
+    is_void,
+    same_directory,
+    tasks_of_users,
+)
+from manager.store.changes import Change, Delete, Update
+from manager.store.state import State
+from manager.store.verdict import Verdict
+
+STALE_SECONDS = 7 * 24 * 3600.0
+"""How long the source of a move is kept."""
+REMOVED_NODE_SECONDS = 365 * 24 * 3600.0
+"""How long the record of a claimed or stale copy on a removed node is kept, from its last change."""
+FORMER_USERS_MAX = 64
+"""Claims of removed services that a copy keeps."""
+RECHECK_SECONDS = 3600.0
+
+
+def decide(state: State, copy: VolumeCopy, now: float) -> Verdict:
+    """The next change of a copy's record, if any."""
+    if (successor := _on_rejoined_host(state, copy)) is not None:
+        return Verdict(changes=_handed_over(copy, successor))
+    if not copy.is_created and not copy.stale:
+        return _confirm_or_release(state, copy)
+    if copy.node_id not in state.nodes:
+        forget_at = copy.updated_at + REMOVED_NODE_SECONDS if _is_worth_remembering(copy) else now
+        is_due = forget_at <= now and not copy.move_id
+        return (
+            Verdict(changes=(_delete(copy),))
+            if is_due
+            else Verdict(look_again_at=max(forget_at, now + 1))
+        )
+    former = [user for user in copy.users if state.service_named(user.service) is None]
+    dropped = set(copy.users if has_options(copy) else former[:-FORMER_USERS_MAX])
+    if dropped:
+        users = tuple(user for user in copy.users if user not in dropped)
+        return Verdict(changes=(Update(object=changed(copy, users=users)),))
+    return _expire(state, copy, now)
+
+
+def _is_worth_remembering(copy: VolumeCopy) -> bool:
+    return (
+        bool(copy.users) if copy.stale is None else copy.stale.reason is not StaleReason.INHERITED
+    )
+
+
+def _delete(copy: VolumeCopy) -> Delete:
+    return Delete(table="volume", id=copy.id, basis=copy.version)
+
+
+def _confirm_or_release(state: State, copy: VolumeCopy) -> Verdict:
+    if is_void(state, copy):
+        return Verdict(changes=(_delete(copy),))
+    if any(map(has_had_container, tasks_of_users(state, copy))):
+        return Verdict(changes=(Update(object=changed(copy, is_created=True)),))
+    return Verdict()
+
+
+def _on_rejoined_host(state: State, copy: VolumeCopy) -> VolumeCopy | None:
+    """The record that takes over from one on a node that is given up, or from a stale one on a node that is down."""
+    node = state.nodes.get(copy.node_id)
+    is_down = node is None or node.status.state is NodeState.DOWN
+    if not is_down or copy.move_id or not (copy.stale or is_abandoned(state, copy)):
+        return None
+    return same_directory(state, copy)
+
+
+def _handed_over(old: VolumeCopy, new: VolumeCopy) -> tuple[Change, ...]:
+    stale = None if new.users or new.move_id else new.stale or old.stale
+    return _delete(old), Update(object=changed(new, users=(*old.users, *new.users), stale=stale))
+
+
+def _expire(state: State, copy: VolumeCopy, now: float) -> Verdict:
+    """The source of a move outlasts its week while the copy that replaced it is unavailable."""
+    stale = copy.stale
+    if stale is None or stale.reason is not StaleReason.MOVED:
+        return Verdict()
+    if now < stale.since + STALE_SECONDS:
+        return Verdict(look_again_at=stale.since + STALE_SECONDS)
+    # An agent that is away must not find an old order when it returns.
+    others = state.volumes.named(copy.name)
+    is_expired = _is_ready(state, copy) and not any(_may_be_lost(state, one) for one in others)
+    if is_expired == stale.is_expired:
+        return Verdict(look_again_at=now + RECHECK_SECONDS)
+    return Verdict(
+        changes=(Update(object=changed(copy, stale=changed(stale, is_expired=is_expired))),)
+    )
+
+
+def _is_ready(state: State, copy: VolumeCopy) -> bool:
+    node = state.nodes.get(copy.node_id)
+    return node is not None and node.status.state is NodeState.READY
+
+
+def _may_be_lost(state: State, copy: VolumeCopy) -> bool:
+    if copy.stale is not None:
+        return copy.stale.reason is StaleReason.ABANDONED
+    return is_missing(copy) or not _is_ready(state, copy)

@@ -1,0 +1,258 @@
+"""The allow-list of specs: a rule for every field and every ``swarmd.*`` label. Pure.
+
+A field or label without a rule is refused as soon as it is set, and fails a test.
+"""
+
+import re
+from collections.abc import Iterator, Mapping
+from contextlib import suppress
+from dataclasses import fields, is_dataclass
+from functools import cache
+from itertools import compress, islice
+from typing import Any, Final, get_args, get_type_hints
+
+from common.access.caller import GRANT_HINT
+from common.access.grants import Privilege
+from common.errors import ForbiddenError, InvalidInputError
+from common.labels import table
+from common.model import container_spec as container
+from common.model import endpoint, network, placement, policies, resources, service, task
+from common.model.config import ConfigSpec
+from common.model.secret import SecretSpec
+from manager.security.policy import rules
+from manager.security.policy.rules import Rule, Subject, allowed, only, privilege
+
+REFUSALS_MAX: Final = 32
+"""How many further refusals of a spec are searched for missing grants."""
+_PORT_IN_LABEL: Final = re.compile(r"(?<=^swarmd\.publish\.)[0-9]+(?=\.)")
+_NETWORK_OPTIONS: Final = privilege(Privilege.NETWORK_OPTIONS)
+
+
+def _allowed(names: str) -> dict[str, Rule]:
+    return dict.fromkeys(names.split(), allowed)
+
+
+def _labels(subject: Subject, labels: Mapping[str, str], field: str) -> None:
+    rules.identity_labels(subject, labels, field)
+    for key, value in labels.items():
+        if key.startswith(table.PREFIX):
+            rule = LABELS.get(_PORT_IN_LABEL.sub(table.PORT, key), only())
+            rule(subject, value, f"the label {key}")
+
+
+LABELS: Final[Mapping[str, Rule]] = {
+    table.DEPENDS_ON.name: rules.dependencies,
+    table.PULL.name: allowed,  # ``images`` decides on it together with the image
+    table.RUN_PUBLISH.name: rules.ports_of_label,
+    table.RUN_PRIVILEGED.name: privilege(Privilege.PRIVILEGED, "false"),
+    table.RUN_RUNTIME.name: privilege(Privilege.PRIVILEGED),
+    table.RUN_CGROUP_PARENT.name: privilege(Privilege.PRIVILEGED),
+    table.RUN_DEVICE.name: privilege(Privilege.DEVICES),
+    table.RUN_DEVICE_CGROUP_RULE.name: privilege(Privilege.DEVICES),
+    table.RUN_GPUS.name: privilege(Privilege.DEVICES),
+    table.RUN_PID.name: privilege(Privilege.HOST_NAMESPACES),
+    table.RUN_IPC.name: privilege(Privilege.HOST_NAMESPACES, "none", "private", "shareable"),
+    table.RUN_UTS.name: privilege(Privilege.HOST_NAMESPACES),
+    table.RUN_USERNS.name: privilege(Privilege.HOST_NAMESPACES),
+    table.RUN_CGROUPNS.name: privilege(Privilege.HOST_NAMESPACES, "private"),
+    table.RUN_APPARMOR.name: privilege(Privilege.UNCONFINED),
+    table.DRAIN_DEADLINE.name: only(),
+    table.DRAIN_VOLUMES.name: only(),
+    **{
+        label.name: allowed
+        for label in (
+            *(table.RUN_CPU_SHARES, table.RUN_CPUSET_CPUS, table.RUN_DOMAINNAME),
+            *(table.HEALTH_HTTP, table.HEALTH_TCP),  # their syntax has no host
+            *(table.DRAIN, table.STICKY, table.CLIENT_ADDRESS, table.CLIENT_ADDRESS_OF_PORT),
+            *(table.DISCONNECT_STOP_AFTER, table.DISCONNECT_REPLACE, table.REBALANCE),
+            *(table.UPDATE_DEADLINE, table.UPDATE_MESSAGE, table.UPDATE_ACTION),
+            *(table.CANARY, table.PROMOTE_AFTER, table.JOB_TIMEOUT, table.MIGRATION),
+            *(table.SCHEDULE, table.SCHEDULE_TIMEZONE),
+            *(table.SCHEDULE_OVERLAP, table.SCHEDULE_SUSPEND),
+            *(table.VOLUME_PIN, table.VOLUME_KEEP_ANONYMOUS, table.CHECKSUM_OFFLOAD),
+            *(table.BACKUP, table.BACKUP_MODE, table.BACKUP_DUMP, table.BACKUP_TIMEOUT),
+        )
+    },
+}
+
+FIELDS: Final[Mapping[type, Mapping[str, Rule]]] = {
+    service.ServiceSpec: {
+        "labels": _labels,
+        **_allowed("name task_template mode update_config rollback_config networks endpoint_spec"),
+    },
+    service.Replicated: _allowed("replicas"),
+    service.Global: {},
+    service.ReplicatedJob: _allowed("max_concurrent total_completions"),
+    service.GlobalJob: {},
+    policies.UpdateConfig: _allowed(
+        "parallelism delay_seconds failure_action monitor_seconds max_failure_ratio order"
+    ),
+    policies.RestartPolicy: _allowed("condition delay_seconds max_attempts window_seconds"),
+    endpoint.EndpointSpec: {"mode": allowed, "ports": rules.ports},
+    endpoint.PortConfig: _allowed(
+        "name protocol target_port published_port publish_mode client_address"
+    ),
+    task.TaskSpec: {
+        "runtime": only("container"),
+        "network_attachment_spec": only(),
+        "log_driver": rules.log_driver,
+        **_allowed("container_spec resources restart_policy placement force_update networks"),
+    },
+    task.NetworkAttachmentSpec: {"container_id": only(), "addresses": only()},
+    task.NetworkAttachmentConfig: {
+        "target": rules.network,
+        "aliases": allowed,
+        "driver_opts": rules.endpoint_options,
+    },
+    placement.Placement: _allowed("constraints preferences max_replicas platforms"),
+    placement.PlacementPreference: _allowed("spread"),
+    placement.SpreadOver: _allowed("spread_descriptor"),
+    placement.Platform: _allowed("architecture os"),
+    resources.ResourceRequirements: _allowed("limits reservations swap_bytes memory_swappiness"),
+    resources.Limit: _allowed("nano_cpus memory_bytes pids"),
+    resources.Resources: _allowed("nano_cpus memory_bytes generic_resources"),
+    resources.GenericResource: _allowed("named_resource_spec discrete_resource_spec"),
+    resources.NamedResource: {"kind": rules.resource_kind, "value": allowed},
+    resources.DiscreteResource: {"kind": rules.resource_kind, "value": allowed},
+    container.ContainerSpec: {
+        "labels": _labels,
+        "mounts": rules.mounts,
+        "secrets": rules.secrets,
+        "configs": rules.configs,
+        "oom_score_adj": rules.oom_score,
+        "sysctls": rules.sysctls,
+        "capability_add": rules.capabilities,
+        "ulimits": rules.ulimits,
+        **_allowed("image registry_auth"),  # ``images`` decides on them
+        **_allowed("command args hostname env dir user groups privileges tty open_stdin read_only"),
+        **_allowed("stop_signal stop_grace_period_seconds healthcheck hosts dns_config isolation"),
+        **_allowed("init capability_drop"),
+    },
+    container.Privileges: _allowed("seccomp app_armor no_new_privileges selinux_context"),
+    container.SeccompOptions: {
+        "mode": privilege(Privilege.UNCONFINED, "default"),
+        "profile": privilege(Privilege.UNCONFINED),
+    },
+    container.AppArmorOptions: {"mode": privilege(Privilege.UNCONFINED, "default")},
+    container.SELinuxContext: {"disable": privilege(Privilege.UNCONFINED)},
+    container.Mount: _allowed(
+        "type source target read_only consistency bind_options volume_options tmpfs_options"
+    ),
+    container.BindOptions: {
+        "propagation": rules.propagation,
+        **_allowed("non_recursive create_mountpoint"),
+        **_allowed("read_only_non_recursive read_only_force_recursive"),
+    },
+    container.VolumeOptions: {
+        "labels": rules.identity_labels,
+        "driver_config": rules.volume_driver,
+        **_allowed("no_copy subpath"),
+    },
+    container.TmpfsOptions: _allowed("size_bytes mode options"),
+    container.Driver: _allowed("name options"),
+    container.HealthConfig: _allowed(
+        "test interval_seconds timeout_seconds retries start_period_seconds start_interval_seconds"
+    ),
+    container.DnsConfig: _allowed("nameservers search options"),
+    container.SecretReference: _allowed("file secret_id secret_name"),
+    container.ConfigReference: _allowed("file config_id config_name"),
+    container.FileTarget: _allowed("name uid gid mode"),
+    container.Ulimit: _allowed("name soft hard"),
+    network.NetworkSpec: {
+        "labels": _labels,
+        "driver": rules.network_driver,
+        "ingress": only(),
+        "config_only": only(),
+        "config_from": _NETWORK_OPTIONS,
+        **_allowed("name ipv4_enabled ipv6_enabled internal attachable ipam scope"),
+    },
+    network.IpamOptions: _allowed("driver configs"),
+    # A chosen subnet can take the whole default pool from other stacks.
+    network.IpamConfig: dict.fromkeys(
+        ("subnet", "ip_range", "gateway", "auxiliary_addresses"), _NETWORK_OPTIONS
+    ),
+    # A template reads only the environment, secrets and configs of the container that mounts it.
+    SecretSpec: {"labels": _labels, "driver": only(), **_allowed("name data templating")},
+    ConfigSpec: {"labels": _labels, **_allowed("name data templating")},
+}
+"""A rule runs if its field is set. Objects within a field are then checked by their own rows."""
+
+
+def check_spec(subject: Subject, spec: object) -> None:
+    """Applies the rules to a spec and everything in it.
+
+    Raises:
+        ForbiddenError: names the first field that is refused and the grant that allows it, then the
+            other missing grants, because each new grant takes a new credential.
+    """
+    refusals = _refusals(subject, spec)
+    first = next(refusals, None)
+    if first is None:
+        return
+    hints = [first.hint or ""]
+    with suppress(InvalidInputError):  # it is reported once the spec is allowed
+        for one in islice(refusals, REFUSALS_MAX):
+            hints.append(one.hint or "")  # noqa: PERF401 - keeps those before an error
+    _, *others = dict.fromkeys(hints)
+    flags = [one.removeprefix(GRANT_HINT) for one in others if one.startswith(GRANT_HINT)]
+    if not flags:
+        raise first
+    raise ForbiddenError(first.message, hint=f"{first.hint}; other fields need {' '.join(flags)}")
+
+
+def _refusals(subject: Subject, spec: object) -> Iterator[ForbiddenError]:
+    """The refusals of a spec in the order of its fields; one may be repeated."""
+    kind: Any = type(spec)
+    rows = _rows(kind)
+    for name in compress(rows, map(spec.__getattribute__, rows)):  # the fields that are set
+        value, (shown, rule, has_objects) = getattr(spec, name), rows[name]
+        if rule is not allowed and (refusal := _refusal(rule, subject, value, shown)):
+            yield refusal
+            # A rule stops at the first item that it refuses.
+            yield from filter(None, (_refusal(rule, subject, one, shown) for one in _items(value)))
+        if has_objects:
+            for item in value if isinstance(value, tuple) else (value,):
+                yield from _refusals(subject, item)
+
+
+def _refusal(rule: Rule, subject: Subject, value: object, field: str) -> ForbiddenError | None:
+    try:
+        rule(subject, value, field)
+    except ForbiddenError as error:
+        return error
+    return None
+
+
+def _items(value: object) -> Iterator[object]:
+    """Each item of a list or a map, as a list or a map of its own."""
+    if isinstance(value, Mapping):
+        yield from ({key: item} for key, item in value.items())
+    elif isinstance(value, tuple):
+        yield from ((item,) for item in value)
+
+
+@cache
+def _rows(kind: Any) -> dict[str, tuple[str, Rule, bool]]:  # noqa: ANN401 - a dataclass
+    """The fields that need a check or contain objects.
+
+    A row has the field's name for messages (ContainerSpec.CapabilityAdd), its rule, and whether it contains objects.
+    """
+    known, hints, rows = FIELDS.get(kind, {}), get_type_hints(kind), {}
+    for name in (one.name for one in fields(kind)):
+        rule, has_objects = known.get(name, only()), _has_objects(hints[name])
+        if rule is not allowed or has_objects:
+            shown = f"{kind.__name__}.{name.title().replace('_', '')}"
+            rows[name] = shown, rule, has_objects
+    return rows
+
+
+def _has_objects(hint: object) -> bool:
+    return is_dataclass(hint) or any(map(_has_objects, get_args(hint)))
+
+
+def is_allowed(subject: Subject, spec: object) -> bool:
+    """Whether the caller could have written the spec itself."""
+    try:
+        return next(_refusals(subject, spec), None) is None
+    except InvalidInputError:
+        return False

@@ -1,0 +1,1 @@
+"""The webhook, which announces the problems of the swarm (README.md)."""

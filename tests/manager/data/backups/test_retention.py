@@ -1,0 +1,88 @@
+"""Which backups expire."""
+
+import random
+from dataclasses import replace
+
+import pytest
+
+from common.model.backup import (
+    Backup,
+    BackupOutcome,
+    BackupPhase,
+    BackupSpec,
+    Retention,
+    VolumeBackup,
+)
+from manager.data.backups.retention import FAILED_KEPT, expiring
+from manager.store.state import State
+from manager.store.watch import Changed
+
+MONDAY = 1_704_067_200.0
+"""2024-01-01 00:00 UTC."""
+OUTCOMES = {"c": BackupOutcome.COMPLETE, "p": BackupOutcome.PARTIAL, "f": BackupOutcome.FAILED}
+
+
+def backup(name: str) -> Backup:
+    """``c30`` is a complete backup at hour 30. ``p30`` lacks the volume a, ``p30b`` the volume b."""
+    lacking = "" if name[0] == "c" else "b" if name.endswith("b") else "a"
+    volumes = tuple(
+        VolumeBackup(name=one, series=one, error="down" * (one == lacking)) for one in "ab"
+    )
+    return Backup(
+        id=name,
+        repository="/backups",
+        started_at=MONDAY + 3600 * int(name[1:].rstrip("b")),
+        phase=BackupPhase.ENDED,
+        outcome=OUTCOMES[name[0]],
+        volumes=volumes,
+    )
+
+
+def kept(names: list[str], policy: Retention, timezone: str = "") -> list[str]:
+    state = State()
+    state.put(1, [Changed(None, backup(name)) for name in names])
+    gone = {one.id for one in expiring(state, BackupSpec(retention=policy, timezone=timezone))}
+    return [name for name in names if name not in gone]
+
+
+CASES = {
+    "without a policy all are kept": ("c1 c2 p3", Retention(), "c1 c2 p3"),
+    "the last ones": ("c1 c2 c3", Retention(last=2), "c2 c3"),
+    "the newest of each day": ("c1 c23 c24 c30", Retention(daily=2), "c23 c30"),
+    "days without a backup do not count": ("c1 c25 c500", Retention(daily=2), "c25 c500"),
+    "weeks begin on Monday": ("c1 c167 c168 c200", Retention(weekly=2), "c167 c200"),
+    "months": ("c1 c743 c744 c800", Retention(monthly=2), "c743 c800"),
+    "the rules add up": ("c1 c167 c168 c200", Retention(last=2, weekly=2), "c167 c168 c200"),
+    "failed backups displace nothing": ("c1 f2 f3", Retention(last=1), "c1 f2 f3"),
+    "partial backups displace no complete one": ("c1 c2 p3 p4", Retention(last=1), "c2 p4"),
+    "the last snapshot of a volume stays": ("c1 p2b p3 p4", Retention(last=1), "c1 p2b p4"),
+}
+
+
+@pytest.mark.parametrize(("names", "policy", "expected"), CASES.values(), ids=CASES)
+def test_the_policy(names: str, policy: Retention, expected: str) -> None:
+    assert kept(names.split(), policy) == expected.split()
+
+
+def test_days_are_those_of_the_time_zone() -> None:
+    assert kept(["c22", "c23", "c30"], Retention(daily=2), "Europe/Berlin") == ["c22", "c30"]
+
+
+def test_only_the_last_failures_are_recorded() -> None:
+    names = [f"f{hour}" for hour in range(30)]
+    assert kept(names, Retention()) == names[-FAILED_KEPT:]
+
+
+@pytest.mark.parametrize("seed", range(30))
+def test_deciding_again_changes_nothing_and_the_newest_complete_backup_stays(seed: int) -> None:
+    rng = random.Random(seed)
+    names = [
+        rng.choice(("c{}", "p{}", "p{}b", "f{}")).format(hour)
+        for hour in sorted(rng.sample(range(3000), 60))
+    ]
+    policy = replace(
+        Retention(), **{name: rng.randrange(3) for name in ("last", "daily", "weekly", "monthly")}
+    )
+    once = kept(names, policy)
+    assert kept(once, policy) == once
+    assert [name for name in names if name[0] == "c"][-1] in once

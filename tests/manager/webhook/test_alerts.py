@@ -1,0 +1,102 @@
+"""Which problems the webhook announces, and when."""
+
+import random
+from dataclasses import replace
+
+import pytest
+
+from common.model.webhook import Alert, Notification, Webhook
+from manager.webhook.alerts import ANNOUNCED_PER_TYPE_MAX, Debouncer, payload, with_pending
+
+WEBHOOK = Webhook(id="default", url="", delay_seconds=3)
+TIMELINES = {
+    "a short problem is not announced": ("aaa.....", []),
+    "a lasting one is announced once, and cleared": ("aaaaaa......", ["3+a", "9-a"]),
+    "a short recovery clears nothing": ("aaaa..aaa..aaa", ["3+a"]),
+    "changing kinds count as one failure": ("ababababab....", ["3+b", "13-b"]),
+    "a lasting new kind replaces the old one": ("aaaabbbbbb", ["3+a", "7+b", "7-a"]),
+    "a failure is not cleared by changing its kind": ("aaaabcbcbcbc", ["3+a"]),
+    "a new leader repeats nothing": ("aaaa|aaaaaa", ["3+a"]),
+    "a new leader clears what the old one announced": ("aaaa|....", ["3+a", "8-a"]),
+    "an incomplete list clears nothing": ("aaaa??????....", ["3+a", "13-a"]),
+}
+"""The kind of a service's problem in each second. ``|`` is a failover."""
+
+
+def play(timeline):
+    debouncer, webhook, calls = Debouncer(), WEBHOOK, []
+    for second, kind in enumerate(timeline):
+        if kind == "|":
+            debouncer = Debouncer()
+            continue
+        alerts = [Alert(type="service", id="web", kind=kind)] if kind.isalpha() else []
+        appeared, cleared = debouncer.observe(
+            alerts, webhook, second, unsure=["service"] * (kind == "?")
+        )
+        webhook = with_pending(
+            webhook, Notification(id="", appeared=tuple(appeared), cleared=tuple(cleared))
+        )
+        calls += [
+            f"{second}{sign}{one.kind}"
+            for sign, alerts in (("+", appeared), ("-", cleared))
+            for one in alerts
+        ]
+    return calls
+
+
+@pytest.mark.parametrize(("timeline", "expected"), TIMELINES.values(), ids=TIMELINES)
+def test_timelines(timeline, expected):
+    assert play(timeline) == expected
+
+
+@pytest.mark.parametrize("seed", range(30))
+def test_announcements_and_clearings_alternate_and_end_with_the_truth(seed):
+    rng = random.Random(seed)
+    calls = play("".join(rng.choice("ab.|?") * rng.randint(1, 6) for _ in range(40)) + "a" * 5)
+    for kind, is_open in (("a", 1), ("b", 0)):
+        signs = "".join(call[-2] for call in calls if call[-1] == kind)
+        assert signs == "+-" * (len(signs) // 2) + "+" * is_open
+
+
+def test_many_problems_of_one_type_are_bounded_and_hide_no_other():
+    debouncer, webhook = Debouncer(), WEBHOOK
+    alerts = [
+        *(Alert(type="volume", id=str(n), kind="k") for n in range(500)),
+        Alert(type="node", id="n", kind="down"),
+    ]
+    for second in range(20):
+        appeared, _ = debouncer.observe(alerts, webhook, second)
+        webhook = with_pending(webhook, Notification(id="", appeared=tuple(appeared)))
+        assert len(payload(webhook.pending, "s")["text"].splitlines()) <= 17
+    assert len(webhook.announced) == ANNOUNCED_PER_TYPE_MAX + 1
+    assert webhook.announced[-1].type == "node"
+
+
+def test_a_service_whose_problem_has_changed_is_not_called_resolved():
+    web, db = (Alert(type="service", id=name, name=name, kind="failed") for name in ("web", "db"))
+    body = payload(Notification(id="n", cleared=(web, db)), "s", [replace(web, kind="crash-loop")])
+    assert body["text"].splitlines()[1:] == [
+        "Changed: service web: failed no longer applies, but another problem does",
+        "Resolved: service db: failed",
+    ]
+
+
+def test_the_text_has_no_markup_of_a_task():
+    alert = Alert(
+        type="service",
+        id="i",
+        name="web",
+        kind="failed",
+        state="0/1 running",
+        reasons=("<!channel>\n@all & co",),
+    )
+    body = payload(
+        Notification(id="n", appeared=(alert,), cleared=(replace(alert, state="", reasons=()),)),
+        "s",
+    )
+    assert body["text"].splitlines() == [
+        "Swarm s",
+        "Problem: service web: failed (0/1 running) - &lt;!channel&gt; @\u200ball &amp; co",
+        "Resolved: service web: failed",
+    ]
+    assert body["appeared"][0]["reasons"] == alert.reasons

@@ -1,0 +1,128 @@
+"""The notifiers of three managers over one store, in virtual time."""
+
+import asyncio
+from contextlib import asynccontextmanager
+from dataclasses import replace
+
+import pytest
+
+from common.errors import UnavailableError
+from common.model.node import NodeState, NodeStatus
+from common.model.webhook import WEBHOOK_ID, Webhook
+from manager.store.changes import Delete, Update
+from manager.webhook.notifier import Notifier, NotifierDependencies
+from tests.support.builders import numbered_ids
+from tests.support.fake_swarm import standing
+
+MANAGERS = ("m1", "m2", "m3")
+
+
+class World:
+    def __init__(self, swarm):
+        self.swarm, self.leader, self.is_receiving = swarm, "m1", True
+        self.attempts, self.calls, self.tasks = [], [], []
+        self.advance, self._new_id = swarm.clock.advance, numbered_ids()
+
+    async def deliver(self, url, body):
+        self.attempts.append(body)
+        if not self.is_receiving:
+            raise UnavailableError("the receiver responded with status 500")
+        self.calls += [
+            f"{sign}{one['kind']}"
+            for sign, key in (("+", "appeared"), ("-", "cleared"))
+            for one in body[key]
+            if one["kind"] != "outdated"
+        ]
+
+    async def set_state(self, state):
+        node = self.swarm.store.state.nodes["w1"]
+        await self.swarm.store.propose(
+            [Update(object=replace(node, status=NodeStatus(state=state)))]
+        )
+
+    async def kinds(self):
+        return [one["Kind"] for one in (await self.swarm.get("/swarmd/problems"))["Problems"]]
+
+    def notifier(self, name):
+        deps = NotifierDependencies(
+            store=self.swarm.store,
+            node_id=name,
+            managers=lambda: {one: standing(one, leader=one == self.leader) for one in MANAGERS},
+            leads=lambda: self.leader == name,
+            deliver=self.deliver,
+            clock=self.swarm.clock,
+            new_id=self._new_id,
+        )
+        return Notifier(deps)
+
+    @asynccontextmanager
+    async def running(self):
+        """The notifiers end when the webhook is removed."""
+        await self.swarm.add(Webhook(id=WEBHOOK_ID, url="http://receiver.test/", delay_seconds=20))
+        async with asyncio.TaskGroup() as group:
+            for name in MANAGERS:
+                group.create_task(self.notifier(name).run())
+            await self.advance(30)
+            yield
+            await self.swarm.store.propose([Delete(table="webhook", id=WEBHOOK_ID)])
+            await self.advance(10)
+
+
+@pytest.fixture
+def world(swarm):
+    return World(swarm)
+
+
+async def test_a_problem_is_announced_once_across_a_failover(world):
+    async with world.running():
+        await world.set_state(NodeState.DOWN)
+        await world.advance(15)
+        assert world.calls == []
+        await world.advance(15)
+        world.leader = "m2"
+        await world.set_state(NodeState.UNKNOWN)
+        await world.advance(40)
+        await world.set_state(NodeState.DOWN)
+        await world.advance(60)
+        assert world.calls == ["+down"]
+        await world.set_state(NodeState.READY)
+        await world.advance(30)
+        assert world.calls == ["+down", "-down"]
+
+
+async def test_a_failed_call_is_retried_unchanged_by_the_next_leader(world):
+    async with world.running():
+        world.is_receiving, world.attempts = False, []
+        await world.set_state(NodeState.DOWN)
+        await world.advance(300)
+        assert "webhook-failing" in await world.kinds()
+        assert 3 < len(world.attempts) < 12
+        await world.set_state(NodeState.READY)
+        world.leader, world.is_receiving = "m3", True
+        await world.advance(10)
+        assert all(body == world.attempts[0] for body in world.attempts)
+        await world.advance(30)
+        assert world.calls == ["+down", "-down"]
+        assert "webhook-failing" not in await world.kinds()
+
+
+async def test_nothing_is_written_while_nothing_changes(world):
+    async with world.running():
+        world.is_receiving = False
+        await world.set_state(NodeState.DOWN)
+        await world.advance(40)
+        index = world.swarm.store.state.index
+        await world.advance(200)
+        assert world.swarm.store.state.index == index
+
+
+async def test_one_manager_reports_a_lost_quorum_but_no_election(world):
+    async with world.running():
+        for leader, seconds in (("", 10), ("m2", 30)):
+            world.leader = leader
+            await world.advance(seconds)
+        assert world.calls == []
+        for leader, seconds in (("", 100), ("m3", 30)):
+            world.leader = leader
+            await world.advance(seconds)
+        assert world.calls == ["+no-quorum", "-no-quorum"]
