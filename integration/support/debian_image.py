@@ -6,13 +6,14 @@ Made of Debian's packages without installing any of them:
     skopeo copy oci:DIRECTORY:nginx docker://127.0.0.1:5000/nginx:1
 """
 
+import functools
 import io
 import re
 import subprocess
 import sys
 import tarfile
 import tempfile
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
@@ -21,6 +22,8 @@ from integration.support.image_layouts import Layout
 from integration.support.links import run
 from integration.support.one_at_a_time import one_at_a_time
 
+CACHE = Path(sys.prefix, "debian")
+"""Unpacked packages, in the virtual environment: all test processes and later runs share them."""
 NAME = "nginx"
 BASE = ("base-files", "base-passwd", "libc6", "busybox-static")
 SERVER = ("nginx", "nginx-common")
@@ -52,15 +55,14 @@ LINKS = {
 
 def build(directory: Path) -> str:
     """Writes the image there as an OCI layout; gives back where skopeo finds it."""
-    with tempfile.TemporaryDirectory(prefix="debian-image-") as place:
-        libraries = _libraries(["nginx"])
-        packages = _fetch(Path(place), (*BASE, *SERVER, *libraries))
-        layers = [
-            _base(packages),
-            _Layer().add_packages(packages[name] for name in libraries).end(),
-            _Layer().add_packages(packages[name] for name in SERVER).end(),
-            _Layer().add_links(LINKS).end(),
-        ]
+    libraries = _libraries(("nginx",))
+    packages = _fetch((*BASE, *SERVER, *libraries))
+    layers = [
+        _base(packages),
+        _Layer().add_packages(packages[name] for name in libraries).end(),
+        _Layer().add_packages(packages[name] for name in SERVER).end(),
+        _Layer().add_links(LINKS).end(),
+    ]
     layout = Layout(directory)
     return layout.name(layout.image(layers, config=CONFIG), NAME)
 
@@ -83,24 +85,22 @@ def build_of(
         config: What containers are given.
         folders: Empty folders that belong to the user 1 (daemon).
     """
-    with tempfile.TemporaryDirectory(prefix="debian-image-") as place:
-        found = _fetch_all(Path(place), packages)
-        more = [path for package, path in found.items() if package not in BASE]
-        layers = [_base(found), _Layer().add_packages(more).add_folders(folders).end()]
+    found = _fetch_all(packages)
+    more = [path for package, path in found.items() if package not in BASE]
+    layers = [_base(found), _Layer().add_packages(more).add_folders(folders).end()]
     return layout.name(layout.image(layers, config=config, compression="zstd"), name)
 
 
 def root_of(packages: Sequence[str]) -> bytes:
     """An archive of a root with these packages and the libraries that they need, for ``docker import``."""
-    with tempfile.TemporaryDirectory(prefix="debian-image-") as place:
-        found = _fetch_all(Path(place), packages)
-        more = (path for package, path in found.items() if package not in BASE)
-        return _begun(found).add_packages(more).add_links(LINKS).end()
+    found = _fetch_all(packages)
+    more = (path for package, path in found.items() if package not in BASE)
+    return _begun(found).add_packages(more).add_links(LINKS).end()
 
 
-def _fetch_all(place: Path, packages: Sequence[str]) -> dict[str, Path]:
+def _fetch_all(packages: Sequence[str]) -> dict[str, Path]:
     """The base, these packages and the libraries that they need."""
-    return _fetch(place, (*BASE, *packages, *_libraries(packages)))
+    return _fetch((*BASE, *packages, *_libraries(tuple(packages))))
 
 
 def _base(packages: Mapping[str, Path]) -> bytes:
@@ -119,15 +119,27 @@ def _begun(packages: Mapping[str, Path]) -> "_Layer":
     return layer.add_links({f"usr/bin/{name}": "busybox" for name in APPLETS})
 
 
-def _fetch(directory: Path, names: Sequence[str]) -> dict[str, Path]:
-    """Packages as files; where the lists of packages are older than what the archive has, they are read again."""
+def _fetch(names: Sequence[str]) -> dict[str, Path]:
+    """The files of each package as an uncompressed archive; downloads those that are not in the cache."""
+    archives = {name: CACHE / f"{name}.tar" for name in names}
+    CACHE.mkdir(exist_ok=True)
+    with one_at_a_time("apt"), tempfile.TemporaryDirectory(dir=CACHE) as place:
+        if missing := [name for name, archive in archives.items() if not archive.exists()]:
+            _download(Path(place), missing)
+        for name in missing:
+            package, unpacked = next(Path(place).glob(f"{name}_*.deb")), Path(place, "files.tar")
+            with unpacked.open("wb") as output:
+                subprocess.run(["dpkg-deb", "--fsys-tarfile", package], stdout=output, check=True)
+            unpacked.replace(archives[name])
+    return archives
+
+
+def _download(directory: Path, names: Sequence[str]) -> None:
+    """Where the lists of packages are older than what the archive has, they are read again."""
     download = (*APT, "download", *names)
-    with one_at_a_time("apt"):
-        done = run(*download, cwd=directory, check=False, seconds=APT_SECONDS_MAX)
-        if done.returncode:
-            _update_lists()
-            run(*download, cwd=directory, seconds=APT_SECONDS_MAX)
-    return {name: next(directory.glob(f"{name}_*.deb")) for name in names}
+    if run(*download, cwd=directory, check=False, seconds=APT_SECONDS_MAX).returncode:
+        _update_lists()
+        run(*download, cwd=directory, seconds=APT_SECONDS_MAX)
 
 
 def _update_lists() -> None:
@@ -139,7 +151,8 @@ def _update_lists() -> None:
     wait_for("apt-get update", is_done, seconds=APT_SECONDS_MAX, pause=APT_PAUSE_SECONDS)
 
 
-def _libraries(packages: Collection[str]) -> Sequence[str]:
+@functools.cache
+def _libraries(packages: tuple[str, ...]) -> Sequence[str]:
     """The libraries that packages need, and those that these need, as apt's lists say."""
     show = ("apt-cache", "depends", "--recurse", "--important", *packages)
     with one_at_a_time("apt"):
@@ -172,10 +185,7 @@ class _Layer:
 
     def add_packages(self, packages: Iterable[Path]) -> "_Layer":
         for package in packages:
-            archive = subprocess.run(
-                ["dpkg-deb", "--fsys-tarfile", package], capture_output=True, check=True
-            ).stdout
-            with tarfile.open(fileobj=io.BytesIO(archive)) as unpacked:
+            with tarfile.open(package) as unpacked:
                 for member in unpacked:
                     self._add_member(unpacked, member)
         return self

@@ -1,40 +1,58 @@
-"""Starts swarmd for a test's hosts without loading its modules each time, which is most of a start's processor time.
+"""Starts swarmd and swarmctl for tests without importing their modules each time, which is most of a start's CPU time.
 
-A server loads them once for a test process. What it forks has the command line, the environment, the namespaces and the
-descriptors that ``Host.command`` would give it, and runs the same ``main``.
+A server imports one program once per test process. What it forks has the command line, the environment, the namespaces
+and the descriptors that ``subprocess`` would give it, and runs the same ``main``.
 """
 
 import atexit
-import functools
+import contextlib
+import gc
+import importlib
 import json
 import os
+import pkgutil
 import select
 import signal
 import socket
 import subprocess
 import sys
-from collections.abc import Mapping, Sequence
+import threading
+from collections.abc import Callable, Mapping, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
-from typing import BinaryIO
+from typing import Any, BinaryIO
 
-from cli.lab.programs import REPOSITORY, environment
-from cli.swarmd.main import main
+from cli.lab.programs import COMMAND_SECONDS_MAX, REPOSITORY
+from common.system.pidfd import pidfd_open
 from worker.kernel.syscalls import CLONE_NEWNET, CLONE_NEWUTS, setns, unshare
 
-MODULE = "cli.swarmd.main"
-ORDER_BYTES_MAX = 64 * 1024
+SWARMD, SWARMCTL = "cli.swarmd.main", "cli.swarmctl.main"
+PRELOADED = {
+    SWARMD: ("common.pki",),
+    SWARMCTL: tuple(
+        f"cli.swarmctl.{name}" for name in ("commands", "compose", "containers", "images")
+    ),
+}
+"""Packages whose modules a program imports on first use, and that most tests use."""
+ORDER_BYTES_MAX = 128 * 1024
 COMMAND_BYTES_MAX = 4096
 STOP_SECONDS_MAX = 10.0
 
+_servers: dict[str, socket.socket] = {}
+_lock = threading.Lock()
+
 
 class Forked:
-    """A forked swarmd, with the part of ``subprocess.Popen`` that tests use."""
+    """A forked program, with the part of ``subprocess.Popen`` that tests use."""
 
-    def __init__(self, pid: int, ended: int) -> None:
-        """``ended`` is a pipe that gives its exit code, as text."""
-        self.pid = pid
+    def __init__(self, args: Sequence[str], status: socket.socket) -> None:
+        """``status`` gives two messages: its pid, then its exit code."""
+        self.args = args
         self.returncode: int | None = None
-        self._ended = ended
+        self._status = status
+        pid = status.recv(100)
+        assert pid, "the fork server has exited"
+        self.pid = int(pid)
 
     def poll(self) -> int | None:
         """Its exit code; None while it runs."""
@@ -44,7 +62,7 @@ class Forked:
         """Its exit code, as soon as it has ended."""
         code = self._look(timeout)
         if code is None:
-            raise subprocess.TimeoutExpired(MODULE, timeout or 0)
+            raise subprocess.TimeoutExpired(self.args, timeout or 0)
         return code
 
     def send_signal(self, number: int) -> None:
@@ -57,51 +75,101 @@ class Forked:
         self.send_signal(signal.SIGKILL)
 
     def _look(self, seconds: float | None) -> int | None:
-        if self.returncode is None and select.select([self._ended], [], [], seconds)[0]:
-            self.returncode = int(os.read(self._ended, 100))
-            os.close(self._ended)
+        if self.returncode is None and _readable([self._status.fileno()], seconds):
+            self.returncode = int(self._status.recv(100))
+            self._status.close()
         return self.returncode
+
+
+def _readable(descriptors: Sequence[int], seconds: float | None) -> list[int]:
+    watch = select.poll()
+    for descriptor in descriptors:
+        watch.register(descriptor, select.POLLIN)
+    return [ready for ready, _ in watch.poll(None if seconds is None else seconds * 1000)]
 
 
 # ------------------------------------------------------------------------------- in a test
 
 
-def start(
+def start_swarmd(
     options: Sequence[str],
+    environment: Mapping[str, str],
     *,
     namespace: Path,
     hostname: str,
-    compiled: Path,
     log: BinaryIO,
 ) -> Forked:
     """Starts swarmd with these options in a network namespace, and with a hostname of its own unless that is empty."""
-    order = {
-        "options": options,
-        "namespace": str(namespace),
-        "hostname": hostname,
-        "environment": environment(compiled),
-    }
-    ended, told = os.pipe()
-    try:
-        socket.send_fds(_server(compiled), [json.dumps(order).encode()], [log.fileno(), told])
-    finally:
-        os.close(told)
-    pid = os.read(ended, 100)
-    assert pid, "the fork server has ended"
-    return Forked(int(pid), ended)
+    with Path(os.devnull).open("rb") as null:
+        streams = [null.fileno(), log.fileno(), log.fileno()]
+        return _fork(
+            SWARMD, options, environment, streams, namespace=str(namespace), hostname=hostname
+        )
 
 
-@functools.cache
-def _server(compiled: Path) -> socket.socket:
-    """The connection to this process's server, which ends with it."""
+def run_swarmctl(
+    words: Sequence[str], environment: Mapping[str, str], text: str | None
+) -> subprocess.CompletedProcess[str]:
+    """Runs swarmctl to its end, with pipes as its streams; ``text`` is its input."""
+    (stdin, given), (out, stdout), (err, stderr) = os.pipe(), os.pipe(), os.pipe()
+    with ThreadPoolExecutor(3) as pool:
+        writing = pool.submit(_write, given, text or "")
+        outputs = [pool.submit(_read, out), pool.submit(_read, err)]
+        try:
+            process = _fork(SWARMCTL, words, environment, [stdin, stdout, stderr])
+        finally:
+            for descriptor in (stdin, stdout, stderr):
+                os.close(descriptor)
+        try:
+            process.wait(COMMAND_SECONDS_MAX)
+        finally:
+            process.kill()
+            code = process.wait()
+    writing.result()
+    return subprocess.CompletedProcess(process.args, code, *(one.result() for one in outputs))
+
+
+def _write(descriptor: int, text: str) -> None:
+    with contextlib.suppress(BrokenPipeError), os.fdopen(descriptor, "w") as pipe:
+        pipe.write(text)
+
+
+def _read(descriptor: int) -> str:
+    with os.fdopen(descriptor) as pipe:
+        return pipe.read()
+
+
+def _fork(
+    module: str,
+    words: Sequence[str],
+    environment: Mapping[str, str],
+    streams: Sequence[int],
+    **place: str,
+) -> Forked:
+    order = json.dumps({"words": words, "environment": environment, **place}).encode()
+    assert len(order) < ORDER_BYTES_MAX, "the command line is too long for the fork server"
+    with _lock:
+        if module not in _servers:
+            _servers[module] = _start_server(module, environment)
     ours, theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
-    command = [sys.executable, "-m", "integration.support.fork_server", " " * COMMAND_BYTES_MAX]
-    process = subprocess.Popen(command, stdin=theirs, cwd=REPOSITORY, env=environment(compiled))
+    with theirs:
+        socket.send_fds(_servers[module], [order], [*streams, theirs.fileno()])
+    return Forked([module, *words], ours)
+
+
+def _start_server(module: str, environment: Mapping[str, str]) -> socket.socket:
+    """The connection to a new server, which exits with this process."""
+    ours, theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
+    command = [sys.executable, "-m", __name__, module, " " * COMMAND_BYTES_MAX]
+    # Python sets up sys.stdout once, by the kind of file: a pipe, like the one that swarmctl will get.
+    process = subprocess.Popen(
+        command, stdin=theirs, stdout=subprocess.PIPE, cwd=REPOSITORY, env=environment
+    )
     theirs.close()
 
     def stop() -> None:
         ours.close()
-        process.wait(STOP_SECONDS_MAX)
+        process.communicate(timeout=STOP_SECONDS_MAX)
 
     atexit.register(stop)
     return ours
@@ -110,52 +178,54 @@ def _server(compiled: Path) -> socket.socket:
 # --------------------------------------------------------------------------- in the server
 
 
-def serve(orders: socket.socket) -> None:
-    """Forks for each order; returns only in what is to become a swarmd."""
+def _serve() -> dict[str, Any]:
+    """Forks for each order on standard input and reports exit codes; returns the order in the child."""
     signal.signal(signal.SIGINT, signal.SIG_IGN)
-    signal.signal(signal.SIGCHLD, signal.SIG_IGN)  # nobody waits for those who wait for a swarmd
+    orders = socket.socket(fileno=0)
+    children: dict[int, tuple[int, int]] = {}  # pid and status socket, by pidfd
     while True:
-        text, descriptors, _, _ = socket.recv_fds(orders, ORDER_BYTES_MAX, 2)
-        if not text:
-            os._exit(0)
-        if os.fork() == 0:
-            orders.detach()  # else its end would close swarmd's standard input
-            _fork_swarmd(*descriptors)
-            _become_swarmd(json.loads(text), descriptors[0])
-            return
-        for descriptor in descriptors:
-            os.close(descriptor)
+        for ready in _readable([0, *children], None):
+            if ready in children:
+                pid, status = children.pop(ready)
+                _report(status, os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1]))
+                os.close(status)
+                os.close(ready)
+                continue
+            text, descriptors, _, _ = socket.recv_fds(orders, ORDER_BYTES_MAX, 4)
+            if not text:
+                os._exit(0)
+            *streams, status = descriptors
+            if (pid := os.fork()) == 0:
+                orders.detach()  # else its finalizer would close the child's standard input
+                for number, descriptor in enumerate(streams):
+                    os.dup2(descriptor, number)
+                os.closerange(3, os.sysconf("SC_OPEN_MAX"))
+                return json.loads(text)
+            for descriptor in streams:
+                os.close(descriptor)
+            _report(status, pid)
+            children[pidfd_open(pid)] = (pid, status)
 
 
-def _fork_swarmd(log: int, told: int) -> None:
-    """Returns in the child; the parent tells the child's pid, then its exit code."""
-    signal.signal(signal.SIGCHLD, signal.SIG_DFL)
-    if (pid := os.fork()) == 0:
-        return
-    os.close(log)
-    os.write(told, str(pid).encode())
-    _, status = os.waitpid(pid, 0)
-    os.write(told, str(os.waitstatus_to_exitcode(status)).encode())
-    os._exit(0)
+def _report(status: int, number: int) -> None:
+    with contextlib.suppress(ConnectionError):  # the test has dropped the process
+        os.write(status, str(number).encode())
 
 
-def _become_swarmd(order: Mapping[str, object], log: int) -> None:
+def _prepare(module: str, order: Mapping[str, Any]) -> None:
     """Makes this process what ``exec`` would have made."""
     signal.signal(signal.SIGINT, signal.default_int_handler)
-    for descriptor in (1, 2):
-        os.dup2(log, descriptor)
-    os.dup2(os.open(os.devnull, os.O_RDONLY), 0)
-    os.closerange(3, os.sysconf("SC_OPEN_MAX"))
-    namespace = os.open(str(order["namespace"]), os.O_RDONLY)
-    setns(namespace, CLONE_NEWNET)
-    os.close(namespace)
-    if order["hostname"]:
-        unshare(CLONE_NEWUTS)
-        socket.sethostname(str(order["hostname"]))
     os.environ.clear()
     os.environ.update(order["environment"])
-    sys.argv[1:] = order["options"]
-    _show_command([sys.executable, "-m", MODULE, *sys.argv[1:]])
+    sys.argv[1:] = order["words"]
+    if "namespace" in order:
+        namespace = os.open(order["namespace"], os.O_RDONLY)
+        setns(namespace, CLONE_NEWNET)
+        os.close(namespace)
+        _show_command([sys.executable, "-m", module, *order["words"]])
+    if order.get("hostname"):
+        unshare(CLONE_NEWUTS)
+        socket.sethostname(order["hostname"])
 
 
 def _show_command(words: Sequence[str]) -> None:
@@ -169,6 +239,33 @@ def _show_command(words: Sequence[str]) -> None:
         memory.write(text.ljust(end - start, b"\0"))
 
 
+def _run(main: Callable[[], None]) -> None:
+    """Runs the program and exits as Python does, but frees no objects: that would copy every shared page."""
+    code = 0
+
+    def exit_now() -> None:
+        for stream in (sys.stdout, sys.stderr):
+            if not stream.closed:
+                stream.flush()
+        os._exit(code)
+
+    atexit.register(exit_now)  # runs after threads are joined, and after the program's own handlers
+    try:
+        main()
+    except SystemExit as ended:
+        code = 1 if isinstance(ended.code, str) else ended.code or 0
+        raise
+    except BaseException:
+        code = 1
+        raise
+
+
 if __name__ == "__main__":
-    serve(socket.socket(fileno=0))
-    main()
+    program = sys.argv[1]
+    entry = importlib.import_module(program).main
+    for package in map(importlib.import_module, PRELOADED[program]):
+        for found in pkgutil.iter_modules(package.__path__, f"{package.__name__}."):
+            importlib.import_module(found.name)
+    gc.freeze()  # a collection in a child would write to every object
+    _prepare(program, _serve())
+    _run(entry)

@@ -30,7 +30,7 @@ from cli.lab.links import Link
 from cli.lab.programs import REPOSITORY, environment
 from common.engine_client.client import ApiError
 from integration.support import fork_server
-from integration.support.links import Pair, inside, run
+from integration.support.links import Pair, checked, inside, run
 from worker.network.encryption.encryption import device_names
 from worker.network.encryption.userspace import SOCKETS
 
@@ -39,6 +39,7 @@ T = TypeVar("T")
 COMPILED = Path(tempfile.gettempdir()) / "swarmd-compiled"
 ADDRESS, CLIENT_ADDRESS = "10.123.0.1", "10.123.0.2"
 DEADLINE_SECONDS = 60.0
+PAUSE_SECONDS_MIN, PAUSE_SECONDS_MAX = 0.02, 0.2
 HUB = 'server = "http://127.0.0.1:5000"\n'
 NOT_PULLED = ("--pull", "never", "--no-resolve-image")
 """Flags of a service for whose image no registry is to be asked."""
@@ -54,7 +55,8 @@ def wait_for(what: str, look: Callable[[], T], *, seconds: float = DEADLINE_SECO
 
     Managers that have no leader for a moment, as after one is lost or on a busy machine, show nothing then.
     """
-    end = time.monotonic() + seconds
+    began = time.monotonic()
+    end = began + seconds
     while True:
         seen: object
         try:
@@ -65,17 +67,23 @@ def wait_for(what: str, look: Callable[[], T], *, seconds: float = DEADLINE_SECO
                 raise
             seen = error
         assert time.monotonic() < end, f"waited {seconds} s for {what}; last seen: {seen!r}"
-        time.sleep(0.02)
+        _pause(began)
 
 
 def wait_until_gone(
     what: str, look: Callable[[], Sequence[object]], *, seconds: float = DEADLINE_SECONDS
 ) -> None:
     """Looks until there is nothing to see any more; fails, saying what is still there, at the deadline."""
-    end = time.monotonic() + seconds
+    began = time.monotonic()
+    end = began + seconds
     while left := look():
         assert time.monotonic() < end, f"waited {seconds} s for {what} to go; still there: {left}"
-        time.sleep(0.02)
+        _pause(began)
+
+
+def _pause(began: float) -> None:
+    """Long waits poll less often, which leaves the CPU to what they wait for."""
+    time.sleep(min(PAUSE_SECONDS_MIN + (time.monotonic() - began) / 10, PAUSE_SECONDS_MAX))
 
 
 @functools.cache
@@ -108,7 +116,7 @@ class Host(lab.Host):
 
     program: Sequence[str | Path] = ("-m", "cli.swarmd.main")
     is_forked = False
-    """Whether ``launch`` forks a swarmd whose modules are loaded, as it does in tests; what is measured is executed."""
+    """Whether ``launch`` and ``ctl`` fork programs whose modules are loaded, as in tests; benchmarks execute them."""
 
     def __init__(
         self,
@@ -159,11 +167,11 @@ class Host(lab.Host):
         with self.log.open("ab") as log:
             if self.is_forked and self.program == Host.program and self.release is TODAY:
                 command = self.command()
-                self.process = fork_server.start(
-                    command[command.index(fork_server.MODULE) + 1 :],
+                self.process = fork_server.start_swarmd(
+                    command[command.index(fork_server.SWARMD) + 1 :],
+                    self.release.environment,
                     namespace=self.namespace,
                     hostname=self.hostname,
-                    compiled=self.release.compiled,
                     log=log,
                 )
                 return
@@ -298,10 +306,14 @@ class Host(lab.Host):
         self, *arguments: str, check: bool = True, text: str | None = None
     ) -> subprocess.CompletedProcess[str]:
         """Runs swarmctl."""
+        words = ["-H", self.socket, *map(str, arguments)]
+        variables = self.release.environment | {"DOCKER_CONFIG": str(self.logins)}
+        if self.is_forked and self.release is TODAY:
+            done = fork_server.run_swarmctl(words, variables, text)
+            return checked(done) if check else done
         return run(
-            self.release.python, "-m", "cli.swarmctl.main", "-H", self.socket, *arguments,
-            check=check, cwd=self.release.source, input=text,
-            env=self.release.environment | {"DOCKER_CONFIG": str(self.logins)},
+            self.release.python, "-m", fork_server.SWARMCTL, *words,
+            check=check, cwd=self.release.source, input=text, env=variables,
         )  # fmt: skip
 
     def docker(
@@ -348,6 +360,12 @@ class Host(lab.Host):
         )  # fmt: skip
         self.wait_running("hello")
         self.wait_networks()
+
+    def remove_services(self) -> None:
+        """Removes all services, and waits until their tasks are gone."""
+        for service in self.engine.get("/services"):
+            self.ctl("service", "rm", service["ID"])
+        wait_until_gone("the tasks", lambda: self.engine.get("/tasks"))
 
     def wait_running(
         self, service: str, *, seconds: float = DEADLINE_SECONDS, least: int = 1

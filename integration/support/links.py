@@ -6,7 +6,7 @@ from typing import Any
 
 from cli.lab.programs import COMMAND_SECONDS_MAX, inside, namespaces
 
-__all__ = ["Pair", "inside", "namespaces", "run"]
+__all__ = ["Pair", "checked", "inside", "namespaces", "run"]
 
 
 def run(
@@ -21,9 +21,12 @@ def run(
         timeout=seconds,
         **more,
     )
-    assert not check or done.returncode == 0, (
-        f"{command}: exit {done.returncode}\n{done.stdout}{done.stderr}"
-    )
+    return checked(done) if check else done
+
+
+def checked(done: subprocess.CompletedProcess[str]) -> subprocess.CompletedProcess[str]:
+    """Fails the test, with the program's output, unless it has exited with 0."""
+    assert done.returncode == 0, f"{done.args}: exit {done.returncode}\n{done.stdout}{done.stderr}"
     return done
 
 

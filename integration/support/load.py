@@ -14,8 +14,8 @@ It ends by itself after ``LONGEST_SECONDS``.
 """
 
 import collections
-import http.client
 import json
+import re
 import socket
 import sys
 import threading
@@ -30,6 +30,8 @@ ENDED = "ended"
 """Instead of a page: the connection did."""
 FAILURES_MAX = 100
 """Also of slow requests."""
+REQUEST = b"GET / HTTP/1.1\r\nHost: load\r\nConnection: close\r\n\r\n"
+_LENGTH = re.compile(rb"\r\ncontent-length: *(\d+)", re.IGNORECASE)
 
 
 class Load:
@@ -98,24 +100,39 @@ def main() -> None:
 class Fresh:
     """Asks for a page over a connection of its own each time."""
 
-    pause_seconds = 0.002
+    pause_seconds = 0.005
     timeout_seconds = 15.0
 
     def __init__(self, address: str, port: int, seconds: float) -> None:
         self._place, self._seconds = (address, port), seconds
+        self._family = socket.AF_INET6 if ":" in address else socket.AF_INET
 
     def ask(self) -> tuple[str, str]:
         """One request: the page, or what went wrong."""
-        connection = http.client.HTTPConnection(*self._place, timeout=self._seconds)
         try:
-            connection.request("GET", "/")
-            response = connection.getresponse()
-            page = response.read().decode().strip()
-        except (OSError, http.client.HTTPException) as error:
+            with socket.socket(self._family) as connection:
+                connection.settimeout(self._seconds)
+                connection.connect(self._place)
+                connection.sendall(REQUEST)
+                return _read_page(connection)
+        except OSError as error:
             return "", repr(error)
-        finally:
-            connection.close()
-        return page, "" if response.status == 200 and page else f"status {response.status}"
+
+
+def _read_page(connection: socket.socket) -> tuple[str, str]:
+    """The page, or what is wrong with the response. http.client would take most of the load's CPU time."""
+    received = b""
+    while True:
+        chunk = connection.recv(65536)
+        received += chunk
+        head, separator, body = received.partition(b"\r\n\r\n")
+        length = _LENGTH.search(head)
+        if separator and (len(body) >= int(length[1]) if length else not chunk):
+            break
+        if not chunk:
+            return "", f"incomplete response: {received[:100]!r}"
+    page, status = body.decode().strip(), head.partition(b" ")[2][:3].decode()
+    return page, "" if status == "200" and page else f"status {status}"
 
 
 class Kept:
