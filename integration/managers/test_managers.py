@@ -36,6 +36,14 @@ def three() -> Iterator[Cluster]:
         yield cluster
 
 
+@pytest.fixture(scope="module")
+def rejoined() -> Iterator[Cluster]:
+    """For tests in which a manager leaves and joins again, so that there are three in the end."""
+    with hosts(*MANAGERS) as cluster:
+        cluster.form(MANAGERS)
+        yield cluster
+
+
 def token(host: Host, role: str = "manager") -> str:
     return host.ctl("swarm", "join-token", "-q", role).stdout.strip()
 
@@ -186,29 +194,29 @@ def test_a_join_that_is_refused_leaves_nothing() -> None:
         assert set(nodes(m1)) == {"m1", "m2"}
 
 
-def test_joining_through_a_follower(three: Cluster) -> None:
-    leader = three.leader()
-    follower = three[others(leader)[0]]
+def test_joining_through_a_follower(rejoined: Cluster) -> None:
+    leader = rejoined.leader()
+    follower = rejoined[others(leader)[0]]
     leaver = others(leader)[1]
-    three[leaver].ctl("swarm", "leave", "--force")
-    three.join(leaver, token(follower), follower)
+    rejoined[leaver].ctl("swarm", "leave", "--force")
+    rejoined.join(leaver, token(follower), follower)
     wait_for("three managers", lambda: managers(follower) == 3)
-    assert state(three[leaver]) == "active"
+    assert state(rejoined[leaver]) == "active"
 
 
 @pytest.mark.parametrize("seconds", [0.3, 0.4, 0.5, 0.6, 0.7])
-def test_a_joiner_that_is_killed_is_in_or_out(three: Cluster, seconds: float) -> None:
-    leader = three.leader()
-    joiner = three[others(leader)[0]]
+def test_a_joiner_that_is_killed_is_in_or_out(rejoined: Cluster, seconds: float) -> None:
+    leader = rejoined.leader()
+    joiner = rejoined[others(leader)[0]]
     joiner.ctl("swarm", "leave", "--force")
-    with joining(joiner, token(three[leader]), three[leader].address):
+    with joining(joiner, token(rejoined[leader]), rejoined[leader].address):
         time.sleep(seconds)
         joiner.stop(signal.SIGKILL)
     joiner.start()
     wait_for("it to have joined or not", lambda: state(joiner) != "pending", seconds=60)
     if state(joiner) == "inactive":
         assert not (joiner.data_root / "swarm" / "raft").exists()
-        three.join(others(leader)[0], token(three[leader]), three[leader])
+        rejoined.join(others(leader)[0], token(rejoined[leader]), rejoined[leader])
     wait_for("three managers", lambda: managers(joiner) == 3)
 
 
