@@ -7,15 +7,20 @@ cd "$here"
 venv=$here/.venv
 # For registries that are slow, or fail for a moment; what the user has set counts.
 export PIP_RETRIES="${PIP_RETRIES:-10}" PIP_DEFAULT_TIMEOUT="${PIP_DEFAULT_TIMEOUT:-60}"
+# The tests start thousands of Python processes; without cached bytecode each would compile swarmd again.
+unset PYTHONDONTWRITEBYTECODE
 
 usage() {
     cat <<END
 usage: ./test.sh [all | lint | unit [PYTEST ARGS…] | integration [PYTEST ARGS…]]
+       ./test.sh quick [BASE]                     lint, the unit tests that the changes since the commit BASE can affect, and
+                                                  the main jobs on one cluster; says what it left out
        ./test.sh bench [NAME…] [--quick] [--json FILE]
                                                   benchmarks; the results never fail the run
        ./test.sh chaos [--rounds N] [--seed S] [--only PART]
-                                                  long runs: simulation, 5,000 simulated agents, kill -9 of a host, faults among
-                                                  managers, false alarms under CPU load, kill -9 at every step of a start,
+                                                  long runs: properties with new examples, simulation, 5,000 simulated agents,
+                                                  kill -9 of a host, faults among managers,
+                                                  false alarms under CPU load, kill -9 at every step of a start,
                                                   PostgreSQL through updates, faults and volume moves (stateful), 30 pipeline
                                                   steps a round under load (releases) and an upgrade
        ./test.sh vm [--list] [NAME…]              Debian virtual machines: install, reboot, power cut, other firewalls, AppArmor, arm64
@@ -32,7 +37,9 @@ die() { printf 'test.sh: %s\n' "$*" >&2; exit 1; }
 
 # shellcheck source=scripts/requirements.sh
 . "$here/scripts/requirements.sh"
-integration_needs="$requirements busybox chromium crun curl git iptables restic rsync runc skopeo ssh systemd-analyze wireguard-go"
+unit_needs="$requirements busybox git"
+quick_needs="$unit_needs curl restic"
+integration_needs="$quick_needs chromium crun iptables rsync runc skopeo ssh systemd-analyze wireguard-go"
 
 need_python() {
     stamp=$venv/.test
@@ -146,10 +153,26 @@ need_page_tools() {
 
 need_root() { [ "$(id -u)" -eq 0 ] || die "$1 needs root: sudo ./test.sh $1"; }
 
-lint() {
+need_linters() {
     need python3 shellcheck
     need_python
     need_page_tools
+}
+
+need_integration_tools() {
+    # shellcheck disable=SC2086 # a list of words
+    need $integration_needs
+    need_python
+    need_docker_client
+    need_debian_client
+    need_conda_packages
+    need_registry
+    need_sshd
+    need_prometheus
+}
+
+lint() {
+    need_linters
     say "lint: ruff, mypy, import-linter, shellcheck, biome, tsc"
     "$venv/bin/ruff" check .
     "$venv/bin/ruff" format --check .
@@ -170,36 +193,27 @@ names_a_test() {
 }
 
 unit() {
-    need python3 ps
+    # shellcheck disable=SC2086 # a list of words
+    need $unit_needs
     need_python
     say "unit tests"
-    if [ $# -gt 0 ]; then
-        "$venv/bin/pytest" -q "$@"
-    else
-        "$venv/bin/pytest" -q tests --numprocesses 2
-    fi
+    # Starting the workers takes longer than a few files do.
+    if [ $# -eq 0 ] || [ $# -gt 10 ]; then set -- --numprocesses 2 "$@"; fi
+    "$venv/bin/pytest" -q "$@"
 }
 
 integration() {
     need_root integration
-    # shellcheck disable=SC2086 # a list of words
-    need $integration_needs
-    need_python
-    need_docker_client
-    need_debian_client
-    need_conda_packages
-    need_registry
-    need_sshd
-    need_prometheus
+    need_integration_tools
     say "integration tests: real containers, real networks"
     if [ $# -gt 0 ]; then
         names_a_test "$@" || set -- integration "$@"
         "$venv/bin/pytest" -q "$@"
         return
     fi
-    # Hosts of their own wait most of the time: five files at once, the longest first (integration/conftest.py). What
+    # Hosts of their own wait most of the time: six files at once, the longest first (integration/conftest.py). What
     # acts on this host itself then has it alone.
-    "$venv/bin/pytest" -q integration --ignore integration/hosts/test_quickstart.py --numprocesses 5 --dist loadfile \
+    "$venv/bin/pytest" -q integration --ignore integration/hosts/test_quickstart.py --numprocesses 6 --dist loadfile \
         --no-loadscope-reorder
     "$venv/bin/pytest" -q integration/hosts/test_quickstart.py
 }
@@ -238,22 +252,55 @@ vm() {
     "$venv/bin/python" -m integration.real_hosts "$@"
 }
 
-# The lint uses one core, so the largest downloads run beside it.
-all() {
-    need python3
-    need_python
-    need_conda_packages &
+# The lint uses one core, so a command runs beside it. Both run to their end; either can fail the run.
+lint_beside() {
+    need_linters
+    "$@" &
+    other=$!
     trap wait EXIT
     lint
-    wait
-    unit
-    integration
+    wait "$other"
 }
 
+all() {
+    need_root all
+    lint_beside need_integration_tools
+    unit
+    integration
+    say "passed in $(($(date +%s) - began)) s"
+}
+
+main_jobs() {
+    if [ "$(id -u)" -eq 0 ]; then
+        # shellcheck disable=SC2086 # a list of words
+        need $quick_needs
+        need_docker_client
+        say "integration tests: the main jobs on one cluster"
+        "$venv/bin/pytest" -q integration/test_main_jobs.py
+    fi
+}
+
+quick() {
+    need python3 git
+    need_python
+    selected=$("$venv/bin/python" scripts/affected_tests.py "$@" 2>"$venv/selection") || die "$(cat "$venv/selection")"
+    lint_beside main_jobs
+    # shellcheck disable=SC2086 # a list of words
+    [ -z "$selected" ] || unit $selected
+    say "passed in $(($(date +%s) - began)) s. $(cat "$venv/selection")"
+    if [ "$(id -u)" -eq 0 ]; then
+        say "Left out: all integration tests but integration/test_main_jobs.py. To run everything: ./test.sh"
+    else
+        say "Left out: all integration tests, which need root. To run everything: sudo ./test.sh"
+    fi
+}
+
+began=$(date +%s)
 what=${1:-all}
 [ $# -gt 0 ] && shift
 case $what in
     all) all ;;
+    quick) quick "$@" ;;
     lint) lint ;;
     unit) unit "$@" ;;
     integration) integration "$@" ;;
