@@ -1,6 +1,6 @@
 """The errors that users can see.
 
-SwarmdError                     a message, and an optional hint
+SwarmdError                     a message, a code, and an optional hint
 ├── InvalidInputError           400  the request itself is wrong
 ├── UnauthorizedError           401
 ├── ForbiddenError              403
@@ -22,14 +22,21 @@ SwarmdError                     a message, and an optional hint
 The number is the Engine API's status code; ``common.engine_api.application`` holds the table.
 """
 
+from common.error_codes import ErrorCode
+
 
 class SwarmdError(Exception):
-    """The base class: a message, and an optional ``hint`` how to fix the problem."""
+    """The base class: a message and an optional ``hint`` for users, and a ``code`` for programs."""
 
-    def __init__(self, message: str, *, hint: str | None = None) -> None:
+    code = ErrorCode.OTHER
+
+    def __init__(
+        self, message: str, *, hint: str | None = None, code: ErrorCode | None = None
+    ) -> None:
         super().__init__(message)
         self.message = message
         self.hint = hint
+        self.code = code or self.code
 
     def __str__(self) -> str:  # type: ignore[explicit-override]  # typing_extensions is slow to load
         return f"{self.message} ({self.hint})" if self.hint else self.message
@@ -61,6 +68,8 @@ class ConflictError(SwarmdError):
 
 class StaleVersionError(ConflictError):
     """The object was changed after the version in the request."""
+
+    code = ErrorCode.OUT_OF_SEQUENCE
 
 
 class TooLargeError(SwarmdError):
@@ -96,6 +105,8 @@ class NotLeaderError(UnavailableError):
 
 class NoLeaderError(UnavailableError):
     """The swarm has no leader, since there is no quorum. Docker's message."""
+
+    code = ErrorCode.NO_LEADER
 
     def __init__(self) -> None:
         super().__init__(

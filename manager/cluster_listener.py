@@ -21,8 +21,8 @@ from aiohttp import web
 from aiohttp.web_protocol import RequestHandler
 
 from common.aio.background import BackgroundTasks
-from common.engine_api.application import status_of
-from common.engine_api.http import json_response
+from common.engine_api.application import error_response, status_of
+from common.error_codes import ErrorCode
 from common.errors import (
     ForbiddenError,
     InvalidInputError,
@@ -238,7 +238,7 @@ class ClusterListener:
         if access is not Access.ANYONE and expires_at < self._clock.now():
             raise UnauthorizedError("the certificate expired after the connection was established")
         if route is None:
-            raise NotFoundError("page not found")
+            raise NotFoundError("page not found", code=ErrorCode.UNKNOWN_ROUTE)
         # A listener on [::] sees an IPv4 client at a mapped address, to which no overlay packet can be sent.
         address = (request.remote or "").removeprefix("::ffff:")
         request[_CALLER] = Caller(peer=peer, address=address, expires_at=expires_at)
@@ -289,13 +289,13 @@ async def _answer_errors(request: web.Request, handler: _Handler) -> web.StreamR
     except asyncio.CancelledError:
         raise
     except web.HTTPException as error:
-        return json_response({"message": error.text or error.reason}, status=error.status)
+        return error_response(error.status, error.text or error.reason)
     except SwarmdError as error:
-        return json_response({"message": str(error)}, status=status_of(error))
+        return error_response(status_of(error), str(error), error.code)
     except Exception:
         where = {"method": request.method, "path": request.path}
         log.exception("a node's request failed", extra=where)
-        return json_response({"message": "internal error: see swarmd's log"}, status=500)
+        return error_response(500, "internal error: see swarmd's log")
 
 
 # ----------------------------------------------------------------------------------------- limits

@@ -4,6 +4,7 @@ from collections.abc import Callable, Mapping
 from contextvars import ContextVar
 
 from common.engine_client.client import ApiError, CannotConnectError, Client, LostConnectionError
+from common.error_codes import ErrorCode
 
 __all__ = [
     "ApiError",
@@ -32,7 +33,7 @@ def use_client(client: Client | Callable[[], Client]) -> None:
 
 def is_unknown_route(error: ApiError) -> bool:
     """Whether the daemon's release lacks the route, as opposed to an object that does not exist."""
-    return str(error) == "page not found"
+    return error.code is ErrorCode.UNKNOWN_ROUTE
 
 
 def error_line(error: ApiError) -> str:

@@ -5,13 +5,13 @@ from collections.abc import Callable
 from typing import Final, TypeVar
 
 from cli.swarmctl.client import ApiError, CannotConnectError, Client
+from common.error_codes import ErrorCode
 from common.system.stopwatch import Stopwatch
 
 FAILOVER_SECONDS: Final = 60.0
 """How long the swarm may have no leader, or swarmd may be unreachable."""
 RETRY_SECONDS: Final = 0.5
 UNAVAILABLE: Final = 503
-_NOT_A_MANAGER: Final = "This node is not a swarm manager."
 Result = TypeVar("Result")
 
 
@@ -40,7 +40,7 @@ class Failover:
         """A wrong address or a worker fails at once; after a first response, the same errors mean a restart."""
         if not isinstance(error, ApiError):
             return self._has_reached_manager
-        is_manager = self._has_reached_manager or not str(error).startswith(_NOT_A_MANAGER)
+        is_manager = self._has_reached_manager or error.code is not ErrorCode.NOT_A_MANAGER
         return error.status == UNAVAILABLE and is_manager
 
 

@@ -18,11 +18,11 @@ from cli.swarmctl.failover import FAILOVER_SECONDS, RETRY_SECONDS, UNAVAILABLE, 
 from cli.swarmctl.flags.flag_tables import Spec
 from cli.swarmctl.output.job_text import job_kind, last_run
 from cli.swarmctl.volume_copies import NOT_FOUND
-from common.engine_client.client import REFUSALS
+from common.engine_client.client import is_not_attempted
+from common.error_codes import ErrorCode
 from common.system.stopwatch import Stopwatch
 
 ATTEMPTS_MAX: Final = 8
-_OUT_OF_SEQUENCE: Final = "update out of sequence"
 _SHOWN_WARNINGS: ContextVar[set[str]] = ContextVar("shown_warnings")
 Json = Mapping[str, Any]
 
@@ -88,7 +88,7 @@ def create_service(client: Client, spec: Spec) -> Written:
     try:
         answer = client.post("/services/create", spec)
     except (ApiError, LostConnectionError) as error:
-        if not _is_interruption(error) or str(error).startswith(REFUSALS):
+        if not _is_interruption(error) or is_not_attempted(error):
             raise
         if not spec.get("Name"):
             raise _unknown_outcome(error, "swarmctl service ls") from None
@@ -168,7 +168,7 @@ def write(
         except (ApiError, CannotConnectError) as error:
             if _is_interruption(error):
                 interruption = error
-            elif _OUT_OF_SEQUENCE not in str(error):
+            elif not isinstance(error, ApiError) or error.code is not ErrorCode.OUT_OF_SEQUENCE:
                 raise
         after = _read_again(before["ID"], interruption, check)
         steps = _revision(after) - _revision(before)

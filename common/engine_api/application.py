@@ -11,6 +11,7 @@ from aiohttp.typedefs import Middleware
 from common.engine_api.http import json_response
 from common.engine_api.streaming import is_connected
 from common.engine_api.versioned_paths import VersionedPaths
+from common.error_codes import CODE_HEADER, ErrorCode
 from common.errors import (
     ConflictError,
     ForbiddenError,
@@ -124,31 +125,36 @@ async def _answer_errors(request: web.Request, handler: _Handler) -> web.StreamR
     except Exception as error:  # noqa: BLE001 - sent to the client, and logged if unexpected
         if not is_connected(request):
             return web.Response(status=CLIENT_LEFT)  # the client has disconnected
-        answer = _error_response(request, error)
+        answer = _response_for(request, error)
         if request.writer.output_size > 0:
             log.warning("response aborted", extra={"path": request.path, "reason": str(error)})
             _cut_off(request)
         return answer
 
 
-def _error_response(request: web.Request, error: Exception) -> web.Response:
+def _response_for(request: web.Request, error: Exception) -> web.Response:
     match error:
         case web.HTTPNotFound() | web.HTTPMethodNotAllowed() if request.method == "OPTIONS":
             return web.Response()  # for any path, as Docker
         case web.HTTPNotFound() | web.HTTPMethodNotAllowed():  # Docker does not distinguish them
-            return json_response({"message": "page not found"}, status=404)
+            return error_response(404, "page not found", ErrorCode.UNKNOWN_ROUTE)
         case web.RequestPayloadError():
-            return json_response({"message": "malformed HTTP request body"}, status=400)
+            return error_response(400, "malformed HTTP request body")
         case web.HTTPException():
-            return json_response({"message": error.reason}, status=error.status)
+            return error_response(error.status, error.reason)
         case SwarmdError():
-            return json_response(
-                {"message": str(error)[:MESSAGE_CHARACTERS_MAX]}, status=status_of(error)
-            )
+            return error_response(status_of(error), str(error)[:MESSAGE_CHARACTERS_MAX], error.code)
         case _:
             where = {"method": request.method, "path": request.path}
             log.error("request failed", exc_info=error, extra=where)
-            return json_response({"message": "internal error: see swarmd's log"}, status=500)
+            return error_response(500, "internal error: see swarmd's log")
+
+
+def error_response(status: int, message: str, code: ErrorCode = ErrorCode.OTHER) -> web.Response:
+    """Docker's error body. It always has a code: clients take a response without one for an earlier release's."""
+    response = json_response({"message": message}, status=status)
+    response.headers[CODE_HEADER] = code.value
+    return response
 
 
 def _cut_off(request: web.Request) -> None:

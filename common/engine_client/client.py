@@ -10,6 +10,7 @@ from typing import Any, Protocol, TypeVar
 from common.engine_client import http1
 from common.engine_client.duplex import UPGRADE_HEADERS, Duplex
 from common.engine_client.http1 import ProtocolError, Response, quoted
+from common.error_codes import CODE_HEADER, ErrorCode, received_code
 from common.text.plain_text import plain
 
 CONNECT_TIMEOUT_SECONDS = 30.0
@@ -23,8 +24,6 @@ NODE_HEADER = "X-Swarmd-Node"
 Query = Mapping[str, str | Sequence[str]]
 """Query parameters; one with several values is repeated."""
 UNAVAILABLE = 503
-REFUSALS = ("This node is not a swarm manager.", "The swarm does not have a leader.")
-"""Errors with status 503 that come before anything is changed."""
 Result = TypeVar("Result")
 _CUT_OFF = "swarmd at {} closed the connection before the end of its response"
 _NO_CERTIFICATE = (
@@ -72,11 +71,11 @@ class Dialer(Protocol):
 
 
 class ApiError(Exception):
-    """An error response: status code and message."""
+    """An error response: status, message and error code."""
 
-    def __init__(self, status: int, message: str) -> None:
+    def __init__(self, status: int, message: str, code: ErrorCode = ErrorCode.OTHER) -> None:
         super().__init__(message)
-        self.status = status
+        self.status, self.code = status, code
 
 
 class CannotConnectError(Exception):
@@ -85,6 +84,14 @@ class CannotConnectError(Exception):
 
 class LostConnectionError(CannotConnectError):
     """The connection was lost, or the response is not swarmd's."""
+
+
+def is_not_attempted(error: BaseException) -> bool:
+    """Whether a manager was unavailable before it had changed anything, so that a write can be repeated."""
+    return isinstance(error, ApiError) and error.code in (
+        ErrorCode.NOT_A_MANAGER,
+        ErrorCode.NO_LEADER,
+    )
 
 
 class _Connection:
@@ -288,7 +295,7 @@ class Client:
 
     def _must_be_switched(self, response: Response, path: str) -> None:
         if response.status >= http1.BAD_REQUEST:
-            raise ApiError(response.status, _message(response))
+            raise _api_error(response)
         if response.status != http1.SWITCHING_PROTOCOLS:
             raise LostConnectionError(
                 f"unexpected response from {self.host} for {path}: status {response.status} instead of a stream"
@@ -352,7 +359,7 @@ class Client:
                 ):
                     raise
                 self.endpoints.demote(connection.address)
-                if not others or not (method in ("GET", "HEAD") or str(error).startswith(REFUSALS)):
+                if not others or not (method in ("GET", "HEAD") or is_not_attempted(error)):
                     raise
                 others -= 1
                 if is_first_to_a_node and self.endpoints.is_for_a_node(path):
@@ -368,7 +375,7 @@ class Client:
     ) -> Response:
         response = self._exchange(connection, method, target, body, headers)
         if response.status >= http1.BAD_REQUEST:
-            raise ApiError(response.status, _message(response))
+            raise _api_error(response)
         return response
 
     def _exchange(
@@ -530,6 +537,13 @@ def name_and_port(text: str) -> tuple[str, int | None]:
     if not port.isdigit():
         raise CannotConnectError(f"invalid port {port!r} of tcp://{text}")
     return name.strip("[]"), int(port)
+
+
+def _api_error(response: Response) -> ApiError:
+    message = _message(response)
+    return ApiError(
+        response.status, message, received_code(response.headers.get(CODE_HEADER), message)
+    )
 
 
 def _message(response: Response) -> str:

@@ -13,6 +13,8 @@ from typing import Any, Final
 from aiohttp import http_exceptions, web
 from typing_extensions import override
 
+from common.error_codes import CODE_HEADER, ErrorCode
+
 _TOO_MANY: Final = "too many headers"
 """How aiohttp's error begins; it has no class of its own."""
 PATH_CHARACTERS_MAX: Final = 4096
@@ -102,6 +104,7 @@ async def _refuse_target(fault: str) -> web.Response:
 def _refusal(status: int, text: str) -> web.Response:
     body = json.dumps({"message": text}).encode() + b"\n"
     response = web.Response(status=status, body=body, content_type="application/json")
+    response.headers[CODE_HEADER] = ErrorCode.OTHER.value
     response.force_close()
     return response
 

@@ -129,7 +129,10 @@ _PATTERNS: Final = (  # the first match counts: restic also suggests a missing r
 
 
 def is_outage(message: str) -> bool:
-    """Whether the text of a ``ResticError``, as a node has reported it, says that the storage is unreachable."""
+    """Whether the text of a ``ResticError``, as a node has reported it, says that the storage is unreachable.
+
+    A part's stored progress has only this text, so the summary of ``UNREACHABLE`` must keep its wording.
+    """
     return bool(re.match(_MESSAGES[Failure.UNREACHABLE][0].format(r"\S+"), message))
 
 

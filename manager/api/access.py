@@ -11,6 +11,7 @@ from common.access.audit import audit_detail, audit_done
 from common.access.grants import checked_rights
 from common.access.rulings import caller_of
 from common.engine_api.http import flag, json_response, read_json
+from common.error_codes import ErrorCode
 from common.errors import ConflictError, NotFoundError, UnavailableError
 from common.features import ACCESS
 from common.ids import id_source
@@ -131,7 +132,10 @@ class Access:
         state = manager_of(self._node).store.state
         credential = state.credentials.get(caller_of(request).credential_id)
         if credential is None:
-            raise NotFoundError("this connection uses no credential, and has all rights")
+            raise NotFoundError(
+                "this connection uses no credential, and has all rights",
+                code=ErrorCode.NO_CREDENTIAL,
+            )
         return json_response(_rendered(state, credential, self._clock.now()))
 
     async def create(self, request: web.Request) -> web.Response:

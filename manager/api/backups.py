@@ -136,8 +136,8 @@ class Backups:
             config = schedule.require_config(state)
             if backup_id in state.backups:
                 return ()
-            if reason := schedule.obstacle(state):
-                raise ConflictError(reason)
+            if obstacle := schedule.obstacle(state):
+                raise obstacle
             return schedule.start(config, backup_id, self._clock.now())
 
         await update_in_sequence(store, decide)
@@ -174,7 +174,7 @@ class Backups:
         store, read_data = ClientStore(self._node, request), flag(request, "readData")
         config = schedule.require_config(store.state)
         if (active := store.state.backup.active()) is not None:
-            raise ConflictError(f"backup {active.id} is still running")
+            raise schedule.still_running(active)
         response = web.StreamResponse(headers={"Content-Type": "application/json"})
         await response.prepare(request)
 
@@ -255,10 +255,7 @@ def _require_idle(state: State, spec: BackupSpec | None) -> None:
     if config is None or (spec is not None and spec.repository == config.spec.repository):
         return
     if (active := state.backup.active()) is not None:
-        raise ConflictError(
-            f"backup {active.id} is still running",
-            hint="wait for it, or run `swarmctl backup cancel`",
-        )
+        raise schedule.still_running(active, "wait for it, or run `swarmctl backup cancel`")
     if is_restoring(state):
         raise ConflictError("a restore is still running", hint="wait for it, or cancel it")
 

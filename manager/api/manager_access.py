@@ -5,6 +5,7 @@ from collections.abc import Mapping
 from aiohttp import web
 
 from common.engine_api.http import flag
+from common.error_codes import ErrorCode
 from common.errors import InvalidInputError, NotInSwarmError, UnavailableError
 from common.model.node import ManagerStatus, Reachability
 from manager.api.interfaces import LocalState, RunningManager, SwarmNode
@@ -21,7 +22,6 @@ _NO_MANAGER = {
     LocalState.ACTIVE: _NOT_A_MANAGER
     + "Worker nodes can't be used to view or modify cluster state. "
     "Please run this command on a manager node or promote the current node to a manager.",
-    LocalState.LOCKED: LOCKED,
 }
 
 
@@ -36,8 +36,10 @@ def manager_of(node: SwarmNode) -> RunningManager:
         return manager
     state = node.local_state()
     if state is LocalState.ERROR:
-        raise NotInSwarmError(_NOT_A_MANAGER + node.local_error())
-    raise NotInSwarmError(_NO_MANAGER[state])
+        raise NotInSwarmError(_NOT_A_MANAGER + node.local_error(), code=ErrorCode.NOT_A_MANAGER)
+    if state is LocalState.LOCKED:
+        raise NotInSwarmError(LOCKED)
+    raise NotInSwarmError(_NO_MANAGER[state], code=ErrorCode.NOT_A_MANAGER)
 
 
 def takes_stale(request: web.Request) -> bool:

@@ -22,6 +22,7 @@ from common.engine_api.http import (
     read_json,
 )
 from common.engine_api.network_request import WireNetwork, find_network, parse_network
+from common.error_codes import ErrorCode
 from common.errors import (
     ConflictError,
     ForbiddenError,
@@ -157,7 +158,9 @@ class Networks:
         try:
             await store.propose([Create(object=network)])
         except ConflictError:
-            raise ConflictError(f"network with name {spec.name} already exists") from None
+            raise ConflictError(
+                f"network with name {spec.name} already exists", code=ErrorCode.NAME_TAKEN
+            ) from None
         await until(store, lambda state: _is_settled(state, network.id))
         made = store.state.networks.get(network.id, network)
         if made.err:
@@ -231,7 +234,9 @@ class Networks:
             holder = state_of(self._node, request).network_holding_name(name)
             is_known = holder is not None and holder.spec.name == name
         if is_known or own.has_name(name):
-            raise ConflictError(f"network with name {name} already exists")
+            raise ConflictError(
+                f"network with name {name} already exists", code=ErrorCode.NAME_TAKEN
+            )
 
     async def _joined(self, request: web.Request, reference: str) -> tuple[str, str]:
         """The id and name of a network to connect to; a worker does not know all of them."""

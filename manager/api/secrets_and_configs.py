@@ -16,6 +16,7 @@ from common.engine_api.http import (
     json_response,
     parse_body,
 )
+from common.error_codes import ErrorCode
 from common.errors import ConflictError, InvalidInputError, StaleVersionError
 from common.ids import id_source
 from common.model.config import Config, ConfigSpec
@@ -174,10 +175,11 @@ def _check_same(found: Secret | Config, spec: SecretSpec | ConfigSpec) -> None:
     is_same = spec.name == found.spec.name and spec.data in (b"", found.spec.data)
     has_driver = isinstance(spec, SecretSpec) and spec.driver is not None
     if not is_same or has_driver or spec.templating not in (None, found.spec.templating):
-        raise InvalidInputError("only updates to Labels are allowed")
+        raise InvalidInputError("only updates to Labels are allowed", code=ErrorCode.ONLY_LABELS)
 
 
 def _name_taken(word: str, name: str) -> ConflictError:
     return ConflictError(
         f"rpc error: code = AlreadyExists desc = {word} {name} already exists",
+        code=ErrorCode.NAME_TAKEN,
     )

@@ -1,5 +1,6 @@
 """Checks a service's spec against the rest of the swarm: ports, leases, dependencies, secrets and configs."""
 
+from common.error_codes import ErrorCode
 from common.errors import InvalidInputError
 from common.model.endpoint import Protocol
 from common.model.service import ServiceSpec
@@ -46,7 +47,7 @@ def _check_ports(state: State, spec: ServiceSpec, *, own_id: str = "") -> None:
     }
     conflict = port_conflict(requested, others.values(), state.tasks_of_service, own_id)
     if conflict is not None:
-        raise InvalidInputError(conflict)
+        raise InvalidInputError(conflict, code=ErrorCode.PORT_IN_USE)
 
 
 def _check_dependencies(state: State, spec: ServiceSpec) -> None:

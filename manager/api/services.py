@@ -20,6 +20,7 @@ from common.engine_api.http import (
     json_response,
     parse_body,
 )
+from common.error_codes import ErrorCode
 from common.errors import (
     ConflictError,
     InvalidInputError,
@@ -400,5 +401,6 @@ def _name_taken(name: str) -> ConflictError:
     """Docker's error for a duplicate name."""
     return ConflictError(
         "rpc error: code = AlreadyExists desc = name conflicts with an existing object: "
-        f"service {name} already exists"
+        f"service {name} already exists",
+        code=ErrorCode.NAME_TAKEN,
     )

@@ -304,8 +304,10 @@ class StackCheck:
                 dry_run.check(kind, parse_json(body, values_needed))
             except SwarmdError as error:
                 has_all_references &= kind == "service"
-                message = error.message[:MESSAGE_CHARACTERS_MAX]
-                errors.append({"Line": position, "Message": message, "Hint": error.hint or ""})
+                message, hint = error.message[:MESSAGE_CHARACTERS_MAX], error.hint or ""
+                errors.append(
+                    {"Line": position, "Message": message, "Hint": hint, "Code": error.code}
+                )
         return json_response({"Errors": errors})
 
 

@@ -12,6 +12,7 @@ from enum import IntEnum, auto
 from heapq import nsmallest
 from math import inf
 
+from common.model import task_errors
 from common.model.node import NodeState, is_open
 from common.model.policies import UpdateOrder
 from common.model.service import Outcome
@@ -343,7 +344,7 @@ class _Budget:
 def needs_its_place(old: Task, new: Task) -> bool:
     """Whether the successor cannot start while the old task runs: for its ports, resources or volumes."""
     if new.status.state is TaskState.READY:
-        return new.waits_for_writers and old.id in new.status.err
+        return new.waits_for_writers and task_errors.is_waiting_for(old.id, new.status.err)
     return is_unschedulable(new) and new.status.needs_predecessor_stopped
 
 

@@ -8,6 +8,7 @@ from collections.abc import Collection
 from dataclasses import replace
 from typing import Final
 
+from common.error_codes import ErrorCode
 from common.errors import ConflictError, InvalidInputError, NotImplementedHereError
 from common.labels.table import UPDATE_MESSAGE
 from common.model.copy import changed
@@ -118,7 +119,9 @@ def updated(
 def check_same_kind(old: ServiceSpec, new: ServiceSpec) -> None:
     """Refuses a change of the mode or the name with ``NotImplementedHereError``."""
     if type(new.mode) is not type(old.mode):
-        raise NotImplementedHereError("service mode change is not allowed")
+        raise NotImplementedHereError(
+            "service mode change is not allowed", code=ErrorCode.MODE_CHANGE
+        )
     if new.name != old.name:
         raise NotImplementedHereError("renaming services is not supported")
 

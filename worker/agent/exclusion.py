@@ -8,6 +8,7 @@ from collections.abc import Callable, Collection, Iterator
 from dataclasses import dataclass
 from posixpath import normpath
 
+from common.model import task_errors
 from common.model.container_spec import Mount, MountType
 from common.model.policies import UpdateOrder
 from common.model.task import Task
@@ -84,7 +85,7 @@ class Exclusion:
                 if user is not None and (
                     is_writer or not (resource.slot and _may_overlap(task, user))
                 ):
-                    return f"waiting for task {user.task_id} to stop and release {resource.what}"
+                    return task_errors.waiting_for(user.task_id, resource.what)
         return ""
 
 

@@ -10,6 +10,7 @@ from common.engine_api.filters import Filters
 from common.engine_api.http import json_response, moment_of
 from common.engine_api.network_report import REPORT_PATH, NetworkReport, to_json
 from common.engine_api.network_request import WireIpam, WireNetwork
+from common.error_codes import ErrorCode
 from common.errors import (
     ConflictError,
     ForbiddenError,
@@ -65,7 +66,9 @@ class OwnNetworks:
         """Creates a network; returns its id."""
         spec = own_spec_of(wire)
         if self.has_name(spec.name):
-            raise ConflictError(f"network with name {spec.name} already exists")
+            raise ConflictError(
+                f"network with name {spec.name} already exists", code=ErrorCode.NAME_TAKEN
+            )
         made = await self._network.create(self._new_id(), spec)
         self._tell(made, "create")
         return made.id

@@ -8,6 +8,7 @@ from typing import Final
 from common.errors import InvalidInputError
 from common.images.oci import Platform, parse_platform
 from worker.build.dockerfile.instructions import Copy, Dockerfile, Run, Stage
+from worker.build.dockerfile.statements import DockerfileError
 from worker.build.dockerfile.words import Budget, expand
 from worker.build.interfaces import BuildOptions
 
@@ -174,9 +175,8 @@ def _stage_plan(
     stage = dockerfile.stages[number]
     image = expand(stage.image, known, escape=dockerfile.escape, budget=budget)
     if not image:
-        raise InvalidInputError(
-            f"dockerfile parse error on line {stage.source.first_line}: "
-            f"base name ({stage.image}) should not be blank"
+        raise DockerfileError(
+            stage.source.first_line, f"base name ({stage.image}) should not be blank"
         )
     parent = None if image in options.contexts else names.find(image, before=number)
     if image.isdecimal():

@@ -12,6 +12,7 @@ from common.errors import InvalidInputError
 from common.model.container_spec import HealthConfig
 from worker.build.dockerfile import instructions as of
 from worker.build.dockerfile.instructions import CommandLine, Instruction, Source
+from worker.build.dockerfile.statements import DockerfileError
 from worker.build.dockerfile.words import RESULT_CHARACTERS_MAX, Budget, expand, expand_words
 from worker.containers.signals import signal_number
 
@@ -182,13 +183,11 @@ class StageState:
         """
         try:
             return self._follow(instruction)
+        except DockerfileError:
+            raise
         except InvalidInputError as error:
             line = instruction.source.first_line
-            if error.message.startswith("dockerfile parse error"):
-                raise
-            raise InvalidInputError(
-                f"dockerfile parse error on line {line}: {error.message}", hint=error.hint
-            ) from error
+            raise DockerfileError(line, error.message, hint=error.hint) from error
 
     def _follow(self, instruction: Instruction) -> Work:  # noqa: C901, PLR0911, PLR0912 - a table
         settings, source = self._settings, instruction.source

@@ -16,6 +16,7 @@ from typing import Final
 from common.access.caller import Caller, needs_admin, needs_grant
 from common.access.grants import Grant, is_granted
 from common.access.ownership import is_own_repository
+from common.error_codes import ErrorCode
 from common.errors import ForbiddenError, InvalidInputError, NotFoundError, SwarmdError
 from common.images.oci import Platform
 from common.images.reference import DEFAULT_DOMAIN, Reference, id_prefix, parse_reference
@@ -120,7 +121,7 @@ class ConfinedImages:
         hint = None
         if name and id_prefix(text) is None and not self._may_read(name):
             hint = self._refusal(name, Grant.BASE_IMAGE).hint
-        raise NotFoundError(f"No such image: {text}", hint=hint)
+        raise NotFoundError(f"No such image: {text}", hint=hint, code=ErrorCode.NO_SUCH_IMAGE)
 
     async def usable(self, text: str) -> Image:
         """As ``listed``, or a pulled image that its registry still serves without a login."""
@@ -152,7 +153,9 @@ class ConfinedImages:
             if not self._may_write(name):
                 raise self._refusal(name, Grant.IMAGE)
             if not self._catalog.id_of(name):
-                raise NotFoundError(f"No such image: {name.tagged().familiar}")
+                raise NotFoundError(
+                    f"No such image: {name.tagged().familiar}", code=ErrorCode.NO_SUCH_IMAGE
+                )
             return [name.key]
         image = self.listed(text)
         names = [one.key for one in image.tags or image.names if self._may_write(one)]

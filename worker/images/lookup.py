@@ -3,6 +3,7 @@
 from collections import defaultdict
 from collections.abc import Sequence
 
+from common.error_codes import ErrorCode
 from common.errors import InvalidInputError, NotFoundError
 from common.images.reference import Reference, id_prefix, is_digest, parse_reference
 from worker.images.content_store import Index, StoredImage
@@ -72,7 +73,10 @@ class Lookup:
             return images[matching[0]]
         if matching:
             raise InvalidInputError(f"image id {text} is ambiguous", hint="use a longer prefix")
-        raise NotFoundError(f"No such image: {name.tagged().familiar if name else text}")
+        raise NotFoundError(
+            f"No such image: {name.tagged().familiar if name else text}",
+            code=ErrorCode.NO_SUCH_IMAGE,
+        )
 
     def _by_digest(self, name: Reference) -> str | None:
         """``web:1@sha256:…`` names the image with that id or manifest, if ``web`` names it too.

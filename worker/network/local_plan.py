@@ -4,6 +4,7 @@ import ipaddress
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 
+from common.error_codes import ErrorCode
 from common.errors import (
     ConflictError,
     ForbiddenError,
@@ -65,7 +66,9 @@ def plan(network: Network, host: UsedOnHost) -> Network:
         raise ForbiddenError(f"too many networks on this node (maximum {NETWORKS_MAX})")
     bridge = bridge_name(network)
     if host.others.named(spec.name):
-        raise ConflictError(f"network with name {spec.name} already exists")
+        raise ConflictError(
+            f"network with name {spec.name} already exists", code=ErrorCode.NAME_TAKEN
+        )
     other = host.others.on_bridge(bridge) if bridge else None
     if other is not None:
         raise ConflictError(

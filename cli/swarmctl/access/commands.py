@@ -19,7 +19,8 @@ from cli.swarmctl.flags.list_flags import FORMAT, INSPECT_FORMAT, QUIET
 from cli.swarmctl.output import formatting
 from cli.swarmctl.output.display import echo
 from cli.swarmctl.output.table import each, exit_on_failure, inspect_each, show_list, show_objects
-from common.engine_client.client import REFUSALS, UNAVAILABLE
+from common.engine_client.client import UNAVAILABLE, is_not_attempted
+from common.error_codes import ErrorCode
 from common.system.stopwatch import now
 
 CREDENTIALS: Final = "/swarmd/access/credentials"
@@ -82,7 +83,7 @@ def _issue(path: str, body: Json, name: str, output: str, *, as_base64: bool) ->
         except (ApiError, LostConnectionError) as error:
             if isinstance(error, ApiError):
                 require_access_routes(error)
-                if error.status != UNAVAILABLE or str(error).startswith(REFUSALS):
+                if error.status != UNAVAILABLE or is_not_attempted(error):
                     raise
             raise failure(
                 f"{error}\nThe request may have been applied. If `swarmctl access ls` lists {name}, {again}"
@@ -175,7 +176,7 @@ def whoami(format_: str | None) -> None:
     try:
         own = _get("/swarmd/access/self")
     except ApiError as error:
-        if format_ or "uses no credential" not in str(error):
+        if format_ or error.code is not ErrorCode.NO_CREDENTIAL:
             raise
         echo("This connection uses no credential, and has all rights.")
         return

@@ -19,6 +19,7 @@ from cli.swarmctl.build.outputs import Output, receiving
 from cli.swarmctl.build.secrets import BuildSecrets, SecretSession
 from cli.swarmctl.credentials.store import CredentialStore
 from common.engine_client.client import ApiError, Client
+from common.error_codes import ErrorCode
 from common.errors import SwarmdError
 from common.images.registry_auth import encode_credentials
 from common.text.plain_text import plain
@@ -95,7 +96,7 @@ def build_image(client: Client, build: Build, display: Display | None = None) ->
             answers = _with_registries(client).send_archive("/build", chunks, **query)
             return _followed(answers, display)
         except ApiError as error:
-            line = _LINE.search(str(error))
+            line = _LINE.search(str(error)) if error.code is ErrorCode.DOCKERFILE_INVALID else None
             if sent.text is None or line is None:
                 raise
             fault = Step(0, "", int(line[1]), int(line[1]))

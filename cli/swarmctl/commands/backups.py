@@ -20,6 +20,7 @@ from cli.swarmctl.flags.shared_flags import NO_PROGRESS
 from cli.swarmctl.output import backups as output
 from cli.swarmctl.output.display import echo
 from cli.swarmctl.output.table import inspect_each, show_list, show_objects, show_warnings
+from common.error_codes import ErrorCode
 from common.ids import id_source, system_random
 from common.system import stopwatch as clock
 from common.system.stopwatch import Stopwatch
@@ -31,7 +32,6 @@ VOLUMES_PER_POLL: Final = 200
 CANCEL_SECONDS: Final = 15.0
 """How long Ctrl-C waits for a leader."""
 _NOT_FOUND: Final = 404
-_CONFLICT: Final = 409
 Json = dict[str, Any]
 
 
@@ -227,7 +227,7 @@ class _BackupCommand:
                     lambda: self._client.post(BACKUPS, {"ID": self._id})
                 )
             except ApiError as error:
-                if error.status != _CONFLICT or "is still running" not in str(error):
+                if error.code is not ErrorCode.BACKUP_RUNNING:
                     raise
                 _wait_until_idle(self._client, self._failover, quiet=self._quiet)
             else:

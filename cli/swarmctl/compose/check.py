@@ -14,17 +14,18 @@ from cli.swarmctl.compose.graph import CycleError
 from cli.swarmctl.compose.handover import previous_port_owners
 from cli.swarmctl.compose.plan import Action, Plan, Present, Step
 from cli.swarmctl.compose.project import Project
-from cli.swarmctl.compose.stack import Stack
+from cli.swarmctl.compose.stack import Json, Stack
 from cli.swarmctl.flags.service_files import with_ids
+from common.error_codes import ErrorCode, received_code
 
 _HINTS: Final = {
-    "valid as a DNS name": "use letters, digits, - and _ in the names of the stack and the service; "
+    ErrorCode.NAME_INVALID: "use letters, digits, - and _ in the names of the stack and the service; "
     "a network alias can keep the old name",
-    "characters or fewer": "that includes the name of the stack; a network alias can keep the long name",
-    "is already in use by service": "remove the port from that service, or use another port",
-    "mode change is not allowed": "remove the service first",
+    ErrorCode.NAME_TOO_LONG: "that includes the name of the stack; a network alias can keep the long name",
+    ErrorCode.PORT_IN_USE: "remove the port from that service, or use another port",
+    ErrorCode.MODE_CHANGE: "remove the service first",
 }
-"""By a part of the manager's message."""
+"""For errors that the manager sends without a hint."""
 
 
 def check_plan(
@@ -50,7 +51,7 @@ def check_plan(
         return False
     if errors:
         raise FaultyFileError(
-            _fault(project, steps[one["Line"] - 1], one["Message"], one["Hint"]) for one in errors
+            _fault(project, steps[one["Line"] - 1], one["Message"], _hint(one)) for one in errors
         )
     return True
 
@@ -102,6 +103,10 @@ def _line(step: Step, present: Present) -> str:
     return f"{step.noun} {json.dumps(spec)}\n"
 
 
+def _hint(error: Json) -> str:
+    return error["Hint"] or _HINTS.get(received_code(error.get("Code"), error["Message"]), "")
+
+
 def _fault(project: Project, step: Step, message: str, hint: str) -> Fault:
     section = f"{step.noun}s"
     if step.noun == "service":
@@ -110,5 +115,4 @@ def _fault(project: Project, step: Step, message: str, hint: str) -> Fault:
         key = next(
             key for key, one in getattr(project, section).items() if one["name"] == step.name
         )
-    hint = hint or next((text for part, text in _HINTS.items() if part in message), "")
     return Fault(project.place((section, key)), key_text((section, key)), message, hint)

@@ -19,6 +19,7 @@ from cli.swarmctl.flags.list_flags import query
 from cli.swarmctl.flags.service_files import with_ids
 from cli.swarmctl.output.job_text import last_run
 from cli.swarmctl.service_images import RegistryError, RegistryFacts, registry_facts
+from common.error_codes import ErrorCode
 from common.errors import NotFoundError
 from common.images.reference import parse_reference
 from common.services.depends_on import Dependency, label_value
@@ -28,9 +29,6 @@ REGISTRY_CALLS_MAX: Final = 8
 """Images that registries are asked about at the same time."""
 WRITE_ATTEMPTS_MAX: Final = 4
 """Of a service whose spec changes meanwhile, as by its own rollback."""
-_EXISTS: Final = "already exists"
-_ONLY_LABELS: Final = "only updates to Labels are allowed"
-_OUT_OF_SEQUENCE: Final = "update out of sequence"
 
 
 def in_stack(name: str) -> dict[str, str]:
@@ -120,9 +118,9 @@ class Cluster:
         try:
             self._client.post(f"/secrets/{item['ID']}/update", spec, version="0")
         except ApiError as error:
-            if _ONLY_LABELS in str(error):
+            if error.code is ErrorCode.ONLY_LABELS:
                 return False
-            if _OUT_OF_SEQUENCE not in str(error):
+            if error.code is not ErrorCode.OUT_OF_SEQUENCE:
                 raise
         return True
 
@@ -243,7 +241,8 @@ class Cluster:
                 return Applied()
             # The deploy that this one has superseded may have created a network at its end.
             is_shared = step.noun == "network" and self._is_in_release
-            if step.noun != "service" and _EXISTS in str(error) and (may_be_done or is_shared):
+            exists = step.noun != "service" and error.code is ErrorCode.NAME_TAKEN
+            if exists and (may_be_done or is_shared):
                 return Applied()
             raise
 
@@ -258,7 +257,7 @@ class Cluster:
             try:
                 return self._apply_service(step)
             except ApiError as error:
-                if _OUT_OF_SEQUENCE not in str(error) and _EXISTS not in str(error):
+                if error.code not in (ErrorCode.OUT_OF_SEQUENCE, ErrorCode.NAME_TAKEN):
                     raise
                 stack = step.spec["Labels"][NAMESPACE_LABEL]
                 own = (one for one in self._listed("services", stack))

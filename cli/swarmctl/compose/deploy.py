@@ -22,6 +22,7 @@ from cli.swarmctl.output.failure_report import failure_reason
 from cli.swarmctl.output.job_text import job_kind, last_run
 from cli.swarmctl.output.progress import POLL_SECONDS, VERIFY_SECONDS, Patience, able_nodes
 from cli.swarmctl.volume_copies import volume_copies
+from common.error_codes import ErrorCode
 from common.labels.table import PROMOTE_AFTER
 from common.services.depends_on import Condition, Dependency
 from common.system.stopwatch import Stopwatch
@@ -29,7 +30,6 @@ from common.system.stopwatch import Stopwatch
 Result = TypeVar("Result")
 UNPLACED_SECONDS: Final = 60.0
 """How long a service may wait for a node that can take it, where the user sets no bound."""
-_OLDER_MANAGER: Final = "unknown label swarmd."
 _TALK_TO_ANOTHER: Final = """
 This manager runs an older release of swarmd, which does not support a feature that the stack uses.
 Connect to an upgraded manager (-H) or upgrade this one, then run the command again."""
@@ -154,7 +154,7 @@ class Deployment:
         except ApiError as error:
             verb = "update" if step.action is Action.KEEP else step.action.value
             reason = f"failed to {verb} {step.noun} {step.name}: {error}"
-            if _OLDER_MANAGER in str(error):
+            if error.code is ErrorCode.UNKNOWN_LABEL:
                 reason += _TALK_TO_ANOTHER
             raise click.ClickException(reason) from None
 

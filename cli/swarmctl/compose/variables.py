@@ -18,7 +18,15 @@ TEXT_CHARACTERS_MAX: Final = 1024 * 1024
 
 
 class TemplateError(ValueError):
-    """A ``${`` that begins no variable, or a variable that must be set and is not."""
+    """A text cannot be interpolated, as when a required variable is not set."""
+
+    hint = ""
+
+
+class _FormatError(TemplateError):
+    """A ``${`` that begins no variable."""
+
+    hint = "write $$ for a dollar sign"
 
 
 def interpolate(
@@ -105,14 +113,14 @@ class _Template:
             depth += -1 if brace[0] == "}" else 1
             if not depth:
                 return brace.start()
-        raise TemplateError(f"invalid interpolation format: {self._text[start - 2 :][:20]!r}")
+        raise _FormatError(f"invalid interpolation format: {self._text[start - 2 :][:20]!r}")
 
     def _braced(self, text: str) -> str:
         name = _NAME.match(text)
         rest = text[name.end() :] if name else text
         operator = next((sign for sign in _OPERATORS if rest.startswith(sign)), "")
         if name is None or (rest and not operator):
-            raise TemplateError(f"invalid interpolation format: {'${' + text + '}'!r}")
+            raise _FormatError(f"invalid interpolation format: {'${' + text + '}'!r}")
         if not operator:
             return self._value(name[0])
         found, word = self._variables.get(name[0]), rest[len(operator) :]
@@ -171,6 +179,5 @@ def _filled(text: Scalar, way: Way, variables: Mapping[str, str], findings: Find
     try:
         return Scalar.of(interpolate_within(findings.budget, text, variables, unset), text.place)
     except TemplateError as error:
-        hint = "write $$ for a dollar sign" if "invalid interpolation" in str(error) else ""
-        findings.fault(Fault(text.place, key_text(way), str(error), hint))
+        findings.fault(Fault(text.place, key_text(way), str(error), error.hint))
         return text

@@ -40,9 +40,9 @@ class WaitError(CommandError):
         super().__init__(f"Error: {reason}", NOT_RUN)
 
 
-def exit_code_of_error(text: str) -> int:
-    """Docker's exit code for an error that swarmd returned at the start."""
-    text = text.lower()
+def exit_code_of_error(message: str) -> int:
+    """Docker's exit code for an error at the start: its CLI also goes by the system's text within the message."""
+    text = message.lower()
     if any(words in text for words in _NO_SUCH_COMMAND):
         return NOT_FOUND
     return NOT_EXECUTABLE if any(words in text for words in _NO_SUCH_RIGHT) else NOT_RUN

@@ -28,6 +28,7 @@ from cli.swarmctl.output.display import echo
 from cli.swarmctl.terminal.attach_loop import AttachOptions
 from cli.swarmctl.terminal.terminal import TERMINATING, SignalExitError
 from common.errors import SwarmdError
+from common.model import task_errors
 from common.system.stopwatch import Stopwatch
 
 RENEW_SECONDS: Final = 3.0
@@ -40,8 +41,6 @@ QUIET_SECONDS: Final = 2.0
 """A shorter wait is not reported."""
 POLL_SECONDS_MIN, POLL_SECONDS_MAX = 0.02, 0.5
 _ENDED: Final = ("complete", "failed", "rejected", "shutdown", "orphaned", "remove")
-_EXITED: Final = "task: non-zero exit"
-_NOT_STARTED: Final = "starting container failed"
 Json = Mapping[str, Any]
 
 
@@ -229,10 +228,10 @@ class _Job:
 
 
 def _has_exited(status: Json) -> bool:
-    return status["State"] == "complete" or str(status.get("Err")).startswith(_EXITED)
+    return status["State"] == "complete" or task_errors.has_exited(status.get("Err") or "")
 
 
 def _failure(goal: str, status: Json) -> CommandError:
     reason = status.get("Err") or "its task was stopped, for example by a node drain"
-    code = exit_code_of_error(reason) if reason.startswith(_NOT_STARTED) else NOT_RUN
+    code = exit_code_of_error(reason) if task_errors.has_failed_to_start(reason) else NOT_RUN
     return _error(f"the command did not {goal}: {reason}", code)

@@ -30,6 +30,7 @@ from cli.swarmctl.flags.declaration import (
 from cli.swarmctl.flags.flag_tables import Spec, given_flags, option_of
 from cli.swarmctl.flags.shared_flags import CONTENT_TRUST, DETACH_KEYS, PLATFORM, SIG_PROXY
 from cli.swarmctl.output.display import echo
+from common.error_codes import ErrorCode
 from common.errors import InvalidInputError
 
 if TYPE_CHECKING:
@@ -38,7 +39,6 @@ if TYPE_CHECKING:
 MAX_PROFILE_BYTES = 1024 * 1024
 """Size limit of a seccomp profile."""
 _ID_DIGITS = 64
-_MISSING = 404
 
 
 _WINDOWS = ("cpu-count", "cpu-percent", "io-maxbandwidth", "io-maxiops")
@@ -196,9 +196,7 @@ def _is_missing(error: ApiError, image: str) -> bool:
     """Whether the image is missing on the node and can be pulled: not if it was given by id."""
     from common.images.reference import id_prefix  # noqa: PLC0415 - rarely needed
 
-    if error.status != _MISSING or "no such image" not in str(error).lower():
-        return False
-    return len(id_prefix(image) or "") != _ID_DIGITS
+    return error.code is ErrorCode.NO_SUCH_IMAGE and len(id_prefix(image) or "") != _ID_DIGITS
 
 
 def _pullable(image: str) -> "Reference":

@@ -8,7 +8,7 @@ from typing import Any, Final
 from cli.swarmctl.client import ApiError, CannotConnectError, Client
 from cli.swarmctl.failover import UNAVAILABLE
 from cli.swarmctl.service_writes import post_update
-from common.engine_client.client import REFUSALS
+from common.engine_client.client import is_not_attempted
 
 BAD_REQUEST, CONFLICT = 400, 409
 Json = Mapping[str, Any]
@@ -29,7 +29,7 @@ def _write(send: Callable[[], Any]) -> Any:  # noqa: ANN401 - JSON
         return send()
     except (ApiError, CannotConnectError) as error:
         is_refused = isinstance(error, ApiError) and error.status != UNAVAILABLE
-        if is_refused or str(error).startswith(REFUSALS):
+        if is_refused or is_not_attempted(error):
             raise
         raise CannotConnectError(
             f"the request was interrupted and may or may not have been applied ({error})"

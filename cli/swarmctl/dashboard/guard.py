@@ -12,6 +12,7 @@ from aiohttp.typedefs import Handler, Middleware
 
 from cli.swarmctl.client import ApiError, CannotConnectError
 from cli.swarmctl.dashboard.sessions import Sessions
+from common.error_codes import CODE_HEADER, ErrorCode
 
 LOGIN_PATH: Final = "/api/login"
 SOCKET_PROTOCOL: Final = "swarmd"
@@ -34,9 +35,9 @@ HEADERS: Final = {
 }
 
 
-def refusal(status: int, message: str) -> web.Response:
+def refusal(status: int, message: str, code: ErrorCode = ErrorCode.OTHER) -> web.Response:
     """An error in the Engine API's format."""
-    return web.json_response({"message": message}, status=status)
+    return web.json_response({"message": message}, status=status, headers={CODE_HEADER: code.value})
 
 
 async def add_headers(_request: web.Request, response: web.StreamResponse) -> None:
@@ -56,7 +57,7 @@ def guard(sessions: Sessions) -> Middleware:
         except ApiError as error:
             # 401 tells the page that its own session has ended.
             is_unauthorized = error.status == web.HTTPUnauthorized.status_code
-            return refusal(403 if is_unauthorized else error.status, str(error))
+            return refusal(403 if is_unauthorized else error.status, str(error), error.code)
         except CannotConnectError as error:
             return refusal(502, str(error))
 

@@ -6,10 +6,10 @@ from typing import Any, Final, TypeVar
 
 import aiohttp
 
+from common.error_codes import CODE_HEADER, ErrorCode, received_code
 from common.errors import (
     ForbiddenError,
     InvalidInputError,
-    NoLeaderError,
     SwarmdError,
     UnavailableError,
 )
@@ -82,7 +82,7 @@ async def ask(
             ) as response,
         ):
             answer = await response.content.read(ANSWER_BYTES_MAX)
-            status = response.status
+            status, code = response.status, response.headers.get(CODE_HEADER)
     except TimeoutError:
         raise UnavailableError(f"manager {address} did not respond in time") from None
     except aiohttp.ClientConnectorCertificateError as error:
@@ -98,7 +98,7 @@ async def ask(
         raise MisdirectedError(fields.get("leader", ""))
     message = fields.get("message", "") or f"manager {address} returned status {status}"
     if status in _TRY_AGAIN:
-        raise UnavailableError(message)
+        raise UnavailableError(message, code=received_code(code, message))
     raise RefusedError(status, message)
 
 
@@ -110,6 +110,7 @@ async def ask_any(managers: Sequence[str], request: Callable[[str], Awaitable[T]
         UnavailableError: no manager can be reached.
     """
     left, reasons, redirects = list(managers), [], 0
+    kind = UnavailableError
     while left:
         manager = left.pop(0)
         try:
@@ -121,11 +122,12 @@ async def ask_any(managers: Sequence[str], request: Callable[[str], Awaitable[T]
                 left.insert(0, error.leader)
         except UnavailableError as error:
             reasons.append(str(error))
+            if error.code is ErrorCode.NO_LEADER:
+                kind = LeaderlessError
         except RefusedError as error:
             raise (ForbiddenError if error.status in (401, 403) else InvalidInputError)(
                 error.message
             ) from error
-    kind = LeaderlessError if str(NoLeaderError()) in reasons else UnavailableError
     raise kind(f"{NO_MANAGER}: {'; '.join(dict.fromkeys(reasons))}")
 
 

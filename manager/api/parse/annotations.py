@@ -3,6 +3,7 @@
 import re
 from collections.abc import Mapping
 
+from common.error_codes import ErrorCode
 from common.errors import InvalidInputError
 from common.labels.table import Target
 from common.labels.validation import check_names
@@ -22,9 +23,13 @@ def check_name(name: str) -> None:
     if not name:
         raise InvalidInputError("meta: name must be provided")
     if len(name) > NAME_MAX_CHARACTERS:
-        raise InvalidInputError(f"name must be {NAME_MAX_CHARACTERS} characters or fewer")
+        raise InvalidInputError(
+            f"name must be {NAME_MAX_CHARACTERS} characters or fewer", code=ErrorCode.NAME_TOO_LONG
+        )
     if not _DNS_NAME.fullmatch(name):
-        raise InvalidInputError("name must be valid as a DNS name component")
+        raise InvalidInputError(
+            "name must be valid as a DNS name component", code=ErrorCode.NAME_INVALID
+        )
 
 
 def check_labels(labels: Mapping[str, str]) -> None:

@@ -3,6 +3,7 @@
 from dataclasses import replace
 from typing import Final
 
+from common.error_codes import ErrorCode
 from common.errors import ConflictError
 from common.model.backup import Backup, BackupConfig, BackupSpec
 from common.services.schedule import next_cron_instant
@@ -35,13 +36,19 @@ def require_config(state: State) -> BackupConfig:
     return config
 
 
-def obstacle(state: State) -> str:
-    """Why no backup can start now; "" if one can."""
+def still_running(active: Backup, hint: str | None = None) -> ConflictError:
+    """The refusal of a request that has to wait for a backup."""
+    message = f"backup {active.id} is still running"
+    return ConflictError(message, hint=hint, code=ErrorCode.BACKUP_RUNNING)
+
+
+def obstacle(state: State) -> ConflictError | None:
+    """Why no backup can start now; None if one can."""
     if (active := state.backup.active()) is not None:
-        return f"backup {active.id} is still running"
+        return still_running(active)
     if awaits_swarm_restore(state):
-        return "the restore of this swarm is not complete"
-    return ""
+        return ConflictError("the restore of this swarm is not complete")
+    return None
 
 
 def start(

@@ -24,7 +24,7 @@ EVERY = {
     "cli.swarmctl.root",
     "cli.swarmctl.output", "cli.swarmctl.output.display", "common", "common.engine_client",
     "common.engine_client.client", "common.engine_client.duplex", "common.engine_client.http1",
-    "common.text", "common.text.plain_text",
+    "common.error_codes", "common.text", "common.text.plain_text",
 }  # fmt: skip
 LISTS = {
     "cli.swarmctl.flags.list_flags",

@@ -2,7 +2,6 @@
 
 import base64
 import json
-import re
 from dataclasses import dataclass
 from typing import Final
 
@@ -13,10 +12,10 @@ from typing_extensions import override
 
 from common.errors import SwarmdError
 from worker.api.buildkit import messages_pb2 as pb
+from worker.build.dockerfile.statements import DockerfileError
 from worker.build.interfaces import BuildFailedError
 
 _SOURCE: Final = "github.com/moby/buildkit/errdefs.Source+json"
-_PARSE_LINE: Final = re.compile(r"dockerfile parse error on line (\d+): ")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -38,8 +37,8 @@ def failure(error: SwarmdError, *, filename: str = "", text: bytes = b"") -> GRP
                 f'process "{error.command}" did not complete successfully: '
                 f"exit code: {error.exit_code}"
             )
-    elif wrong := _PARSE_LINE.match(message):
-        line = int(wrong[1])
+    elif isinstance(error, DockerfileError):
+        line = error.line
     place = Place(filename=filename, text=text, line=line) if line and text else None
     return GRPCError(Status.UNKNOWN, message, place)
 

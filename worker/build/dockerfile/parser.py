@@ -26,9 +26,9 @@ from worker.build.dockerfile.instructions import (
     Stage,
 )
 from worker.build.dockerfile.statements import (
+    DockerfileError,
     Statement,
     Statements,
-    fault,
     is_heredoc,
     read_statements,
     split_words,
@@ -81,7 +81,7 @@ class _Given:
         return self.statement.source
 
     def fault(self, message: str) -> InvalidInputError:
-        return fault(self.source.first_line, message)
+        return DockerfileError(self.source.first_line, message)
 
     def flag(self, name: str, default: str = "") -> str:
         return self.flags[name][-1] if name in self.flags else default
@@ -143,7 +143,7 @@ def parse_dockerfile(data: bytes) -> Dockerfile:
         elif isinstance(instruction, Arg):
             args.append(instruction)
         else:
-            raise fault(statement.source.first_line, "no build stage in current context")
+            raise DockerfileError(statement.source.first_line, "no build stage in current context")
     if not stages:
         raise InvalidInputError(
             "dockerfile contains no stages to build",
@@ -197,12 +197,12 @@ def parse_trigger(text: str) -> Instruction:
 
 def _given(statement: Statement, escape: str, flags: Collection[str]) -> _Given:
     if len(statement.flags) > FLAGS_MAX:
-        raise fault(statement.source.first_line, f"more than {FLAGS_MAX} flags")
+        raise DockerfileError(statement.source.first_line, f"more than {FLAGS_MAX} flags")
     found: dict[str, tuple[str, ...]] = {}
     for flag in statement.flags:
         name, _, value = flag.removeprefix("--").partition("=")
         if name not in flags:
-            raise fault(
+            raise DockerfileError(
                 statement.source.first_line,
                 f"unknown flag: --{name}{_meant('--' + name, ['--' + one for one in flags])}",
             )
@@ -235,7 +235,9 @@ def _instruction(statement: Statement, escape: str) -> Instruction:
     known = _INSTRUCTIONS.get(statement.keyword)
     if known is None:
         meant = _meant(statement.keyword, ["FROM", *_INSTRUCTIONS])
-        raise fault(statement.source.first_line, f"unknown instruction: {statement.keyword}{meant}")
+        raise DockerfileError(
+            statement.source.first_line, f"unknown instruction: {statement.keyword}{meant}"
+        )
     flags, make = known
     instruction: Instruction = make(_given(statement, escape, flags))
     return instruction
@@ -422,7 +424,8 @@ def _onbuild(given: _Given) -> of.OnBuild:
     try:
         parse_trigger(text)
     except InvalidInputError as error:
-        raise given.fault(error.message.partition(": ")[2] or error.message) from error
+        reason = error.reason if isinstance(error, DockerfileError) else error.message
+        raise given.fault(reason) from error
     return of.OnBuild(source=given.source, instruction=text)
 
 

@@ -11,6 +11,7 @@ from dataclasses import dataclass
 from itertools import islice
 from typing import Final
 
+from common.error_codes import ErrorCode
 from common.errors import InvalidInputError
 from worker.build.dockerfile.instructions import Heredoc, Source
 from worker.build.dockerfile.words import BLANKS
@@ -61,9 +62,14 @@ class Statements:
     """The value of ``# check=``."""
 
 
-def fault(line: int, message: str, *, hint: str | None = None) -> InvalidInputError:
-    """An error in Docker's words."""
-    return InvalidInputError(f"dockerfile parse error on line {line}: {message}", hint=hint)
+class DockerfileError(InvalidInputError):
+    """An error on a line of a Dockerfile, in Docker's words."""
+
+    code = ErrorCode.DOCKERFILE_INVALID
+
+    def __init__(self, line: int, reason: str, *, hint: str | None = None) -> None:
+        super().__init__(f"dockerfile parse error on line {line}: {reason}", hint=hint)
+        self.line, self.reason = line, reason
 
 
 def is_heredoc(word: str) -> bool:
@@ -115,7 +121,7 @@ class _Reader:
             if match is None or name not in _DIRECTIVES:
                 break
             if name in found:
-                raise fault(self._at, f"only one {name} parser directive can be used")
+                raise DockerfileError(self._at, f"only one {name} parser directive can be used")
             found[name] = match[2].strip()
         escape = found.get("escape", "\\")
         if escape not in ("\\", "`"):
@@ -143,7 +149,7 @@ class _Reader:
                 continue
             text = self._joined(line)
             if len(text) > INSTRUCTION_CHARACTERS_MAX:
-                raise fault(
+                raise DockerfileError(
                     first,
                     f"the instruction has more than {INSTRUCTION_CHARACTERS_MAX} characters",
                     hint="move its text into a file",
@@ -210,7 +216,7 @@ class _Reader:
             if line == name:
                 return
             yield line + "\n"
-        raise fault(first, f"unterminated heredoc: missing terminator {name!r}")
+        raise DockerfileError(first, f"unterminated heredoc: missing terminator {name!r}")
 
 
 def _partition(text: str) -> tuple[str, str, str]:
@@ -231,7 +237,9 @@ def string_array(text: str, line: int) -> list[str] | None:
     except (ValueError, RecursionError):
         return None
     if not all(isinstance(item, str) for item in found):
-        raise fault(line, "when using JSON array syntax, arrays must be comprised of strings only")
+        raise DockerfileError(
+            line, "when using JSON array syntax, arrays must be comprised of strings only"
+        )
     return [item.encode("utf-16", "surrogatepass").decode("utf-16", "replace") for item in found]
 
 

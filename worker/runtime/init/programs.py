@@ -11,6 +11,10 @@ NOT_FOUND_CODE = 127
 NOT_EXECUTABLE_CODE = 126
 
 
+class _Denied(Refusal):
+    """The process may not reach or execute the file."""
+
+
 def environment(env: list[str], home: str) -> dict[str, str]:
     """The variables, with defaults for PATH and an empty HOME; a name without "=" removes a variable."""
     variables: dict[str, str] = {}
@@ -40,7 +44,7 @@ def find_program(name: str, path: str) -> str:
         try:
             _check_executable(name, candidate)
         except Refusal as refusal:
-            denied = denied or refusal.message.endswith("permission denied")
+            denied = denied or isinstance(refusal, _Denied)
         else:
             return candidate
     if denied:
@@ -52,12 +56,12 @@ def _check_executable(name: str, path: str) -> None:
     try:
         mode = os.stat(path).st_mode
     except OSError as error:
-        reason = _lower(error)
-        raise Refusal(INVALID, f'exec: "{name}": stat {path}: {reason}') from error
+        kind = _Denied if error.errno == errno.EACCES else Refusal
+        raise kind(INVALID, f'exec: "{name}": stat {path}: {_lower(error)}') from error
     if stat.S_ISDIR(mode):
         raise Refusal(INVALID, f'exec: "{name}": is a directory')
     if not os.access(path, os.X_OK, effective_ids=True):
-        raise Refusal(INVALID, f'exec: "{name}": permission denied')
+        raise _Denied(INVALID, f'exec: "{name}": permission denied')
 
 
 def exec_refusal(name: str, error: OSError) -> Refusal:
@@ -68,7 +72,10 @@ def exec_refusal(name: str, error: OSError) -> Refusal:
 
 
 def failure_code(message: str) -> int:
-    """The exit code of a shell, and of Docker, for such an error."""
+    """The exit code of a shell, and of Docker, for an error of this module.
+
+    Only the text arrives: the supervisor that reports it may be of an earlier release.
+    """
     missing = ("executable file not found in $PATH", "no such file or directory")
     return NOT_FOUND_CODE if message.endswith(missing) else NOT_EXECUTABLE_CODE
 

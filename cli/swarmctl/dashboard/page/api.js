@@ -4,6 +4,7 @@ import { redraw, subscribe } from "./live.js";
 
 const RETRY_MS = 1500;
 const UNREACHABLE = "swarmctl dashboard is not responding. If it has stopped, start it again and open its new link.";
+const UNSUPPORTED = "This manager runs a release without this feature.";
 
 export const session = {
   /** @type {"starting" | "active" | "logged-out"} */
@@ -18,6 +19,18 @@ const token = () => localStorage.getItem("token") ?? "none";
 /** @param {unknown} error */
 export const messageOf = (error) => (error instanceof Error ? error.message : String(error));
 
+/** A failed request. The code is the API's error code, or "unreachable" if swarmctl did not respond. */
+class RequestError extends Error {
+  /** @param {string} message @param {string | null} code */
+  constructor(message, code) {
+    super(message);
+    this.code = code;
+  }
+}
+
+/** @param {unknown} error */
+const codeOf = (error) => (error instanceof RequestError ? error.code : null);
+
 /**
  * A GET, or a POST if there is a body.
  * @param {string} path @param {object} [body] @param {Record<string, string>} [headers]
@@ -28,9 +41,8 @@ export async function request(path, body, headers = {}) {
     headers: { ...headers, Authorization: `Bearer ${token()}`, "Content-Type": "application/json" },
     body: body && JSON.stringify(body),
   }).catch(() => {
-    throw new Error(
-      path.startsWith("actions/") ? `The action may or may not have been applied: ${UNREACHABLE}` : UNREACHABLE,
-    );
+    const doubt = path.startsWith("actions/") ? "The action may or may not have been applied: " : "";
+    throw new RequestError(doubt + UNREACHABLE, "unreachable");
   });
   const answer = await response.json().catch(() => null);
   if (response.ok && answer !== null) return answer;
@@ -38,7 +50,8 @@ export async function request(path, body, headers = {}) {
     session.state = "logged-out";
     redraw();
   }
-  throw new Error(answer?.message ?? `unexpected response with status ${response.status}`);
+  const message = answer?.message ?? `unexpected response with status ${response.status}`;
+  throw new RequestError(message, response.headers.get("X-Swarmd-Error"));
 }
 
 /**
@@ -61,7 +74,7 @@ export async function logIn(onToken) {
     Object.assign(session, await request("session"), { state: "active", reason: "" });
   } catch (error) {
     session.state = "logged-out";
-    if (messageOf(error) === UNREACHABLE) session.reason = UNREACHABLE;
+    if (codeOf(error) === "unreachable") session.reason = UNREACHABLE;
   }
   redraw();
 }
@@ -130,7 +143,8 @@ export function resource(path, { version = "", seconds = 30 } = {}) {
           Object.assign(state, { data, error: undefined });
           pause = typeof seconds === "number" ? seconds : seconds(data);
         } catch (error) {
-          Object.assign(state, { data: undefined, error: messageOf(error) });
+          const isUnsupported = codeOf(error) === "unknown-route";
+          Object.assign(state, { data: undefined, error: isUnsupported ? UNSUPPORTED : messageOf(error) });
         }
         isBusy = false;
         if (!isStopped) timer = setTimeout(state.load, asked === state.version ? 1000 * pause : 0);

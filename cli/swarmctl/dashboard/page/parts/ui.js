@@ -100,10 +100,7 @@ export const notice = (tone, title, ...detail) =>
   );
 
 /** @param {string} title @param {string} reason */
-export function failure(title, reason) {
-  const isOld = reason === "page not found";
-  return notice("warn", title, isOld ? "This manager runs a release without this feature." : sentence(reason));
-}
+export const failure = (title, reason) => notice("warn", title, sentence(reason));
 
 /** @param {string} kind @param {string} name @param {string} list @returns {View} */
 export const notFound = (kind, name, list) => ({
