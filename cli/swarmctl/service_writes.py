@@ -186,7 +186,7 @@ def write(
     if interruption is not None:
         raise _unknown_outcome(interruption, check)
     raise click.ClickException(
-        f"{_OUT_OF_SEQUENCE}: service {name} was modified concurrently, so this command changed nothing; "
+        f"update out of sequence: service {name} was modified concurrently, so this command changed nothing; "
         f"see `{check}`"
     )
 

@@ -10,6 +10,7 @@ from cli.swarmctl.client import (
     LostConnectionError,
     chosen_host,
 )
+from common.error_codes import CODE_HEADER, ErrorCode
 from tests.support.unix_api import Answer, UnixApi
 
 MEGABYTE = 1024 * 1024
@@ -70,6 +71,26 @@ def test_a_refusal_is_an_error_with_its_text(
     with pytest.raises(ApiError) as raised:
         client.get("/x")
     assert (raised.value.status, str(raised.value)) == (status, text)
+
+
+CODES = {
+    "the daemon's code": ({CODE_HEADER: "no-leader"}, "any words", ErrorCode.NO_LEADER),
+    "a code overrides the message": ({CODE_HEADER: "other"}, "page not found", ErrorCode.OTHER),
+    "a code of a later release": ({CODE_HEADER: "new"}, "page not found", ErrorCode.OTHER),
+    "no code, a known message": ({}, "page not found", ErrorCode.UNKNOWN_ROUTE),
+    "no code, another message": ({}, "service page not found", ErrorCode.OTHER),
+}
+
+
+@pytest.mark.parametrize(("headers", "message", "code"), CODES.values(), ids=CODES)
+def test_an_error_has_a_code(
+    api: UnixApi, client: Client, headers: dict[str, str], message: str, code: ErrorCode
+) -> None:
+    api.answer("POST /x", Answer(status=404, body={"message": message}, headers=headers))
+    for send in (client.post, client.post_upgrade):
+        with pytest.raises(ApiError) as raised:
+            send("/x")
+        assert raised.value.code is code
 
 
 LOST = {

@@ -7,6 +7,7 @@ from typing import Any
 
 import pytest
 
+from common.error_codes import CODE_HEADER, ErrorCode
 from common.features import SUPPORTED
 from common.model.backup import VolumeBackup
 from common.restic.client import Lock
@@ -185,6 +186,8 @@ async def test_a_start_can_be_repeated_and_only_one_backup_runs(swarm: ApiSwarm)
     for method, path in refused:
         status, message = await swarm.call(method, path, json={})
         assert (status, "is still running" in message) == (409, True)
+    async with swarm.client.post(BACKUPS, json={}) as response:
+        assert response.headers[CODE_HEADER] == ErrorCode.BACKUP_RUNNING
     assert (await configure(swarm, Repository="/elsewhere"))[0] == 409
     assert (await swarm.call("POST", f"{BACKUPS}/aaa/cancel"))[1]["Failures"] == [
         "it was cancelled"

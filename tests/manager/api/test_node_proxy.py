@@ -15,6 +15,7 @@ from common.access.caller import ROOT, Caller
 from common.access.rulings import CALLER
 from common.engine_api.application import engine_application
 from common.engine_api.http import json_response
+from common.error_codes import CODE_HEADER
 from common.model.access import AccessRole, Rights
 from common.model.node import Node, NodeDescription, NodeState, NodeStatus
 from common.protocol.byte_stream import AHEAD_BYTES_MAX, BOUNDS, ByteStream
@@ -97,6 +98,20 @@ async def test_a_request_goes_to_the_node_that_its_header_names(swarm: ApiSwarm,
     assert "Connection: close" in lines
     assert "X-Registry-Auth: e30" in lines
     assert not [line for line in lines if line.lower().startswith(NODE.lower())]
+
+
+@pytest.mark.parametrize("code", ["no-such-image", None], ids=["a code", "an earlier release"])
+async def test_the_error_code_is_the_nodes(swarm: ApiSwarm, code: str | None) -> None:
+    await _add(swarm, "w1")
+    end = await _far_end(swarm, "id-w1")
+    header = f"{CODE_HEADER}: {code}\r\n" if code else ""
+    await end.write(f"HTTP/1.1 404 Not Found\r\n{header}Content-Length: 0\r\n\r\n".encode())
+    await end.end()
+    async with (
+        _client(swarm) as client,
+        client.get("/containers/json", headers={NODE: "w1"}) as response,
+    ):
+        assert (response.status, response.headers.get(CODE_HEADER)) == (404, code)
 
 
 async def test_a_body_goes_along_as_it_was_framed(swarm: ApiSwarm) -> None:

@@ -13,6 +13,7 @@ from pathlib import Path
 import pytest
 
 from common.encoding.codec import decode, encode
+from common.error_codes import ErrorCode
 from common.errors import ConflictError, InvalidInputError, NotFoundError, SystemFailureError
 from common.events import EventLog
 from common.images.reference import parse_reference
@@ -274,7 +275,11 @@ async def test_the_last_name_takes_the_image_and_the_layers_that_only_it_needs(
     assert [bool(item.deleted) for item in second] == [False, True]
     left = [path.name for path in (tmp_path / "images/layers").iterdir()]
     assert left == [digest(LAYER)[7:]]
-    with pytest.raises(NotFoundError, match="No such image: two:1"):
+    with pytest.raises(
+        NotFoundError,
+        match="No such image: two:1",
+        check=lambda error: error.code is ErrorCode.NO_SUCH_IMAGE,
+    ):
         store.catalog.resolve("two:1")
 
 

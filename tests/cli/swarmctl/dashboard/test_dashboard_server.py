@@ -20,6 +20,7 @@ from cli.swarmctl.dashboard.command import program_words
 from cli.swarmctl.dashboard.launch import redirect_page
 from cli.swarmctl.dashboard.sessions import CODE_SECONDS, Sessions
 from common.engine_api.logs import RAW_STREAM, frame
+from common.error_codes import CODE_HEADER
 from tests.support.fake_clock import FakeClock
 from tests.support.unix_api import Answer, UnixApi
 
@@ -138,6 +139,11 @@ async def test_every_response_has_the_security_headers(page):
 async def test_other_routes_are_not_relayed(api, page, path):
     assert (await page.get(f"/api/{path}")).status in (403, 404)
     assert api.requests == []
+
+
+async def test_the_page_gets_the_code_of_an_error(api, page):
+    api.answer("GET /swarmd/volumes", Answer(status=404, body={"message": "page not found"}))
+    assert (await page.get("/api/read/swarmd/volumes")).headers[CODE_HEADER] == "unknown-route"
 
 
 async def test_read_only_refuses_every_action(api):

@@ -1,19 +1,26 @@
 import asyncio
 import random
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 
 import pytest
+from aiohttp import web
+from aiohttp.test_utils import TestServer
 
 from cli.swarmd.node.join import RETRY_SECONDS_MAX, ask_any, join_raft
 from cli.swarmd.node.manager_client import (
     ELECTION_SECONDS_MAX,
+    LeaderlessError,
     MisdirectedError,
     RefusedError,
+    ask,
     ask_after_election,
 )
 from cli.swarmd.node.state_directory import Membership
+from common.engine_api.application import error_response
+from common.engine_api.http import json_response
+from common.error_codes import ErrorCode
 from common.errors import (
     ForbiddenError,
     InvalidInputError,
@@ -24,7 +31,7 @@ from common.errors import (
 from common.pki.files import Tls
 from manager.raft.membership import Peer, RaftStatus
 from tests.support.fake_clock import FakeClock
-from tests.support.pki import files_of, identity
+from tests.support.pki import contexts, files_of, identity
 from tests.support.raft_status import status_of
 
 DOWN = UnavailableError("cannot be reached")
@@ -80,6 +87,33 @@ REFUSED: dict[str, tuple[Answers, type[SwarmdError], str]] = {
 async def test_gives_up(answers: Answers, kind: type[SwarmdError], message: str) -> None:
     with pytest.raises(kind, match=message):
         await ask_any(list(answers), Managers(answers).ask)
+
+
+NO_LEADER = {
+    "by its code": lambda: error_response(503, "any words", ErrorCode.NO_LEADER),
+    "by an earlier release": lambda: json_response({"message": str(NoLeaderError())}, status=503),
+}
+
+
+@pytest.mark.parametrize("response", NO_LEADER.values(), ids=NO_LEADER)
+async def test_a_missing_leader_is_recognized(
+    tmp_path: Path, response: Callable[[], web.Response]
+) -> None:
+    async def handle(_request: web.Request) -> web.Response:
+        return response()
+
+    serving, asking = contexts(files_of(tmp_path, identity("m1")))
+    application = web.Application()
+    application.router.add_get("/", handle)
+    server = TestServer(application)
+    await server.start_server(ssl=serving)
+    try:
+        with pytest.raises(LeaderlessError):
+            await ask_any(
+                [f"127.0.0.1:{server.port}"], lambda one: ask(one, "/", asking, seconds_max=10)
+            )
+    finally:
+        await server.close()
 
 
 async def test_a_join_waits_for_an_election_but_not_for_ever():

@@ -1,0 +1,58 @@
+"""The API sends the code of each error that swarmctl acts on."""
+
+import base64
+from typing import Any
+
+import pytest
+
+from common.error_codes import CODE_HEADER, ErrorCode, received_code
+from tests.support.api_swarm import ApiSwarm, service_body
+
+SECRET = {"Name": "key", "Data": base64.b64encode(b"one").decode()}
+REQUESTS: list[tuple[ErrorCode, str, Any]] = [
+    (ErrorCode.OTHER, "GET /services/missing", None),
+    (ErrorCode.UNKNOWN_ROUTE, "GET /nothing", None),
+    (ErrorCode.NO_CREDENTIAL, "GET /swarmd/access/self", None),
+    (ErrorCode.NAME_TAKEN, "POST /services/create", service_body()),
+    (ErrorCode.NAME_TAKEN, "POST /secrets/create", SECRET),
+    (ErrorCode.NAME_INVALID, "POST /services/create", service_body("a.b")),
+    (ErrorCode.NAME_TOO_LONG, "POST /services/create", service_body("a" * 64)),
+    (ErrorCode.PORT_IN_USE, "POST /services/create", service_body("other", port=80)),
+    (ErrorCode.OUT_OF_SEQUENCE, "POST /services/web/update?version=1", service_body()),
+    (ErrorCode.OUT_OF_SEQUENCE, "POST /secrets/key/update?version=0", SECRET),
+    (ErrorCode.ONLY_LABELS, "POST /secrets/key/update?version=0", SECRET | {"Data": "dHdv"}),
+    (
+        ErrorCode.MODE_CHANGE,
+        "POST /services/web/update?version={version}",
+        service_body(Mode={"Global": {}}),
+    ),
+]
+
+
+async def code_of(swarm: ApiSwarm, request: str, body: object = None) -> str:
+    """The code, after checking that the body is Docker's and that an earlier release would get the same one."""
+    method, path = request.split()
+    async with swarm.client.request(method, path, json=body) as response:
+        error, code = await response.json(), response.headers[CODE_HEADER]
+    assert list(error) == ["message"]
+    assert received_code(None, error["message"]) == code
+    return code
+
+
+@pytest.mark.parametrize(("code", "request_line", "body"), REQUESTS)
+async def test_an_error_has_its_code(
+    swarm: ApiSwarm, code: ErrorCode, request_line: str, body: object
+) -> None:
+    await swarm.create(port=80)
+    assert (await swarm.call("POST", "/secrets/create", json=SECRET))[0] == 201
+    assert await code_of(swarm, request_line.format(version=swarm.service().version), body) == code
+
+
+async def test_a_node_outside_a_swarm_is_not_a_manager(outside: ApiSwarm) -> None:
+    assert await code_of(outside, "GET /services") == ErrorCode.NOT_A_MANAGER
+
+
+async def test_the_check_of_a_stack_has_a_code_for_each_error(swarm: ApiSwarm) -> None:
+    line = b'service {"Name": "a.b", "TaskTemplate": {"ContainerSpec": {"Image": "a"}}}\n'
+    _, body = await swarm.call("POST", "/swarmd/stacks/shop/check", data=line)
+    assert [error["Code"] for error in body["Errors"]] == [ErrorCode.NAME_INVALID]
