@@ -1,4 +1,4 @@
-"""The links of the documentation lead to files and headings that exist."""
+"""The links of the documentation, and the pointers to it in the source, lead to files and headings that exist."""
 
 import re
 from collections.abc import Iterator
@@ -13,13 +13,27 @@ PAGES = sorted(
 )
 _CODE = re.compile(r"^ *```.*?^ *```|`[^`\n]*`", re.DOTALL | re.MULTILINE)
 _LINK = re.compile(r"\]\((?!https?:)([^()\s]+)\)")
+_POINTER = re.compile(r'(?:\bdocs|share/doc/swarmd)/([\w-]+\.md)(?:#([\w-]+)|, "([^"\n]+)")?')
+"""``docs/install.md``, optionally followed by ``#an-anchor`` or ``, "A heading"``."""
+NOT_TEXT = {".pyc", ".png"}
+
+
+def anchor_of(heading: str) -> str:
+    """As GitHub makes it."""
+    return re.sub(r"[^\w\- ]", "", heading.lower()).replace(" ", "-")
 
 
 def anchors(page: Path) -> Iterator[str]:
-    """As GitHub makes them of the headings."""
     text = re.sub(r"^ *```.*?^ *```", "", page.read_text(), flags=re.DOTALL | re.MULTILINE)
     for heading in re.findall(r"^#+ +(.*)", text, re.MULTILINE):
-        yield re.sub(r"[^\w\- ]", "", heading.lower()).replace(" ", "-")
+        yield anchor_of(heading)
+
+
+def broken_pointers(text: str) -> Iterator[str]:
+    for match in _POINTER.finditer(text):
+        page, anchor = ROOT / "docs" / match[1], match[2] or anchor_of(match[3] or "")
+        if not page.exists() or (anchor and anchor not in anchors(page)):
+            yield match[0]
 
 
 @pytest.mark.parametrize("page", PAGES, ids=lambda page: str(page.relative_to(ROOT)))
@@ -36,3 +50,21 @@ def test_links_lead_somewhere(page: Path) -> None:
 def test_every_page_is_in_the_readme() -> None:
     linked = set(_LINK.findall((ROOT / "README.md").read_text()))
     assert {f"docs/{page.name}" for page in (ROOT / "docs").glob("*.md")} <= linked
+
+
+def test_pointers_in_the_source_lead_somewhere() -> None:
+    # Unit tests are left out: they use paths such as docs/a.md as data.
+    folders = [ROOT / name for name in (*FOLDERS, "scripts") if name != "tests"]
+    files = [*ROOT.glob("*.sh"), *(path for folder in folders for path in folder.rglob("*"))]
+    broken = {
+        str(path.relative_to(ROOT)): list(broken_pointers(path.read_text(errors="replace")))
+        for path in files
+        if path.is_file() and path.suffix not in NOT_TEXT
+    }
+    assert {name: pointers for name, pointers in broken.items() if pointers} == {}
+
+
+def test_a_pointer_to_a_missing_page_or_heading_is_noticed() -> None:
+    good = ["docs/install.md", "docs/install.md#ports", 'docs/install.md, "Without systemd"']
+    bad = ["docs/none.md", "docs/install.md#none", 'docs/install.md, "No such heading"']
+    assert list(broken_pointers("; ".join(good + bad))) == bad
