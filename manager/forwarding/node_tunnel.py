@@ -14,6 +14,7 @@ from collections import Counter
 from collections.abc import Callable
 from typing import Final, Protocol
 
+from common.aio.pending import PendingRequests
 from common.errors import ForbiddenError, SwarmdError, UnavailableError
 from common.ids import IdSource
 from common.protocol.byte_stream import BOUNDS, ByteStream
@@ -57,7 +58,8 @@ class DialBacks:
 
     def __init__(self, dialer: AgentDialer, new_id: IdSource) -> None:
         self._dialer, self._new_id = dialer, new_id
-        self._waiting: dict[str, tuple[str, asyncio.Future[FramedStream]]] = {}
+        self._pending = PendingRequests[str, str, FramedStream]()
+        """The node that was asked, by call id."""
         self._open: Counter[str] = Counter()
 
     async def open(
@@ -71,25 +73,22 @@ class DialBacks:
             NotLeaderError: another manager leads (by now).
             UnavailableError: the agent is not there or does not answer in time, or there are too many streams.
         """
-        release = self._take_place(node_id)
-        call_id, answer = self._new_id(), asyncio.get_running_loop().create_future()
-        self._waiting[call_id] = (node_id, answer)
-        try:
-            (ask or self._dialer.ask_to_dial_back)(node_id, call_id)
-            async with asyncio.timeout(ANSWER_SECONDS_MAX):
-                stream: FramedStream = await answer
-        except TimeoutError:
-            release()
-            _abort(answer)
-            raise UnavailableError(
-                f"node {node_id} did not respond within {ANSWER_SECONDS_MAX:g} s"
-            ) from None
-        except BaseException:
-            release()
-            _abort(answer)
-            raise
-        finally:
-            self._waiting.pop(call_id, None)
+        release, call_id = self._take_place(node_id), self._new_id()
+        with self._pending.expect(call_id, node_id) as answer:
+            try:
+                (ask or self._dialer.ask_to_dial_back)(node_id, call_id)
+                async with asyncio.timeout(ANSWER_SECONDS_MAX):
+                    stream = await answer
+            except TimeoutError:
+                release()
+                _abort(answer)
+                raise UnavailableError(
+                    f"node {node_id} did not respond within {ANSWER_SECONDS_MAX:g} s"
+                ) from None
+            except BaseException:
+                release()
+                _abort(answer)
+                raise
         stream.on_end(lambda _: release())
         return stream
 
@@ -111,8 +110,7 @@ class DialBacks:
         Raises:
             ForbiddenError: it was not, or it comes too late.
         """
-        waiting = self._waiting.get(call_id)
-        if waiting is None or waiting[0] != node_id or waiting[1].done():
+        if self._pending.get(call_id) != node_id:
             raise ForbiddenError("unknown or expired call id")
 
     def answer(self, call_id: str, node_id: str, stream: FramedStream) -> None:
@@ -122,7 +120,7 @@ class DialBacks:
             ForbiddenError: as ``check``.
         """
         self.check(call_id, node_id)
-        self._waiting[call_id][1].set_result(stream)
+        self._pending.resolve(call_id, stream)
 
 
 def _abort(answer: "asyncio.Future[FramedStream]") -> None:

@@ -9,6 +9,7 @@ from random import Random  # noqa: TID251 - only named as a type
 from typing import Any, Final, Never, Protocol
 
 from common.aio.key_locks import KeyLocks
+from common.aio.pending import PendingRequests
 from common.errors import (
     ConflictError,
     ForbiddenError,
@@ -122,7 +123,7 @@ class ImageSharing:
         self.grants = self._finder.grants
         self._kept_told: dict[str, tuple[str, ...]] = {}
         """The images that each node was told to keep."""
-        self._manifests_asked: dict[tuple[str, str], asyncio.Future[bytes]] = {}
+        self._manifests_asked = PendingRequests[tuple[str, str], None, bytes]()
         self._under_way: Counter[AgentSession] = Counter()
         """Requests of each session that are being answered."""
         self._spawn: Callable[[Coroutine[Any, Any, None]], object] | None = None
@@ -162,9 +163,9 @@ class ImageSharing:
         self.catalog.forget(node_id)
         self._downloads.forget(node_id)
         self._finder.forget(node_id)
-        for (asked, _), answer in self._manifests_asked.items():
-            if asked == node_id and not answer.done():
-                answer.set_result(b"")
+        for asked, digest in self._manifests_asked.waiting():
+            if asked == node_id:
+                self._manifests_asked.resolve((asked, digest), b"")
 
     def connected(self) -> Collection[str]:
         """The nodes whose agents know these messages."""
@@ -202,7 +203,7 @@ class ImageSharing:
             case MayServe():
                 self._decide(session, message)
             case ManifestSent():
-                self._take_manifest(session.node_id, message)
+                self._manifests_asked.resolve((session.node_id, message.digest), message.body)
 
     def _locate(self, session: AgentSession, request: FindBlob) -> None:
         answer = self._find_blob(session.node_id, request)
@@ -210,11 +211,6 @@ class ImageSharing:
             self._answer_later(session, request)
         else:
             session.post_image_answer(answer)
-
-    def _take_manifest(self, node_id: str, sent: ManifestSent) -> None:
-        asked = self._manifests_asked.get((node_id, sent.digest))
-        if asked is not None and not asked.done():
-            asked.set_result(sent.body)
 
     def _decide(self, session: AgentSession, request: MayServe) -> None:
         may = self.grants.allows(request.node_id, request.digest)
@@ -319,14 +315,10 @@ class ImageSharing:
         session.post_image_answer(message)
 
     async def _ask_for_manifest(self, node_id: str, digest: str) -> bytes:
-        answer: asyncio.Future[bytes] = asyncio.get_running_loop().create_future()
         async with self._locks.one(f"{node_id} {digest}"):
-            self._manifests_asked[node_id, digest] = answer
-            try:
+            with self._manifests_asked.expect((node_id, digest), None) as answer:
                 self.post(node_id, SendManifest(digest=digest))
                 return await answer
-            finally:
-                del self._manifests_asked[node_id, digest]
 
     # ------------------------------------------------------------------------------------- blobs
 

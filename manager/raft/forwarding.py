@@ -1,11 +1,11 @@
 """Forwards proposals, reads and removals from a follower to the leader, and waits for a leader."""
 
 import asyncio
-from collections.abc import Iterable
 from dataclasses import dataclass
 from itertools import count
 from typing import Any
 
+from common.aio.pending import PendingRequests
 from common.errors import (
     ConflictError,
     NoLeaderError,
@@ -53,7 +53,6 @@ class _Request:
     """A request that the leader has not answered yet."""
 
     leader: str
-    answer: "asyncio.Future[Any]"
     is_for_leader: bool
     """Whether only the leader can answer it. A removal may transfer leadership first, and is still answered."""
 
@@ -65,7 +64,7 @@ class Forwarding:
         self._raft, self._membership = raft, membership
         self._deps = raft.member.deps
         self._request_numbers = count(self._deps.rng.getrandbits(48))
-        self._requests: dict[int, _Request] = {}
+        self._requests = PendingRequests[int, _Request, Message]()
         raft.receiver.on_forwarded = self._take
         raft.on_link = self._link_changed
         raft.leadership.on_change = self._leader_changed
@@ -117,32 +116,32 @@ class Forwarding:
             raise UnavailableError("too many changes are in progress", hint="try again")
         if not self._deps.links.send(leader, message):
             raise NotLeaderError("the leader cannot be reached")
-        answer: asyncio.Future[Any] = asyncio.get_running_loop().create_future()
-        for_leader = not isinstance(message, AskRemove)
-        self._requests[number] = _Request(leader, answer, for_leader)
+        request = _Request(leader, is_for_leader=not isinstance(message, AskRemove))
         try:
-            async with asyncio.timeout(seconds):
-                return await answer
+            with self._requests.expect(number, request) as answer:
+                async with asyncio.timeout(seconds):
+                    return await answer
         except TimeoutError:
             raise OutcomeUnknownError("the leader did not respond in time") from None
-        finally:
-            del self._requests[number]
 
     def _link_changed(self, peer: str) -> None:
         if not self._deps.links.is_connected(peer):
-            gone = [request for request in self._requests.values() if request.leader == peer]
-            _give_up(gone, "the connection to the leader was lost before it responded")
+            why = "the connection to the leader was lost before it responded"
+            for number, request in self._requests.waiting().items():
+                if request.leader == peer:
+                    self._requests.fail(number, OutcomeUnknownError(why))
 
     def _leader_changed(self) -> None:
         """Fails pending requests: a former leader may stay silent although its link is up."""
-        now = self._raft.member.leader
-        past = [one for one in self._requests.values() if one.is_for_leader and one.leader != now]
-        _give_up(past, "the leader changed before it responded")
+        why = "the leader changed before it responded"
+        for number, request in self._requests.waiting().items():
+            if request.is_for_leader and request.leader != self._raft.member.leader:
+                self._requests.fail(number, OutcomeUnknownError(why))
 
     def _answered(self, sender: str, number: int, message: Message) -> None:
         request = self._requests.get(number)
-        if request is not None and request.leader == sender and not request.answer.done():
-            request.answer.set_result(message)
+        if request is not None and request.leader == sender:
+            self._requests.resolve(number, message)
 
     # ------------------------------------------------------------------------------------ answering
 
@@ -208,12 +207,6 @@ class Forwarding:
         kind = next(k for k in type(error).__mro__ if k.__name__ in _FAILURES or k is SwarmdError)
         name = kind.__name__ if kind is not SwarmdError else UnavailableError.__name__
         self._deps.links.send(sender, Forwarded(number=number, failure=name, text=error.message))
-
-
-def _give_up(questions: Iterable[_Request], why: str) -> None:
-    for request in questions:
-        if not request.answer.done():
-            request.answer.set_exception(OutcomeUnknownError(why))
 
 
 def _raise_failure(answer: Forwarded) -> None:

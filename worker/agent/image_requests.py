@@ -9,6 +9,7 @@ from typing import Final, Never, Protocol, TypeVar
 
 from common.aio.doorbell import Doorbell
 from common.aio.gather import run_alongside
+from common.aio.pending import PendingRequests
 from common.errors import SwarmdError, UnavailableError
 from common.ids import IdSource
 from common.protocol.channel import Channel
@@ -120,7 +121,7 @@ class ImageRequests:
         """Of the session; None: there is none."""
         self._lost_at = clock.monotonic()
         """When the last session ended."""
-        self._pending: dict[str, tuple[_Question, asyncio.Future[_Answer]]] = {}
+        self._pending = PendingRequests[str, _Question, _Answer]()
         self._manifests: asyncio.Queue[str] = asyncio.Queue(MANIFESTS_AT_ONCE_MAX)
         """Digests of those that a manager has asked for."""
         self.changed = Doorbell(clock)
@@ -226,20 +227,16 @@ class ImageRequests:
             raise UnavailableError(NO_MANAGER)
         if len(self._pending) >= REQUESTS_AT_ONCE_MAX:
             raise UnavailableError("too many pending image requests")
-        answer: asyncio.Future[_Answer] = asyncio.get_running_loop().create_future()
-        self._pending[question.request_id] = question, answer
-        self._post(question)
-        try:
-            async with run_alongside(self._time_out(answer, seconds_max)):
+        with self._pending.expect(question.request_id, question) as answer:
+            self._post(question)
+            async with run_alongside(self._time_out(question.request_id, seconds_max)):
                 await asyncio.wait([answer])
-        finally:
-            del self._pending[question.request_id]
         found = answer.result()
         if not isinstance(found, kind):
             raise UnavailableError("unexpected response type from the manager")
         return found
 
-    async def _time_out(self, answer: "asyncio.Future[_Answer]", seconds: float) -> None:
+    async def _time_out(self, request_id: str, seconds: float) -> None:
         """Ends a request after so long, or once there has been no session for ``SESSION_SECONDS_MAX``."""
         reason = "timed out waiting for the managers"
         ends_at = self._clock.monotonic() + seconds
@@ -248,8 +245,7 @@ class ImageRequests:
             if self._is_alone():
                 reason = NO_MANAGER
                 break
-        if not answer.done():
-            answer.set_exception(UnavailableError(reason))
+        self._pending.fail(request_id, UnavailableError(reason))
 
     # ----------------------------------------------------------------------------- for a session
 
@@ -260,7 +256,7 @@ class ImageRequests:
         """
         outgoing: asyncio.Queue[ImageRequest] = asyncio.Queue(2 * REQUESTS_AT_ONCE_MAX)
         self._protocol = protocol
-        for question, _ in self._pending.values():
+        for question in self._pending.waiting().values():
             if protocol >= PROTOCOL_OF_TAGS or not isinstance(question, FindNeeded):
                 outgoing.put_nowait(question)
         self._outgoing = outgoing
@@ -301,9 +297,7 @@ class ImageRequests:
         """Handles a message of the session. It never waits, and keeps nothing that was not asked for."""
         match message:
             case ImageFound() | BlobFound() | ServeDecision() | TagsChanged() | NeededFound():
-                _, answer = self._pending.get(message.request_id, (None, None))
-                if answer is not None and not answer.done():
-                    answer.set_result(message)
+                self._pending.resolve(message.request_id, message)
             case SendManifest(digest=digest):
                 with suppress(asyncio.QueueFull):
                     self._manifests.put_nowait(digest)

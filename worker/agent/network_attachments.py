@@ -9,6 +9,8 @@ import logging
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Final
 
+from common.aio.gather import run_alongside
+from common.aio.pending import PendingRequests
 from common.errors import InvalidInputError, NotFoundError, SwarmdError, UnavailableError
 from common.model.task import (
     ATTACHMENT,
@@ -62,7 +64,7 @@ class NetworkAttachments:
         self._clock, self._new_id = clock, new_id
         self._dataplane_sync: DataplaneSync | None = None
         self._send: Send | None = None
-        self._pending: dict[str, asyncio.Future[str]] = {}
+        self._pending = PendingRequests[str, AttachNetwork, str]()
         self._tasks: Mapping[str, Task] = {}
         self._attached: set[str] = set()
         """Attached by this process: the container's record may not name the attachment yet."""
@@ -125,22 +127,15 @@ class NetworkAttachments:
             raise UnavailableError(NO_MANAGER)
         if len(self._pending) >= ATTACHMENTS_AT_ONCE_MAX:
             raise UnavailableError("too many concurrent network attachments: try again")
-        answer: asyncio.Future[str] = asyncio.get_running_loop().create_future()
-        self._pending[request.request_id] = answer
-        try:
-            async with asyncio.TaskGroup() as group:
-                alarm = group.create_task(self._time_out(answer))
+        with self._pending.expect(request.request_id, request) as answer:
+            async with run_alongside(self._time_out(request.request_id)):
                 send(request)
                 await asyncio.wait([answer])
-                alarm.cancel()
-        finally:
-            self._pending.pop(request.request_id, None)
         return answer.result()
 
-    async def _time_out(self, answer: asyncio.Future[str]) -> None:
+    async def _time_out(self, request_id: str) -> None:
         await self._clock.sleep(ATTACH_SECONDS_MAX)
-        if not answer.done():
-            answer.set_exception(UnavailableError(NO_MANAGER))
+        self._pending.fail(request_id, UnavailableError(NO_MANAGER))
 
     # --------------------------------------------------------------------------- for the agent
 
@@ -158,22 +153,20 @@ class NetworkAttachments:
     def close(self) -> None:
         """Called when the session ends: all pending requests fail."""
         self._send = None
-        for answer in self._pending.values():
-            if not answer.done():
-                answer.set_exception(UnavailableError(NO_MANAGER))
+        for request_id in self._pending.waiting():
+            self._pending.fail(request_id, UnavailableError(NO_MANAGER))
 
     def handle_response(self, message: NetworkAttached) -> None:
         """Handles the managers' response. An attachment that no request waits for any more is released."""
-        answer = self._pending.get(message.request_id)
-        if answer is None or answer.done():
+        if self._pending.get(message.request_id) is None:
             if message.task_id:
                 self.detach(message.task_id)
         elif message.error:
             error = _ERRORS.get(message.status, UnavailableError)
-            answer.set_exception(error(message.error))
+            self._pending.fail(message.request_id, error(message.error))
         else:
             self._attached.add(message.task_id)
-            answer.set_result(message.task_id)
+            self._pending.resolve(message.request_id, message.task_id)
 
     def assign(self, tasks: Mapping[str, Task], held: frozenset[str]) -> None:
         """Takes all attachments of this node that the managers know; ``held`` are those that its containers use."""

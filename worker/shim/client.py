@@ -12,6 +12,7 @@ from typing import cast
 
 from typing_extensions import override
 
+from common.aio.pending import PendingRequests
 from common.errors import (
     ConflictError,
     InvalidInputError,
@@ -93,7 +94,7 @@ class Link(Framed):
         """``name`` is the shim's, for messages."""
         super().__init__()
         self._name = name
-        self._waiting: dict[int, asyncio.Future[object]] = {}
+        self._pending = PendingRequests[int, None, object]()
         self._numbers = itertools.count(1)
         self.lost = asyncio.Event()
         self.peer_pid = 0
@@ -107,25 +108,19 @@ class Link(Framed):
     @override
     def _take(self, value: object) -> None:
         match value:
+            case (int() as number, frames.OK, answer):
+                self._pending.resolve(number, answer)
             case (int() as number, str() as outcome, answer):
-                future = self._waiting.pop(number, None)
+                self._pending.fail(number, refused(outcome, answer))
             case _:
                 raise frames.FrameError(f"invalid response: {value!r}")
-        if future is None or future.done():
-            return
-        if outcome == frames.OK:
-            future.set_result(answer)
-        else:
-            future.set_exception(refused(outcome, answer))
 
     @override
     def connection_lost(self, exc: Exception | None) -> None:
         super().connection_lost(exc)
         self.lost.set()
-        for future in self._waiting.values():
-            if not future.done():
-                future.set_exception(ProcessLostError(self._name))
-        self._waiting.clear()
+        for number in self._pending.waiting():
+            self._pending.fail(number, ProcessLostError(self._name))
 
     async def ask(self, verb: str, arguments: object, seconds: float | None) -> object:
         """Sends a request and waits for its answer.
@@ -140,16 +135,13 @@ class Link(Framed):
             frame = frames.encode_frame((number, verb, arguments))
         except frames.FrameError as error:
             raise InvalidInputError(f"request too large for the {self._name}: {error}") from error
-        future = asyncio.get_running_loop().create_future()
-        self._waiting[number] = future
-        self._transport.write(frame)
         try:
-            async with asyncio.timeout(seconds):
-                return await future
+            with self._pending.expect(number, None) as answer:
+                self._transport.write(frame)
+                async with asyncio.timeout(seconds):
+                    return await answer
         except TimeoutError as error:
             raise SystemFailureError(f"the {self._name} did not respond in {seconds} s") from error
-        finally:
-            self._waiting.pop(number, None)
 
     def close(self) -> None:
         """Closes the connection now; ``lost`` is set a moment later."""
