@@ -11,7 +11,6 @@ have in common: it is packed once for all of them. Equal long maps of strings, a
 import dataclasses
 import types
 import typing
-from collections import OrderedDict
 from collections.abc import Callable, Iterable, Mapping
 from enum import Enum
 from functools import lru_cache
@@ -19,6 +18,7 @@ from typing import Any, TypeVar
 
 import msgpack
 
+from common.cache import BoundedCache
 from common.encoding.dataclass_codegen import builder_of, field_names, field_reader_of
 from common.errors import SwarmdError
 
@@ -43,32 +43,10 @@ class CodecError(SwarmdError):
     """The bytes are not a valid encoding of the expected type."""
 
 
-class _Recent:
-    """A thread-safe LRU cache."""
-
-    def __init__(self, entries_max: int) -> None:
-        self._entries_max = entries_max
-        self._entries: OrderedDict[Any, Any] = OrderedDict()
-
-    def get(self, key: Any) -> Any:  # noqa: ANN401
-        value = self._entries.get(key)
-        if value is not None:
-            try:
-                self._entries.move_to_end(key)
-            except KeyError:  # another thread has just made room
-                self._entries[key] = value
-        return value
-
-    def put(self, key: Any, value: Any) -> None:  # noqa: ANN401
-        self._entries[key] = value
-        while len(self._entries) > self._entries_max:
-            self._entries.popitem(last=False)
-
-
-_packed = _Recent(INTERNED_MAX)  # id of an interned object -> (the object, its bytes)
-_unpacked = _Recent(INTERNED_MAX)  # (class, bytes) -> the object
-_shared = _Recent(SHARED_MAX)  # id of a shared tuple -> (the tuple, its bytes)
-_repeated = _Recent(REPEATED_MAX)  # (decoder, bytes) -> the map or tuple
+_packed = BoundedCache[int, tuple[Any, bytes]](INTERNED_MAX)  # an interned object by id, its bytes
+_unpacked = BoundedCache[tuple[type, bytes], Any](INTERNED_MAX)  # interned objects
+_shared = BoundedCache[int, tuple[Any, bytes]](SHARED_MAX)  # a shared tuple by id, its bytes
+_repeated = BoundedCache[Any, Any](REPEATED_MAX)  # maps and tuples, by decoder and bytes
 
 
 def encode(value: Any) -> bytes:  # noqa: ANN401
@@ -82,10 +60,10 @@ def encode(value: Any) -> bytes:  # noqa: ANN401
 
 def _encode_sharing(value: Any, shared: tuple[Any, ...]) -> bytes:  # noqa: ANN401
     """Packs the value around the cached bytes of its shared tuple; the result is the same."""
-    known: tuple[Any, bytes] | None = _shared.get(id(shared))
+    known = _shared.use(id(shared))
     if known is None:
         known = (shared, encode(shared))
-        _shared.put(id(shared), known)
+        _shared[id(shared)] = known
     fields = _fields_of(value)
     place = next(place for place, item in enumerate(fields) if item is shared)
     before, after = fields[:place], fields[place + 1 :]
@@ -168,10 +146,10 @@ def _packer(kind: Any) -> Callable[[Any], Any]:  # noqa: ANN401
 
 def _interned_packer(take_apart: Callable[[Any], tuple[Any, ...]]) -> Callable[[Any], bytes]:
     def pack(value: Any) -> bytes:  # noqa: ANN401
-        known: tuple[Any, bytes] | None = _packed.get(id(value))
+        known = _packed.use(id(value))
         if known is None:
             known = (value, encode(take_apart(value)))
-            _packed.put(id(value), known)
+            _packed[id(value)] = known
         return known[1]
 
     return pack
@@ -270,10 +248,10 @@ def _sharing_decoder(build: _Decode, container: type[list[Any] | dict[Any, Any]]
         if type(raw) is not container or len(raw) < REPEATED_LENGTH_MIN:
             return build(raw)
         key = build, pack_plain(raw)
-        known = _repeated.get(key)
+        known = _repeated.use(key)
         if known is None:
             known = build(raw)
-            _repeated.put(key, known)
+            _repeated[key] = known
         return known
 
     return sharing
@@ -362,10 +340,10 @@ def _interned_decoder(kind: Any) -> _Decode:  # noqa: ANN401
     def interned(raw: Any) -> Any:  # noqa: ANN401
         if type(raw) is not bytes:
             raise CodecError(f"expected bytes of a {kind.__name__}, found {type(raw).__name__}")
-        known = _unpacked.get((kind, raw))
+        known = _unpacked.use((kind, raw))
         if known is None:
             known = build(msgpack.unpackb(raw, raw=False, strict_map_key=True))
-            _unpacked.put((kind, raw), known)
+            _unpacked[kind, raw] = known
         return known
 
     return interned

@@ -1,7 +1,6 @@
 """Registry credentials of a service and the digest of its image."""
 
 import asyncio
-from collections import OrderedDict
 from collections.abc import Iterable, Mapping
 from dataclasses import replace
 from functools import lru_cache
@@ -10,6 +9,7 @@ from typing import Final
 from aiohttp import web
 
 from common.access.rulings import caller_of
+from common.cache import BoundedCache
 from common.engine_api.application import requested_version
 from common.errors import ConflictError, InvalidInputError, UnavailableError
 from common.features import ROLLOUTS, is_enabled
@@ -82,7 +82,7 @@ class ImagePinning:
 
     def __init__(self, engine: LocalEngine, clock: Clock) -> None:
         self._engine, self._clock = engine, clock
-        self._unresolved: OrderedDict[tuple[str, str], tuple[float, str]] = OrderedDict()
+        self._unresolved = BoundedCache[tuple[str, str], tuple[float, str]](UNRESOLVED_MAX)
         """By image and credentials: until when new services skip the lookup, and the warning."""
 
     async def for_create(self, spec: ServiceSpec, manager: RunningManager, state: State) -> Pinned:
@@ -105,8 +105,6 @@ class ImagePinning:
             return in_use, [_falls_back(found, in_use)]
         warning = f"{found.warning}\n{_PINNED_LATER}"
         self._unresolved[key] = self._clock.monotonic() + UNRESOLVED_SECONDS, warning
-        if len(self._unresolved) > UNRESOLVED_MAX:
-            self._unresolved.popitem(last=False)
         return PinnedImage(), [warning]
 
     async def _look_up_briefly(self, image: str, auth: str) -> ImageLookup:

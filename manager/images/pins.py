@@ -1,10 +1,10 @@
 """Pins the image of a revision that could not be resolved when it was written, so that all its tasks run one image."""
 
-from collections import OrderedDict
 from collections.abc import Awaitable, Callable
 from typing import Final
 
 from common.aio.key_locks import KeyLocks
+from common.cache import BoundedCache
 from common.errors import ConflictError, NotFoundError, UnavailableError
 from common.features import ROLLOUTS, is_enabled
 from common.model.service import PinnedImage, Revision, Service
@@ -28,7 +28,7 @@ class LatePins:
     def __init__(self, store: LeaderStore, clock: Clock) -> None:
         self._store, self._clock = store, clock
         self._locks = KeyLocks()
-        self._cached: OrderedDict[tuple[str, int], str] = OrderedDict()
+        self._cached = BoundedCache[tuple[str, int], str](CACHED_MAX)
         """Digests that must not be stored, by service and version: with ``swarmd.pull``, or managers of 0.1.0."""
 
     def cached(self, service_id: str, version: int) -> str:
@@ -49,8 +49,6 @@ class LatePins:
             if stored := await self._store_pin(task, image):
                 return stored
             self._cached[task.service_id, task.spec_version] = image.digest
-            if len(self._cached) > CACHED_MAX:
-                self._cached.popitem(last=False)
             return image.digest
 
     def _revision(self, task: Task) -> tuple[Service, Revision] | None:

@@ -1,7 +1,8 @@
 """The pulls by name that are under way on the nodes of managers, for their users."""
 
-from collections import OrderedDict
 from typing import Final
+
+from common.cache import BoundedCache
 
 PULLS_PER_NODE_MAX: Final = 100
 """Of a further one the oldest ends. If that is still under way, its node asks for the image again."""
@@ -11,20 +12,16 @@ class Pulls:
     """By node. A pull also ends with the session of its node, which then asks again."""
 
     def __init__(self) -> None:
-        self._of: dict[str, OrderedDict[str, None]] = {}
+        self._of: dict[str, BoundedCache[str, None]] = {}
 
     def begin(self, node_id: str, pull_id: str) -> None:
         """Notes a pull, or notes it again."""
-        pulls = self._of.setdefault(node_id, OrderedDict())
-        pulls[pull_id] = None
-        pulls.move_to_end(pull_id)
-        if len(pulls) > PULLS_PER_NODE_MAX:
-            pulls.popitem(last=False)
+        self._of.setdefault(node_id, BoundedCache(PULLS_PER_NODE_MAX)).put(pull_id, None)
 
     def end(self, node_id: str, pull_id: str) -> None:
         """The pull is over. Does nothing if it is not under way."""
-        pulls = self._of.get(node_id, OrderedDict())
-        pulls.pop(pull_id, None)
+        if pulls := self._of.get(node_id):
+            pulls.pop(pull_id, None)
         if not pulls:
             self.forget(node_id)
 

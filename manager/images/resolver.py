@@ -2,13 +2,13 @@
 
 import asyncio
 import logging
-from collections import OrderedDict
 from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping
 from dataclasses import dataclass, replace
 from math import inf
-from typing import Final, TypeVar
+from typing import Final
 
 from common.aio.key_locks import KeyLocks
+from common.cache import BoundedCache, ExpiringCache
 from common.errors import ConflictError, NotFoundError, SwarmdError, UnavailableError
 from common.images.reference import DEFAULT_DOMAIN, Reference
 from common.model.image_tag import ImageTag
@@ -33,7 +33,6 @@ DOUBT_SECONDS: Final = 60.0
 REMEMBERED_MAX: Final = 10_000
 """The size of each cache."""
 _WAS_REMOVED: Final = "its newest image in the swarm was removed: build, load or tag it again"
-T = TypeVar("T")
 _log = logging.getLogger("swarmd.images")
 
 AskRegistry = Callable[[Reference, str], Awaitable[tuple[str, bytes]]]
@@ -81,13 +80,13 @@ class ImageResolver:
         self._ask_registry, self._ask_node = ask_registry, ask_node
         self._manifests = Manifests(catalog.count_references)
         self._key_locks = KeyLocks()
-        self._silent: OrderedDict[str, float] = OrderedDict()
-        """Until when a name is not looked up again."""
-        self._local: OrderedDict[str, bool] = OrderedDict()
+        self._silent = ExpiringCache[str, bool](REMEMBERED_MAX, clock.monotonic)
+        """Names that are not looked up again for a while."""
+        self._local = BoundedCache[str, bool](REMEMBERED_MAX)
         """Whether no registry has an image, by its name with a digest, while a node has it."""
-        self._doubted: OrderedDict[str, float] = OrderedDict()
+        self._doubted = BoundedCache[str, float](REMEMBERED_MAX)
         """Until when that counts, where the registry has not said so."""
-        self._shown: OrderedDict[str, bool] = OrderedDict()
+        self._shown = BoundedCache[str, bool](REMEMBERED_MAX)
         """Manifests that were shown for a name or an index, by both."""
 
     async def resolve(self, name: Reference, registry_auth: str) -> Resolved:
@@ -159,7 +158,7 @@ class ImageResolver:
                 self._doubted.pop(key, None)
                 if known and trusted is found:
                     known = await self._is_in_no_registry(name, registry_auth)
-                _remember(self._local, key, known)
+                self._local.put(key, known)
             return known
 
     async def _is_in_no_registry(self, name: Reference, registry_auth: str) -> bool:
@@ -169,7 +168,7 @@ class ImageResolver:
         except NotFoundError:
             return True
         except SwarmdError:
-            _remember(self._doubted, str(by_digest), self._clock.monotonic() + DOUBT_SECONDS)
+            self._doubted.put(str(by_digest), self._clock.monotonic() + DOUBT_SECONDS)
             return True
         return False
 
@@ -184,13 +183,13 @@ class ImageResolver:
         silence = UnavailableError(
             f"the registry for {name.familiar} did not respond within {seconds:g} seconds"
         )
-        if self._silent.get(key, -inf) > self._clock.monotonic():
+        if self._silent.get(key):
             raise silence
         try:
             async with asyncio.timeout(seconds):
                 digest, body = await self._ask_registry(name, registry_auth)
         except TimeoutError:
-            _remember(self._silent, key, self._clock.monotonic() + SILENCE_SECONDS)
+            self._silent.put(key, value=True, seconds=SILENCE_SECONDS)
             raise silence from None
         found = read_manifest(name.digest or digest, body)
         self._manifests.add(found)
@@ -264,7 +263,7 @@ class ImageResolver:
                 f" tag: the earlier image from {self._origin(tag)} is used. Build on a manager, or use a new tag"
             )
         resolved = Resolved(name=name.with_digest(tag.digest), is_local=is_local, warning=warning)
-        _remember(self._local, str(resolved.name), is_local)
+        self._local.put(str(resolved.name), is_local)
         return resolved
 
     def _origin(self, tag: ImageTag) -> str:
@@ -298,7 +297,7 @@ class ImageResolver:
         resolved = Resolved(
             name=name.with_digest(held.manifest), is_local=not is_in_registry(name, held)
         )
-        _remember(self._local, str(resolved.name), resolved.is_local)
+        self._local.put(str(resolved.name), resolved.is_local)
         return resolved
 
     async def manifest(self, image: Resolved, digest: str, registry_auth: str) -> Manifest:
@@ -317,7 +316,7 @@ class ImageResolver:
                 known = await self._shown_for(index, digest)
             if known is None:
                 known = await self._from_registry(image, digest, registry_auth)
-                _remember(self._shown, f"{index} {digest}", value=True)
+                self._shown.put(f"{index} {digest}", value=True)
             self._manifests.add(known)
         return known
 
@@ -333,7 +332,7 @@ class ImageResolver:
             known = await self._from_nodes(digest, self._nodes_with(reference, digest))
         if known is not None:
             self._manifests.add(known)
-            _remember(self._shown, key, value=True)
+            self._shown.put(key, value=True)
         return known
 
     async def _from_nodes(self, digest: str, holders: Iterable[str]) -> Manifest | None:
@@ -384,10 +383,3 @@ def cache_warning(name: Reference, reason: str, digest: str) -> str:
 
 def _is_manager(node: Node) -> bool:
     return node.spec.role is Role.MANAGER
-
-
-def _remember(known: OrderedDict[str, T], key: str, value: T) -> None:
-    known[key] = value
-    known.move_to_end(key)
-    if len(known) > REMEMBERED_MAX:
-        known.popitem(last=False)

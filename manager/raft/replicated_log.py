@@ -1,10 +1,10 @@
 """The replicated log: propose, read, status, membership. The entry point of this package."""
 
 import asyncio
-from collections import OrderedDict
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 
+from common.cache import BoundedCache
 from common.errors import (
     ConflictError,
     NotLeaderError,
@@ -41,7 +41,7 @@ class ReplicatedLog:
     def __init__(self, storage: Storage, deps: RaftDependencies) -> None:
         self._storage, self._deps = storage, deps
         self._parts: _Parts | None = None
-        self._unknown: OrderedDict[bytes, int] = OrderedDict()
+        self._unknown = BoundedCache[bytes, int](UNKNOWN_REMEMBERED_MAX)
 
     # -------------------------------------------------------------------------------- its beginning
 
@@ -145,8 +145,6 @@ class ReplicatedLog:
             applied = await self._propose(parts, request_id, entry, index_max)
         except (OutcomeUnknownError, asyncio.CancelledError):
             self._unknown[request_id] = index_max
-            if len(self._unknown) > UNKNOWN_REMEMBERED_MAX:
-                self._unknown.popitem(last=False)
             raise
         self._unknown.pop(request_id, None)  # not after a refusal: it may be proposed once more
         return applied

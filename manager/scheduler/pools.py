@@ -12,6 +12,7 @@ from collections import OrderedDict
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Generic, TypeVar
 
+from common.cache import BoundedCache
 from common.services.constraints import attribute
 from manager.scheduler.filters import Filter, load_filters, site_filters
 from manager.scheduler.node_load import NodeLoad
@@ -182,7 +183,7 @@ class Pools:
     def __init__(self, nodes: Mapping[str, NodeLoad]) -> None:
         self._nodes = nodes
         self._pools: OrderedDict[Site | Requirement, Pool] = OrderedDict()
-        self._uses: OrderedDict[Requirement, int] = OrderedDict()
+        self._uses = BoundedCache[Requirement, int](USES_MAX)
         self.moves: Changelog[NodeLoad] = Changelog()
         """Nodes whose load changed."""
         self.changes: Changelog[NodeLoad] = Changelog()
@@ -208,10 +209,7 @@ class Pools:
     def _key(self, requirement: Requirement) -> Site | Requirement:
         if requirement.takes_nothing:
             return requirement.site
-        uses = self._uses.pop(requirement, 0) + 1
-        self._uses[requirement] = uses
-        if len(self._uses) > USES_MAX:
-            self._uses.popitem(last=False)
+        uses = self._uses[requirement] = self._uses.pop(requirement, 0) + 1
         return requirement if uses > OWN_POOL_AFTER else requirement.site
 
     def _fill(self, key: Site | Requirement, requirement: Requirement) -> Pool:

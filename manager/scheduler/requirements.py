@@ -1,11 +1,11 @@
 """What a task requires of a node, cached per spec."""
 
-from collections import OrderedDict
 from collections.abc import Iterable
 from dataclasses import dataclass, field, replace
 
 from typing_extensions import override
 
+from common.cache import BoundedCache
 from common.features import ACCESS, JOBS, VOLUMES
 from common.model.endpoint import PortConfig, Protocol, PublishMode
 from common.model.node import OVERLAYS, Node, Plugin
@@ -82,8 +82,8 @@ class Requirements:
     """Caches requirements by spec and, for specs that differ elsewhere, by content."""
 
     def __init__(self) -> None:
-        self._by_spec: OrderedDict[int, _Known] = OrderedDict()
-        self._by_request_key: OrderedDict[_Asked, Requirement] = OrderedDict()
+        self._by_spec = BoundedCache[int, _Known](REQUIREMENTS_MAX)
+        self._by_request_key = BoundedCache[_Asked, Requirement](REQUIREMENTS_MAX)
 
     def of(self, task: Task) -> Requirement:
         """The requirements of a task."""
@@ -105,8 +105,6 @@ class Requirements:
             return known[3]
         requirement = self._by_request(spec, ports, joins=joins)
         self._by_spec[id(spec)] = (spec, ports, joins, requirement)
-        if len(self._by_spec) > REQUIREMENTS_MAX:
-            self._by_spec.popitem(last=False)
         return requirement
 
     def _by_request(
@@ -117,8 +115,6 @@ class Requirements:
         requirement = self._by_request_key.get(request)
         if requirement is None:
             requirement = self._by_request_key[request] = requirement_from(spec, ports, joins=joins)
-            if len(self._by_request_key) > REQUIREMENTS_MAX:
-                self._by_request_key.popitem(last=False)
         return requirement
 
 

@@ -4,13 +4,13 @@ import json
 import os
 import posixpath
 import stat
-from collections import OrderedDict
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
 from typing import Final, Protocol
 
+from common.cache import BoundedCache
 from common.errors import InvalidInputError
 from common.images.dockerignore import IgnoreRules
 from worker.build.add import Additions, Part, check_checksum, is_remote
@@ -73,7 +73,7 @@ class FileCopies:
         """``place`` is an empty directory, to mount trees on that are only read."""
         self._layers, self._additions, self._place = layers, additions, place
         self._digests = FileDigests()
-        self._known = OrderedDict[str, str]()
+        self._known = BoundedCache[str, str](CONTENTS_MAX)
         """Digests of files in layers, which never change."""
 
     async def prepared(
@@ -107,8 +107,6 @@ class FileCopies:
                 content = await in_build_thread(partial(digest, part))
                 if part.diff_ids:
                     self._known[known] = content
-                    while len(self._known) > CONTENTS_MAX:
-                        self._known.popitem(last=False)
             if content == NOTHING:
                 words = " ".join(part.paths)
                 sources.progress.warned(f"{words} matches no file", copy.source.first_line)

@@ -10,12 +10,12 @@ import os
 import posixpath
 import re
 import stat
-from collections import OrderedDict
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from functools import lru_cache
 from typing import Final
 
+from common.cache import BoundedCache
 from common.errors import InvalidInputError, NotFoundError
 from worker.build.dockerfile.wildcards import STAR, Wildcards
 from worker.kernel.fs.directory_trees import GONE, walk
@@ -272,7 +272,7 @@ class FileDigests:
     """Digests of large files, remembered as long as a file's inode, size and times are the same."""
 
     def __init__(self) -> None:
-        self._known: OrderedDict[tuple[int, ...], bytes] = OrderedDict()
+        self._known = BoundedCache[tuple[int, ...], bytes](DIGESTS_MAX)
 
     def of(self, item: Item) -> bytes:
         """The digest of a regular file's content, with its extended attributes."""
@@ -282,8 +282,6 @@ class FileDigests:
         key = (found.st_dev, found.st_ino, found.st_size, found.st_mtime_ns, found.st_ctime_ns)
         digest = self._known.get(key) or _digest(item)
         self._known[key] = digest
-        while len(self._known) > DIGESTS_MAX:
-            self._known.popitem(last=False)
         return digest
 
 

@@ -10,6 +10,7 @@ from typing import Any, Final, Protocol
 
 from typing_extensions import override
 
+from common.cache import BoundedCache
 from worker.dns.answers import Links, answer_to
 from worker.dns.forwarding import Forwarder, Route
 from worker.dns.messages import (
@@ -127,7 +128,7 @@ class NameServer:
         self._scope = scope
         self._deps = deps
         self._ready: dict[bytes, RoundRobin] = {}
-        self._asked: dict[bytes, tuple[bytes, float]] = {}
+        self._asked = BoundedCache[bytes, tuple[bytes, float]](REMEMBERED_MAX)
         """The questions that came last, from their third byte on; with the answer of a nameserver or of an earlier
         swarmd, and its time.
         """
@@ -286,10 +287,7 @@ class NameServer:
         """Remembers a question, and what a nameserver answered."""
         if len(key) > REMEMBERED_BYTES_MAX:
             return
-        self._asked.pop(key, None)
-        if len(self._asked) >= REMEMBERED_MAX:
-            del self._asked[next(iter(self._asked))]
-        self._asked[key] = foreign, self._loop.time()
+        self._asked.put(key, (foreign, self._loop.time()))
         self._notes += 1
 
     def _remember(self, key: bytes, ring: RoundRobin) -> None:

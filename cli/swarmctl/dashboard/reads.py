@@ -8,6 +8,7 @@ from typing import Final, NamedTuple
 
 from cli.swarmctl.client import ApiError, Client
 from cli.swarmctl.dashboard.upstream import in_thread
+from common.cache import BoundedCache
 from common.engine_client.client import STALE_HEADER
 from common.system.clock import Clock
 
@@ -57,7 +58,7 @@ class Reads:
     def __init__(self, client: Client, clock: Clock) -> None:
         self._client = client.with_timeout(READ_SECONDS_MAX).with_headers(**{STALE_HEADER: "true"})
         self._clock = clock
-        self._shared: dict[object, _Shared] = {}
+        self._shared = BoundedCache[object, _Shared](SHARED_MAX)
         self._room = asyncio.Semaphore(READS_AT_ONCE_MAX)
 
     async def get(self, path: str, query: Mapping[str, str], version: str) -> bytes:
@@ -71,9 +72,7 @@ class Reads:
         if read is None or not query.keys() <= {*read.parameters}:
             raise ApiError(FORBIDDEN, "the dashboard does not relay this request")
         key = path, version, *sorted(query.items())
-        shared = self._shared[key] = self._shared.pop(key, _Shared())
-        if len(self._shared) > SHARED_MAX:
-            del self._shared[next(iter(self._shared))]
+        shared = self._shared.use(key) or self._shared.put(key, _Shared())
         async with shared.lock:
             if self._clock.monotonic() >= shared.expires_at:
                 async with self._room:

@@ -5,6 +5,7 @@ import secrets
 from collections import deque
 from typing import Final
 
+from common.cache import BoundedCache
 from common.system.clock import Clock
 
 CODE_SECONDS: Final = 600.0
@@ -18,14 +19,12 @@ class Sessions:
 
     def __init__(self, clock: Clock) -> None:
         self._clock = clock
-        self._codes: dict[bytes, float] = {}
+        self._codes = BoundedCache[bytes, float](CODES_MAX)
         """When each one expires."""
         self._tokens: deque[bytes] = deque(maxlen=SESSIONS_MAX)
 
     def new_code(self) -> str:
         """A code for one login."""
-        if len(self._codes) >= CODES_MAX:
-            del self._codes[next(iter(self._codes))]
         code = secrets.token_hex(16)
         self._codes[_hash(code)] = self._clock.now() + CODE_SECONDS
         return code

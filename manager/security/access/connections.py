@@ -2,13 +2,14 @@
 
 import asyncio
 import hashlib
-from collections import Counter, OrderedDict
+from collections import Counter
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from typing import Final
 
 from aiohttp import web
 
+from common.cache import BoundedCache
 from common.pki.identity import credential_id_in
 from manager.rate_limit import TokenBucket
 
@@ -78,7 +79,7 @@ class Connections:
         self._is_valid = is_valid
         self._open: dict[web.RequestHandler, Connection] = {}
         self._counts: Counter[bytes | str] = Counter()
-        self._buckets: OrderedDict[bytes | str, TokenBucket] = OrderedDict()
+        self._buckets = BoundedCache[bytes | str, TokenBucket](BUCKETS_MAX)
 
     def __bool__(self) -> bool:
         return bool(self._open)
@@ -129,16 +130,13 @@ class Connections:
     def delay(self, connection: Connection, now: float) -> float:
         """How long a request must wait to keep the rate: Docker's clients do not retry a refused one."""
         holder = connection.holder
-        bucket = self._buckets.get(holder)
+        bucket = self._buckets.use(holder)
         if bucket is None:
             bucket = self._buckets[holder] = (
                 TokenBucket(REQUESTS_BURST, REQUESTS_PER_SECOND)
                 if connection.has_own_limits
                 else TokenBucket(ANONYMOUS_REQUESTS_BURST, ANONYMOUS_REQUESTS_PER_SECOND)
             )
-            if len(self._buckets) > BUCKETS_MAX:
-                self._buckets.popitem(last=False)
-        self._buckets.move_to_end(holder)
         return bucket.reserve(1, now)
 
     def _surplus(self, new: Connection) -> int:

@@ -2,11 +2,11 @@
 
 import json
 import re
-from collections import OrderedDict
 from collections.abc import Callable
 from contextlib import suppress
 from typing import Final
 
+from common.cache import BoundedCache
 from common.errors import SwarmdError
 from common.model.access import Credential
 from common.model.node import Node, node_name
@@ -41,7 +41,7 @@ class Names:
 
     def __init__(self, find_local: Callable[[str, str], Named | None]) -> None:
         self._find_local = find_local
-        self._execs: OrderedDict[str, tuple[Named, str]] = OrderedDict()
+        self._execs = BoundedCache[str, tuple[Named, str]](EXECS_MAX)
 
     def find(self, state: State | None, kind: str, reference: str, node_id: str) -> Named | None:
         """The object of a type; ``node_id`` is the node that the request is forwarded to, if any."""
@@ -65,8 +65,6 @@ class Names:
     def add_exec(self, exec_id: str, container: Named, detail: str) -> None:
         """Remembers an exec instance: the request that starts it names only its id."""
         self._execs[exec_id] = container, detail
-        if len(self._execs) > EXECS_MAX:
-            self._execs.popitem(last=False)
 
     def exec(self, exec_id: str) -> tuple[Named, str] | None:
         """The container and the detail of a recent exec instance."""

@@ -1,10 +1,10 @@
 """Distributes records over partitions with separate size limits, so that a flood evicts no others. It blocks."""
 
-from collections import OrderedDict
 from collections.abc import Iterable
 from pathlib import Path
 from typing import Final
 
+from common.cache import BoundedCache
 from manager.rate_limit import TokenBucket
 from manager.security.audit.record import Record, Result, line_of
 from manager.security.audit.segments import Partition
@@ -41,7 +41,7 @@ class Partitions:
     def __init__(self, directory: Path) -> None:
         self._files = {name: Partition(directory, name, size) for name, size in BYTES_MAX.items()}
         self._lines: dict[str, list[bytes]] = {name: [] for name in BYTES_MAX}
-        self._quotas: OrderedDict[tuple[str, str, str], _Quota] = OrderedDict()
+        self._quotas = BoundedCache[tuple[str, str, str], _Quota](QUOTAS_MAX)
 
     @property
     def unwritten(self) -> int:
@@ -68,7 +68,8 @@ class Partitions:
 
     def _add(self, record: Record, now: float) -> None:
         line, name = line_of(record), "failures" if is_failure(record) else "changes"
-        quota = self._quota((name, record.client.who, record.action))
+        key = name, record.client.who, record.action
+        quota = self._quotas.use(key) or self._quotas.put(key, _Quota())
         if quota.bytes.take(now, len(line)):
             self._lines[name].append(line)
             return
@@ -77,12 +78,3 @@ class Partitions:
             detail = f"many records of {record.action}: they may be kept for a shorter time"
             notice = Record(record.at, record.client, "audit overflow", Result.OK, detail=detail)
             self._lines[name].append(line_of(notice))
-
-    def _quota(self, key: tuple[str, str, str]) -> _Quota:
-        quota = self._quotas.get(key)
-        if quota is None:
-            quota = self._quotas[key] = _Quota()
-            if len(self._quotas) > QUOTAS_MAX:
-                self._quotas.popitem(last=False)
-        self._quotas.move_to_end(key)
-        return quota

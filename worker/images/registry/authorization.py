@@ -11,9 +11,9 @@ from urllib.parse import urlencode
 
 from yarl import URL
 
+from common.cache import BoundedCache
 from common.images.registry_auth import ANONYMOUS, Credentials
 from common.system.clock import Clock
-from worker.images.registry.bounded_cache import BoundedCache
 from worker.images.registry.challenge import Challenge, choose, scopes_for
 from worker.images.registry.errors import InvalidAnswerError
 from worker.images.registry.hosts import Host
@@ -89,7 +89,7 @@ class Authorization:
 
     def __init__(self, transport: Transport, clock: Clock) -> None:
         self._transport, self._clock = transport, clock
-        self._entries = BoundedCache[tuple[URL, Access], _Entry](clock, TOKENS_MAX)
+        self._entries = BoundedCache[tuple[URL, Access], _Entry](TOKENS_MAX)
 
     async def known(self, host: Host, access: Access) -> str:
         """The cached header for a registry, if there is one; renews a token before it expires."""
@@ -115,7 +115,7 @@ class Authorization:
         if challenge is None or access.credentials.registry_token:
             return ""
         key = host.url, access
-        entry = self._entries.get(key) or self._entries.keep(key, _Entry())
+        entry = self._entries.get(key) or self._entries.put(key, _Entry())
         async with entry.lock:
             if entry.header in ("", refused):
                 await self._renew(entry, host, access, challenge)

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any, Final, Self, TypeVar
 import aiohttp
 
 from common.aio.key_locks import KeyLocks
+from common.cache import BoundedCache
 from common.errors import InvalidInputError
 from common.images.oci import (
     MANIFEST_BYTES_MAX,
@@ -24,7 +25,6 @@ from common.images.registry_auth import ANONYMOUS, Credentials
 from common.system.clock import Clock
 from worker.images.registry.accounts import Accounts, credentials_for
 from worker.images.registry.authorization import Access
-from worker.images.registry.bounded_cache import BoundedCache
 from worker.images.registry.catalog import Catalog
 from worker.images.registry.challenge import pull_scope, push_scope
 from worker.images.registry.download import Download
@@ -84,11 +84,11 @@ class Registries:
     ) -> None:
         """``stored`` gives the manifest of an image of this node by repository and digest, or b""."""
         self._stored, self._fetching = stored, KeyLocks()
-        self._cached = BoundedCache[str, bytes](clock, CACHED_MAX)
+        self._cached = BoundedCache[str, bytes](CACHED_MAX)
         """By repository and digest: another registry could claim a digest, to get a private manifest."""
-        self._digests = BoundedCache[str, str](clock, CACHED_MAX)
+        self._digests = BoundedCache[str, str](CACHED_MAX)
         """What each name was last resolved to."""
-        self._limited = BoundedCache[str, bool](clock, CACHED_MAX)
+        self._limited = BoundedCache[str, bool](CACHED_MAX)
         """Manifests that a rate limit has kept from being downloaded."""
         self._transport = Transport(settings, clock, timing, address_filter)
         self._requests = Requests(self._transport, clock, rng, settings.max_download_attempts)
@@ -128,7 +128,7 @@ class Registries:
         found = await self._requests.at_hosts(
             name, capability, ask, limited_seconds_max=seconds_max
         )
-        self._digests.keep(name.key, name.with_digest(found.digest).key)
+        self._digests.put(name.key, name.with_digest(found.digest).key)
         return found
 
     async def manifest(
@@ -169,9 +169,9 @@ class Registries:
         try:
             response = await self._requests.ask(host, access, request)
         except RateLimitedError:
-            self._limited.keep(name.key, value=True)
+            self._limited.put(name.key, value=True)
             raise
-        self._limited.forget(name.key)
+        self._limited.pop(name.key, None)
         async with response:
             if response.status != HTTPStatus.OK:
                 raise pull_error(await self._requests.refusal(response, access), name)
@@ -185,7 +185,7 @@ class Registries:
             )
         found = manifest_from(body, kind)
         if len(body) <= CACHED_BYTES_MAX:
-            self._cached.keep(name.with_digest(digest).key, body)
+            self._cached.put(name.with_digest(digest).key, body)
         return found
 
     async def blob(

@@ -6,10 +6,10 @@ import threading
 from pathlib import Path
 from typing import Final
 
+from common.cache import BoundedCache, ExpiringCache
 from common.errors import InvalidInputError
 from common.pki.web_tls import client_context
 from common.system.clock import Clock
-from worker.images.registry.bounded_cache import BoundedCache
 from worker.images.registry.hosts import HOSTS_FILE, Host, Tls, hosts_of
 from worker.images.registry.settings import RegistrySettings
 
@@ -30,10 +30,8 @@ class HostFiles:
     def __init__(self, settings: RegistrySettings, clock: Clock) -> None:
         self._settings = settings
         self._lock = threading.Lock()
-        self._hosts = BoundedCache[str, tuple[Host, ...]](clock, REGISTRIES_MAX)
-        self._contexts = BoundedCache[tuple[Tls, tuple[int, ...]], ssl.SSLContext](
-            clock, REGISTRIES_MAX
-        )
+        self._hosts = ExpiringCache[str, tuple[Host, ...]](REGISTRIES_MAX, clock.monotonic)
+        self._contexts = BoundedCache[tuple[Tls, tuple[int, ...]], ssl.SSLContext](REGISTRIES_MAX)
 
     def hosts(self, registry: str) -> tuple[Host, ...]:
         """The hosts to ask in order, the registry itself last.
@@ -43,7 +41,7 @@ class HostFiles:
         """
         with self._lock:
             known = self._hosts.get(registry)
-            return known or self._hosts.keep(registry, self._read(registry), READ_AGAIN_SECONDS)
+            return known or self._hosts.put(registry, self._read(registry), READ_AGAIN_SECONDS)
 
     def _read(self, registry: str) -> tuple[Host, ...]:
         directory = self._directory(registry)
@@ -79,7 +77,7 @@ class HostFiles:
         try:
             key = tls, tuple(path.stat().st_mtime_ns for path in files)
             with self._lock:
-                return self._contexts.get(key) or self._contexts.keep(key, _context(tls))
+                return self._contexts.get(key) or self._contexts.put(key, _context(tls))
         except (OSError, ValueError) as error:
             named = ", ".join(map(str, files))
             raise InvalidInputError(f"cannot read certificates ({named}): {error}") from None

@@ -5,8 +5,8 @@ from collections.abc import Hashable
 from dataclasses import dataclass
 from typing import Final
 
+from common.cache import ExpiringCache
 from common.system.clock import Clock
-from worker.images.registry.bounded_cache import BoundedCache
 from worker.images.registry.errors import RateLimitedError
 from worker.images.registry.responses import RETRY_AFTER_SECONDS_MAX, Refusal, rate_limit_error
 
@@ -37,7 +37,7 @@ class RateLimits:
 
     def __init__(self, clock: Clock, rng: random.Random) -> None:
         self._clock, self._rng = clock, rng
-        self._limits = BoundedCache[Hashable, _Limit](clock, LIMITS_MAX)
+        self._limits = ExpiringCache[Hashable, _Limit](LIMITS_MAX, clock.monotonic)
 
     def check(self, key: Hashable, registry: str) -> None:
         """Checks that no pause is in force.
@@ -67,14 +67,14 @@ class RateLimits:
         if refusal.after_seconds:
             seconds = min(refusal.after_seconds, ASKED_SECONDS_MAX)
         limit = _Limit(refusal=refusal, pause_seconds=pause, since=now, until=now + seconds)
-        self._limits.keep(key, limit, seconds + PAUSE_SECONDS_MAX)
+        self._limits.put(key, limit, seconds + PAUSE_SECONDS_MAX)
         return self._error(limit, registry, was_sent=True)
 
     def accepted(self, key: Hashable, sent_at: float) -> None:
         """A request was not refused: the limit is over, unless it began after the request was sent."""
         limit = self._limits.get(key)
         if limit is not None and sent_at > limit.since:
-            self._limits.forget(key)
+            self._limits.discard(key)
 
     def _error(self, limit: _Limit, registry: str, *, was_sent: bool) -> RateLimitedError:
         left = limit.until - self._clock.monotonic()

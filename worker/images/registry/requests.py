@@ -11,11 +11,11 @@ import aiohttp
 from yarl import URL
 
 from common.aio.backoff import delays
+from common.cache import BoundedCache
 from common.errors import SwarmdError
 from common.images.reference import Reference
 from common.system.clock import Clock
 from worker.images.registry.authorization import Access, Authorization, TokenRefusedError
-from worker.images.registry.bounded_cache import BoundedCache
 from worker.images.registry.challenge import Challenge, parse_challenges
 from worker.images.registry.errors import RateLimitedError, RegistryError, RegistryUnavailableError
 from worker.images.registry.hosts import Host
@@ -91,7 +91,7 @@ class Requests:
         self.authorization = Authorization(transport, clock)
         self._rng, self._attempts_max = rng, attempts_max
         self._limits = RateLimits(clock, rng)
-        self._reported = BoundedCache[tuple[str | None, str], bool](clock, WARNINGS_MAX)
+        self._reported = BoundedCache[tuple[str | None, str], bool](WARNINGS_MAX)
 
     def retry_policy(self, limited_seconds_max: float = LIMITED_SECONDS_MAX) -> RetryPolicy:
         """For one operation."""
@@ -168,7 +168,7 @@ class Requests:
         for text in warnings_of(response.headers.getall("Warning", ())):
             key = response.url.raw_host, text
             if not self._reported.get(key):
-                self._reported.keep(key, value=True)
+                self._reported.put(key, value=True)
                 _log.warning("warning from a registry", extra={"registry": key[0], "warning": text})
 
     async def refusal(self, response: aiohttp.ClientResponse, access: Access) -> Refusal:

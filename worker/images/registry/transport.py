@@ -3,7 +3,7 @@
 import asyncio
 import os
 import ssl
-from collections.abc import AsyncGenerator, Callable, Mapping
+from collections.abc import AsyncGenerator, Callable, Hashable, Mapping
 from contextlib import aclosing, suppress
 from dataclasses import dataclass, field, replace
 from functools import partial
@@ -18,9 +18,9 @@ from multidict import CIMultiDict
 from typing_extensions import override
 from yarl import URL
 
+from common.cache import ExpiringCache
 from common.system.clock import Clock
 from common.version import VERSION
-from worker.images.registry.bounded_cache import BoundedCache
 from worker.images.registry.errors import InvalidAnswerError, RegistryUnavailableError
 from worker.images.registry.host_files import HostFiles
 from worker.images.registry.hosts import Host, Tls
@@ -106,8 +106,8 @@ class Transport:
         self._filter = address_filter
         self._settings, self._clock, self._timing = settings, clock, timing
         self.files = HostFiles(settings, clock)
-        self._dead = BoundedCache[tuple[str | None, int | None], str](clock, DEAD_HOSTS_MAX)
-        self._settled = BoundedCache[Host, Host](clock, DEAD_HOSTS_MAX)
+        self._dead = ExpiringCache[Hashable, str](DEAD_HOSTS_MAX, clock.monotonic)
+        self._settled = ExpiringCache[Host, Host](DEAD_HOSTS_MAX, clock.monotonic)
         self._names = _Names(clock)
         self._sessions: dict[bool, aiohttp.ClientSession] = {}
         self._filtered: aiohttp.ClientSession | None = None
@@ -163,7 +163,7 @@ class Transport:
         found = replace(host, tls=replace(host.tls, skip_verify=is_free), leads_to_node=is_own)
         if is_free and not host.has_scheme:
             found = await self._with_scheme(found)
-        return self._settled.keep(host, found, SETTLED_SECONDS)
+        return self._settled.put(host, found, SETTLED_SECONDS)
 
     async def _with_scheme(self, host: Host) -> Host:
         """An insecure registry: HTTPS where it answers, else HTTP."""
@@ -180,7 +180,8 @@ class Transport:
             except (RegistryUnavailableError, InvalidAnswerError):
                 if candidate is plain:
                     raise
-                self._dead.forget(_place(host.url))  # silence to a TLS greeting may be that of HTTP
+                # Silence to a TLS greeting may be that of HTTP.
+                self._dead.discard(_place(host.url))
         return plain
 
     async def _addresses(self, host: Host) -> tuple[Address, ...]:
@@ -328,7 +329,7 @@ class Transport:
     def _no_answer(self, url: URL, host: Host) -> RegistryUnavailableError:
         words = f"cannot reach registry {_shown(url)}: timed out"
         seconds = DEAD_MIRROR_SECONDS if host.mirrored else DEAD_SECONDS
-        self._dead.keep(_place(url), words, seconds)
+        self._dead.put(_place(url), words, seconds)
         return RegistryUnavailableError(words, is_worth_a_retry=False)
 
 
@@ -400,19 +401,19 @@ class _Names:
     """The system's resolver with a cache, shared by the check of a host and the connections to it."""
 
     def __init__(self, clock: Clock) -> None:
-        self._found = BoundedCache[str, list[ResolveResult]](clock, DEAD_HOSTS_MAX)
+        self._found = ExpiringCache[str, list[ResolveResult]](DEAD_HOSTS_MAX, clock.monotonic)
 
     async def look_up(self, name: str) -> list[ResolveResult]:
         """The addresses of a name, with port 0."""
         found = self._found.get(name)
         if found is None:
             found = await aiohttp.ThreadedResolver().resolve(name, 0, AddressFamily.AF_UNSPEC)
-            self._found.keep(name, found, ADDRESSES_SECONDS)
+            self._found.put(name, found, ADDRESSES_SECONDS)
         return found
 
     def forget(self, name: str) -> None:
         """The name is looked up again the next time."""
-        self._found.forget(name)
+        self._found.discard(name)
 
 
 class _Resolver(AbstractResolver):
