@@ -25,6 +25,7 @@ from typing import Final
 from aiohttp import web
 from typing_extensions import override
 
+from common.aio.backoff import doubling
 from common.engine_api.tls_input import TlsInput
 from common.errors import UnavailableError
 from common.protocol.stream import ReadBuffer
@@ -41,7 +42,7 @@ UNREAD_SECONDS_MAX: Final = 300.0
 """How long the client may read nothing of the remaining output before it is dropped."""
 CHECK_SECONDS: Final = 1.0
 """Interval of the checks whether the client is still connected."""
-_FIRST_CHECK_SECONDS: Final = 0.01
+_FIRST_CHECK_SECONDS: Final = 0.02
 HEAD_SECONDS_MAX: Final = 0.25
 """Longest delay between the response headers and the first data."""
 _HEAD_CHECK_SECONDS: Final = 0.001
@@ -159,14 +160,15 @@ class Hijacked(asyncio.BufferedProtocol):
 
     async def _until_taken(self) -> None:
         """Waits until the client has read the output, however slowly: a user may page through it."""
-        left, untaken_seconds, pause = 0, 0.0, _FIRST_CHECK_SECONDS
+        left, untaken_seconds, pause = 0, 0.0, 0.0
+        pauses = doubling(_FIRST_CHECK_SECONDS, CHECK_SECONDS)
         while not self.is_gone and (size := self._transport.get_write_buffer_size()):
             untaken_seconds = untaken_seconds + pause if size == left else 0.0
             if untaken_seconds >= UNREAD_SECONDS_MAX:
                 self._transport.abort()
                 await self._closed.wait()
                 return
-            left, pause = size, min(2 * pause, CHECK_SECONDS)
+            left, pause = size, next(pauses)
             with suppress(TimeoutError):
                 async with asyncio.timeout(pause):
                     await self._closed.wait()

@@ -11,6 +11,7 @@ from collections.abc import Collection, Hashable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Generic, Never, Protocol, TypeVar
 
+from common.aio.backoff import backoff_seconds
 from common.errors import StaleVersionError, SwarmdError, TooLargeError
 from common.system.clock import Clock
 from common.system.process_limits import postponed_full_collections
@@ -298,5 +299,5 @@ class _Runner(Generic[Key]):
         """Retries the key after an exponential backoff."""
         failures = self._failures.get(key, 0)
         self._failures[key] = failures + 1
-        pause = min(BACKOFF_SECONDS * 2.0 ** min(failures, 16), BACKOFF_SECONDS_MAX)
+        pause = backoff_seconds(BACKOFF_SECONDS, BACKOFF_SECONDS_MAX, failures)
         self._queue.schedule(key, self._clock.now() + pause)

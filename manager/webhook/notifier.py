@@ -7,6 +7,7 @@ from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, replace
 from typing import Any, Final
 
+from common.aio.backoff import backoff_seconds
 from common.errors import SwarmdError, UnavailableError
 from common.ids import IdSource
 from common.model.node import NodeState, Reachability, node_name
@@ -55,7 +56,7 @@ class Notifier:
         self._deps, self._store, self._clock = deps, deps.store, deps.clock
         self._debouncer, self._leads_since = Debouncer(), math.inf
         self._survey_seconds = 0.0
-        self._retry_at, self._retry_seconds, self._failed_url = -math.inf, RETRY_SECONDS, ""
+        self._retry_at, self._retries, self._failed_url = -math.inf, 0, ""
         self._delivered_id = ""
         self._quorum_debouncer = Debouncer()
         self._quorum = Webhook(id=WEBHOOK_ID, url="")
@@ -175,11 +176,9 @@ class Notifier:
             body = payload(notification, self._swarm_id(), webhook.announced)
             await self._deps.deliver(webhook.url, body)
         except UnavailableError as error:
-            is_repeated = webhook.url == self._failed_url
-            self._retry_seconds = (
-                min(2 * self._retry_seconds, RETRY_SECONDS_MAX) if is_repeated else RETRY_SECONDS
-            )
-            self._retry_at = self._clock.monotonic() + self._retry_seconds
+            self._retries = self._retries + 1 if webhook.url == self._failed_url else 0
+            pause = backoff_seconds(RETRY_SECONDS, RETRY_SECONDS_MAX, self._retries)
+            self._retry_at = self._clock.monotonic() + pause
             self._failed_url = webhook.url
             log.warning("cannot call the webhook", extra={"reason": error})
             return str(error)

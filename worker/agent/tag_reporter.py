@@ -5,6 +5,7 @@ from collections.abc import Awaitable, Callable, Iterable, Sequence
 from itertools import islice
 from typing import Final, Never, Protocol
 
+from common.aio.backoff import backoff_seconds
 from common.aio.doorbell import Doorbell
 from common.errors import SwarmdError
 from common.protocol.image_messages import TAG_CHANGES_PER_MESSAGE_MAX, TagChange, TagsChanged
@@ -86,13 +87,14 @@ class TagReporter:
 
     async def run(self, send: Send, on_reported: Callable[[], None]) -> Never:
         """Reports during a session, until cancelled. Calls ``on_reported`` after the first attempt."""
-        self.is_supported, seconds = True, RETRY_SECONDS
+        self.is_supported, retries = True, 0
         is_done = await self._report(send)
         on_reported()
         while True:
+            seconds = backoff_seconds(RETRY_SECONDS, RETRY_SECONDS_MAX, retries)
             await self._changed.wait(None if is_done else seconds)
             is_done = await self._report(send)
-            seconds = RETRY_SECONDS if is_done else min(2 * seconds, RETRY_SECONDS_MAX)
+            retries = 0 if is_done else retries + 1
 
     async def _report(self, send: Send) -> bool:
         """Returns whether all that was offered is stored."""

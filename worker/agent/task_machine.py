@@ -13,6 +13,7 @@ a final state stays. Messages and errors are Docker's, since users and tools rea
 from dataclasses import dataclass, replace
 from typing import Final
 
+from common.aio.backoff import backoff_seconds
 from common.model.task import (
     ContainerStatus,
     NetworkAttachment,
@@ -215,7 +216,7 @@ def _pull(view: TaskView) -> Decision:
         return _fail(view, fault.error)
     if status.err != fault.error:
         return Become(status=replace(status, err=fault.error))
-    bound = min(PULL_RETRY_SECONDS * 2 ** (fault.attempts - 1), PULL_RETRY_SECONDS_MAX)
+    bound = backoff_seconds(PULL_RETRY_SECONDS, PULL_RETRY_SECONDS_MAX, fault.attempts - 1)
     again_at = fault.at + bound * fault.spread
     return Pull() if view.now >= again_at else Wait(until=again_at)
 

@@ -7,6 +7,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Final, Never
 
+from common.aio.backoff import doubling
 from common.errors import ConflictError, SwarmdError, UnavailableError
 from common.model.container_spec import ContainerSpec
 from common.model.endpoint import HostPort, PortConfig, PublishMode
@@ -397,10 +398,9 @@ class TaskRunner:
         """Reports what the task waits for, while its image is pulled."""
         deadline = update_deadline_seconds(self.task.service_labels if self.task else {})
         longest = min(max(deadline / PROGRESS_REPORTS_PER_DEADLINE, 1.0), PROGRESS_SECONDS_MAX)
-        seconds = min(PROGRESS_SECONDS, longest)
+        pauses = doubling(PROGRESS_SECONDS, longest)
         while True:
-            await self._deps.clock.sleep(seconds)
-            seconds = min(2 * seconds, longest)
+            await self._deps.clock.sleep(next(pauses))
             if self._progress not in ("", self.status.message):
                 self.status = replace(self.status, message=self._progress, err="")
                 self._deps.report(self.task_id, self.status)

@@ -21,6 +21,7 @@ from functools import partial
 from types import TracebackType
 from typing import Self, TypeVar
 
+from common.aio.backoff import backoff_seconds, doubling
 from common.errors import SwarmdError, SystemFailureError
 from common.model.endpoint import Protocol
 from common.network.host_ports import port_text
@@ -185,7 +186,7 @@ class PublishedPorts:
         To be called after ``sync`` has removed the backends, so that no new connections begin.
         """
         deadline = self._clock.monotonic() + limit_seconds
-        pause, quiet = DRAIN_POLL_SECONDS, 0
+        busy, quiet = 0, 0
         known: list[conntrack.Connection] = []
         while True:
             quiet = 0 if await self._is_any_live(backends, known) else quiet + 1
@@ -194,8 +195,9 @@ class PublishedPorts:
             left = deadline - self._clock.monotonic()
             if left <= 0:
                 return False
+            pause = backoff_seconds(DRAIN_POLL_SECONDS, DRAIN_POLL_SECONDS_MAX, busy)
             await self._clock.sleep(min(pause, left))
-            pause = DRAIN_POLL_SECONDS if quiet else min(pause * 2, DRAIN_POLL_SECONDS_MAX)
+            busy = 0 if quiet else busy + 1
 
     async def renew(self) -> None:
         """Restores the rules if other programs have deleted some of them."""
@@ -233,7 +235,7 @@ class PublishedPorts:
 
     async def _restore_proxy(self) -> None:
         """Retries until every wanted port is bound: the killed proxy or another process may still have one."""
-        pause = PROXY_RETRY_SECONDS
+        pauses = doubling(PROXY_RETRY_SECONDS, PROXY_RETRY_SECONDS_MAX)
         logged: set[str] = set()
         while True:
             try:
@@ -246,8 +248,7 @@ class PublishedPorts:
             for reason in reasons - logged:
                 _log.warning("a published port was lost", extra={"reason": reason})
             logged = reasons
-            await self._clock.sleep(pause)
-            pause = min(pause * 2, PROXY_RETRY_SECONDS_MAX)
+            await self._clock.sleep(next(pauses))
 
     async def _renew_all(self) -> bool:
         try:

@@ -8,6 +8,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import IO
 
+from common.aio.backoff import backoff_seconds
 from common.model.engine_json import in_nanoseconds, ns_of_rfc3339
 from common.system.clock import Clock
 from worker.containers.log_drivers import LOCAL
@@ -239,12 +240,12 @@ class LogReader:
         return end_until(file, self._time_of, until) if until else file.seek(0, os.SEEK_END)
 
     async def _forwards(self, files: list[IO[bytes]]) -> AsyncGenerator[LogRecord, None]:
-        wait, until = POLL_SECONDS_MIN, self._query.until_ns
+        idle_polls, until = 0, self._query.until_ns
         splitter = LineSplitter()
         while True:
             is_last_round = not self._query.follow or self._has_ended() or self._is_past_until()
             while (block := self._next_block(files, splitter)) is not None:
-                wait = POLL_SECONDS_MIN
+                idle_polls = 0
                 for line in splitter.split(block):
                     record = self._parse(line)
                     if record is None:
@@ -256,8 +257,8 @@ class LogReader:
                 await asyncio.sleep(0)
             if is_last_round:
                 return
-            await self._pause(wait)
-            wait = min(wait * 2, POLL_SECONDS_MAX)
+            await self._pause(backoff_seconds(POLL_SECONDS_MIN, POLL_SECONDS_MAX, idle_polls))
+            idle_polls += 1
             if not files:
                 files += open_log(self._path)
 

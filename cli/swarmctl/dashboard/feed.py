@@ -7,6 +7,7 @@ from typing import Any, Final
 
 from cli.swarmctl.client import ApiError, CannotConnectError, Client
 from cli.swarmctl.dashboard.upstream import Stream
+from common.aio.backoff import backoff_seconds
 from common.engine_client.client import messages
 from common.system.clock import Clock
 
@@ -80,18 +81,16 @@ class Feed:
             await self._demand.wait_for(condition)
 
     async def _follow(self) -> None:
-        pause = RETRY_SECONDS
+        retries = 0
         while True:
             version = self._version
             try:
                 await self._read()
             except (ApiError, CannotConnectError) as error:
-                pause = (
-                    RETRY_SECONDS if self._version > version else min(2 * pause, RETRY_SECONDS_MAX)
-                )
+                retries = 0 if self._version > version else retries + 1
                 message = {"Error": str(error)}
                 self._apply(message, _encode(message))
-            await self._clock.sleep(pause)
+            await self._clock.sleep(backoff_seconds(RETRY_SECONDS, RETRY_SECONDS_MAX, retries))
 
     async def _read(self) -> None:
         """Returns if another manager should be tried."""

@@ -3,6 +3,7 @@
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 
+from common.aio.backoff import backoff_seconds
 from common.model.node import Node, NodeState, node_name
 from common.model.service import Service
 from common.model.task import TaskState
@@ -254,7 +255,7 @@ def _recent_failure(state: State, group: VolumeGroup, target: Node, now: float) 
     if not failed:
         return ""
     last = max(failed, key=lambda move: move.ended_at)
-    if now >= last.ended_at + min(RETRY_SECONDS * 2 ** (len(failed) - 1), RETRY_SECONDS_MAX):
+    if now >= last.ended_at + backoff_seconds(RETRY_SECONDS, RETRY_SECONDS_MAX, len(failed) - 1):
         return ""
     return f"the move to {name_of_node(state, last.target_id)} failed and will be retried: {last.error}"
 

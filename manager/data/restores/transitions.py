@@ -13,6 +13,7 @@ from dataclasses import replace
 from itertools import islice
 from typing import Final
 
+from common.aio.backoff import backoff_seconds
 from common.model.node import NodeState, node_name
 from common.model.restore import (
     Restore,
@@ -273,7 +274,7 @@ class _Look:
         return ""
 
     def _retried(self, volume: VolumeRestore, error: str) -> VolumeRestore:
-        delay = min(RETRY_SECONDS * 2 ** min(volume.failures, 16), RETRY_SECONDS_MAX)
+        delay = backoff_seconds(RETRY_SECONDS, RETRY_SECONDS_MAX, volume.failures)
         failed = replace(
             volume,
             phase=RestorePhase.WAITING,

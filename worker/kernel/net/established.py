@@ -4,6 +4,7 @@ from collections.abc import Iterable
 from pathlib import Path
 from typing import Final
 
+from common.aio.backoff import doubling
 from common.system.clock import Clock
 
 LOOK_SECONDS: Final = 0.02
@@ -26,13 +27,12 @@ class Established:
         Returns False if the limit passed first. A process that has ended has no clients.
         """
         until = self._clock.monotonic() + limit_seconds
-        pause = LOOK_SECONDS
+        pauses = doubling(LOOK_SECONDS, LOOK_SECONDS_MAX)
         while self._count(pid):
             left = until - self._clock.monotonic()
             if left <= 0:
                 return False
-            await self._clock.sleep(min(pause, left))
-            pause = min(2 * pause, LOOK_SECONDS_MAX)
+            await self._clock.sleep(min(next(pauses), left))
         return True
 
     def _count(self, pid: int) -> int:
