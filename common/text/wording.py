@@ -8,7 +8,12 @@ NAMED_MAX = 4
 
 def and_more(names: Sequence[str]) -> str:
     """``a``, ``a and b``, ``a, b and c``, ``a, b, c, d and 2 more``."""
-    shown = list(names[:NAMED_MAX])
     if len(names) > NAMED_MAX:
-        shown.append(f"{len(names) - NAMED_MAX} more")
-    return " and ".join(filter(None, (", ".join(shown[:-1]), *shown[-1:])))
+        return abridged(names[:NAMED_MAX], len(names))
+    return " and ".join(filter(None, (", ".join(names[:-1]), *names[-1:])))
+
+
+def abridged(shown: Sequence[str], count: int, separator: str = " and ") -> str:
+    """Some of ``count`` names: ``a, b`` if these are all, else ``a, b and 2 more``."""
+    more = f"{separator}{count - len(shown)} more" if count > len(shown) else ""
+    return ", ".join(shown) + more

@@ -6,8 +6,8 @@ from typing import Final
 from common.model.access import Credential
 from common.model.cluster import Cluster
 from common.model.engine_json import rfc3339
-from common.model.node import Node, Role
-from manager.health.problem import ObjectType, Problem, hostname
+from common.model.node import Node, Role, node_name
+from manager.health.problem import ObjectType, Problem
 from manager.security.access.credentials import DAY_SECONDS, issuer_digest
 
 WARNING_SECONDS: Final = 14 * DAY_SECONDS
@@ -43,7 +43,7 @@ def api_port_problems(node: Node, cluster: Cluster) -> Iterator[Problem]:
         yield Problem(
             type=ObjectType.NODE,
             id=node.id,
-            name=hostname(node),
+            name=node_name(node),
             kind="api-port",
             state="API port closed",
             reasons=(report.error,),

@@ -8,10 +8,10 @@ from collections.abc import Iterator, Mapping
 from typing import Final
 
 from common.model.cluster import DEFAULT_DATA_PATH_PORT, Cluster
-from common.model.node import OVERLAY_PEERS_MAX, Node, NodeState, Role
+from common.model.node import OVERLAY_PEERS_MAX, Node, NodeState, Role, node_name
 from common.network.addresses import ip_address
 from manager.health.nodes import Managers
-from manager.health.problem import ObjectType, Problem, hostname, listed, natural
+from manager.health.problem import ObjectType, Problem, listed, natural
 
 SET_ADDRESS: Final = "swarmctl swarm set-address"
 WITNESSES_MIN: Final = 2
@@ -87,7 +87,7 @@ class AddressCheck:
     def _overlay(self, node: Node) -> Iterator[Problem]:
         peers = self._cut_off_peers(node)
         if self._is_blamed(node):
-            names = sorted(map(hostname, peers), key=natural)
+            names = sorted(map(node_name, peers), key=natural)
             reasons = (
                 f"{listed(names, len(names))} cannot reach it at {_data_path(node)}",
                 self._advice("that node", _suggestion(node)),
@@ -139,7 +139,7 @@ def _data_path(node: Node) -> str:
 
 
 def _with_address(node: Node) -> str:
-    return f"{hostname(node)} ({_data_path(node)})"
+    return f"{node_name(node)} ({_data_path(node)})"
 
 
 def _suggestion(node: Node) -> str:
@@ -152,7 +152,7 @@ def _problem(node: Node, kind: str, state: str, *reasons: str) -> Problem:
     return Problem(
         type=ObjectType.NODE,
         id=node.id,
-        name=hostname(node),
+        name=node_name(node),
         kind=kind,
         state=state,
         reasons=reasons,

@@ -6,10 +6,10 @@ from typing import Final
 from common.features import BACKUPS, supports
 from common.model.backup import Backup, BackupConfig, BackupOutcome
 from common.model.engine_json import rfc3339
-from common.model.node import Node, NodeState, Role
+from common.model.node import Node, NodeState, Role, node_name
 from manager.data.backups.records import failures_of, newest_first
 from manager.data.backups.schedule import next_run
-from manager.health.problem import ObjectType, Problem, hostname
+from manager.health.problem import ObjectType, Problem
 from manager.store.state import State
 
 OVERDUE_SECONDS: Final = 3600.0
@@ -52,7 +52,7 @@ def restic_problems(state: State, node: Node) -> Iterator[Problem]:
         yield Problem(
             type=ObjectType.NODE,
             id=node.id,
-            name=hostname(node),
+            name=node_name(node),
             kind="no-restic",
             state="restic is missing",
             reasons=("backups need it: install restic 0.14 or later on this node",),

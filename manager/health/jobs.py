@@ -2,11 +2,12 @@
 
 from collections.abc import Iterator
 
+from common.model.node import node_name
 from common.model.service import JobStatus, Outcome, RunCause, Service
 from common.model.task import Task
 from common.services.jobs import is_of_run, is_per_node, last_run, pending_run
 from common.services.revisions import current_revision
-from manager.health.problem import ObjectType, Problem, hostname
+from manager.health.problem import ObjectType, Problem
 from manager.orchestrator.slots import age, has_failed, is_running, is_unschedulable, is_wanted
 from manager.store.state import State
 
@@ -67,4 +68,4 @@ def _failed_on_later_node(service: Service, state: State) -> Task | None:
 
 def _host(task: Task, state: State) -> str:
     node = state.nodes.get(task.node_id)
-    return task.node_id if node is None else hostname(node)
+    return task.node_id if node is None else node_name(node)

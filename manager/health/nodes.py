@@ -3,10 +3,10 @@
 from collections.abc import Iterable, Iterator, Mapping
 
 from common.model.cluster import Cluster
-from common.model.node import Availability, ManagerStatus, Node, NodeState, Reachability
+from common.model.node import Availability, ManagerStatus, Node, NodeState, Reachability, node_name
 from common.model.task import Task, TaskState
 from manager.features import outdated_nodes
-from manager.health.problem import ObjectType, Problem, hostname, listed, natural
+from manager.health.problem import ObjectType, Problem, listed, natural
 
 Managers = Mapping[str, ManagerStatus]
 
@@ -31,7 +31,7 @@ def node_problems(node: Node, tasks: Iterable[Task], managers: Managers) -> Iter
         yield _problem(node, "audit-failed", "audit log not writable", reason)
     if node.spec.availability is Availability.DRAIN and state is not NodeState.DOWN:
         names = sorted(
-            f"{task.service_name}.{task.slot or hostname(node)}"
+            f"{task.service_name}.{task.slot or node_name(node)}"
             for task in tasks
             if task.service_id and task.status.state is TaskState.RUNNING
         )
@@ -87,7 +87,7 @@ def _problem(node: Node, kind: str, state: str, reason: str) -> Problem:
     return Problem(
         type=ObjectType.NODE,
         id=node.id,
-        name=hostname(node),
+        name=node_name(node),
         kind=kind,
         state=state,
         reasons=(reason,) if reason else (),

@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from enum import StrEnum
 from typing import Final
 
-from common.model.node import Node
+from common.text.wording import abridged
 
 NAMED_MAX: Final = 3
 """The most tasks that a reason names."""
@@ -36,15 +36,9 @@ class Problem:
     """For people. The tasks of a service can have different reasons."""
 
 
-def hostname(node: Node) -> str:
-    """The name of a node in messages."""
-    return node.description.hostname or node.id
-
-
 def listed(first: Sequence[str], count: int) -> str:
     """The first names of ``count``, and how many more there are."""
-    more = [f"{count - NAMED_MAX} more"] if count > NAMED_MAX else []
-    return ", ".join([*first[:NAMED_MAX], *more])
+    return abridged(first[:NAMED_MAX], count, ", ")
 
 
 def natural(text: str) -> list[tuple[int, str]]:

@@ -6,11 +6,11 @@ from dataclasses import dataclass, field
 from functools import cache
 from typing import Final
 
-from common.model.node import Availability
+from common.model.node import Availability, node_name
 from common.model.service import Replicated, Service, UpdateState
 from common.model.task import Task, TaskState
 from manager.health.jobs import job_problems
-from manager.health.problem import NAMED_MAX, ObjectType, Problem, hostname, listed
+from manager.health.problem import NAMED_MAX, ObjectType, Problem, listed
 from manager.health.slots import Finding, check_slot, is_down, is_serving
 from manager.orchestrator.dependencies import waits_for
 from manager.orchestrator.slots import age, is_running, is_wanted
@@ -122,7 +122,7 @@ class ServiceCheck:
         slots = reasons.setdefault(finding.reason if has_room else _OTHER_REASONS, _Affected())
         node = self._state.nodes.get(task.node_id)
         slots.count += 1
-        insort(slots.first, (task.slot, hostname(node) if node else task.node_id))
+        insort(slots.first, (task.slot, node_name(node) if node else task.node_id))
         del slots.first[NAMED_MAX:]
 
     def _names(self, slots: _Affected) -> str:

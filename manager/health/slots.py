@@ -4,9 +4,8 @@ from collections.abc import Callable, Mapping, Sequence
 from itertools import takewhile
 from typing import Final, NamedTuple
 
-from common.model.node import Node, NodeState
+from common.model.node import Node, NodeState, node_name
 from common.model.task import Task, TaskState
-from manager.health.problem import hostname
 from manager.orchestrator.slots import has_ended, is_running, is_wanted
 
 CRASH_LOOP_FAILURES: Final = 3
@@ -34,7 +33,7 @@ def is_down(node: Node | None) -> bool:
 def why_unreachable(task: Task, node: Node | None) -> str:
     """Why a task that should run cannot be counted on, as a sentence for users; "" unless its node is down."""
     if node is not None and is_down(node) and is_wanted(task) and not has_ended(task):
-        return f"node {hostname(node)} is down"
+        return f"node {node_name(node)} is down"
     return ""
 
 
@@ -69,7 +68,7 @@ def check_slot(
         return None
     node = nodes.get(current.node_id)
     if node is not None and is_down(node):
-        return Finding("node-down", f"node {hostname(node)} is down")
+        return Finding("node-down", f"node {node_name(node)} is down")
     return _crash_loop(tasks, None, now) or _not_running(current, tasks, waits_for, now)
 
 

@@ -4,7 +4,7 @@ A filter is created for a requirement (None if there is nothing to check), and s
 node. The first filter that returns 0 is the reason that ``explain`` counts for that node.
 """
 
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from typing import Protocol
 
 from typing_extensions import override
@@ -13,7 +13,8 @@ from common.features import supports
 from common.model.node import HOST_ADDRESSES, Availability, Node, NodeState, Plugin
 from common.model.placement import Platform
 from common.network.host_ports import overlap, port_text
-from common.services.constraints import Constraint, node_satisfies, parse_constraints, runs_on
+from common.services.constraints import Constraint, node_satisfies, runs_on
+from common.text.wording import abridged
 from manager.data.volumes.location import Location
 from manager.scheduler.node_load import NodeLoad
 from manager.scheduler.requirements import HostPortKey, Requirement
@@ -68,8 +69,7 @@ class _Ready:
     def details(self, refused: Sequence[NodeLoad]) -> str:
         """The first of them by name, each with what keeps it from taking tasks."""
         named = [f"{load.name} is {_standing(load.node)}" for load in refused[:NAMED_MAX]]
-        more = len(refused) - len(named)
-        return ", ".join([*named, f"and {more} more"] if more else named)
+        return abridged(named, len(refused), ", and ")
 
 
 def _standing(node: Node | None) -> str:
@@ -260,15 +260,6 @@ class _HostAddresses:
 def host_address_filter(requirement: Requirement) -> _HostAddresses | None:
     """The filter, if a port has such an address."""
     return _HostAddresses() if requirement.site.wants_host_address else None
-
-
-def check_constraints(texts: Iterable[str]) -> None:
-    """Validates constraints, with Docker's errors: for the API.
-
-    Raises:
-        InvalidInputError: one of them is not a constraint.
-    """
-    parse_constraints(texts)
 
 
 class _Constraints:

@@ -10,6 +10,7 @@ from common.aio.doorbell import Doorbell
 from common.errors import SwarmdError
 from common.protocol.image_messages import TAG_CHANGES_PER_MESSAGE_MAX, TagChange, TagsChanged
 from common.system.clock import Clock
+from common.text.wording import abridged
 from worker.images.pending_tags import PendingTag, PendingTags
 
 WAIT_SECONDS_MAX: Final = 30.0
@@ -61,10 +62,8 @@ class TagReporter:
         names = [name for name in tags if name in pending and pending[name].digest]
         if not names or not self.is_supported:
             return ""
-        more = f" and {len(names) - 1} more" if len(names) > 1 else ""
-        return (
-            f"no manager has stored the tag {names[-1]}{more} yet: services may get an older image"
-        )
+        shown = abridged(names[-1:], len(names))
+        return f"no manager has stored the tag {shown} yet: services may get an older image"
 
     def offer(self, pending: PendingTags) -> None:
         """These changes may be reported: the leader has been sent their images."""

@@ -11,6 +11,7 @@ from contextlib import ExitStack
 from typing import Final
 
 from common.errors import ConflictError, TooLargeError
+from common.text.wording import abridged
 from worker.containerfs import pax
 from worker.kernel.fs.directory_trees import DEPTH_MAX
 from worker.volumes.transfer import inodes
@@ -45,8 +46,8 @@ class VolumeExport:
                 first, sockets = first or path, sockets + 1
         if not sockets:
             return []
-        more = f" and {sockets - 1} more" if sockets > 1 else ""
-        return [f"a tar archive cannot contain sockets: skipped {inodes.shown(first)}{more}"]
+        skipped = abridged([inodes.shown(first)], sockets)
+        return [f"a tar archive cannot contain sockets: skipped {skipped}"]
 
     def write(self, write: Callable[[bytes], object]) -> None:
         """Writes the archive; the end marker only if it is complete.

@@ -19,6 +19,7 @@ from cli.swarmctl.volume_copies import NOT_FOUND, volume_copies
 from common.labels.table import DRAIN_DEADLINE
 from common.services import volume_labels
 from common.system.stopwatch import Stopwatch
+from common.text.wording import abridged
 
 POLL_SECONDS = 0.5
 EXPLAIN_SECONDS: Final = 3.0
@@ -251,5 +252,4 @@ def _only_blocked(copies: Sequence[Json], tasks: Sequence[str]) -> list[Json]:
 
 
 def _listed(names: Sequence[str]) -> str:
-    more = f", and {len(names) - _NAMED_MAX} more" if len(names) > _NAMED_MAX else ""
-    return ", ".join(names[:_NAMED_MAX]) + more
+    return abridged(names[:_NAMED_MAX], len(names), ", and ")

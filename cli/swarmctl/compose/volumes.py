@@ -14,6 +14,7 @@ from cli.swarmctl.flags.list_flags import query
 from cli.swarmctl.output.progress import POLL_SECONDS
 from cli.swarmctl.volume_copies import volume_copies
 from common.system.stopwatch import Stopwatch
+from common.text.wording import abridged
 
 NODES_QUERIED_MAX: Final = 32
 """Nodes that are queried without a record of a volume on them. The rest of a large swarm is known by its reports."""
@@ -39,8 +40,9 @@ def external_volume_warnings(client: Client, names: Collection[str]) -> list[str
         if isinstance(answer, list):
             missing -= set(answer)
             del unchecked[node_id]
+    first = sorted(unchecked.values())[:NODES_NAMED_MAX]
     reason = (
-        f"was not found (not checked directly: {_some(sorted(unchecked.values()))}); "
+        f"was not found (not checked directly: {abridged(first, len(unchecked))}); "
         "a node that does not have it creates an empty one"
         if unchecked
         else "no node has it; an empty one is created"
@@ -143,8 +145,3 @@ def _volumes_on(client: Client, node_id: str, wanted: dict[str, str]) -> list[st
 
 def _node_name(node: Json) -> str:
     return str(node["Description"].get("Hostname") or node["ID"])
-
-
-def _some(names: Sequence[str]) -> str:
-    more = len(names) - NODES_NAMED_MAX
-    return ", ".join(names[:NODES_NAMED_MAX]) + (f" and {more} more" if more > 0 else "")

@@ -30,6 +30,7 @@ from cli.swarmctl.output.display import echo
 from cli.swarmctl.output.table import exit_on_failure, inspect_each, show_list
 from common.system.stopwatch import now
 from common.text.plain_text import plain
+from common.text.wording import abridged
 
 _COLUMNS: Final = {
     "Repository": "REPOSITORY",
@@ -107,8 +108,7 @@ def _show_swarm(wanted: Mapping[str, str], format_: str | None, **more: bool) ->
 
 def _names_and_more(names: Sequence[str], count: int) -> str:
     """Some names and how many more there are: "m1, w2 and 7 more"."""
-    shown = ", ".join(map(plain, sorted(names, key=formatting.natural)))
-    return f"{shown} and {count - len(names)} more" if count > len(names) else shown
+    return abridged([*map(plain, sorted(names, key=formatting.natural))], count)
 
 
 def _columns(**more: bool) -> Mapping[str, str]:

@@ -5,14 +5,13 @@ from typing import Any, Final
 
 from common.labels.table import SCHEDULE
 from common.model.engine_json import render
-from common.model.node import Availability, ManagerStatus, Node, NodeState
+from common.model.node import Availability, ManagerStatus, Node, NodeState, node_name
 from common.model.service import Outcome, Replicated, Service
 from common.model.task import Task, TaskState, shown_slot
 from common.services import revisions
 from common.services.jobs import is_per_node, is_suspended, pending_run
 from manager.api.render.jobs import render_job
 from manager.api.services import service_status
-from manager.health.problem import hostname
 from manager.health.slots import is_down, why_unreachable
 from manager.orchestrator.node_loss import why_not_replaced
 from manager.orchestrator.slots import has_ended, has_failed, is_running, is_wanted
@@ -34,7 +33,7 @@ def node_record(node: Node, manager: ManagerStatus | None) -> Json:
     description = node.description
     return {
         "ID": node.id,
-        "Name": hostname(node),
+        "Name": node_name(node),
         "Role": "leader" if manager is not None and manager.leader else node.spec.role.value,
         "State": node.status.state.value,
         "Availability": node.spec.availability.value,

@@ -6,6 +6,7 @@ from typing import Final
 
 from common.model.backup import Backup
 from common.restic.errors import Failure, ResticError
+from common.text.wording import abridged
 from manager.data.backups.catalog import for_each
 from manager.data.backups.interfaces import Storage
 from manager.data.backups.records import snapshots_of
@@ -52,8 +53,8 @@ async def check_storage(
             if lacking := sorted(
                 {key for one, key in needed[series].items() if one not in present}
             ):
-                more = f" and {len(lacking) - 1} more" if lacking[1:] else ""
-                error = f"a snapshot is missing from backup {lacking[0][:12]}{more}"
+                shown = abridged([lacking[0][:12]], len(lacking))
+                error = f"a snapshot is missing from backup {shown}"
             else:
                 await repository.check(read_data=read_data, lock=False)
         except ResticError as failure:

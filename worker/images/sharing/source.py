@@ -12,6 +12,7 @@ from common.images.oci import Descriptor, digest_of, parse_manifest
 from common.images.reference import Reference
 from common.images.registry_auth import ANONYMOUS, Credentials
 from common.protocol.image_messages import BlobSource, ImageFound
+from common.text.wording import abridged
 from worker.images.pull import Registries
 from worker.images.registry.client import Manifest
 from worker.images.sharing.interfaces import ImageManagers, NodeBlobs
@@ -166,9 +167,7 @@ class SwarmSource:
     @property
     def origin(self) -> str:
         """Where it came from: "m1, m2", "registry.example"; of many nodes the first ones."""
-        givers = list(self._givers)
-        more = len(givers) - GIVERS_SHOWN
-        return ", ".join(givers[:GIVERS_SHOWN]) + (f" and {more} more" if more > 0 else "")
+        return abridged(list(self._givers)[:GIVERS_SHOWN], len(self._givers))
 
     # ------------------------------------------------------------------------------------- blobs
 
