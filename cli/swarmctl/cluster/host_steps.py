@@ -1,6 +1,7 @@
 """What the commands do on a single host: inspect it, run the installer, and read its swarm."""
 
 import shlex
+from collections.abc import Callable
 from dataclasses import replace
 from typing import Final
 
@@ -17,7 +18,6 @@ from cli.swarmctl.cluster.ssh import HostError, Session
 from common.system.stopwatch import now
 
 INSTALL_SECONDS_MAX: Final = 3600.0
-_LOCK: Final = "/run/swarmd-install.lock"
 _FACTS: Final = (
     "scripts/requirements.sh",
     "scripts/leftovers.sh",
@@ -26,17 +26,17 @@ _FACTS: Final = (
 )
 
 
-def is_installing(session: Session) -> bool:
-    """Whether an installer that an interrupted command has started is still running."""
-    line = f"[ ! -e {_LOCK} ] || flock -n {_LOCK} true || echo installing"
-    return session.run(line).endswith("installing")
-
-
-def inspect_host(session: Session, release: Release) -> Facts:
-    """Reads the facts of a host, after any running installer has finished. Changes nothing."""
+def inspect_host(
+    session: Session, release: Release, on_wait: Callable[[], None] = lambda: None
+) -> Facts:
+    """Reads the facts of a host, and changes nothing. Calls ``on_wait`` if it has to wait for an installer."""
     script = "\n".join(map(release.text, _FACTS))
+    output = session.run_script(script, seconds=INSTALL_SECONDS_MAX)
+    if output.endswith("installing=yes"):
+        on_wait()
+        output = session.run_script(f"may_wait=yes\n{script}", seconds=INSTALL_SECONDS_MAX)
     try:
-        facts = read_facts(session.run_script(script, seconds=INSTALL_SECONDS_MAX))
+        facts = read_facts(output)
         before, seconds = now(), int(session.run("date +%s").rpartition("\n")[2])
     except ValueError as error:
         raise HostError(f"cannot inspect the host: {error}") from None

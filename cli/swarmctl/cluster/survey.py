@@ -2,12 +2,13 @@
 
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
+from functools import partial
 from typing import Final
 
 from cli.swarmctl.cluster.checks import Problem, state_problem
 from cli.swarmctl.cluster.facts import Swarm, Target
 from cli.swarmctl.cluster.fleet import Fleet
-from cli.swarmctl.cluster.host_steps import fetch_swarm, inspect_host, is_installing
+from cli.swarmctl.cluster.host_steps import fetch_swarm, inspect_host
 from cli.swarmctl.cluster.inventory import Inventory
 from cli.swarmctl.cluster.release import Release
 from cli.swarmctl.cluster.selection import (
@@ -101,9 +102,8 @@ def _inspect(
     def inspect(name: str) -> Target:
         fleet.show(name, "checking")
         session = fleet.sessions[name]
-        if is_installing(session):
-            fleet.show(name, "waiting for a running installer")
-        facts = inspect_host(session, release)
+        show_wait = partial(fleet.show, name, "waiting for a running installer")
+        facts = inspect_host(session, release, show_wait)
         if name not in roles and not facts.membership.node_id and (text := state_problem(facts)):
             raise HostError(text)
         return Target(host=session.host, facts=facts, role=roles.get(name, ""))

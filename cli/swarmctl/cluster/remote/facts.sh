@@ -12,8 +12,12 @@ free_kib() {
     df -Pk "$directory" | awk 'NR == 2 { print $4 }'
 }
 
-# An installer that an interrupted command has started may still be running.
-if [ -e /run/swarmd-install.lock ]; then flock /run/swarmd-install.lock true; fi
+# An installer that an interrupted command has started may still be running. The first run only reports it.
+lock=/run/swarmd-install.lock
+if [ -e "$lock" ] && ! flock -n "$lock" true; then
+    [ -n "${may_wait:-}" ] || { fact installing yes; exit; }
+    flock "$lock" true
+fi
 
 fact hostname "$(uname -n)"
 fact system "$(uname -s)"

@@ -66,7 +66,6 @@ class Hosts:
         for module in (survey, upgrade):
             monkeypatch.setattr(module, "inspect_host", self.inspect)
             monkeypatch.setattr(module, "fetch_swarm", self.fetch_swarm)
-        monkeypatch.setattr(survey, "is_installing", lambda _: False)
         monkeypatch.setattr(upgrade, "check_quorum", self.fetch_swarm)
         monkeypatch.setattr(upgrade, "prepare", lambda session, _: self.do(f"build {session.id}"))
         monkeypatch.setattr(upgrade, "activate", self.activate)
@@ -85,7 +84,7 @@ class Hosts:
         self.steps.append(step)
         self.after.get(step, lambda: None)()
 
-    def inspect(self, session, _release):
+    def inspect(self, session, _release, _on_wait=None):
         cluster = "ours" if self.swarm.nodes[session.id].manager_address else ""
         return member(
             session.id[1:],
