@@ -79,19 +79,20 @@ class Connections:
         self._is_valid = is_valid
         self._open: dict[web.RequestHandler, Connection] = {}
         self._counts: Counter[bytes | str] = Counter()
+        self._anonymous = 0
         self._buckets = BoundedCache[bytes | str, TokenBucket](BUCKETS_MAX)
 
     def __bool__(self) -> bool:
         return bool(self._open)
 
-    def live(self) -> Iterator[Connection]:
+    def live(self) -> list[Connection]:
         """The open connections; forgets the closed ones."""
-        for protocol, connection in list(self._open.items()):
-            if protocol.transport is not None:
-                yield connection
-                continue
-            del self._open[protocol]
-            self._uncount(connection)
+        self._forget_closed()
+        return list(self._open.values())
+
+    def _forget_closed(self) -> None:
+        for protocol in [one for one in self._open if one.transport is None]:
+            self._count(self._open.pop(protocol), -1)
 
     def closable(self) -> Iterator[Connection]:
         """The connections that are not closing yet: asyncio's TLS transport is unusable after a second ``close``."""
@@ -106,24 +107,27 @@ class Connections:
             return known
         connection = _identified(transport, now)
         connection.has_own_limits = self._is_valid(connection)
+        if self._surplus(connection) >= 0:
+            self._forget_closed()  # aiohttp does not report them, so they are still counted
         surplus = self._surplus(connection)
         if surplus >= REFUSED_CONNECTIONS_MAX:
             return None
         connection.is_over_limit = surplus >= 0
         self._open[protocol] = connection
-        self._counts[connection.holder] += 1
+        self._count(connection, 1)
         return connection
 
     def accept(self, connection: Connection) -> None:
         """Notes that a request was authenticated. A follower may not have known the credential before."""
         connection.is_authenticated = True
         if not connection.has_own_limits and any(one is connection for one in self.live()):
-            self._uncount(connection)
+            self._count(connection, -1)
             connection.has_own_limits = True
-            self._counts[connection.holder] += 1
+            self._count(connection, 1)
 
-    def _uncount(self, connection: Connection) -> None:
-        self._counts[connection.holder] -= 1
+    def _count(self, connection: Connection, step: int) -> None:
+        self._anonymous += 0 if connection.has_own_limits else step
+        self._counts[connection.holder] += step
         if not self._counts[connection.holder]:
             del self._counts[connection.holder]
 
@@ -140,16 +144,11 @@ class Connections:
         return bucket.reserve(1, now)
 
     def _surplus(self, new: Connection) -> int:
-        """By how many the open connections exceed the limits of a new one; negative if there is room."""
-        if not new.has_own_limits:
-            anonymous = sum(not one.has_own_limits for one in self.live())
-            return max(
-                self._counts[new.holder] - CONNECTIONS_PER_ADDRESS_MAX,
-                anonymous - ANONYMOUS_CONNECTIONS_MAX,
-            )
-        if self._counts[new.holder] < CONNECTIONS_PER_CREDENTIAL_MAX:
-            return -1
-        return sum(one.holder == new.holder for one in self.live()) - CONNECTIONS_PER_CREDENTIAL_MAX
+        """By how many the counted connections exceed the limits of a new one; negative if there is room."""
+        own = self._counts[new.holder]
+        if new.has_own_limits:
+            return own - CONNECTIONS_PER_CREDENTIAL_MAX
+        return max(own - CONNECTIONS_PER_ADDRESS_MAX, self._anonymous - ANONYMOUS_CONNECTIONS_MAX)
 
 
 def _identified(transport: asyncio.Transport, now: float) -> Connection:
