@@ -102,11 +102,6 @@ def lacks_virtual_ips(
     )
 
 
-def ingress_of(networks: Mapping[str, Network]) -> Network | None:
-    """The ingress network."""
-    return next((network for network in networks.values() if network.spec.ingress), None)
-
-
 def _ready(network: Network) -> Network:
     if not network.is_allocated:
         reason = f": {network.err}" if network.err else ""

@@ -6,6 +6,29 @@ from collections.abc import Callable, Mapping
 from manager.raft.transport.messages import Message, pack, unpack
 
 
+class NoLinks:
+    """The links of a single-member cluster."""
+
+    def start(
+        self, receive: Callable[[str, Message], None], changed: Callable[[str], None]
+    ) -> None:
+        """Does nothing."""
+
+    def set_peers(self, addresses: Mapping[str, str]) -> None:
+        """Does nothing."""
+
+    def send(self, member_id: str, message: Message) -> bool:
+        """Always False."""
+        return False
+
+    def is_connected(self, member_id: str) -> bool:
+        """Always False."""
+        return False
+
+    async def stop(self) -> None:
+        """Does nothing."""
+
+
 class FakeNetwork:
     """Who can reach whom."""
 

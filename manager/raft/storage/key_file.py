@@ -265,15 +265,5 @@ class KeyFile:
         )
 
 
-def load_or_create_key(path: Path) -> bytes:
-    """The newest key of an unencrypted file; created if nothing is encrypted yet.
-
-    Raises:
-        LockedError: it is sealed.
-        SystemFailureError: it is missing or damaged, or the disk fails.
-    """
-    return KeyFile(path).load_or_create()[0]
-
-
 def _checked(data: bytes) -> bytes:
     return data + zlib.crc32(data).to_bytes(_CHECKSUM_BYTES, "little")

@@ -40,26 +40,3 @@ class Links(Protocol):
     async def stop(self) -> None:
         """Closes all links."""
         ...
-
-
-class NoLinks:
-    """The links of a single-member cluster."""
-
-    def start(
-        self, receive: Callable[[str, Message], None], changed: Callable[[str], None]
-    ) -> None:
-        """Does nothing."""
-
-    def set_peers(self, addresses: Mapping[str, str]) -> None:
-        """Does nothing."""
-
-    def send(self, member_id: str, message: Message) -> bool:  # noqa: ARG002
-        """Always False."""
-        return False
-
-    def is_connected(self, member_id: str) -> bool:  # noqa: ARG002
-        """Always False."""
-        return False
-
-    async def stop(self) -> None:
-        """Does nothing."""

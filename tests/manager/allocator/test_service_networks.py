@@ -15,7 +15,6 @@ from common.model.service import Service, ServiceSpec
 from common.model.task import NetworkAttachmentConfig, TaskSpec
 from manager.allocator.service_networks import (
     NetworkMissingError,
-    ingress_of,
     lacks_virtual_ips,
     networks_of_spec,
 )
@@ -53,7 +52,7 @@ JOINED: dict[str, tuple[ServiceSpec, list[str]]] = {
 def test_joins(case: str) -> None:
     requested, expected = JOINED[case]
     assert [
-        one.network.id for one in networks_of_spec(requested, KNOWN, ingress_of(KNOWN))
+        one.network.id for one in networks_of_spec(requested, KNOWN, KNOWN["ingress"])
     ] == expected
 
 
@@ -88,4 +87,4 @@ def test_lacks_virtual_ips(case: str) -> None:
     addresses = tuple(VirtualIp(network_id=one, addr="10.9.0.2/24") for one in has)
     of = Service(id="web", spec=requested, endpoint=Endpoint(virtual_ips=addresses))
     known: dict[str, Network] = KNOWN
-    assert lacks_virtual_ips(of, known, ingress_of(known)) is expected
+    assert lacks_virtual_ips(of, known, known["ingress"]) is expected

@@ -7,8 +7,7 @@ from pathlib import Path
 
 from manager.raft.dependencies import EXIT_STATUS
 from manager.raft.storage.disk import open_directory
-from manager.raft.storage.encryption import Seal
-from manager.raft.storage.key_file import load_or_create_key
+from manager.raft.storage.key_file import KeyFile
 from manager.raft.storage.wal import WriteAheadLog
 
 JOURNAL_BYTES_MAX = 64 * 1024
@@ -18,7 +17,7 @@ PROPOSER = """
     import asyncio, logging, random, sys
     from pathlib import Path
     from common.system.clock import SystemClock
-    from manager.raft.transport.links import NoLinks
+    from tests.support.fake_links import NoLinks
     from manager.raft.membership import Peer
     from manager.raft.replicated_log import ReplicatedLog
     from manager.raft.storage.open_storage import Storage
@@ -66,7 +65,7 @@ def test_a_disk_that_takes_no_more_ends_the_process_with_the_reason(tmp_path: Pa
     assert ended.stderr.rstrip().endswith(f"OSError: [Errno 27] File too large: '{path}'")
     acknowledged = [int(line) for line in ended.stdout.split()]
     opened = open_directory(directory)
-    journal = WriteAheadLog.open(opened, Seal(load_or_create_key(directory / "key")))
+    journal = WriteAheadLog.open(opened, KeyFile(directory / "key").new_seal())
     journal.close()
     opened.close()
     assert len(acknowledged) > 50

@@ -23,7 +23,7 @@ from manager.raft.storage.disk import DiskFile
 from manager.raft.storage.open_storage import Storage
 from manager.raft.storage.wal_format import JournalDamagedError
 from manager.raft.storage.wal_segments import segment_name
-from manager.raft.transport.links import NoLinks
+from tests.support.fake_links import NoLinks
 
 WAIT_SECONDS = 60
 """For what takes milliseconds; a test that fails should not hang."""

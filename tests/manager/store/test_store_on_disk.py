@@ -12,10 +12,10 @@ from manager.raft.dependencies import RaftDependencies
 from manager.raft.membership import Peer
 from manager.raft.replicated_log import ReplicatedLog
 from manager.raft.storage.open_storage import Storage
-from manager.raft.transport.links import NoLinks
 from manager.store.changes import Create, Delete
 from manager.store.replica import Replica
 from manager.store.store import Store
+from tests.support.fake_links import NoLinks
 
 KILLS = 5
 ACKNOWLEDGED_PER_LIFE = 40
@@ -26,7 +26,7 @@ WRITER = """
     from pathlib import Path
     from common.system.clock import SystemClock
     from common.model.service import Service, ServiceSpec
-    from manager.raft.transport.links import NoLinks
+    from tests.support.fake_links import NoLinks
     from manager.raft.membership import Peer
     from manager.raft.replicated_log import ReplicatedLog
     from manager.raft.storage.open_storage import Storage

@@ -6,11 +6,15 @@ import pytest
 from common.errors import SystemFailureError
 from common.pki.lock import Lock, WrongKeyError
 from manager.raft.storage.encryption import KEY_BYTES, Seal
-from manager.raft.storage.key_file import KEYS_MAX, KeyFile, LockedError, load_or_create_key
+from manager.raft.storage.key_file import KEYS_MAX, KeyFile, LockedError
 from manager.raft.storage.open_storage import Opened, Storage
 from manager.raft.storage.wal_format import JournalDamagedError, unpack_header
 
 ONE, OTHER = Lock(b"1" * 32), Lock(b"2" * 32)
+
+
+def load_or_create_key(path: Path) -> bytes:
+    return KeyFile(path).load_or_create()[0]
 
 
 def test_a_new_key_is_private_and_stays(tmp_path: Path) -> None:
