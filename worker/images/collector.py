@@ -164,8 +164,9 @@ class ImageCollector:
             for image in images
             if image.id in self._use.used_at
             and not image.containers
-            and not has_local_tag(image.names, is_local=image.stored.is_local)
-            and not any(name.key in image.stored.unpushed_tags for name in image.names)
+            and not has_local_tag(
+                image.names, image.stored.unpushed_tags, is_local=image.stored.is_local
+            )
             and image.stored.manifest not in pending
             and image.id not in parents
             and not (image.stored.layers and in_transit.issuperset(image.stored.layers))

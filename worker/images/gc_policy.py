@@ -1,6 +1,6 @@
 """Decides which images the garbage collector may remove, and in which order. Pure."""
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Collection, Iterable, Sequence
 from dataclasses import dataclass
 from typing import Final
 
@@ -54,13 +54,16 @@ class Candidate:
     size_bytes: int
 
 
-def has_local_tag(names: Sequence[Reference], *, is_local: bool) -> bool:
+def has_local_tag(names: Sequence[Reference], unpushed: Collection[str], *, is_local: bool) -> bool:
     """Whether an image has a tag that no registry could give back.
 
     A pull or push leaves a name with a digest in the tag's repository. ``is_local``: it came from another node instead.
+    ``unpushed`` are the keys of the names that the user has set since.
     """
     in_registry = set() if is_local else {name.name for name in names if name.digest}
-    return any(name.tag and name.name not in in_registry for name in names)
+    return any(
+        name.key in unpushed or (name.tag and name.name not in in_registry) for name in names
+    )
 
 
 def next_batch(candidates: Iterable[Candidate], excess_bytes: int) -> list[Candidate]:

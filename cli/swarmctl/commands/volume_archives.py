@@ -2,16 +2,16 @@
 
 import json
 from collections.abc import Iterator
-from http import HTTPStatus
 from pathlib import Path
 from typing import Any
 from urllib.parse import quote
 
-from cli.swarmctl.client import ApiError, Client, LostConnectionError, current_client
+from cli.swarmctl.client import Client, LostConnectionError, current_client
 from cli.swarmctl.errors import failure
 from cli.swarmctl.flags.declaration import NODE, argument, command
 from cli.swarmctl.images.archives import OUTPUT, check_output, open_archive, write_archive
 from cli.swarmctl.output.display import echo
+from cli.swarmctl.volume_copies import volume_copies
 from common.text.plain_text import plain
 
 _WARNINGS_HEADER = "X-Swarmd-Warnings"
@@ -60,12 +60,7 @@ def _copies(client: Client, name: str) -> list[dict[str, Any]]:
     """The copies in the swarm; none if this node is not a manager, or is of an older release."""
     if not client.get("/info")["Swarm"].get("ControlAvailable"):
         return []
-    try:
-        return list(client.get("/swarmd/volumes", name=name)["Volumes"])
-    except ApiError as error:
-        if error.status != HTTPStatus.NOT_FOUND:
-            raise
-        return []
+    return volume_copies(client, name=name)
 
 
 def choose_node(name: str, copies: list[dict[str, Any]]) -> str:

@@ -19,7 +19,7 @@ from manager.data.volumes.claims import (
     is_single,
     live_users,
     may_run,
-    pinned_volume,
+    mounted_volume,
     suits,
     tasks_mounting,
     user_of,
@@ -183,7 +183,7 @@ def _single_slots(state: State, name: str, node: Node) -> Iterator[VolumeUser]:
     """The slots that want one copy of the volume, and may run on the node."""
     for service in state.volumes.services_mounting(name):
         own_slot = slot_of_volume(service, name)
-        volume = pinned_volume(service, own_slot or 1, name)
+        volume = mounted_volume(service, name)
         if volume and is_single(service, volume) and suits(service.spec.task_template, node):
             numbers = {
                 user_of(task, volume).slot for task in state.tasks_of_service(service.id)

@@ -220,4 +220,10 @@ TAGS = {
 
 @pytest.mark.parametrize(("names", "is_local", "expected"), TAGS.values(), ids=TAGS)
 def test_tags_that_no_registry_has(names: list[str], is_local: bool, expected: bool) -> None:
-    assert has_local_tag([*map(parse_reference, names)], is_local=is_local) is expected
+    assert has_local_tag([*map(parse_reference, names)], (), is_local=is_local) is expected
+
+
+def test_an_unpushed_tag_is_local_even_in_the_repository_of_a_pull() -> None:
+    tag, pulled, moved = map(parse_reference, ("app:2", f"app{DIGEST}", "app:3"))
+    assert has_local_tag([tag, pulled], [tag.key], is_local=False)
+    assert not has_local_tag([tag, pulled], [moved.key], is_local=False)
