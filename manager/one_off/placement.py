@@ -8,7 +8,7 @@ from common.model.service import Service
 from common.model.task import Task, TaskState
 from common.services.service_volumes import NamedVolume, mounts_volumes
 from common.text.wording import and_more
-from manager.data.volumes.anchors import Anchor, Bond, anchor_of_claim, anchor_without_claim
+from manager.data.volumes.affinity import Affinity, Bond, affinity_of_claim, affinity_without_claim
 from manager.data.volumes.claims import is_missing, pinned_volumes, suits, user_of
 from manager.data.volumes.location import missing_text
 from manager.store.state import State
@@ -22,36 +22,36 @@ def node_with_volumes(state: State, service: Service, model: Task) -> str:
     """
     if not mounts_volumes(model.spec):
         return ""
-    anchors = [_anchor(state, service, model, one) for one in pinned_volumes(service, model)]
-    for anchor in anchors:
-        if reason := anchor.waits or _obstacle(state, anchor):
+    affinities = [_affinity(state, service, model, one) for one in pinned_volumes(service, model)]
+    for affinity in affinities:
+        if reason := affinity.waits or _obstacle(state, affinity):
             raise ConflictError(reason)
-    excluded = frozenset[str]().union(*(one.excluded for one in anchors if not one.copies))
+    excluded = frozenset[str]().union(*(one.excluded for one in affinities if not one.copies))
     usable = {
         node.id
         for node in state.nodes.values()
         if node.id not in excluded and not _why_unusable(node, model)
     }
-    tied = [anchor for anchor in anchors if anchor.copies]
+    tied = [affinity for affinity in affinities if affinity.copies]
     candidates = usable.intersection(*({copy.node_id for copy in one.copies} for one in tied))
     if tied and not candidates:
         raise ConflictError(_out_of_reach(state, model, tied))
     own = _nodes_of_slot(state, model) & candidates
-    if not own and all(anchor.bond is Bond.EXTERNAL for anchor in anchors):
+    if not own and all(affinity.bond is Bond.EXTERNAL for affinity in affinities):
         return ""
-    preferred = frozenset[str]().union(*(anchor.preferred for anchor in anchors)) & candidates
+    preferred = frozenset[str]().union(*(one.preferred for one in affinities)) & candidates
     # The lowest id, so that concurrent commands create a new volume on the same node.
     return min(own or preferred or candidates, default="")
 
 
-def _anchor(state: State, service: Service, model: Task, volume: NamedVolume) -> Anchor:
+def _affinity(state: State, service: Service, model: Task, volume: NamedVolume) -> Affinity:
     claimed = state.volumes.claimed(volume.name, user_of(model, volume))
-    anchor = None if claimed is None else anchor_of_claim(state, service, model, volume, claimed)
-    return anchor or anchor_without_claim(state, service, model.spec, volume)
+    affinity = claimed and affinity_of_claim(state, service, model, volume, claimed)
+    return affinity or affinity_without_claim(state, service, model.spec, volume)
 
 
-def _obstacle(state: State, anchor: Anchor) -> str:
-    for copy in anchor.copies:
+def _obstacle(state: State, affinity: Affinity) -> str:
+    for copy in affinity.copies:
         if copy.move_id:
             return f"volume {copy.name} is being moved: try again when the move has ended"
         if is_missing(copy):
@@ -67,11 +67,11 @@ def _why_unusable(node: Node, model: Task) -> str:
     return "" if suits(model.spec, node) else "which the constraints exclude"
 
 
-def _out_of_reach(state: State, model: Task, anchors: Sequence[Anchor]) -> str:
+def _out_of_reach(state: State, model: Task, affinities: Sequence[Affinity]) -> str:
     places = []
-    for anchor in anchors:
-        node = state.nodes[anchor.copies[0].node_id]
-        where = f"volume {anchor.name} is on node {node_name(node)}"
+    for affinity in affinities:
+        node = state.nodes[affinity.copies[0].node_id]
+        where = f"volume {affinity.name} is on node {node_name(node)}"
         if why := _why_unusable(node, model):
             return f"{where}, {why}"
         places.append(where)

@@ -10,7 +10,7 @@ from common.model.task import Task
 from common.model.volume import MoveCause, MovePhase, VolumeCopy
 from common.services.service_volumes import NamedVolume, volumes_of_service, volumes_of_task
 from common.text.wording import and_more
-from manager.data.volumes.anchors import Anchor, Bond, anchor_of_claim, anchor_without_claim
+from manager.data.volumes.affinity import Affinity, Bond, affinity_of_claim, affinity_without_claim
 from manager.data.volumes.claims import (
     DOWN,
     DRAINED,
@@ -82,7 +82,7 @@ class Locator:
 
     def __init__(self, state: State) -> None:
         self._state = state
-        self._unclaimed: dict[tuple[str, int, str], Anchor] = {}
+        self._unclaimed: dict[tuple[str, int, str], Affinity] = {}
 
     def locate(self, task: Task) -> Located:
         """Where a task that has no node yet may run."""
@@ -95,12 +95,12 @@ class Locator:
             return Located(location=_without_stale_copies(state, task))
         if not cluster.has_adopted_volumes:
             return Located(location=_waiting("the swarm is recording where its volumes are"))
-        anchors = [self._anchor(service, task, volume) for volume in volumes]
-        located = _combine(state, service, task, anchors)
+        affinities = [self._affinity(service, task, volume) for volume in volumes]
+        located = _combine(state, service, task, affinities)
         claims = {
             volume.name: _claim(state, service, task, volume)
-            for volume, anchor in zip(volumes, anchors, strict=True)
-            if anchor.bond is not Bond.EXTERNAL
+            for volume, affinity in zip(volumes, affinities, strict=True)
+            if affinity.bond is not Bond.EXTERNAL
         }
         decides_for_job = any(
             shares_claim(task, volume)
@@ -111,7 +111,7 @@ class Locator:
         is_shared = any(
             (one.bond is not Bond.CLAIMED and not _joins_others(located, one))
             and len(state.volumes.services_mounting(one.name)) > 1
-            for one in anchors
+            for one in affinities
         )
         return replace(
             located,
@@ -120,22 +120,22 @@ class Locator:
             decides_for_job=decides_for_job,
         )
 
-    def _anchor(self, service: Service, task: Task, volume: NamedVolume) -> Anchor:
+    def _affinity(self, service: Service, task: Task, volume: NamedVolume) -> Affinity:
         state = self._state
         claimed = state.volumes.claimed(volume.name, user_of(task, volume))
-        anchor = None if claimed is None else anchor_of_claim(state, service, task, volume, claimed)
-        if anchor is not None:
-            return anchor
+        affinity = claimed and affinity_of_claim(state, service, task, volume, claimed)
+        if affinity is not None:
+            return affinity
         key = service.id, task.spec_version, volume.name
         if key not in self._unclaimed:
-            self._unclaimed[key] = anchor_without_claim(state, service, task.spec, volume)
+            self._unclaimed[key] = affinity_without_claim(state, service, task.spec, volume)
         return self._unclaimed[key]
 
 
-def _joins_others(located: Located, anchor: Anchor) -> bool:
+def _joins_others(located: Located, affinity: Affinity) -> bool:
     """Whether the task can only use a copy that other services have claimed already."""
     nodes = located.location.nodes
-    return anchor.bond is Bond.SHARED and nodes == _nodes_of(anchor)
+    return affinity.bond is Bond.SHARED and nodes == _nodes_of(affinity)
 
 
 def _claim(state: State, service: Service, task: Task, volume: NamedVolume) -> ClaimVolume:
@@ -168,27 +168,27 @@ def _waiting(reason: str) -> Location:
     return Location(nodes=frozenset(), reason=reason)
 
 
-def _combine(state: State, service: Service, task: Task, anchors: Sequence[Anchor]) -> Located:
-    for anchor in anchors:
-        if reason := anchor.waits or _being_moved(state, anchor):
+def _combine(state: State, service: Service, task: Task, affinities: Sequence[Affinity]) -> Located:
+    for affinity in affinities:
+        if reason := affinity.waits or _being_moved(state, affinity):
             return Located(location=_waiting(reason))
-    tied = [anchor for anchor in anchors if anchor.copies]
+    tied = [affinity for affinity in affinities if affinity.copies]
     if tied and not _meets(state, task, tied):
         tied = _without_separated(state, service, tied)
         if tied and not _meets(state, task, tied):
             return _gathering(state, service, tied)
-    free = [anchor for anchor in anchors if anchor not in tied]
-    excluded = frozenset[str]().union(*(anchor.excluded for anchor in free))
+    free = [affinity for affinity in affinities if affinity not in tied]
+    excluded = frozenset[str]().union(*(affinity.excluded for affinity in free))
     if tied:
         return Located(location=_on_copies(state, task, tied, excluded))
-    preferred = frozenset[str]().union(*(anchor.preferred for anchor in free))
+    preferred = frozenset[str]().union(*(affinity.preferred for affinity in free))
     preferred = preferred or _near_neighbours(state, service, task.slot)
-    names = and_more([anchor.name for anchor in free if anchor.excluded])
+    names = and_more([affinity.name for affinity in free if affinity.excluded])
     return Located(location=Location(preferred=preferred, excluded=excluded, reason=names))
 
 
-def _being_moved(state: State, anchor: Anchor) -> str:
-    for copy in anchor.copies:
+def _being_moved(state: State, affinity: Affinity) -> str:
+    for copy in affinity.copies:
         move = active_move(state, copy)
         if move is not None and move.stops_users:
             return _moving_text(state, copy, move.target_id)
@@ -200,35 +200,37 @@ def _moving_text(state: State, copy: VolumeCopy, target_id: str) -> str:
     return f"volume {copy.name} is being moved from {source} to {target}"
 
 
-def _common_nodes(state: State, anchors: Sequence[Anchor]) -> list[Node]:
-    ids = set.intersection(*({copy.node_id for copy in anchor.copies} for anchor in anchors))
+def _common_nodes(state: State, affinities: Sequence[Affinity]) -> list[Node]:
+    ids = set.intersection(*({copy.node_id for copy in affinity.copies} for affinity in affinities))
     return [state.nodes[node_id] for node_id in sorted(ids)]
 
 
-def _meets(state: State, task: Task, anchors: Sequence[Anchor]) -> bool:
+def _meets(state: State, task: Task, affinities: Sequence[Affinity]) -> bool:
     """Whether one node has all the copies and suits the task. Its own claims move when it does not suit."""
-    nodes = _common_nodes(state, anchors)
-    if all(anchor.bond is Bond.CLAIMED for anchor in anchors):
+    nodes = _common_nodes(state, affinities)
+    if all(affinity.bond is Bond.CLAIMED for affinity in affinities):
         return bool(nodes)
     return any(suits(task.spec, node) for node in nodes)
 
 
-def _without_separated(state: State, service: Service, anchors: Sequence[Anchor]) -> list[Anchor]:
+def _without_separated(
+    state: State, service: Service, affinities: Sequence[Affinity]
+) -> list[Affinity]:
     """Drops the shared copies from whose users constraints separate the task: it gets its own."""
-    kept = [anchor for anchor in anchors if anchor.bond is not Bond.SHARED]
-    for anchor in anchors:
-        copies = [one.copies[0] for one in (*kept, anchor)]
-        if anchor.bond is Bond.SHARED and can_meet(state, service, copies):
-            kept.append(anchor)
+    kept = [affinity for affinity in affinities if affinity.bond is not Bond.SHARED]
+    for affinity in affinities:
+        copies = [one.copies[0] for one in (*kept, affinity)]
+        if affinity.bond is Bond.SHARED and can_meet(state, service, copies):
+            kept.append(affinity)
     return kept
 
 
-def _gathering(state: State, service: Service, anchors: Sequence[Anchor]) -> Located:
+def _gathering(state: State, service: Service, affinities: Sequence[Affinity]) -> Located:
     """Waits for the move that brings the task's volumes to one node that suits all their users."""
     # The copies that others use stay where they are, if possible.
-    ordered = sorted(anchors, key=lambda anchor: anchor.bond is not Bond.SHARED)
+    ordered = sorted(affinities, key=lambda affinity: affinity.bond is not Bond.SHARED)
     services = [service, *services_of_groups(state, (one.copies[0] for one in ordered))]
-    first = [state.nodes[copy.node_id] for anchor in ordered for copy in anchor.copies]
+    first = [state.nodes[copy.node_id] for affinity in ordered for copy in affinity.copies]
     others = sorted(state.nodes.values(), key=lambda node: len(state.tasks_of_node(node.id)))
     refusal = ""
     for node in (*first, *others):
@@ -241,13 +243,13 @@ def _gathering(state: State, service: Service, anchors: Sequence[Anchor]) -> Loc
                 location=_waiting(_gathering_text(state, away[0], node)), gather=(away[0], node.id)
             )
         refusal = refusal or why
-    where = and_more([f"{one.name} is on {host_of(state, one.copies[0])}" for one in anchors])
+    where = and_more([f"{one.name} is on {host_of(state, one.copies[0])}" for one in affinities])
     why = refusal or "no node satisfies the constraints of all services that use them"
     return Located(location=_waiting(f"volume {where}, and has to move first: {why}"))
 
 
-def _nodes_of(anchor: Anchor) -> frozenset[str]:
-    return frozenset(copy.node_id for copy in anchor.copies)
+def _nodes_of(affinity: Affinity) -> frozenset[str]:
+    return frozenset(copy.node_id for copy in affinity.copies)
 
 
 def _gathering_obstacle(state: State, copy: VolumeCopy, target: Node) -> str:
@@ -272,10 +274,11 @@ def _gathering_text(state: State, copy: VolumeCopy, target: Node) -> str:
 
 
 def _on_copies(
-    state: State, task: Task, anchors: Sequence[Anchor], excluded: frozenset[str]
+    state: State, task: Task, affinities: Sequence[Affinity], excluded: frozenset[str]
 ) -> Location:
     found = [
-        _on_node(state, task, anchors, node, excluded) for node in _common_nodes(state, anchors)
+        _on_node(state, task, affinities, node, excluded)
+        for node in _common_nodes(state, affinities)
     ]
     usable = [location for location in found if location.nodes]
     if not usable:
@@ -285,9 +288,9 @@ def _on_copies(
 
 
 def _on_node(
-    state: State, task: Task, anchors: Sequence[Anchor], node: Node, excluded: frozenset[str]
+    state: State, task: Task, affinities: Sequence[Affinity], node: Node, excluded: frozenset[str]
 ) -> Location:
-    copies = [copy for anchor in anchors for copy in anchor.copies if copy.node_id == node.id]
+    copies = [copy for one in affinities for copy in one.copies if copy.node_id == node.id]
     first, host = copies[0], host_of(state, copies[0])
     where = f"volume {first.name} is on node {host}"
     if unusable := why_unusable(node):

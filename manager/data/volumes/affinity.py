@@ -1,4 +1,4 @@
-"""Anchors: which copies of one volume a slot may use. ``location`` combines those of all its volumes."""
+"""Volume node affinity: which copies of one volume a slot may use. ``location`` combines those of all its volumes."""
 
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, replace
@@ -35,7 +35,7 @@ from manager.store.state import State
 
 
 class Bond(Enum):
-    """Why a slot is tied to the copies of an anchor."""
+    """Why a slot is tied to the copies of an affinity."""
 
     CLAIMED = auto()
     """Its own data is there."""
@@ -50,7 +50,7 @@ class Bond(Enum):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Anchor:
+class Affinity:
     """Where one volume lets a slot run."""
 
     name: str
@@ -65,10 +65,10 @@ class Anchor:
     """Why it can run nowhere until the user acts."""
 
 
-def anchor_of_claim(
+def affinity_of_claim(
     state: State, service: Service, task: Task, volume: NamedVolume, claimed: VolumeCopy
-) -> Anchor | None:
-    """The anchor of a slot that has a claim; None if the claim no longer binds it."""
+) -> Affinity | None:
+    """The affinity of a slot that has a claim; None if the claim no longer binds it."""
     if has_options(claimed) or is_abandoned(state, claimed) or is_void(state, claimed):
         return None
     unusable = why_unusable(state.nodes[claimed.node_id])
@@ -77,8 +77,8 @@ def anchor_of_claim(
     if not is_single(service, volume) and _is_crowded_out(state, task, claimed):
         return None
     if unusable and not volume.writes and (others := _other_copies(state, service, claimed)):
-        return Anchor(name=volume.name, bond=Bond.FOUND, copies=others)
-    return Anchor(name=volume.name, bond=Bond.CLAIMED, copies=(claimed,))
+        return Affinity(name=volume.name, bond=Bond.FOUND, copies=others)
+    return Affinity(name=volume.name, bond=Bond.CLAIMED, copies=(claimed,))
 
 
 def tasks_per_node_max(spec: TaskSpec, ports: Iterable[PortConfig]) -> int:
@@ -104,21 +104,21 @@ def _is_crowded_out(state: State, task: Task, claimed: VolumeCopy) -> bool:
     return len(others - {task.slot}) >= limit
 
 
-def anchor_without_claim(
+def affinity_without_claim(
     state: State, service: Service, spec: TaskSpec, volume: NamedVolume
-) -> Anchor:
-    """The anchor of a slot that no claim binds. It is the same for all such slots with this volume."""
+) -> Affinity:
+    """The affinity of a slot that no claim binds. It is the same for all such slots with this volume."""
     name, copies = volume.name, state.volumes.named(volume.name)
     if volume.options_digest:
-        return Anchor(name=name, bond=Bond.EXTERNAL)
+        return Affinity(name=name, bond=Bond.EXTERNAL)
     unusable = {copy.node_id for copy in copies if copy.stale or is_missing(copy) or copy.move_id}
     incoming = {move.target_id for move in state.volumes.moves_of(name) if move.is_active}
-    free = Anchor(name=name, bond=Bond.FREE, excluded=frozenset(unusable | incoming))
+    free = Affinity(name=name, bond=Bond.FREE, excluded=frozenset(unusable | incoming))
     current = [copy for copy in copies if not copy.stale and not is_abandoned(state, copy)]
     if is_replaced_while_down(service):
         current = [copy for copy in current if why_unusable(state.nodes[copy.node_id]) != DOWN]
     if is_single(service, volume):
-        return _SingleSlot(state, service, spec, volume, free).anchor(current)
+        return _SingleSlot(state, service, spec, volume, free).affinity(current)
     # Replicas spread, but fill the nodes that already have data first.
     own = (copy for copy in state.volumes.of_service(service.spec.name) if copy.name == name)
     external = _nodes(filter(has_options, current))
@@ -133,9 +133,9 @@ class _SingleSlot:
     service: Service
     spec: TaskSpec
     volume: NamedVolume
-    free: Anchor
+    free: Affinity
 
-    def anchor(self, current: Sequence[VolumeCopy]) -> Anchor:
+    def affinity(self, current: Sequence[VolumeCopy]) -> Affinity:
         """Its own data from another slot comes first, then data that it shares, then any other."""
         state = self.state
         local = [copy for copy in current if not has_options(copy)]
@@ -169,7 +169,7 @@ class _SingleSlot:
 
     def _unshared(
         self, current: Sequence[VolumeCopy], filled: Sequence[VolumeCopy], *, is_separated: bool
-    ) -> Anchor:
+    ) -> Affinity:
         state, name = self.state, self.volume.name
         if external := self._eligible(filter(has_options, current)):
             # On any other node the task gets a local volume, which it then follows.
@@ -188,7 +188,7 @@ class _SingleSlot:
     def _has_single_writer(self) -> bool:
         return any(single_writers(self.state, self.volume.name))
 
-    def _one_of(self, bond: Bond, copies: Sequence[VolumeCopy]) -> Anchor:
+    def _one_of(self, bond: Bond, copies: Sequence[VolumeCopy]) -> Affinity:
         """A reader takes any of several copies, unless it has to follow a writer; a writer must not guess."""
         state, name = self.state, self.volume.name
         must_choose = self.volume.writes or (bond is Bond.FOUND and self._has_single_writer())
