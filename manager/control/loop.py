@@ -115,11 +115,6 @@ class Loop(Protocol[Key]):
         ...
 
 
-async def run_loop(loop: Loop[Key], store: Store, clock: Clock, new_id: NewId) -> Never:
-    """Runs one controller while this manager leads."""
-    await run_together([loop], store, clock, new_id)
-
-
 async def run_together(
     loops: Iterable[Loop[Any]], store: Store, clock: Clock, new_id: NewId
 ) -> Never:

@@ -22,7 +22,7 @@ from common.model.backup import (
 from common.model.node import Node, NodeState
 from common.model.secret import Secret, SecretSpec
 from common.restic.manifest import backup_tag
-from manager.control.loop import run_loop
+from manager.control.loop import run_together
 from manager.data.backups import schedule, settings
 from manager.data.backups.driver import drive_backups
 from manager.data.backups.interfaces import ImageUnavailableError
@@ -174,7 +174,7 @@ async def with_backups(world: World, spec: BackupSpec = SPEC) -> AsyncIterator[F
     await world.lead()
     async with asyncio.TaskGroup() as group:
         agents = group.create_task(
-            run_loop(backups, world.store, world.clock, id_source(world.rng))
+            run_together([backups], world.store, world.clock, id_source(world.rng))
         )
         yield backups
         agents.cancel()

@@ -22,7 +22,7 @@ from common.model.service import Mode, Replicated, ServiceSpec
 from common.model.task import Task, TaskSpec, TaskState
 from common.restic.manifest import Manifest
 from common.services.service_volumes import volumes_on_node
-from manager.control.loop import run_loop
+from manager.control.loop import run_together
 from manager.data.restores import requests
 from manager.data.restores.assignments import restore_assignments
 from manager.data.restores.queries import swarm_restore
@@ -243,7 +243,9 @@ async def swarm(*, seed: int = 0, behaviour: Behaviour | None = None) -> AsyncIt
     async with world(seed=seed, behaviour=behaviour) as made, asyncio.TaskGroup() as group:
         await made.upgrade()
         found = Swarm(made)
-        agents = group.create_task(run_loop(found.agents, made.store, made.clock, found.new_id))
+        agents = group.create_task(
+            run_together([found.agents], made.store, made.clock, found.new_id)
+        )
         try:
             yield found
         finally:

@@ -18,7 +18,7 @@ from common.model.service import Outcome, PinnedImage, Replicated, Service, Serv
 from common.model.task import Task, TaskState, TaskStatus
 from common.services.revisions import current_revision, is_under_way, is_unfinished
 from manager.api.rollouts import acted, changes_of
-from manager.control.loop import run_loop
+from manager.control.loop import run_together
 from manager.control.registry import run_loops
 from manager.data.moves.drains import with_spec
 from manager.orchestrator import transitions
@@ -177,8 +177,8 @@ async def world(
     await store.propose([Create(object=Cluster(id="cluster"))])
     async with asyncio.TaskGroup() as group:
         agents = Agents(behaviour or steady)
-        pretending = group.create_task(run_loop(agents, store, clock, id_source(rng)))
-        disks = group.create_task(run_loop(made.disks, store, clock, id_source(rng)))
+        pretending = group.create_task(run_together([agents], store, clock, id_source(rng)))
+        disks = group.create_task(run_together([made.disks], store, clock, id_source(rng)))
         watching = group.create_task(watch_for_steps_back(store))
         await made.lead()
         for name in nodes:

@@ -30,7 +30,7 @@ from common.protocol.messages import PROTOCOL_VERSION, AttachNetwork, Register
 from common.protocol.network_records import NetworkRecord, NodeRecord, ServiceRecord
 from common.services.template import facts_of
 from manager.ca.roots import sign_certificate
-from manager.control.loop import run_loop
+from manager.control.loop import run_together
 from manager.control.registry import run_loops
 from manager.dispatcher.assignments.assignment_set import AssignmentSet
 from manager.dispatcher.dispatcher import Dispatcher
@@ -153,7 +153,7 @@ async def running_swarm(*, crashes: bool) -> AsyncIterator[ApiSwarm]:
             await swarm.add(node(name, labels={"zone": zone}, **facts))
         store, clock, rng = swarm.store, swarm.clock, random.Random(1)
         agents = Agents(crashing if crashes else steady)
-        loops = [run_loops(store, clock, rng), run_loop(agents, store, clock, id_source(rng))]
+        loops = [run_loops(store, clock, rng), run_together([agents], store, clock, id_source(rng))]
         running = [group.create_task(loop) for loop in loops]
         try:
             await clock.advance(0)

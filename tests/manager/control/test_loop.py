@@ -9,7 +9,7 @@ import pytest
 
 from common.model.node import NodeSpec
 from common.model.service import Service
-from manager.control.loop import BACKOFF_SECONDS_MAX, run_loop
+from manager.control.loop import BACKOFF_SECONDS_MAX, run_together
 from manager.store.changes import Change, Create, Update
 from manager.store.state import State
 from manager.store.store import MAX_CHANGES_PER_ENTRY, Store, memory_store
@@ -49,7 +49,7 @@ async def running(probe: Probe) -> AsyncIterator[tuple[Store, FakeClock]]:
     clock = FakeClock()
     store = memory_store(clock, random.Random(1))
     async with asyncio.TaskGroup() as group:
-        loop = group.create_task(run_loop(probe, store, clock, numbered_ids()))
+        loop = group.create_task(run_together([probe], store, clock, numbered_ids()))
         await clock.advance(0)
         yield store, clock
         loop.cancel()
@@ -73,7 +73,7 @@ async def test_at_the_start_every_key_is_looked_at() -> None:
     store = memory_store(clock, random.Random(1))
     await store.propose([create("a"), create("b")])
     async with asyncio.TaskGroup() as group:
-        loop = group.create_task(run_loop(probe, store, clock, numbered_ids()))
+        loop = group.create_task(run_together([probe], store, clock, numbered_ids()))
         await clock.advance(0)
         loop.cancel()
     assert [key for key, _ in probe.looks] == ["a", "b"]
@@ -201,7 +201,9 @@ async def test_what_was_decided_in_a_reign_that_is_over_comes_to_nothing() -> No
     await store.propose([create("web")])
     probe = Probe({"web": [*decided, Verdict(), Verdict()]})
     async with asyncio.TaskGroup() as group:
-        loop = group.create_task(run_loop(probe, await store.begin_epoch(), clock, numbered_ids()))
+        loop = group.create_task(
+            run_together([probe], await store.begin_epoch(), clock, numbered_ids())
+        )
         await clock.advance(0)
         await store.begin_epoch()
         web = store.state.services["web"]
