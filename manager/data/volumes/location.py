@@ -124,7 +124,7 @@ class Locator:
         state = self._state
         claimed = state.volumes.claimed(volume.name, user_of(task, volume))
         affinity = claimed and affinity_of_claim(state, service, task, volume, claimed)
-        if affinity is not None:
+        if affinity:
             return affinity
         key = service.id, task.spec_version, volume.name
         if key not in self._unclaimed:
