@@ -11,6 +11,7 @@ from collections.abc import Collection, Hashable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Generic, Never, Protocol, TypeVar
 
+from common.aio.backoff import backoff_seconds
 from common.errors import StaleVersionError, SwarmdError, TooLargeError
 from common.system.clock import Clock
 from common.system.process_limits import postponed_full_collections
@@ -112,11 +113,6 @@ class Loop(Protocol[Key]):
     def reconcile(self, state: State, key: Key, now: float, new_id: NewId) -> Verdict | Deferred:
         """Decides about one key. Has no side effects outside of the controller."""
         ...
-
-
-async def run_loop(loop: Loop[Key], store: Store, clock: Clock, new_id: NewId) -> Never:
-    """Runs one controller while this manager leads."""
-    await run_together([loop], store, clock, new_id)
 
 
 async def run_together(
@@ -298,5 +294,5 @@ class _Runner(Generic[Key]):
         """Retries the key after an exponential backoff."""
         failures = self._failures.get(key, 0)
         self._failures[key] = failures + 1
-        pause = min(BACKOFF_SECONDS * 2.0 ** min(failures, 16), BACKOFF_SECONDS_MAX)
+        pause = backoff_seconds(BACKOFF_SECONDS, BACKOFF_SECONDS_MAX, failures)
         self._queue.schedule(key, self._clock.now() + pause)
