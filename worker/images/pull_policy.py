@@ -25,6 +25,7 @@ from common.images.registry_auth import (
     decode_credentials,
 )
 from common.services.service_labels import PullPolicy
+from common.text.wording import abridged
 from worker.images.catalog import ImageCatalog
 from worker.images.manifest import own_platform
 from worker.images.progress import PullSummary
@@ -84,11 +85,10 @@ class ImageSupply:
         """Why images of other nodes come slowly, as of the last pull from them; "" if they do not."""
         if self.swarm is None or not self._closed:
             return ""
-        more = len(self._closed) - CLOSED_SHOWN
-        shown = ", ".join(sorted(self._closed)[:CLOSED_SHOWN])
+        shown = abridged(sorted(self._closed)[:CLOSED_SHOWN], len(self._closed))
         return (
             "images from other nodes are relayed through the managers, which is slow: "
-            f"no TCP connection to {shown}{f' and {more} more' if more > 0 else ''}. Open this port in the firewall"
+            f"no TCP connection to {shown}. Open this port in the firewall"
         )
 
     # ------------------------------------------------------------------------------ for tasks
