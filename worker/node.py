@@ -585,9 +585,8 @@ class WorkerNode:
                 attachments=self.network_attachments,
                 image_requests=self.images.requests,
                 connections=Established(self._clock),
-                volumes=self.volume_sync,
+                handlers=(self.volume_sync.for_agent(node_id, sources),),
             )
-            self.volume_sync.begin(node_id)
             self.images.requests.expect_session()
             self._agent = agent = Agent(node_id, connect, machine)
             self.images.supply.swarm = Swarm(managers=self.images.requests, nodes=blobs)
@@ -595,7 +594,7 @@ class WorkerNode:
                 async with asyncio.TaskGroup() as group:
                     group.create_task(self.images.kept.run())
                     group.create_task(self.images.collector.run())
-                    group.create_task(self.volume_sync.run(sources))
+                    group.create_task(self.volume_sync.run())
                     await agent.run()
             finally:
                 self.images.supply.swarm = self._agent = None

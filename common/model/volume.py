@@ -126,6 +126,11 @@ class MovePhase(StrEnum):
     FAILED = "failed"
     """The source still has the current copies."""
 
+    @property
+    def is_active(self) -> bool:
+        """Whether the move has neither completed nor failed."""
+        return self not in (MovePhase.DONE, MovePhase.FAILED)
+
 
 class TransferStage(StrEnum):
     """How far the target of a move is."""
@@ -182,7 +187,7 @@ class VolumeMove(Stored):
     @property
     def is_active(self) -> bool:
         """Whether it has neither completed nor failed."""
-        return self.phase not in (MovePhase.DONE, MovePhase.FAILED)
+        return self.phase.is_active
 
     @property
     def stops_users(self) -> bool:

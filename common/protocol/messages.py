@@ -303,6 +303,9 @@ class NetworkAttached:
     """The Engine API's status code of the error: 400, 404 or 503."""
 
 
+KindAssignment = VolumeAssignments | SendVolumes
+KindReport = VolumeInventory | MoveReports
+"""The messages of assignment kinds other than tasks. Each side routes them to the kind that declares them."""
 FromAgent = (
     Register
     | Heartbeat
@@ -318,8 +321,7 @@ FromAgent = (
     | PullEnded
     | MayServe
     | ManifestSent
-    | VolumeInventory
-    | MoveReports
+    | KindReport
     | ChangeTags
     | ImagesReported
     | FindNeeded
@@ -342,8 +344,7 @@ FromManager = (
     | SendManifest
     | SendBlob
     | KeepImages
-    | VolumeAssignments
-    | SendVolumes
+    | KindAssignment
     | TagsChanged
     | NeededFound
 )

@@ -27,8 +27,9 @@ from common.protocol.messages import (
     TaskReport,
 )
 from common.system.clock import Clock
-from manager.data.volumes.assignments import affected_nodes
+from manager.dispatcher.assignments.exchange import AssignmentKind
 from manager.dispatcher.assignments.network_records import RecordTable, Touched
+from manager.dispatcher.assignments.registry import KINDS
 from manager.dispatcher.endpoint_drain import EndpointDrain
 from manager.dispatcher.leadership_check import LeadershipCheck
 from manager.dispatcher.liveness import JITTER, Liveness
@@ -79,6 +80,7 @@ class Dispatcher:
         self._store, self._clock, self._rng = store, clock, rng
         self._sessions: dict[str, Session] = {}
         self.managers = managers
+        self.kinds: Sequence[AssignmentKind] = KINDS
         self._node_told = node_told
         self._new_id = id_source(rng)
         self._writer = StatusWriter(store)
@@ -154,7 +156,7 @@ class Dispatcher:
             for committed in commits:
                 self._notify_records(self.records.see(filter(self._is_latest, committed.changed)))
                 for item in committed.changed:
-                    self._notify_volumes(item)
+                    self._notify_kinds(item)
                     if self._is_latest(item):
                         self._notify(item)
                     if self._clock.monotonic() >= ends:
@@ -198,10 +200,11 @@ class Dispatcher:
         tasks = map(self._store.state.tasks.get, self.records.withdrawn(touched))
         self._endpoint_drain.begin(task for task in tasks if task is not None)
 
-    def _notify_volumes(self, item: Changed) -> None:
-        for node_id in affected_nodes(self._store.state, item):
-            if (session := self._sessions.get(node_id)) is not None:
-                session.volumes_changed()
+    def _notify_kinds(self, item: Changed) -> None:
+        for kind in self.kinds:
+            for node_id in kind.affected_nodes(self._store.state, item):
+                if (session := self._sessions.get(node_id)) is not None:
+                    session.kind_changed(kind)
 
     def _notify(self, item: Changed) -> None:
         seen = item.new or item.old

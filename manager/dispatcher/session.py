@@ -34,6 +34,7 @@ from common.protocol.messages import (
     FromManager,
     Heartbeat,
     HeartbeatTaken,
+    KindAssignment,
     LogEnd,
     LogLines,
     Message,
@@ -44,22 +45,14 @@ from common.protocol.messages import (
     SessionOpened,
     TaskReport,
 )
-from common.protocol.volume_messages import (
-    INVENTORY_MAX,
-    MOVE_REPORTS_MAX,
-    MoveReports,
-    SendVolumes,
-    VolumeInventory,
-)
+from common.protocol.volume_messages import SendVolumes
 from common.system.clock import Clock
 from manager.dispatcher.assignments.assignment_set import AssignmentSet, AssignmentSource
+from manager.dispatcher.assignments.exchange import AssignmentKind, Exchange
 from manager.dispatcher.assignments.network_records import Before
-from manager.dispatcher.backup_reports import part_updates
 from manager.dispatcher.log_streams import LogStreams
 from manager.dispatcher.network_attachments import Attachments, is_attachment, refusal
-from manager.dispatcher.restore_reports import restore_updates
 from manager.dispatcher.status_writer import StatusUpdate
-from manager.dispatcher.volume_reports import inventory_updates, progress_updates
 from manager.images.sharing import ImageSharing
 from manager.rate_limit import TokenBucket
 
@@ -75,8 +68,6 @@ DESCRIPTION_STATUSES: Final = 100
 """The number of statuses that a node description counts for."""
 ATTACHMENT_STATUSES: Final = 10
 """The number of statuses that an attachment or detachment counts for."""
-VOLUMES_PER_STATUS: Final = 20
-"""The number of unchanged volumes in an inventory that count for one status."""
 IMAGE_REQUESTS_BURST: Final = 10_000
 IMAGE_REQUESTS_PER_SECOND: Final = 1000
 """Rate limit on messages about images: a node with many tasks asks for each layer."""
@@ -90,6 +81,8 @@ class ProtocolError(UnavailableError):
 
 class SessionOwner(AssignmentSource, Protocol):
     """The interface of the dispatcher that a session needs."""
+
+    kinds: Sequence[AssignmentKind]
 
     def follow(self, session: "Session", networks: frozenset[str]) -> None:
         """Subscribes the session to the records of exactly these networks."""
@@ -164,7 +157,6 @@ class Session:
         self._clock = clock
         self._unasked = TokenBucket(UNASKED_BURST, UNASKED_PER_SECOND)
         self._statuses = TokenBucket(STATUSES_BURST, STATUSES_PER_SECOND)
-        self._volume_reports = TokenBucket(STATUSES_BURST, STATUSES_PER_SECOND)
         self._image_requests = TokenBucket(IMAGE_REQUESTS_BURST, IMAGE_REQUESTS_PER_SECOND)
         self.node_id, self.session_id = register.node_id, session_id
         self._protocol = register.protocol
@@ -184,9 +176,10 @@ class Session:
         self._report: Report | None = None
         self._report_taken: ReportTaken | None = None
         self._description: NodeDescription | None = None
-        self._inventory: VolumeInventory | None = None
-        self._move_reports: MoveReports | None = None
-        self._has_volume_reports = asyncio.Event()
+        self._exchanges = {
+            kind: Exchange(kind, self.node_id, lambda: owner.state) for kind in owner.kinds
+        }
+        self._dirty_kinds = set(owner.kinds)
         self._has_messages, self._has_writes = asyncio.Event(), asyncio.Event()
         self.logs = LogStreams(self.node_id, self.touch, self._post)
 
@@ -203,7 +196,8 @@ class Session:
             async with asyncio.TaskGroup() as group:
                 group.create_task(self._send_messages())
                 group.create_task(self._write())
-                group.create_task(self._write_volume_reports())
+                for exchange in self._exchanges.values():
+                    group.create_task(exchange.commit_reports(self._owner.write, self._clock))
                 while True:
                     message = await self._channel.receive()
                     self._owner.heard(self)
@@ -242,6 +236,7 @@ class Session:
     def all_changed(self) -> None:
         """Marks everything as changed."""
         self._assignments.all_changed()
+        self._dirty_kinds.update(self._exchanges)
         self._has_messages.set()
 
     def node_changed(self) -> None:
@@ -249,9 +244,9 @@ class Session:
         self._assignments.node_changed()
         self._has_messages.set()
 
-    def volumes_changed(self) -> None:
-        """Marks the ``VolumeAssignments`` message as outdated."""
-        self._assignments.volumes_changed()
+    def kind_changed(self, kind: AssignmentKind) -> None:
+        """Marks the assignments of a kind as outdated."""
+        self._dirty_kinds.add(kind)
         self._has_messages.set()
 
     async def _send_messages(self) -> Never:
@@ -266,16 +261,14 @@ class Session:
         )
         for node_told in self._assignments.node_changes():
             await self._channel.send(node_told)
-        await self._assignments.prepare()
-        for volumes in self._assignments.volume_changes():
-            await self._channel.send(volumes)
+        await self._send(await self._kind_messages())
         await self._send(self._complete_messages())
         while True:
             await self._has_messages.wait()
             await asyncio.sleep(0)  # collects all changes of this turn of the event loop
-            await self._assignments.prepare()
+            of_kinds = await self._kind_messages()
             self._has_messages.clear()
-            await self._send(self._incremental_messages())
+            await self._send(self._incremental_messages(of_kinds))
 
     async def _send(self, messages: Sequence[FromManager]) -> None:
         for number, message in enumerate(messages):
@@ -283,16 +276,26 @@ class Session:
                 await asyncio.sleep(0)  # a channel with room does not yield
             await self._channel.send(message)
 
+    async def _kind_messages(self) -> list[KindAssignment]:
+        """The changes of all kinds. None is outdated when this returns: the tasks that follow depend on them."""
+        messages: list[KindAssignment] = []
+        while self._dirty_kinds:
+            kind = next(kind for kind in self._exchanges if kind in self._dirty_kinds)
+            self._dirty_kinds.remove(kind)
+            if self._protocol >= kind.protocol:
+                messages += await self._exchanges[kind].changes()
+        return messages
+
     def _complete_messages(self) -> list[Assignments]:
         messages = self._assignments.complete()
         self._report_progress()
         return messages
 
-    def _incremental_messages(self) -> list[FromManager]:
+    def _incremental_messages(self, of_kinds: Sequence[KindAssignment]) -> list[FromManager]:
         """All messages that are due: assignments first, since other messages may refer to them."""
         messages: list[FromManager] = [
             *self._assignments.node_changes(),
-            *self._assignments.volume_changes(),
+            *of_kinds,
             *self._assignments.incremental(),
         ]
         self._report_progress()
@@ -370,10 +373,8 @@ class Session:
                 | FindNeeded()
             ):
                 self._handle_image_request(message)
-            case VolumeInventory() | MoveReports():
-                self._handle_volume_report(message)
             case _:
-                raise ProtocolError(f"an agent sent an unexpected {type(message).__name__}")
+                self._handle_kind_report(message)
 
     def _count_unasked(self) -> None:
         if self._unasked.reserve(1, self._clock.monotonic()) > 0:
@@ -422,16 +423,14 @@ class Session:
         self._report = report
         self._has_writes.set()
 
-    def _handle_volume_report(self, message: VolumeInventory | MoveReports) -> None:
+    def _handle_kind_report(self, message: Message) -> None:
+        name = type(message).__name__
+        exchange = next((one for one in self._exchanges.values() if one.accepts(message)), None)
+        if exchange is None:
+            raise ProtocolError(f"an agent sent an unexpected {name}")
         self._count_unasked()
-        if isinstance(message, MoveReports):
-            count = max(map(len, (message.moves, message.parts, message.restores)))
-            self._move_reports, is_too_long = message, count > MOVE_REPORTS_MAX
-        else:
-            self._inventory, is_too_long = message, len(message.volumes) > INVENTORY_MAX
-        if is_too_long:
-            raise ProtocolError("an agent reported too many volumes or moves")
-        self._has_volume_reports.set()
+        if not exchange.take(message):
+            raise ProtocolError(f"an agent sent too many entries in one {name}")
 
     def _handle_log(self, message: LogLines | LogEnd) -> None:
         if message.request_id not in self.logs:
@@ -469,29 +468,6 @@ class Session:
                 self._assignments.reports_written(report.reports)
                 self._report_taken = ReportTaken(number=report.number)
                 self._has_messages.set()
-
-    async def _write_volume_reports(self) -> Never:
-        """Commits the latest inventory, then the progress of work: no switch overtakes an older inventory."""
-        while True:
-            await self._has_volume_reports.wait()
-            self._has_volume_reports.clear()
-            inventory, self._inventory = self._inventory, None
-            reports, self._move_reports = self._move_reports, None
-            state = self._owner.state
-            updates = inventory_updates(state, self.node_id, inventory) if inventory else []
-            await self._owner.write(updates)
-            if reports is not None:
-                progress = [
-                    *progress_updates(state, self.node_id, reports),
-                    *part_updates(state, self.node_id, reports.parts),
-                    *restore_updates(state, self.node_id, reports.restores),
-                ]
-                await self._owner.write(progress)
-            listed = len(inventory.volumes) if inventory else 0
-            cost = 1 + len(updates) + listed // VOLUMES_PER_STATUS
-            seconds = self._volume_reports.reserve(cost, self._clock.monotonic())
-            if seconds > 0:
-                await self._clock.sleep(seconds)
 
     async def _write_attachments(self) -> None:
         while (task_id := self._attachments.next_detached()) is not None:

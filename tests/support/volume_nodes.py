@@ -70,9 +70,8 @@ class VolumeNode:
         )
         await self.volumes.open(self.directory / "agent" / "volumes")
         self.volumes.remove_container = self.volumes.release
-        self.sync = VolumeSync(self.volumes, self, clock, _no_backups)
-        self.sync.begin(self.id)
-        self._tasks = {self._world.group.create_task(self.sync.run(self))}
+        self.sync = VolumeSync(self.volumes, self, clock, _no_backups).for_agent(self.id, self)
+        self._tasks = {self._world.group.create_task(self.sync.run())}
         self.is_up = True
         self.new_session()
 

@@ -3,7 +3,7 @@
 import asyncio
 import logging
 import random  # noqa: TID251 - only named as a type
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final, Never
@@ -18,7 +18,14 @@ from worker.agent.assignments import AssignmentSet, reconcile
 from worker.agent.dataplane_sync import DataplaneSync, NoDataplane
 from worker.agent.exclusion import Exclusion, ResourceUser
 from worker.agent.image_requests import ImageRequests, NoImages
-from worker.agent.interfaces import Connections, Containers, Dataplane, Images, PublishedPorts
+from worker.agent.interfaces import (
+    AssignmentHandler,
+    Connections,
+    Containers,
+    Dataplane,
+    Images,
+    PublishedPorts,
+)
 from worker.agent.lease import LOOK_SECONDS, Lease, lease_file
 from worker.agent.network_attachments import (
     AttachmentReports,
@@ -32,7 +39,6 @@ from worker.agent.secrets_and_configs import SecretsAndConfigs
 from worker.agent.session import Connect, SessionDependencies, SessionLoop
 from worker.agent.state_file import StateFile
 from worker.agent.task_runner import TaskDependencies, TaskRunner, save_task
-from worker.agent.volume_sync import VolumeSync
 from worker.containers.record import Container
 
 TURN_SECONDS: Final = 0.01
@@ -64,8 +70,8 @@ class AgentDependencies:
     """Asks the managers about images; it outlives the agent."""
     connections: Connections | None = None
     """Waits for client connections to a task to end; None: connections are not waited for."""
-    volumes: VolumeSync | None = None
-    """Gets the volume assignments, and reports the volumes; None: nothing is reported."""
+    handlers: Sequence[AssignmentHandler] = ()
+    """Of the assignment kinds other than tasks; the caller runs them."""
 
 
 class Agent:
@@ -124,7 +130,7 @@ class Agent:
             or ImageRequests(NoImages(), deps.clock, id_source(deps.rng)),
             clock=deps.clock,
             rng=deps.rng,
-            volumes=deps.volumes,
+            handlers=deps.handlers,
         )
 
     async def run(self) -> Never:

@@ -1,9 +1,10 @@
 """The interfaces of the rest of the worker that the agent uses."""
 
 from collections.abc import AsyncIterator, Callable, Collection, Mapping, Sequence
-from typing import Protocol
+from typing import Any, Never, Protocol
 
 from common.model.endpoint import PortConfig
+from common.protocol.channel import Channel
 from common.protocol.network_records import Record
 from common.services.service_labels import PullPolicy
 from worker.balancer.table import Backend, PortFault, PublishedPort
@@ -149,6 +150,31 @@ class Connections(Protocol):
 
     async def drained(self, pid: int, *, limit_seconds: float) -> bool:
         """Waits until no client is connected to the process; returns False if the limit passed first."""
+        ...
+
+
+class AssignmentHandler(Protocol):
+    """The agent's side of an assignment kind other than tasks. ``worker.node`` lists them."""
+
+    @property
+    def messages(self) -> tuple[type, ...]:
+        """The classes of the messages that ``handle`` takes."""
+        ...
+
+    def handle(self, message: Any) -> None:  # noqa: ANN401 - one of ``messages``
+        """Takes a message without waiting: the task assignments that follow it may depend on it."""
+        ...
+
+    async def run(self) -> Never:
+        """Does the assigned work for as long as the agent runs, with or without a session."""
+        ...
+
+    async def report(self, channel: Channel) -> Never:
+        """Sends reports during a session, but none before its first assignments: older managers do not know them."""
+        ...
+
+    def end_session(self) -> None:
+        """The session has ended, or could not be opened."""
         ...
 
 

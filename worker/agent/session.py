@@ -3,7 +3,7 @@
 import asyncio
 import logging
 import random  # noqa: TID251 - only named as a type
-from collections.abc import Awaitable, Callable, Iterator, Mapping
+from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Final, Never, Protocol
 
@@ -36,6 +36,7 @@ from common.protocol.messages import (
     FromAgent,
     Heartbeat,
     HeartbeatTaken,
+    KindAssignment,
     LogCancel,
     LogMore,
     LogRequest,
@@ -48,18 +49,16 @@ from common.protocol.messages import (
     SessionRefused,
 )
 from common.protocol.record_checksums import sums_of
-from common.protocol.volume_messages import SendVolumes, VolumeAssignments
 from common.system.clock import Clock
 from common.text.connection_errors import reason_of
 from worker.agent.assignments import AssignmentSet, SequenceGapError, receive
 from worker.agent.dataplane_sync import DataplaneSync
 from worker.agent.image_requests import ImageRequests
-from worker.agent.interfaces import Containers
+from worker.agent.interfaces import AssignmentHandler, Containers
 from worker.agent.lease import Lease
 from worker.agent.log_streams import LogStreams
 from worker.agent.network_attachments import NetworkAttachments
 from worker.agent.reporter import Reporter
-from worker.agent.volume_sync import VolumeSync
 
 BACKOFF_FIRST_SECONDS: Final = 0.1
 BACKOFF_LONGEST_SECONDS: Final = 8.0
@@ -119,7 +118,7 @@ class SessionDependencies:
     image_requests: ImageRequests
     clock: Clock
     rng: random.Random
-    volumes: VolumeSync | None = None
+    handlers: Sequence[AssignmentHandler] = ()
 
 
 class SessionLoop:
@@ -169,8 +168,8 @@ class SessionLoop:
                 self._outage.note(reason_of(errors.exceptions[0]))
         finally:
             self._deps.attachments.close()
-            if self._deps.volumes is not None:
-                self._deps.volumes.end_session()
+            for handler in self._deps.handlers:
+                handler.end_session()
             channel.close()
         return session.is_open
 
@@ -205,6 +204,7 @@ class _Session:
         self, keeper: SessionLoop, deps: SessionDependencies, user: SessionHandler, channel: Channel
     ) -> None:
         self._keeper, self._deps, self._user, self._channel = keeper, deps, user, channel
+        self._handlers = {kind: one for one in deps.handlers for kind in one.messages}
         self.is_open = False
         self._protocol = 1
         self._last_message_at = deps.clock.monotonic()
@@ -245,9 +245,9 @@ class _Session:
                     self._user.assign(self._keeper.assignments)
             case NetworkAttached():
                 self._deps.attachments.handle_response(message)
-            case VolumeAssignments() | SendVolumes() if self._deps.volumes is not None:
-                self._deps.volumes.handle(message)
-            case NodeTold() | DialBack() | VolumeAssignments() | SendVolumes():
+            case _ if handler := self._handlers.get(type(message)):
+                handler.handle(message)
+            case NodeTold() | DialBack():
                 pass  # handled where the channel was opened
             case ReportTaken(number=number):
                 self._deps.reporter.acknowledge(number)
@@ -300,8 +300,8 @@ class _Session:
             group.create_task(self._deps.image_requests.serve(self._channel, self._protocol))
         else:
             self._deps.image_requests.expect_nothing()
-        if self._deps.volumes is not None:
-            group.create_task(self._deps.volumes.report(self._channel))
+        for handler in self._deps.handlers:
+            group.create_task(handler.report(self._channel))
         group.create_task(self._send_heartbeats(group))
         group.create_task(self._send_description_changes())
 
@@ -374,5 +374,5 @@ def _take_log_message(message: LogRequest | LogMore | LogCancel, logs: LogStream
             logs.cancel(request_id)
 
 
-def _log_unexpected(message: FromAgent) -> None:
+def _log_unexpected(message: FromAgent | KindAssignment) -> None:
     _log.warning("unexpected message from the manager: %s", type(message).__name__)

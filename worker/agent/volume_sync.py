@@ -3,7 +3,7 @@
 import asyncio
 import logging
 from collections.abc import Callable, Iterable
-from typing import TYPE_CHECKING, Final, Never
+from typing import TYPE_CHECKING, Final, Never, Self
 
 from common.errors import ConflictError, NotFoundError, SwarmdError
 from common.model.restore import AssignedRestore
@@ -24,7 +24,6 @@ from common.services.service_labels import PullPolicy
 from common.system.clock import Clock
 from worker.agent.attempts import Attempts
 from worker.agent.interfaces import Images
-from worker.volumes.assigned import is_active
 from worker.volumes.inventory import Inventory
 from worker.volumes.local import LocalVolumes
 
@@ -42,7 +41,9 @@ _log = logging.getLogger(__name__)
 
 
 class VolumeSync:
-    """It outlives the agent's sessions, so that moves continue under a new leader."""
+    """The ``AssignmentHandler`` of volumes. It outlives sessions, so that moves continue under a new leader."""
+
+    messages = (VolumeAssignments, SendVolumes)
 
     def __init__(
         self,
@@ -75,7 +76,7 @@ class VolumeSync:
         if isinstance(message, SendVolumes):
             self.on_send_volumes(message)
             return
-        self._moves = {move.id: move for move in message.moves if is_active(move)}
+        self._moves = {move.id: move for move in message.moves if move.phase.is_active}
         for move_id, target in self._targets.items():
             target.move = self._moves.get(move_id, target.move)
         self._parts.assign({part.id: part for part in message.parts})
@@ -132,13 +133,14 @@ class VolumeSync:
 
     # -------------------------------------------------------------------------------- the agent
 
-    def begin(self, node_id: str) -> None:
+    def for_agent(self, node_id: str, links: "SourceLinks") -> Self:
         """Prepares for a new agent, before its first session."""
-        self._node_id, self._moves = node_id, None
+        self._node_id, self._links, self._moves = node_id, links, None
         self._resumed = frozenset(self._volumes.assigned.moves)
         self._is_reporting = False
+        return self
 
-    async def run(self, links: "SourceLinks") -> Never:
+    async def run(self) -> Never:
         """Follows the assignments until cancelled. Stored ones only protect volumes: it acts on a manager's word."""
         changed = self._volumes.changed
         await changed.until(lambda: self._moves is not None)
@@ -149,14 +151,14 @@ class VolumeSync:
                 group.create_task(self._restores.run(changed))
                 while True:
                     count = changed.count
-                    is_done = await self._reconcile(group, links)
+                    is_done = await self._reconcile(group)
                     await changed.after(count, None if is_done else RETRY_SECONDS)
         finally:
             for parts in (self._sources, self._targets, self._tasks):
                 parts.clear()
         raise AssertionError("unreachable: runs until cancelled")
 
-    async def _reconcile(self, group: asyncio.TaskGroup, links: "SourceLinks") -> bool:
+    async def _reconcile(self, group: asyncio.TaskGroup) -> bool:
         """Ends and starts moves; returns False if the disk failed."""
         moves = self._moves or {}
         ended = [self._tasks.pop(key) for key in self._tasks.keys() - moves.keys()]
@@ -165,9 +167,7 @@ class VolumeSync:
                 del parts[key]
         for task in ended:
             task.cancel()
-        self._start(
-            [move for move in moves.values() if move.source_id == self._node_id], group, links
-        )
+        self._start([move for move in moves.values() if move.source_id == self._node_id], group)
         await self._volumes.membership.save()
         if ended:
             await asyncio.wait(ended)
@@ -179,18 +179,16 @@ class VolumeSync:
             is_done = False
         # A new target comes last: it may need the names that a failed move has just given up.
         if moves is self._moves:  # else there are newer assignments, and another round
-            self._start(moves.values(), group, links)
+            self._start(moves.values(), group)
         return is_done
 
-    def _start(
-        self, moves: Iterable[AssignedMove], group: asyncio.TaskGroup, links: "SourceLinks"
-    ) -> None:
+    def _start(self, moves: Iterable[AssignedMove], group: asyncio.TaskGroup) -> None:
         for move in moves:
             if move.id not in self._tasks:
-                self._tasks[move.id] = group.create_task(self._begin_move(move, links).run())
+                self._tasks[move.id] = group.create_task(self._begin_move(move).run())
                 self._volumes.changed.notify()
 
-    def _begin_move(self, move: AssignedMove, links: "SourceLinks") -> "MoveSource | MoveTarget":
+    def _begin_move(self, move: AssignedMove) -> "MoveSource | MoveTarget":
         from worker.volumes.moves import source, target  # noqa: PLC0415 - most nodes never move a volume
 
         if move.source_id == self._node_id:
@@ -198,7 +196,7 @@ class VolumeSync:
             return self._sources[move.id]
         deps = target.TargetDependencies(
             volumes=self._volumes,
-            links=links,
+            links=self._links,
             pull=self._pull,
             clock=self._clock,
             copying=self._copying,

@@ -44,11 +44,6 @@ class _State:
     """``restated_at`` of the last stale assignment of each name, oldest first. It outlasts the copy."""
 
 
-def is_active(move: AssignedMove) -> bool:
-    """Whether a move has neither completed nor failed."""
-    return move.phase not in (MovePhase.DONE, MovePhase.FAILED)
-
-
 class AssignedVolumes:
     """Changes take effect in memory at once; ``save`` makes them durable."""
 
@@ -256,7 +251,10 @@ class AssignedVolumes:
     def _set(self, state: _State) -> None:
         self._state = state
         self._moving = {
-            name: move for move in state.moves.values() if is_active(move) for name in move.volumes
+            name: move
+            for move in state.moves.values()
+            if move.phase.is_active
+            for name in move.volumes
         }
 
 

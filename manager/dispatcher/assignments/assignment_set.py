@@ -2,7 +2,7 @@
 
 from collections.abc import Collection, Iterable, Sequence
 from dataclasses import replace
-from typing import TYPE_CHECKING, Final, Protocol
+from typing import Final, Protocol
 
 from common.model.task import Task, TaskState
 from common.protocol.image_messages import PROTOCOL_OF_IMAGES, PROTOCOL_OF_TAGS
@@ -13,10 +13,6 @@ from common.protocol.messages import (
     Register,
     TaskReport,
 )
-from common.protocol.volume_messages import PROTOCOL_OF_VOLUMES, VolumeAssignments
-from manager.data.restores.assignments import restore_assignments
-from manager.data.volumes.assignments import volume_assignments
-from manager.data.volumes.claims import tracks_volumes
 from manager.dispatcher.assignments.dependencies import Dependencies, find_in, needs_among
 from manager.dispatcher.assignments.diffs import DependencyDiff, RecordDiff
 from manager.dispatcher.assignments.network_records import Before, RecordTable, networks_of_task
@@ -34,9 +30,6 @@ from manager.dispatcher.assignments.tasks import (
 )
 from manager.dispatcher.drain_rounds import AcknowledgedRounds
 from manager.store.state import State
-
-if TYPE_CHECKING:
-    from manager.dispatcher.assignments.backup_parts import PartAssigner
 
 PROTOCOL_OF_NODE_TOLD: Final = 2
 """The first protocol version with ``NodeTold``."""
@@ -83,9 +76,6 @@ class AssignmentSet:
         self._dirty: dict[str, None] = {}  # an ordered set
         self._node_told: NodeTold | None = None
         self._is_node_dirty = True
-        self._volumes: VolumeAssignments | None = None
-        self._are_volumes_dirty = True
-        self._part_assigner: PartAssigner | None = None
         self._dependencies = Dependencies()
         self._known_networks = KnownNetworks(source.records)
         self._acknowledged = AcknowledgedRounds()
@@ -119,17 +109,12 @@ class AssignmentSet:
         """Marks the ``NodeTold`` message as outdated."""
         self._is_node_dirty = True
 
-    def volumes_changed(self) -> None:
-        """Marks the ``VolumeAssignments`` message as outdated."""
-        self._are_volumes_dirty = True
-
     def touch(self, task_ids: Iterable[str]) -> None:
         """Marks tasks as changed."""
         self._dirty.update(dict.fromkeys(task_ids))
 
     def all_changed(self) -> None:
         """Marks all tasks of the node as changed."""
-        self.volumes_changed()
         self.touch(self._sent)
         self.touch(task.id for task in self._source.state.tasks_of_node(self._node_id))
 
@@ -164,34 +149,6 @@ class AssignmentSet:
         if sent is None or sent == self._node_told:
             return []
         self._node_told = sent
-        return [sent]
-
-    async def prepare(self) -> None:
-        """Derives the key that backup parts need. ``volume_changes`` must follow without an await in between."""
-        while self._are_volumes_dirty and self._source.state.backup.assigned_to(self._node_id):
-            from manager.dispatcher.assignments.backup_parts import PartAssigner  # noqa: PLC0415 - rarely needed
-
-            self._part_assigner = self._part_assigner or PartAssigner()
-            if self._part_assigner.is_prepared(self._source.state):
-                return
-            await self._part_assigner.prepare(self._source.state)
-
-    def volume_changes(self) -> list[VolumeAssignments]:
-        """The ``VolumeAssignments`` message, if it differs from the last one. It must precede the tasks."""
-        state = self._source.state
-        if not self._are_volumes_dirty or self._protocol < PROTOCOL_OF_VOLUMES:
-            return []
-        self._are_volumes_dirty = False
-        if not tracks_volumes(state):
-            return []
-        sent = replace(
-            volume_assignments(state, self._node_id),
-            parts=self._part_assigner.parts(state, self._node_id) if self._part_assigner else (),
-            restores=restore_assignments(state, self._node_id),
-        )
-        if sent == self._volumes:
-            return []
-        self._volumes = sent
         return [sent]
 
     def complete(self) -> list[Assignments]:

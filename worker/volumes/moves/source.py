@@ -12,7 +12,6 @@ from common.model.volume import MovePhase, MoveProgress
 from common.protocol.byte_stream import ByteStream
 from common.protocol.volume_messages import AssignedMove
 from common.system.clock import Clock
-from worker.volumes.assigned import is_active
 from worker.volumes.local import LocalVolumes
 from worker.volumes.moves.messages import (
     ERROR_CHARACTERS_MAX,
@@ -55,7 +54,7 @@ class MoveSource:
     @property
     def _phase(self) -> MovePhase | None:
         move = self._volumes.assigned.moves.get(self._move.id)
-        return move.phase if move is not None and is_active(move) else None
+        return move.phase if move is not None and move.phase.is_active else None
 
     async def run(self) -> None:
         """Follows the move until it is cancelled or has failed."""

@@ -1,0 +1,7 @@
+"""The assignment kinds that the dispatcher sends besides tasks."""
+
+from typing import Final
+
+from manager.dispatcher.assignments import volumes
+
+KINDS: Final = (volumes.KIND,)

@@ -1,0 +1,78 @@
+"""The assignment kind of volumes: their claims, moves, backup parts and restores."""
+
+from dataclasses import replace
+from typing import TYPE_CHECKING, Final
+
+from common.protocol.volume_messages import (
+    INVENTORY_MAX,
+    MOVE_REPORTS_MAX,
+    PROTOCOL_OF_VOLUMES,
+    AssignedPart,
+    MoveReports,
+    VolumeAssignments,
+    VolumeInventory,
+)
+from manager.data.restores.assignments import restore_assignments
+from manager.data.volumes.assignments import affected_nodes, volume_assignments
+from manager.data.volumes.claims import tracks_volumes
+from manager.dispatcher.assignments.exchange import AssignmentKind, ReportKind
+from manager.dispatcher.backup_reports import part_updates
+from manager.dispatcher.restore_reports import restore_updates
+from manager.dispatcher.status_writer import StatusUpdate
+from manager.dispatcher.volume_reports import inventory_updates, progress_updates
+from manager.store.state import State
+
+if TYPE_CHECKING:
+    from manager.dispatcher.assignments.backup_parts import PartAssigner
+
+
+class _Assigner:
+    """Keeps the root key of backups for one session."""
+
+    _part_assigner: "PartAssigner | None" = None
+
+    async def __call__(self, state: State, node_id: str) -> VolumeAssignments | None:
+        if not tracks_volumes(state):
+            return None
+        # First, since the state may change while the key is derived.
+        parts = await self._parts(state, node_id) if state.backup.assigned_to(node_id) else ()
+        restores = restore_assignments(state, node_id)
+        return replace(volume_assignments(state, node_id), parts=parts, restores=restores)
+
+    async def _parts(self, state: State, node_id: str) -> tuple[AssignedPart, ...]:
+        from manager.dispatcher.assignments.backup_parts import PartAssigner  # noqa: PLC0415 - rarely needed
+
+        self._part_assigner = assigner = self._part_assigner or PartAssigner()
+        while not assigner.is_prepared(state):
+            await assigner.prepare(state)
+        return assigner.parts(state, node_id)
+
+
+def _work_updates(state: State, node_id: str, reports: MoveReports) -> list[StatusUpdate]:
+    return [
+        *progress_updates(state, node_id, reports),
+        *part_updates(state, node_id, reports.parts),
+        *restore_updates(state, node_id, reports.restores),
+    ]
+
+
+KIND: Final = AssignmentKind(
+    protocol=PROTOCOL_OF_VOLUMES,
+    affected_nodes=affected_nodes,
+    assigner=_Assigner,
+    reports=(
+        # The inventory comes first: the switch of a move must not overtake an older one.
+        ReportKind(
+            message=VolumeInventory,
+            entries=lambda inventory: len(inventory.volumes),
+            entries_max=INVENTORY_MAX,
+            updates=inventory_updates,
+        ),
+        ReportKind(
+            message=MoveReports,
+            entries=lambda one: max(len(one.moves), len(one.parts), len(one.restores)),
+            entries_max=MOVE_REPORTS_MAX,
+            updates=_work_updates,
+        ),
+    ),
+)
