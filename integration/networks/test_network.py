@@ -26,7 +26,8 @@ from integration.support.overlay_lab import keyed
 from integration.support.overlay_lab import network as network_record
 from worker.agent.state_file import StateFile
 from worker.network.attachment import Sandbox
-from worker.node import WorkerNode, WorkerOptions
+from worker.node import WorkerNode
+from worker.parts.options import WorkerOptions
 
 VOLATILE = ("nf_conntrack_count", "/neigh/", "/conf/swarmd0/")
 
@@ -300,8 +301,10 @@ def test_a_node_of_a_swarm_leads_to_tasks_of_others_while_swarmd_is_stopped(tmp_
 
         memory = StateFile(options.data_root / "agent/assignments")
         list(memory.load())  # as its agent does
-        async with node() as first, first._cluster_networks.dataplane("n1") as dataplane:
-            await asyncio.gather(dataplane.apply(records, set(records)), first._ports.sync([]))
+        async with node() as first, first._networks.cluster.dataplane("n1") as dataplane:
+            await asyncio.gather(
+                dataplane.apply(records, set(records)), first._networks.task_ports.sync([])
+            )
             rules = sh("nft list ruleset")
         assert "ing0" in sh("ip -o link")
         assert sh("nft list ruleset") == rules

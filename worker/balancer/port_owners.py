@@ -23,8 +23,6 @@ from worker.balancer.table import (
 FIRST_SYNC_SECONDS_MAX = 10.0
 """How long the first sync waits for owners that had ports before swarmd was restarted: until then the rules of the
 earlier swarmd stay in force. After that, their saved ports are published."""
-SavedPorts = Callable[[], Awaitable[Sequence[PublishedPort]]]
-"""Reads the ports that an owner had before the restart. It may raise ``OSError``."""
 _log = logging.getLogger(__name__)
 
 
@@ -52,7 +50,8 @@ class PortOwners:
     def __init__(self, ports: Ports, clock: Clock) -> None:
         self._ports, self._clock = ports, clock
         self._owners: list[PortOwner] = []
-        self._expected: dict[PortOwner, SavedPorts] = {}
+        self._expected: set[PortOwner] = set()
+        self._on_late: Callable[[], Awaitable[None]] | None = None
         self._lock = asyncio.Lock()
         self._all_synced = asyncio.Event()
         self._all_synced.set()
@@ -63,10 +62,18 @@ class PortOwners:
         self._owners.append(made)
         return made
 
-    def expect(self, owner: "PortOwner", saved: SavedPorts) -> None:
-        """The owner had ports before swarmd was restarted: they stay published until its first sync."""
-        self._expected[owner] = saved
+    def expect(self, owners: Iterable["PortOwner"], on_late: Callable[[], Awaitable[None]]) -> None:
+        """The owners had ports before swarmd was restarted: they stay published until the first sync of each.
+
+        If one is late, ``on_late`` is to ``restore`` their ports. It may raise ``OSError``.
+        """
+        self._expected, self._on_late = set(owners), on_late
         self._all_synced.clear()
+
+    def restore(self, owner: "PortOwner", ports: Iterable[PublishedPort]) -> None:
+        """Gives an owner that has not synced yet its saved ports; the others no longer wait for it."""
+        if owner in self._expected:
+            self._claim(owner, ports)
 
     async def sync(
         self, owner: "PortOwner", wanted: Iterable[PublishedPort]
@@ -76,9 +83,6 @@ class PortOwners:
         Raises:
             SystemFailureError: the kernel refused.
         """
-        self._expected.pop(owner, None)
-        if not self._expected:
-            self._all_synced.set()
         # Before any await: the first owner to ask gets the port, and the first sync has the ports of all owners.
         faults = self._claim(owner, wanted)
         await self._wait_for_first_syncs()
@@ -127,6 +131,9 @@ class PortOwners:
             else:
                 claimed[key] = port
         owner.table = claimed
+        self._expected.discard(owner)
+        if not self._expected:
+            self._all_synced.set()
         return faults
 
     async def _wait_for_first_syncs(self) -> None:
@@ -139,20 +146,12 @@ class PortOwners:
             syncing.cancel()
             timer.cancel()
         async with self._lock:
-            if not self._all_synced.is_set():
-                await self._claim_saved_ports()
+            if self._on_late is not None and not self._all_synced.is_set():
+                try:
+                    await self._on_late()
+                except OSError as error:
+                    _log.warning("cannot read the saved ports of services: %s", error)
                 self._all_synced.set()
-
-    async def _claim_saved_ports(self) -> None:
-        """Acts for the owners that are late: a manager may be locked, or still be loading its Raft log."""
-        for owner, saved in list(self._expected.items()):
-            try:
-                ports = await saved()
-            except OSError as error:
-                _log.warning("cannot read the saved ports of services: %s", error)
-                continue
-            if owner in self._expected:
-                self._claim(owner, ports)
 
     def _other_holders(self, owner: "PortOwner") -> Callable[[Key], str]:
         """A function that describes the other owner that holds a port, or returns ""."""

@@ -137,13 +137,13 @@ class Lifecycle:
     def resume_dataplane(self, membership: Membership) -> None:
         """Keeps the networks of running containers working until a member starts."""
         worker = self.deps.worker
-        worker.show_data_path(membership.data_path_address)
-        worker.show_addresses(reported(self.history_file.read(), membership, ()))
-        worker.resume_dataplane(membership.node_id)
+        worker.description.show_data_path(membership.data_path_address)
+        worker.description.show_addresses(reported(self.history_file.read(), membership, ()))
+        worker.agent.stand_in.run_dataplane(membership.node_id)
 
     async def start(self, membership: Membership, start: Start) -> Running:
         """Starts a member and waits until it is ready; if this raises, nothing of it runs."""
-        self.deps.worker.show_data_path(membership.data_path_address)
+        self.deps.worker.description.show_data_path(membership.data_path_address)
         own = await self.deps.addresses()
         history = recorded(self.history_file.read(), membership, own)
         member = Member(self.deps, self.paths, membership, history, self.history_file.write)
@@ -188,13 +188,13 @@ class Lifecycle:
 
     async def forget(self) -> None:
         """Removes what a former swarm has left: containers of its tasks, the Raft log, the certificate."""
-        self.deps.worker.show_trust(None)
-        self.deps.worker.show_data_path("")
-        self.deps.worker.show_addresses(NodeAddresses())
+        self.deps.worker.description.show_trust(None)
+        self.deps.worker.description.show_data_path("")
+        self.deps.worker.description.show_addresses(NodeAddresses())
         self.history_file.remove()
-        await self.deps.worker.forget_tasks()
+        await self.deps.worker.agent.forget_tasks()
         await asyncio.to_thread(self.paths.forget)
 
     def describe(self) -> NodeDescription:
         """This node's description: platform, resources, engine."""
-        return self.deps.worker.describe()
+        return self.deps.worker.description.describe()

@@ -148,7 +148,7 @@ class Member:
                 deps.rng,
             )
             self.manager.on_removed = self._on_removed_from_raft
-            self.manager.ask_registry = deps.worker.image_manifest
+            self.manager.ask_registry = deps.worker.images.manifest
             self.manager.restic_cache = deps.data_root / CACHE_DIRECTORY
 
     def is_to_be_promoted(self) -> bool:
@@ -179,7 +179,7 @@ class Member:
         if lost and lost != self.lost_addresses:
             log.warning("this host no longer has an address in use", extra={"address": lost[0]})
         self.lost_addresses = lost
-        self._deps.worker.show_addresses(reported(self.history, self.membership, lost))
+        self._deps.worker.description.show_addresses(reported(self.history, self.membership, lost))
 
     def try_managers(self, addresses: Sequence[str]) -> None:
         """Makes a manager also dial these addresses for members that it cannot reach."""
@@ -188,7 +188,7 @@ class Member:
 
     async def run(self, start: Start) -> None:
         """Runs until cancelled; containers keep running. ``start`` bootstraps, restores or restarts the Raft log."""
-        self._deps.worker.show_trust(self.renewal.trust)
+        self._deps.worker.description.show_trust(self.renewal.trust)
         try:
             if self.manager is None:
                 await self._run_worker()
@@ -234,7 +234,7 @@ class Member:
                     manager.store,
                     node_keys,
                     deps.snapshots,
-                    deps.worker.show_snapshot_fault,
+                    deps.worker.description.show_snapshot_fault,
                     deps.clock,
                 )
             ),
@@ -416,7 +416,7 @@ class Member:
         return await renew_at_managers(request, managers, self.tls)
 
     def _on_certificate_change(self) -> None:
-        self._deps.worker.show_trust(self.renewal.trust)
+        self._deps.worker.description.show_trust(self.renewal.trust)
         self.changed.ring()
 
     def _reconnect(self) -> None:

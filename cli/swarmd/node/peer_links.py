@@ -89,11 +89,11 @@ class PeerLinks:
             )
             yield
             return
-        self._worker.show_image_port(port)
+        self._worker.description.show_image_port(port)
         try:
             yield
         finally:
-            self._worker.show_image_port(0)
+            self._worker.description.show_image_port(0)
             await listener.__aexit__(None, None, None)
 
     def _routes(self) -> list[ClusterRoute]:

@@ -121,7 +121,7 @@ async def _become_removed(lifecycle: Lifecycle, member: Member, reason: str) -> 
         await lifecycle.stop()
         lifecycle.failure = reason
         lifecycle.paths.membership.write(replace(member.membership, removed=reason))
-        await lifecycle.deps.worker.abandon_volumes()
+        await lifecycle.deps.worker.agent.abandon_volumes()
 
 
 async def _become_worker(lifecycle: Lifecycle, member: Member) -> None:

@@ -20,16 +20,15 @@ def tcp(port: int, *backends: str, address: str = "") -> PublishedPort:
     )
 
 
-async def saved() -> list[PublishedPort]:
-    return [tcp(80, "10.0.0.9")]
-
-
 class Node:
     def __init__(self) -> None:
         self.kernel, self.clock = FakePorts(), FakeClock()
         self.owners = PortOwners(self.kernel, self.clock)
         self.tasks: PortOwner = self.owners.owner(lambda _: "a task")
         self.containers: PortOwner = self.owners.owner(lambda key: f"container {key[1]}")
+
+    async def restore(self) -> None:
+        self.owners.restore(self.tasks, [tcp(80, "10.0.0.9")])
 
 
 @pytest.fixture
@@ -81,7 +80,7 @@ async def test_a_port_of_the_hosts_own_processes_is_nobodys(node: Node) -> None:
 
 
 async def test_nothing_is_touched_before_those_who_had_ports_have_spoken(node: Node) -> None:
-    node.owners.expect(node.tasks, saved)
+    node.owners.expect([node.tasks], node.restore)
     async with asyncio.TaskGroup() as group:
         group.create_task(node.containers.sync([tcp(81)]))
         await node.clock.advance(FIRST_SYNC_SECONDS_MAX - 1)
@@ -94,7 +93,7 @@ async def test_nothing_is_touched_before_those_who_had_ports_have_spoken(node: N
 
 async def test_a_port_stays_with_whom_it_had_before_a_restart(node: Node) -> None:
     """Containers speak first; a service that had been refused their port speaks last, and ends the waiting."""
-    node.owners.expect(node.tasks, saved)
+    node.owners.expect([node.tasks], node.restore)
     async with asyncio.TaskGroup() as group:
         held = group.create_task(node.containers.sync([tcp(80, "10.0.0.2")]))
         await settle()
@@ -106,7 +105,7 @@ async def test_a_port_stays_with_whom_it_had_before_a_restart(node: Node) -> Non
 
 
 async def test_a_late_owner_keeps_its_saved_ports_until_its_first_sync(node: Node) -> None:
-    node.owners.expect(node.tasks, saved)
+    node.owners.expect([node.tasks], node.restore)
     async with asyncio.TaskGroup() as group:
         group.create_task(node.containers.sync([tcp(81)]))
         await node.clock.advance(FIRST_SYNC_SECONDS_MAX + 1)

@@ -3,7 +3,7 @@
 import asyncio
 import random
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, replace
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any, cast
@@ -41,10 +41,10 @@ async def addresses() -> Mapping[str, Sequence[str]]:
 class FakeWorker:
     trust: TlsInfo | None = None
     data_path_address: str = ""
-    images: SimpleNamespace = field(
-        default_factory=lambda: SimpleNamespace(requests=SimpleNamespace())
-    )
-    volume_sync: SimpleNamespace = field(default_factory=SimpleNamespace)
+
+    def __post_init__(self) -> None:
+        self.description = self.agent = self.stand_in = self.images = self
+        self.requests = self.volume_sync = SimpleNamespace()
 
     def show_trust(self, trust: TlsInfo | None) -> None:
         self.trust = trust
@@ -55,7 +55,7 @@ class FakeWorker:
     def show_addresses(self, addresses: object) -> None:
         self.addresses = addresses
 
-    def resume_dataplane(self, node_id: str) -> None:
+    def run_dataplane(self, node_id: str) -> None:
         pass
 
     async def abandon_volumes(self) -> None:
@@ -64,7 +64,7 @@ class FakeWorker:
     async def forget_tasks(self) -> None:
         pass
 
-    async def image_manifest(self, name: object, _registry_auth: str) -> tuple[str, bytes]:
+    async def manifest(self, name: object, _registry_auth: str) -> tuple[str, bytes]:
         raise UnavailableError(f"no registry for {name}")
 
     async def run_agent(

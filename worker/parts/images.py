@@ -5,7 +5,6 @@ import random  # noqa: TID251 - only named as a type
 from collections.abc import Awaitable, Callable, Collection, Sequence
 from dataclasses import dataclass
 from functools import cached_property, partial
-from pathlib import Path
 from typing import TYPE_CHECKING
 
 from common.events import EventLog
@@ -18,7 +17,6 @@ from worker.agent.image_requests import ImageRequests
 from worker.agent.tag_reporter import TagReporter
 from worker.api.transfers import Transfers
 from worker.images.collector import CollectorDependencies, ImageCollector, disk_usage
-from worker.images.gc_policy import GcPolicy
 from worker.images.held import HeldContent
 from worker.images.kept import KeptImages
 from worker.images.named_images import NamedImages
@@ -28,11 +26,11 @@ from worker.images.pull import Puller
 from worker.images.pull_policy import ImageSupply
 from worker.images.push import Pusher
 from worker.images.registry.client import LOOKUP_LIMITED_SECONDS_MAX, Registries
-from worker.images.registry.settings import RegistrySettings
 from worker.images.service_use import ServiceUse
 from worker.images.sharing.rate import ShareRate
 from worker.images.sharing.server import BlobServer
 from worker.images.store import Image, ImageStore
+from worker.parts.options import WorkerOptions
 
 if TYPE_CHECKING:
     from worker.images.confined import ImageSources
@@ -54,18 +52,15 @@ class ImageUsers:
 class ImageParts:
     """Creates the parts; ``WorkerNode`` opens and runs them."""
 
-    def __init__(  # noqa: PLR0913 - a composition root
+    def __init__(
         self,
-        root: Path,
+        options: WorkerOptions,
         users: ImageUsers,
-        *,
-        settings: RegistrySettings,
-        gc_policy: GcPolicy,
-        share_rate: int,
         events: EventLog,
         clock: Clock,
         rng: random.Random,
     ) -> None:
+        root, settings = options.data_root / "images", options.registries
         self._users, self._settings, self._clock, self._rng = users, settings, clock, rng
         self.store = store = ImageStore(str(root), clock, events, kept=users.cached_digests)
         self.registries = Registries(settings, clock, rng, stored=store.catalog.stored_manifest)
@@ -77,7 +72,7 @@ class ImageParts:
         held = HeldContent(store, puller.readable, self.kept.keep)
         self.requests = ImageRequests(held, clock, id_source(rng), self._tags)
         """Asks the managers about images, and tells them what is here."""
-        self._share_rate = ShareRate(share_rate, clock)
+        self._share_rate = ShareRate(options.share_rate, clock)
         self.blob_server = BlobServer(puller.readable, self.requests, self._share_rate, clock)
         """Gives layers to other nodes."""
         self.transfers = Transfers(
@@ -92,7 +87,7 @@ class ImageParts:
             clock=clock,
         )
         use = ServiceUse(root / "service-use", clock)
-        self.collector = ImageCollector(store, use, gc_policy, deps)
+        self.collector = ImageCollector(store, use, options.image_gc, deps)
         """Removes images that services no longer need."""
         puller.readable.on_change = self.requests.changed.ring
         store.pruner.find_needed = self._needed

@@ -1,0 +1,160 @@
+"""The parts of a worker in a swarm: runs the agent, and removes its tasks when the node leaves."""
+
+import asyncio
+import logging
+import random  # noqa: TID251 - only named as a type
+from collections.abc import Sequence
+from typing import Never
+
+from common.errors import SwarmdError, SystemFailureError
+from common.system.clock import Clock
+from worker.agent.agent import Agent, AgentDependencies
+from worker.agent.container_config import SERVICE_ID_LABEL
+from worker.agent.interfaces import AssignmentHandler
+from worker.agent.lease import lease_file
+from worker.agent.session import Connect
+from worker.agent.stand_in import StandIn
+from worker.agent.state_file import StateFile
+from worker.images.pull_policy import Swarm
+from worker.images.sharing.interfaces import NodeBlobs
+from worker.kernel.net.established import Established
+from worker.parts.description import Description
+from worker.parts.engine import EngineParts
+from worker.parts.networks import NetworkParts
+
+REMOVALS_AT_A_TIME = 16
+log = logging.getLogger("swarmd.worker")
+
+
+class AgentParts:
+    """Exists in and out of a swarm; at most one agent runs at a time."""
+
+    _agent: Agent | None = None
+
+    def __init__(
+        self,
+        engine: EngineParts,
+        networks: NetworkParts,
+        description: Description,
+        clock: Clock,
+        rng: random.Random,
+    ) -> None:
+        self._engine, self._networks, self._description = engine, networks, description
+        self._containers, self._clock, self._rng = engine.containers, clock, rng
+        self.state_path = engine.options.data_root / "agent" / "assignments"
+        self.stand_in = StandIn(
+            self.state_path,
+            engine.containers.all,
+            networks.cluster,
+            (networks.task_ports, networks.mesh_ports),
+            networks.port_owners,
+            clock,
+        )
+        engine.volumes.has_service = self._has_service
+
+    def is_in_swarm(self) -> bool:
+        """Also while the agent does not run yet: after a restart, or in a locked swarm."""
+        return self._agent is not None or self.state_path.exists()
+
+    def _has_service(self, service_id: str) -> bool:
+        return (self._agent is not None and self._agent.has_service(service_id)) or any(
+            found.config.labels.get(SERVICE_ID_LABEL) == service_id
+            for found in self._containers.all()
+        )
+
+    async def run(
+        self,
+        node_id: str,
+        connect: Connect,
+        blobs: NodeBlobs,
+        handlers: Sequence[AssignmentHandler],
+    ) -> Never:
+        """Runs the agent until cancelled; containers keep running."""
+        images, networks = self._engine.images, self._networks
+        await self.stand_in.stop()
+        networks.cluster.on_reachability = self._description.changed.ring
+        async with networks.cluster.dataplane(node_id) as dataplane:
+            deps = AgentDependencies(
+                containers=self._containers,
+                images=images.supply,
+                ports=networks.task_ports,
+                describe=self._description.describe,
+                description_changed=self._description.changed,
+                state_path=self.state_path,
+                clock=self._clock,
+                rng=self._rng,
+                dataplane=dataplane,
+                attachments=networks.attachments,
+                image_requests=images.requests,
+                connections=Established(self._clock),
+                handlers=handlers,
+            )
+            images.requests.expect_session()
+            self._agent = agent = Agent(node_id, connect, deps)
+            images.supply.swarm = Swarm(managers=images.requests, nodes=blobs)
+            try:
+                async with asyncio.TaskGroup() as group:
+                    group.create_task(images.kept.run())
+                    group.create_task(images.collector.run())
+                    for handler in handlers:
+                        group.create_task(handler.run())
+                    await agent.run()
+            finally:
+                images.supply.swarm = self._agent = None
+        raise AssertionError("unreachable: the agent runs until cancelled")
+
+    async def abandon_volumes(self) -> None:
+        """Marks the volumes of services as stale: the swarm has removed this node. No agent may run.
+
+        Raises:
+            SystemFailureError: the disk failed.
+        """
+        await self._engine.volumes.membership.leave(is_removed=True)
+
+    async def forget_tasks(self) -> None:
+        """Removes the containers of all tasks, and the agent's state. No agent may run.
+
+        Raises:
+            SystemFailureError: some could not be removed; all others are gone, and nothing is remembered.
+        """
+        await self.stand_in.stop()
+        await self._networks.task_ports.sync([])
+        await self._networks.mesh.clear()
+        removals = asyncio.Semaphore(REMOVALS_AT_A_TIME)
+        failures: list[str] = []
+
+        async def remove(container_id: str) -> None:
+            async with removals:
+                try:
+                    await self._containers.remove(container_id)
+                except (SwarmdError, OSError) as error:
+                    failures.append(f"{container_id[:12]}: {error}")
+
+        async with asyncio.TaskGroup() as group:
+            for found in self._containers.all():
+                if found.config.task_id:
+                    group.create_task(remove(found.id))
+        await self._disconnect_from_cluster_networks()
+        self._networks.names.forget_records()
+        await self._networks.cluster.forget_cluster()
+        StateFile(self.state_path).clear()
+        lease_file(self.state_path).unlink(missing_ok=True)
+        await self._engine.volumes.membership.leave(is_removed=False)
+        if failures:
+            raise SystemFailureError(f"cannot remove {len(failures)} containers: {failures[0]}")
+
+    async def _disconnect_from_cluster_networks(self) -> None:
+        """Disconnects running containers from the swarm's networks, as Docker does, so that they can restart."""
+        attached = [
+            (found.id, attachment.network)
+            for found in self._containers.all()
+            if found.has_process and not found.config.task_id
+            for attachment in found.attachments
+            if attachment.task_id
+        ]
+        for container_id, network in attached:
+            try:
+                await self._containers.disconnect(container_id, network)
+            except SwarmdError as error:
+                where = {"container": container_id, "network": network, "reason": error}
+                log.warning("cannot disconnect a container from a swarm network", extra=where)

@@ -1,0 +1,135 @@
+"""What a worker offers to the API: its own routes, and the engine that the swarm's routes use."""
+
+import asyncio
+from collections.abc import AsyncIterator
+from dataclasses import replace
+from functools import cached_property
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from aiohttp import web
+
+from common.engine_api.facts import EngineFacts
+from common.engine_api.network_report import NetworkReport
+from common.events import EventLog
+from common.system.clock import Clock
+from worker.api import NodeParts, routes
+from worker.api.interfaces import ApiDependencies
+from worker.api.networks import OwnNetworks, report_route
+from worker.containers.record import ContainerState
+from worker.facts import machine_facts
+from worker.parts.description import Description
+from worker.parts.engine import EngineParts
+from worker.parts.networks import NetworkParts
+
+if TYPE_CHECKING:
+    from common.access.rulings import Rulings
+    from common.metrics.reports import NodeMonitor
+
+
+class WorkerApi:
+    """Implements ``manager.api.interfaces.LocalEngine``."""
+
+    def __init__(
+        self,
+        engine: EngineParts,
+        networks: NetworkParts,
+        description: Description,
+        events: EventLog,
+        clock: Clock,
+    ) -> None:
+        self._engine, self._networks, self._description = engine, networks, description
+        self._images, self._events, self._clock = engine.images, events, clock
+        deps = ApiDependencies(clock=clock, events=events, new_id=engine.new_id)
+        self.own_networks = OwnNetworks(networks.local, engine.containers, deps)
+        """The networks of this node alone."""
+        self.find_container = engine.containers.find
+        self.cluster_networks = networks.cluster.known
+        self.resolve_image = engine.images.named.resolve_image
+        self.image_manifest = engine.images.manifest
+
+    def routes(self) -> list[web.RouteDef]:
+        """The routes of the Engine API that concern this node alone."""
+        return [
+            *routes(self._parts(), self._clock, self._events, self._images.transfers),
+            report_route(self.network_report),
+        ]
+
+    def rulings(self) -> "Rulings":
+        """Which roles may call each of ``routes``. Only credentials need these modules."""
+        from worker.api.rulings import rulings  # noqa: PLC0415
+
+        images = self._images
+        return rulings(
+            self._parts(), images.sources(), images.address_filter, self._clock, self._events
+        )
+
+    def _parts(self) -> NodeParts:
+        engine = self._engine
+        return NodeParts(
+            images=engine.images.store,
+            engine=engine.containers,
+            network=self._networks.local,
+            volumes=engine.volumes,
+            builder=engine.builder,
+            build_contexts=engine.builder.kept_contexts,
+        )
+
+    @cached_property
+    def monitor(self) -> "NodeMonitor":
+        """Reports this node's metrics and resource usage."""
+        from worker.metrics.monitor import Monitor  # noqa: PLC0415 - only when they are read
+
+        return Monitor(self._engine.sampler, self._engine.activity, self.facts, self._clock)
+
+    async def network_report(self) -> NetworkReport:
+        """The managers' records of networks, and the differences from this node's state."""
+        report = await self._networks.cluster.report()
+        faults = [("", fault) for fault in await self._networks.local.check_firewalls()]
+        return replace(report, differences=[*report.differences, *faults])
+
+    async def facts(self) -> EngineFacts:
+        """The data of ``GET /info`` that concerns this node."""
+        engine, options = self._engine, self._engine.options
+        states = [found.state for found in engine.containers.all()]
+        running, paused = (
+            states.count(state) for state in (ContainerState.RUNNING, ContainerState.PAUSED)
+        )
+        machine = machine_facts(
+            self._description.describe(),
+            engine_id=engine.engine_id,
+            data_root=options.data_root,
+            is_remapped=options.remap is not None,
+            runtimes=engine.runtimes,
+        )
+        return replace(
+            machine,
+            driver_status=self._images.traffic(),
+            images=len(self._images.store.catalog.all()),
+            containers_running=running,
+            containers_paused=paused,
+            containers_stopped=len(states) - running - paused,
+            n_fd=_open_files(),
+            cdi_directories=engine.cdi.directories,
+            cdi_devices=tuple(sorted((await asyncio.to_thread(engine.cdi.registry)).found)),
+            warnings=machine.warnings
+            + tuple(
+                f"WARNING: {fault}"
+                for fault in (
+                    self._description.disk.fault,
+                    *self._networks.local.firewall_faults,
+                    *self._images.faults(),
+                )
+                if fault
+            ),
+            registry_mirrors=options.registries.mirrors,
+            insecure_registries=options.registries.insecure_registries,
+        )
+
+    async def load_images(self, archive: AsyncIterator[bytes]) -> None:
+        """Loads the images of an archive."""
+        await self._images.store.load(archive)
+
+
+def _open_files() -> int:
+    return sum(1 for _ in Path("/proc/self/fd").iterdir())

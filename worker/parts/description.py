@@ -1,0 +1,103 @@
+"""The node description that the agent sends to the managers, and what other parts contribute to it."""
+
+import asyncio
+from collections.abc import Mapping, Sequence
+from dataclasses import replace
+
+from common.aio.doorbell import Doorbell
+from common.model.node import NodeAddresses, NodeDescription, TlsInfo
+from common.model.resources import GenericResource
+from common.system.clock import Clock
+from worker.agent.disk import Disk
+from worker.facts import describe
+from worker.kernel.net import netlink
+from worker.network.bridge import is_ours
+from worker.parts.networks import NetworkParts
+from worker.parts.options import WorkerOptions
+
+
+class Description:
+    """Rings ``changed`` whenever the description may have changed."""
+
+    _image_port = 0
+    _data_path_address = _snapshot_fault = _audit_fault = ""
+    _trust: TlsInfo | None = None
+    _node_addresses = NodeAddresses()
+
+    def __init__(self, options: WorkerOptions, networks: NetworkParts, clock: Clock) -> None:
+        self._version, self._networks = options.version, networks
+        self._labels, self._generic_resources = options.labels, options.generic_resources
+        self.changed = Doorbell(clock)
+        self.disk = Disk(options.data_root, clock, self.changed.ring)
+
+    def describe(self) -> NodeDescription:
+        """The description of this node for the managers."""
+        machine = describe(self._version, self._labels, self._generic_resources)
+        return replace(
+            machine,
+            tls_info=self._trust,
+            data_path_address=self._data_path_address,
+            addresses=self._node_addresses,
+            overlay=self._networks.cluster.reachability,
+            wireguard_key=self._networks.encryption.public_keys,
+            disk_fault=self.disk.fault,
+            image_port=self._image_port,
+            snapshot_fault=self._snapshot_fault,
+            audit_fault=self._audit_fault,
+        )
+
+    def redescribe(
+        self, labels: Mapping[str, str], generic_resources: Sequence[GenericResource]
+    ) -> None:
+        """Changes the node's labels and generic resources, and reports them to the managers."""
+        self._labels, self._generic_resources = labels, generic_resources
+        self.changed.ring()
+
+    def show_data_path(self, address: str) -> None:
+        """Sets the address to which other nodes send overlay packets; "": the agent's source address."""
+        self._data_path_address = address
+        self.changed.ring()
+
+    def show_addresses(self, addresses: NodeAddresses) -> None:
+        """Reports the state of this node's addresses to the managers. Call it after ``show_data_path``."""
+        own = self._data_path_address if addresses.owns_data_path else ""
+        self._networks.cluster.overlays.own_address = own
+        if addresses != self._node_addresses:
+            self._node_addresses = addresses
+            self.changed.ring()
+
+    def show_image_port(self, port: int) -> None:
+        """Sets the port at which other nodes get layers from here; 0: only through the managers."""
+        self._image_port = port
+        self.changed.ring()
+
+    def show_snapshot_fault(self, fault: str) -> None:
+        """Reports why this manager's last local snapshot failed; "" if it did not."""
+        if fault != self._snapshot_fault:
+            self._snapshot_fault = fault
+            self.changed.ring()
+
+    def show_audit_fault(self, fault: str) -> None:
+        """Reports why this node's audit log cannot be written; "" if it can."""
+        if fault != self._audit_fault:
+            self._audit_fault = fault
+            self.changed.ring()
+
+    def show_trust(self, trust: TlsInfo | None) -> None:
+        """Sets the node's trusted roots and certificate issuer, and reports them to the managers."""
+        self._trust = trust
+        self.changed.ring()
+
+
+async def host_addresses() -> Mapping[str, Sequence[str]]:
+    """The addresses of this machine by interface, without loopback and swarmd's own bridges."""
+    return await asyncio.to_thread(_addresses)
+
+
+def _addresses() -> Mapping[str, Sequence[str]]:
+    names = {link.index: link.name for link in netlink.interfaces() if not is_ours(link)}
+    found: dict[str, list[str]] = {}
+    for item in (*netlink.addresses(), *netlink.stable_ipv6_addresses()):
+        if not item.address.ip.is_loopback and item.interface in names:
+            found.setdefault(names[item.interface], []).append(str(item.address.ip))
+    return found

@@ -1,0 +1,97 @@
+"""The parts of a worker that connect containers: networks, DNS, published ports and the routing mesh."""
+
+import random  # noqa: TID251 - only named as a type
+from collections.abc import Callable, Sequence
+
+from common.events import EventLog
+from common.ids import id_source
+from common.system.clock import Clock
+from worker.agent.network_attachments import NetworkAttachments
+from worker.balancer.port_owners import PortOwners
+from worker.balancer.published_ports import PublishedPorts
+from worker.balancer.routing_mesh import RoutingMesh
+from worker.balancer.userland_proxy.client import UserlandProxy
+from worker.containers.record import Container
+from worker.dataplane.cluster_networks import ClusterNetworks
+from worker.dataplane.dns_standby import DnsStandby
+from worker.dataplane.dns_sync import DnsHook, DnsSync
+from worker.dataplane.network_events import NetworkEvents
+from worker.dataplane.return_path import ReturnPathHook
+from worker.dns.name_servers import NameServers
+from worker.kernel.nft.nftables import Netfilter
+from worker.network.encryption.encryption import Encryption
+from worker.network.ipam import DEFAULT_POOLS
+from worker.network.node_network import NodeNetwork
+from worker.network.options import NetworkOptions
+from worker.parts.options import WorkerOptions
+
+
+class NetworkParts:
+    """Creates the parts; ``WorkerNode`` opens them."""
+
+    def __init__(
+        self,
+        options: WorkerOptions,
+        netfilter: Netfilter,
+        container: Callable[[str], Container | None],
+        events: EventLog,
+        clock: Clock,
+        rng: random.Random,
+    ) -> None:
+        self._container = container
+        self.local = NodeNetwork(
+            NetworkOptions(
+                data_root=options.data_root,
+                exec_root=options.exec_root,
+                bridge=options.bridge,
+                routes_for_others=options.routes_for_others,
+                changes_firewalls=options.changes_firewalls,
+                pools=options.pools or DEFAULT_POOLS,
+            ),
+            netfilter,
+            clock,
+        )
+        proxy = UserlandProxy(options.exec_root, clock)
+        self.names = NameServers(rng, standby=DnsStandby(proxy))
+        self.encryption = Encryption(options.data_root, options.exec_root, clock)
+        self.published = PublishedPorts(netfilter, proxy, clock, self._renew_rules)
+        self.port_owners = PortOwners(self.published, clock)
+        self.task_ports = self.port_owners.owner(lambda _: "a task of this node")
+        self.mesh_ports = self.port_owners.owner(lambda _: "a service of the swarm")
+        self.mesh = RoutingMesh(self.mesh_ports.sync, self.published.is_complete)
+        self.cluster = ClusterNetworks(
+            options.exec_root,
+            netfilter,
+            clock,
+            self.encryption,
+            self.local,
+            {"names": DnsSync(self.names), "mesh": self.mesh},
+        )
+        self.local.add(self.cluster.driver)
+        self.events = NetworkEvents(events, self.local.get)
+        for hook in (
+            DnsHook(self.names, self._nameservers_of),
+            ReturnPathHook(self.mesh.is_ingress),
+            self.events,
+        ):
+            self.local.add_hook(hook)
+        self.attachments = NetworkAttachments(clock, id_source(rng))
+        """Attaches containers of ``docker run`` to networks of the cluster."""
+        self.local.ask(self.attachments)
+
+    async def teardown(self) -> None:
+        """Removes everything from the host: bridge, nftables table, sysctls and userland proxy."""
+        await self.published.teardown()
+        await self.cluster.teardown()
+        await self.local.teardown()
+
+    def _nameservers_of(self, container_id: str) -> Sequence[str]:
+        """The ``--dns`` servers of a container."""
+        container = self._container(container_id)
+        dns = container.config.spec.dns_config if container else None
+        return dns.nameservers if dns else ()
+
+    async def _renew_rules(self) -> None:
+        """Restores the networks' rules after another program has deleted our table."""
+        await self.local.renew()
+        await self.cluster.renew()
