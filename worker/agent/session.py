@@ -204,7 +204,7 @@ class _Session:
         self, keeper: SessionLoop, deps: SessionDependencies, user: SessionHandler, channel: Channel
     ) -> None:
         self._keeper, self._deps, self._user, self._channel = keeper, deps, user, channel
-        self._handlers = {kind: one for one in deps.handlers for kind in one.messages}
+        self._handlers = {message: one for one in deps.handlers for message in one.messages}
         self.is_open = False
         self._protocol = 1
         self._last_message_at = deps.clock.monotonic()
