@@ -114,18 +114,21 @@ def test_a_locked_manager_keeps_serving_ports_and_names(three: Cluster) -> None:
     host.create_hello(*NOT_PULLED, "--network=app", "--publish=published=8081,target=80,mode=host")
     task = host.running("hello")[0]["Status"]["ContainerStatus"]["ContainerID"]
     page, key = host.page(), key_of(host)
-    restarted(three, "m3")
+    with host.load(8080, connections=1) as mesh, host.load(8081, connections=1) as host_port:
+        restarted(three, "m3")
 
-    # This waits for the agent, gives up, and rewrites all rules.
-    host.ctl("run", "--detach", "--publish", "8082:80", "hello:1")
+        # This waits for the agent's stand-in, and rewrites all rules.
+        host.ctl("run", "--detach", "--publish", "8082:80", "hello:1")
 
-    assert state(host) == "locked"
-    assert (host.page(8080), host.page(8081)) == (page, page)
-    wait_for("the container to answer", lambda: host.page(8082, check=False))
-    # The first query for this name, so no answer is cached.
-    assert host.ctl("exec", task, "wget", "-qO-", "http://hello/").stdout.strip() == page
-    unlock_with(host, key)
-    assert (host.page(8080), host.page(8081)) == (page, page)
+        assert state(host) == "locked"
+        assert (host.page(8080), host.page(8081)) == (page, page)
+        wait_for("the container to answer", lambda: host.page(8082, check=False))
+        # The first query for this name, so no answer is cached.
+        assert host.ctl("exec", task, "wget", "-qO-", "http://hello/").stdout.strip() == page
+        unlock_with(host, key)
+        host.wait_networks()
+        assert (host.page(8080), host.page(8081)) == (page, page)
+    assert mesh.failures == host_port.failures == []
 
 
 def rotated_without_m3(three: Cluster, old: str) -> str:
