@@ -25,11 +25,9 @@ from manager.api.manager_access import manager_of
 from manager.api.parse.raw import body_object
 from manager.api.render.restores import render_restore
 from manager.api.version_check import update_in_sequence
-from manager.data.backups.catalog import unknown_backups
+from manager.data.backups.catalog import later_backups
 from manager.data.backups.records import LATEST, find_backup
-from manager.data.backups.schedule import require_config
 from manager.data.restores import requests
-from manager.data.restores.queries import is_restoring
 from manager.store.changes import Change, Create, Update
 from manager.store.state import State
 from manager.store.store import MAX_CHANGES_PER_ENTRY
@@ -104,7 +102,9 @@ class Restores:
         password, environment = _credentials(store.state)
         key_of = partial(volume_key, await asyncio.to_thread(derive_root_key, password))
         started = requests.Started(restore_id="")
-        await self._find_later_backups(store, body.backup or LATEST)
+        open_storage = manager_of(self._node).open_storage
+        async for found in later_backups(store.state, body.backup or LATEST, open_storage):
+            await store.propose([Create(object=found)])
 
         def decide() -> Sequence[Change]:
             nonlocal started
@@ -125,21 +125,6 @@ class Restores:
         return json_response(
             {**shown, "Warnings": started.warnings}, status=201 if started.changes else 200
         )
-
-    async def _find_later_backups(self, store: ClientStore, reference: str) -> None:
-        """A state that was rolled back lacks the records of later backups, so ``latest`` would be an old one."""
-        state = store.state
-        is_known = any(key.startswith(reference) for key in state.backups)
-        if is_known or is_restoring(state) or state.backup.active() is not None:
-            return
-        config = require_config(state)
-        repository = (await manager_of(self._node).open_storage(state, config.spec)).repository()
-        known, snapshots = [*state.backups.values()], await repository.snapshots()
-        for one in await unknown_backups(
-            state, known, repository, snapshots, config.spec.repository
-        ):
-            if one.id not in state.backups and state.backup.config() == config:
-                await store.propose([Create(object=one)])
 
     async def cancel(self, request: web.Request) -> web.Response:
         """``DELETE /swarmd/restores/{id}``."""

@@ -1,7 +1,7 @@
 """Compares the records in the store with the manifests in the repository, which are authoritative."""
 
 import asyncio
-from collections.abc import Awaitable, Callable, Iterable, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequence
 from dataclasses import replace
 from typing import Final, TypeVar
 
@@ -11,8 +11,10 @@ from common.model.backup import Backup, BackupOutcome
 from common.restic.client import Snapshot
 from common.restic.manifest import MANIFEST_FILE, MANIFEST_TAG, parse_manifest
 from common.restic.storage import public_location
-from manager.data.backups.interfaces import Repository
+from manager.data.backups.interfaces import OpenStorage, Repository
 from manager.data.backups.records import record_of
+from manager.data.backups.schedule import require_config
+from manager.data.restores.queries import is_restoring
 from manager.store.changes import Change, Create, Update
 from manager.store.state import State
 
@@ -61,6 +63,24 @@ async def unknown_backups(
 
     unknown = (one for one in snapshots if MANIFEST_TAG in one.tags and one.id not in known)
     return [*{backup.id: backup for backup in await for_each(unknown, read)}.values()]
+
+
+async def later_backups(
+    state: State, reference: str, open_storage: OpenStorage
+) -> AsyncIterator[Backup]:
+    """The records to create before ``reference`` is looked up; raises as ``unknown_backups``.
+
+    A state that was rolled back lacks the records of later backups, so ``latest`` would be an old one.
+    """
+    is_known = any(key.startswith(reference) for key in state.backups)
+    if is_known or is_restoring(state) or state.backup.active() is not None:
+        return
+    config = require_config(state)
+    repository = (await open_storage(state, config.spec)).repository()
+    known, snapshots = [*state.backups.values()], await repository.snapshots()
+    for one in await unknown_backups(state, known, repository, snapshots, config.spec.repository):
+        if one.id not in state.backups and state.backup.config() == config:
+            yield one
 
 
 def reconciled(
