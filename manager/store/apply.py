@@ -8,24 +8,17 @@ from collections.abc import Callable, Iterable, Mapping
 from typing import Any, Final, Generic, TypeVar
 
 from common.errors import ConflictError, InvalidInputError, NotFoundError, StaleVersionError
-from common.model.access import Credential, TrustRule
-from common.model.backup import CONFIG_ID, Backup, BackupConfig, BackupPart
-from common.model.cluster import Cluster
+from common.model.backup import CONFIG_ID, BackupConfig
 from common.model.config import Config
 from common.model.copy import changed
-from common.model.image_tag import ImageTag
 from common.model.meta import Stored
 from common.model.network import Network
 from common.model.node import Node, node_name
-from common.model.restore import Restore, VolumeRestore
 from common.model.secret import Secret
 from common.model.service import Revision, Service
-from common.model.stack import Release, Stack
 from common.model.task import Task, TaskState, TaskStatus
 from common.model.volume import Staleness, StaleReason, VolumeCopy, VolumeMove, copy_id
-from common.model.webhook import Webhook
 from manager.store.changes import (
-    KINDS,
     AllocateTask,
     AssignTask,
     ClaimVolume,
@@ -35,11 +28,11 @@ from manager.store.changes import (
     ExplainTask,
     ObserveTask,
     SetDesiredState,
-    StoredObject,
     Update,
 )
 from manager.store.indexes import configs_of, networks_of, secrets_of
-from manager.store.state import State
+from manager.store.kinds import KIND_OF, KINDS, StoredObject
+from manager.store.state import Named, State
 from manager.store.watch import Changed
 
 PENDING_MESSAGE = "pending task scheduling"
@@ -47,7 +40,8 @@ ASSIGNED_MESSAGE = "scheduler assigned task to node"
 PREASSIGNED_MESSAGE = "scheduler confirmed task can run on preassigned node"
 
 S = TypeVar("S", bound=Stored)
-Named = Service | Secret | Config | Network
+_REPORT_ORDER: Final = tuple(dict.fromkeys((Task, Node, Service, *KIND_OF)))
+"""The order of the kinds in the effects of an entry, and so in watches and events."""
 
 
 def effects(state: State, entry: Entry, index: int) -> tuple[Changed, ...]:
@@ -80,31 +74,6 @@ class _Table(Generic[S]):
         return self.stored.get(object_id)
 
 
-_TABLE_NAMES: Final[Mapping[type, str]] = {
-    Task: "tasks",
-    Node: "nodes",
-    Service: "services",
-    Cluster: "clusters",
-    Secret: "secrets",
-    Config: "configs",
-    Network: "networks",
-    VolumeCopy: "copies",
-    VolumeMove: "moves",
-    Stack: "stacks",
-    Release: "releases",
-    ImageTag: "image_tags",
-    Credential: "credentials",
-    TrustRule: "trust_rules",
-    Webhook: "webhooks",
-    BackupConfig: "backup_configs",
-    Backup: "backups",
-    BackupPart: "backup_parts",
-    Restore: "restores",
-    VolumeRestore: "volume_restores",
-}
-"""The attributes of ``State``, in the order in which an entry reports its changes."""
-
-
 class _Tables(dict[type, _Table[Any]]):
     """The tables that an entry has used: most use only one."""
 
@@ -114,7 +83,7 @@ class _Tables(dict[type, _Table[Any]]):
         self._state = state
 
     def __missing__(self, kind: type) -> _Table[Any]:
-        table = self[kind] = _Table(getattr(self._state, _TABLE_NAMES[kind]))
+        table = self[kind] = _Table(self._state.table(kind))
         return table
 
 
@@ -158,13 +127,7 @@ class _Draft:
         key = (kind, name.casefold())
         if key in self._names:
             return self._names[key]
-        holding: Mapping[type[Named], Callable[[str], Named | None]] = {
-            Service: self.state.service_holding_name,
-            Secret: self.state.secret_holding_name,
-            Config: self.state.config_holding_name,
-            Network: self.state.network_holding_name,
-        }
-        holder = holding[kind](name)
+        holder = self.state.name_holder(kind, name)
         return holder.id if holder else None
 
     def rename(self, item: Named, old: str | None, new: str | None) -> None:
@@ -200,7 +163,7 @@ class _Draft:
 
     def changed(self) -> tuple[Changed, ...]:
         found = []
-        for table in filter(None, map(self._tables.get, _TABLE_NAMES)):
+        for table in filter(None, map(self._tables.get, _REPORT_ORDER)):
             old_of = table.stored.get
             for object_id, new in table.written.items():
                 old = old_of(object_id)
@@ -273,7 +236,7 @@ def _delete(draft: _Draft, change: Delete) -> None:
     kind = KINDS.get(change.table)
     if kind is None:
         raise NotFoundError(f"there is no table {change.table}")
-    old = _stored(draft, kind, change.id, change.basis)
+    old = _stored(draft, kind.model, change.id, change.basis)
     if isinstance(old, (Secret, Config)):
         _refuse_in_use(draft, old)
     if isinstance(old, Network):

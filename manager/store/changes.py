@@ -5,73 +5,16 @@ has changed since, the whole entry is refused (``StaleVersionError``) and the de
 the hot path contain only the fields that their writer owns.
 """
 
-from collections.abc import Mapping
 from dataclasses import dataclass
+from typing import get_args
 
 from common.encoding.codec import tagged
-from common.model.access import Credential, TrustRule
-from common.model.backup import Backup, BackupConfig, BackupPart
-from common.model.cluster import Cluster
-from common.model.config import Config
 from common.model.endpoint import PortConfig
 from common.model.fields import Timestamp
-from common.model.image_tag import ImageTag
-from common.model.network import Network
-from common.model.node import Node
 from common.model.resources import GenericResource
-from common.model.restore import Restore, VolumeRestore
-from common.model.secret import Secret
-from common.model.service import Service
-from common.model.stack import Release, Stack
-from common.model.task import NetworkAttachment, Task, TaskState, TaskStatus
-from common.model.volume import VolumeCopy, VolumeMove, VolumeUser
-from common.model.webhook import Webhook
-
-StoredObject = (
-    Cluster
-    | Node
-    | Service
-    | Task
-    | Secret
-    | Config
-    | Network
-    | VolumeCopy
-    | VolumeMove
-    | Stack
-    | Release
-    | ImageTag
-    | Credential
-    | TrustRule
-    | Webhook
-    | BackupConfig
-    | Backup
-    | BackupPart
-    | Restore
-    | VolumeRestore
-)
-KINDS: Mapping[str, type[StoredObject]] = {
-    "cluster": Cluster,
-    "node": Node,
-    "service": Service,
-    "task": Task,
-    "secret": Secret,
-    "config": Config,
-    "network": Network,
-    "volume": VolumeCopy,
-    "volume_move": VolumeMove,
-    "stack": Stack,
-    "release": Release,
-    "image_tag": ImageTag,
-    "credential": Credential,
-    "trust_rule": TrustRule,
-    "webhook": Webhook,
-    "backup_config": BackupConfig,
-    "backup": Backup,
-    "backup_part": BackupPart,
-    "restore": Restore,
-    "volume_restore": VolumeRestore,
-}
-"""The class of the objects in each table."""
+from common.model.task import NetworkAttachment, TaskState, TaskStatus
+from common.model.volume import VolumeUser
+from manager.store.kinds import StoredObject
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -104,7 +47,7 @@ class Delete:
     """
 
     table: str
-    """A key of ``KINDS``."""
+    """A key of ``kinds.KINDS``."""
     id: str
     basis: int = 0
 
@@ -210,9 +153,4 @@ class Entry:
     """Its index becomes the number of a new leader epoch; entries of the former epoch are refused from here on."""
 
 
-tagged(Cluster, Node, Service, Task, Secret, Config, Network)
-tagged(Create, Update, Delete, AllocateTask, AssignTask, ExplainTask, SetDesiredState, ObserveTask)
-tagged(VolumeCopy, VolumeMove, ClaimVolume)
-tagged(Stack, Release, ImageTag)
-tagged(Credential, TrustRule, Webhook)
-tagged(BackupConfig, Backup, BackupPart, Restore, VolumeRestore)
+tagged(*get_args(Change))

@@ -1,19 +1,20 @@
 """A read-only view of the state without some of its objects."""
 
 from collections.abc import Callable, Iterator, Mapping
-from typing import Any
+from typing import Any, TypeVar, cast
 
 from typing_extensions import override
 
 from common.model.cluster import Cluster
+from common.model.meta import Stored
 from common.model.service import Service
-from manager.store.backup_tables import BackupTables
-from manager.store.changes import StoredObject
 from manager.store.indexes import AttachmentTasks, Names, ObjectsByKey, ObjectsByKeys
+from manager.store.kinds import StoredObject
+from manager.store.queries import RestoreQueries
 from manager.store.state import State
 from manager.store.taken import Taken, in_use
-from manager.store.volume_tables import VolumeTables
 
+S = TypeVar("S", bound=Stored)
 Shows = Callable[[StoredObject], bool]
 
 
@@ -27,9 +28,17 @@ class FilteredState(State):
         """The queries of ``State`` run over filtered tables and indexes."""
         if name == "subnets":  # it has the names of their networks
             return Taken(used for network in self.networks.values() for used in in_use(network))
-        if name == "backup":  # no credential with a filter may see backups
-            return BackupTables({}, {})
         return _filtered(getattr(self._actual, name), self._shows)
+
+    @override
+    def table(self, model: type[S]) -> Mapping[str, S]:
+        return cast("Mapping[str, S]", _filtered(self._actual.table(model), self._shows))
+
+    @property
+    @override
+    def restore(self) -> RestoreQueries:
+        """Not filtered: a restore holds a volume against every caller."""
+        return self._actual.restore
 
     @override
     def cluster(self) -> Cluster | None:
@@ -41,22 +50,13 @@ class FilteredState(State):
         return filter(self._shows, self._actual.services_with_id_prefix(prefix))
 
 
-class _FilteredVolumes(VolumeTables):
-    def __init__(self, actual: VolumeTables, shows: Shows) -> None:
-        self._actual, self._shows = actual, shows
-        self._claims = actual._claims  # noqa: SLF001 - ids, which are looked up in a filtered table
-
-    def __getattr__(self, name: str) -> Any:  # noqa: ANN401 - a table or an index of ``VolumeTables``
-        return _filtered(getattr(self._actual, name), self._shows)
-
-
 def _filtered(part: object, shows: Shows) -> object:
     """Other parts hold only ids or names, which are looked up in filtered tables."""
     if isinstance(part, dict):
         return _Table(part, shows)
     if isinstance(part, ObjectsByKey | ObjectsByKeys | AttachmentTasks | Names):
         return _Index(part, shows)
-    return _FilteredVolumes(part, shows) if isinstance(part, VolumeTables) else part
+    return part
 
 
 class _Table(Mapping[str, StoredObject]):

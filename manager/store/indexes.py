@@ -7,15 +7,19 @@ from operator import attrgetter
 from types import MappingProxyType
 from typing import Generic, TypeVar
 
+from common.model.backup import BackupPart
 from common.model.config import Config
 from common.model.endpoint import Protocol, PublishMode
 from common.model.meta import Stored
 from common.model.network import Network
+from common.model.restore import VolumeRestore
 from common.model.secret import Secret
 from common.model.service import Service
 from common.model.task import Task
+from common.model.volume import VolumeCopy, VolumeUser
 from common.network.host_ports import ports_at_of
 from common.services.depends_on import known_dependencies
+from common.system.untracked import untrack
 
 Key = TypeVar("Key")
 S = TypeVar("S", bound=Stored)
@@ -23,6 +27,8 @@ Named = TypeVar("Named", Service, Secret, Config, Network)
 _NOTHING: Mapping[str, object] = MappingProxyType({})
 PortKey = tuple[Protocol, int]
 _FIRST_WORD = re.compile(r"(?:(?:index\.)?docker\.io/)?(?:library/)?([a-z0-9]+)[-_.][^/]*")
+TRACKED_TASKS_MAX = 10_000
+"""Further tasks are hidden from the garbage collector."""
 
 
 class ObjectsByKey(Generic[S]):
@@ -155,9 +161,10 @@ class ObjectsByKeys(Generic[Key, S]):
 
 
 class Prefixes:
-    """Sorted texts, found by how they begin."""
+    """A text of each service, sorted, and found by how it begins."""
 
-    def __init__(self) -> None:
+    def __init__(self, text_of: Callable[[Service], str]) -> None:
+        self._text_of = text_of
         self._texts: list[str] = []
 
     def starting_with(self, prefix: str) -> Iterator[str]:
@@ -167,14 +174,14 @@ class Prefixes:
                 break
             yield self._texts[place]
 
-    def note(self, old: str | None, new: str | None) -> None:
-        """Takes in a text that came, changed or went."""
-        if old == new:
+    def note(self, old: Service | None, new: Service | None) -> None:
+        """Takes in a created, changed or deleted service."""
+        if old and new and self._text_of(old) == self._text_of(new):
             return
-        if old is not None:
-            del self._texts[bisect.bisect_left(self._texts, old)]
-        if new is not None:
-            bisect.insort(self._texts, new)
+        if old:
+            del self._texts[bisect.bisect_left(self._texts, self._text_of(old))]
+        if new:
+            bisect.insort(self._texts, self._text_of(new))
 
 
 class ServicesByTask(Generic[Key]):
@@ -223,6 +230,52 @@ class ServicesByTask(Generic[Key]):
             del counts[service_id]
         if not counts:
             del self._counts[key]
+
+
+class UntrackedTasks:
+    """Hides the tasks of a large table from the garbage collector."""
+
+    def __init__(self, tasks: Mapping[str, Task]) -> None:
+        self._tasks = tasks
+
+    def note(self, _old: Task | None, new: Task | None) -> None:
+        """Takes in a created, changed or deleted task."""
+        if new is not None and len(self._tasks) > TRACKED_TASKS_MAX:
+            status = new.status
+            untrack((new, status, status.container_status, new.networks, *new.networks))
+
+
+class IngressNetwork:
+    """The id of the oldest ingress network; "" if there is none."""
+
+    def __init__(self, networks: Mapping[str, Network]) -> None:
+        self._networks = networks
+        self.id = ""
+
+    def note(self, old: Network | None, new: Network | None) -> None:
+        """Takes in a created, changed or deleted network."""
+        if new is not None and new.spec.ingress and self.id not in self._networks:
+            self.id = new.id
+        elif new is None and old is not None and old.id == self.id:
+            self.id = next((one.id for one in self._networks.values() if one.spec.ingress), "")
+
+
+class Claims:
+    """The ids of volume copies by the volume's name and the slot that has claimed them."""
+
+    def __init__(self) -> None:
+        self.copy_ids: dict[tuple[str, VolumeUser], str] = {}
+
+    def note(self, old: VolumeCopy | None, new: VolumeCopy | None) -> None:
+        """Takes in a created, changed or deleted copy."""
+        if old and new and old.users is new.users:
+            return
+        if old:
+            for user in old.users:
+                if self.copy_ids.get((old.name, user)) == old.id:  # else another copy has it now
+                    del self.copy_ids[old.name, user]
+        if new:
+            self.copy_ids.update({(new.name, user): new.id for user in new.users})
 
 
 def secrets_of(service: Service) -> Iterable[str]:
@@ -298,3 +351,18 @@ def ports_of_task(task: Task) -> Iterable[PortKey]:
 def networks_of_task(task: Task) -> Iterable[str]:
     """The networks that a task has addresses on."""
     return [attachment.network_id for attachment in task.networks]
+
+
+def host_key(copy: VolumeCopy) -> str:
+    """The same for copies of a volume on nodes with the same name."""
+    return f"{copy.name}@{copy.node_name}"
+
+
+def claiming_services(copy: VolumeCopy) -> Iterable[str]:
+    """The names of the services that have claimed a copy."""
+    return {user.service for user in copy.users}
+
+
+def assigned_node(work: BackupPart | VolumeRestore) -> str:
+    """The node whose agent works on it now, or ""."""
+    return work.node_id if work.is_assigned else ""

@@ -14,16 +14,12 @@ from dataclasses import dataclass, field
 
 from common.encoding.codec import CodecError, decode, encode
 from common.errors import InvalidInputError
-from common.model.config import Config
 from common.model.copy import changed
-from common.model.network import Network
-from common.model.secret import Secret
-from common.model.service import Service
 from common.model.task import Task, TaskStatus
 from common.version import VERSION
 from manager.raft.log import ENTRY_BYTES_MAX
-from manager.store.changes import KINDS, StoredObject
-from manager.store.state import State
+from manager.store.kinds import KINDS, StoredObject
+from manager.store.state import Named, State
 from manager.store.watch import Changed
 
 FORMAT = 1
@@ -173,7 +169,7 @@ def _unpack(blobs: Iterator[bytes]) -> Contents:
                 f"the snapshot contains an unknown table {table}",
                 hint=f"it was written by swarmd {head.written_by}",
             )
-        _fill(state, kind, _rows(blobs, table, count), share)
+        _fill(state, kind.model, _rows(blobs, table, count), share)
     answered = _answered(blobs, head.answers)
     if next(blobs, None) is not None:
         raise SnapshotUnreadableError("the snapshot is damaged: unexpected trailing data")
@@ -218,17 +214,7 @@ def _fill(
 
 
 def _is_named_twice(state: State, item: StoredObject) -> bool:
-    match item:
-        case Service(spec=spec):
-            return state.service_holding_name(spec.name) is not None
-        case Secret(spec=spec):
-            return state.secret_holding_name(spec.name) is not None
-        case Config(spec=spec):
-            return state.config_holding_name(spec.name) is not None
-        case Network(spec=spec):
-            return state.network_holding_name(spec.name) is not None
-        case _:
-            return False
+    return isinstance(item, Named) and state.name_holder(type(item), item.spec.name) is not None
 
 
 def _answered(blobs: Iterator[bytes], count: int) -> dict[bytes, bytes]:

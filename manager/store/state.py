@@ -1,173 +1,94 @@
-"""The tables of the store and their queries."""
+"""The replicated state: the tables of ``kinds.py``, and their queries."""
 
 from collections.abc import Collection, Iterable, Iterator, Mapping
-from typing import TypeVar
+from typing import Any, Final, TypeVar
 
 from common.errors import InvalidInputError, NotFoundError
-from common.model.access import Credential, TrustRule
-from common.model.backup import Backup, BackupConfig, BackupPart
 from common.model.cluster import Cluster
 from common.model.config import Config
 from common.model.endpoint import Protocol
-from common.model.image_tag import ImageTag
 from common.model.meta import Stored
 from common.model.network import Network
 from common.model.node import Node
-from common.model.restore import Restore, VolumeRestore
 from common.model.secret import Secret
 from common.model.service import Service
-from common.model.stack import Release, Stack
 from common.model.task import Task, TaskState, slot_name, task_name
 from common.model.volume import VolumeCopy, VolumeMove
-from common.model.webhook import Webhook
-from common.system.untracked import untrack
 from common.text.matches import listed
-from manager.store.backup_tables import BackupTables
-from manager.store.changes import StoredObject
-from manager.store.indexes import (
-    MANY_LABELS,
-    AttachmentTasks,
-    Names,
-    ObjectsByKey,
-    ObjectsByKeys,
-    Prefixes,
-    ServicesByTask,
-    configs_of,
-    dependencies_of,
-    host_ports_of,
-    image_word,
-    image_word_of,
-    labels_of,
-    networks_of,
-    networks_of_task,
-    ports_of,
-    ports_of_task,
-    secrets_of,
-)
-from manager.store.restore_tables import RestoreTables
-from manager.store.taken import Taken, in_use
-from manager.store.volume_tables import VolumeTables
+from manager.store.indexes import MANY_LABELS, Names, image_word
+from manager.store.kinds import KINDS, StoredObject, SwarmTables
+from manager.store.queries import BackupQueries, RestoreQueries, VolumeQueries
 from manager.store.watch import Changed
 
 S = TypeVar("S", bound=Stored)
-TRACKED_TASKS_MAX = 10_000
-"""Further tasks are hidden from the garbage collector."""
+Named = Service | Secret | Config | Network
+"""The kinds whose names are unique."""
+_ALWAYS_LISTED: Final = (Cluster, Node, Service, Task)
 
 
-class State:
+class State(SwarmTables):
     """The replicated state of the swarm.
 
     Objects are immutable and shared. Tables and returned collections are live: read them without awaiting in
     between.
     """
 
-    def __init__(self) -> None:  # noqa: PLR0915 - a statement for each table and index
+    def __init__(self) -> None:
+        super().__init__()
         self.index = 0
         """The Raft index of the last applied entry."""
         self.epoch = 0
         """The Raft index of the entry that began the present leader epoch; 0: there was none."""
-        self._clusters: dict[str, Cluster] = {}
-        self._nodes: dict[str, Node] = {}
-        self._services: dict[str, Service] = {}
-        self._tasks: dict[str, Task] = {}
-        self._secrets: dict[str, Secret] = {}
-        self._configs: dict[str, Config] = {}
-        self._networks: dict[str, Network] = {}
-        self._copies: dict[str, VolumeCopy] = {}
-        self._moves: dict[str, VolumeMove] = {}
-        self._stacks: dict[str, Stack] = {}
-        self._releases: dict[str, Release] = {}
-        self._image_tags: dict[str, ImageTag] = {}
-        self._credentials: dict[str, Credential] = {}
-        self.credentials: Mapping[str, Credential] = self._credentials
-        self._webhooks: dict[str, Webhook] = {}
-        self.webhooks: Mapping[str, Webhook] = self._webhooks
-        self._trust_rules: dict[str, TrustRule] = {}
-        self.trust_rules: Mapping[str, TrustRule] = self._trust_rules
-        self._backup_configs: dict[str, BackupConfig] = {}
-        self.backup_configs: Mapping[str, BackupConfig] = self._backup_configs
-        self._backups: dict[str, Backup] = {}
-        self.backups: Mapping[str, Backup] = self._backups
-        self._backup_parts: dict[str, BackupPart] = {}
-        self.backup_parts: Mapping[str, BackupPart] = self._backup_parts
-        self.backup = BackupTables(self._backup_configs, self._backups)
-        """Queries of the backup settings, backups and their parts."""
-        self._restores: dict[str, Restore] = {}
-        self.restores: Mapping[str, Restore] = self._restores
-        self._volume_restores: dict[str, VolumeRestore] = {}
-        self.volume_restores: Mapping[str, VolumeRestore] = self._volume_restores
-        self.restore = RestoreTables()
-        """Queries of the volumes of restores."""
-        self.stacks: Mapping[str, Stack] = self._stacks
-        self.releases: Mapping[str, Release] = self._releases
-        self.image_tags: Mapping[str, ImageTag] = self._image_tags
-        self.copies: Mapping[str, VolumeCopy] = self._copies
-        self.moves: Mapping[str, VolumeMove] = self._moves
-        self.volumes = VolumeTables(self._copies)
-        """Queries of volume copies and moves."""
-        self.clusters: Mapping[str, Cluster] = self._clusters
-        self.nodes: Mapping[str, Node] = self._nodes
-        self.services: Mapping[str, Service] = self._services
-        self.tasks: Mapping[str, Task] = self._tasks
-        self.secrets: Mapping[str, Secret] = self._secrets
-        self.configs: Mapping[str, Config] = self._configs
-        self.networks: Mapping[str, Network] = self._networks
-        self._tasks_by_service: ObjectsByKey[Task] = ObjectsByKey(lambda task: task.service_id)
-        self._tasks_by_node: ObjectsByKey[Task] = ObjectsByKey(lambda task: task.node_id)
-        self._service_names: Names[Service] = Names()
-        self._secret_names: Names[Secret] = Names()
-        self._config_names: Names[Config] = Names()
-        self._network_names: Names[Network] = Names()
-        self._published = ObjectsByKeys(ports_of)
-        self._host_published = ObjectsByKeys(host_ports_of)
-        self._secret_uses, self._config_uses = ObjectsByKeys(secrets_of), ObjectsByKeys(configs_of)
-        self._network_uses = ObjectsByKeys(networks_of)
-        self._labelled = ObjectsByKeys(labels_of)
-        self._dependents = ObjectsByKeys(dependencies_of)
-        self._image_words = ObjectsByKey(image_word_of)
-        self._attachment_tasks = AttachmentTasks()
-        self._task_ports = ServicesByTask(ports_of_task, "ports")
-        self._task_networks = ServicesByTask(networks_of_task, "networks")
-        self._service_prefixes = Prefixes(), Prefixes()
-        """Ids and names."""
-        self.subnets = Taken()
-        """The subnets of networks, and those that waiting networks request."""
-        self._ingress_id = ""
 
     # ------------------------------------------------------------------------------- looking
 
+    @property
+    def volumes(self) -> VolumeQueries:
+        """Queries of volume copies and moves."""
+        return VolumeQueries(self)
+
+    @property
+    def backup(self) -> BackupQueries:
+        """Queries of the backup settings, backups and their parts."""
+        return BackupQueries(self)
+
+    @property
+    def restore(self) -> RestoreQueries:
+        """Queries of the volumes of restores."""
+        return RestoreQueries(self)
+
     def cluster(self) -> Cluster | None:
         """The cluster object; None before the swarm is initialized."""
-        return next(iter(self._clusters.values()), None)
+        return next(iter(self.clusters.values()), None)
 
     def tasks_of_service(self, service_id: str) -> Collection[Task]:
         """The tasks of a service, which may be deleted already."""
-        return self._tasks_by_service.of(service_id)
+        return self.tasks_by_service.of(service_id)
 
     def tasks_of_node(self, node_id: str) -> Collection[Task]:
         """The tasks of a node, which may be removed already."""
-        return self._tasks_by_node.of(node_id)
+        return self.tasks_by_node.of(node_id)
 
     def service_named(self, name: str) -> Service | None:
         """The service with exactly that name."""
-        return self._service_names.named(name)
+        return self.service_names.named(name)
 
     def service_holding_name(self, name: str) -> Service | None:
         """The service that conflicts with that name, in any case."""
-        return self._service_names.holder(name)
+        return self.service_names.holder(name)
 
     def services_with_id_prefix(self, prefix: str) -> Iterator[Service]:
         """The services whose ids begin so."""
-        return map(self._services.__getitem__, self._service_prefixes[0].starting_with(prefix))
+        return map(self.services.__getitem__, self.sorted_service_ids.starting_with(prefix))
 
     def services_with_name_prefix(self, prefix: str) -> Iterator[Service]:
         """The services whose names begin so."""
-        names = self._service_prefixes[1].starting_with(prefix)
+        names = self.sorted_service_names.starting_with(prefix)
         return (service for name in names if (service := self.service_named(name)) is not None)
 
     def services_labelled(self, label: str) -> Collection[Service]:
         """The services with a label, written ``key=value``."""
-        indexed, others = self._labelled.of(label), self._labelled.of(MANY_LABELS)
+        indexed, others = self.services_by_label.of(label), self.services_by_label.of(MANY_LABELS)
         if not others:
             return indexed
         key, _, value = label.partition("=")
@@ -175,95 +96,65 @@ class State:
 
     def services_with_image_like(self, stack: str) -> Collection[Service]:
         """The services whose image may be named after a stack: it begins with the same word."""
-        return self._image_words.of(image_word(f"{stack}-"))
+        return self.services_by_image_word.of(image_word(f"{stack}-"))
 
     def services_publishing(self, protocol: Protocol, port: int) -> Collection[Service]:
         """The services that publish an ingress port, requested or allocated."""
-        return self._published.of((protocol, port))
+        return self.services_by_ingress_port.of((protocol, port))
 
     def services_with_port(self, protocol: Protocol, port: int) -> Collection[Service]:
         """The services that publish a port in any mode, or whose tasks still do during an update."""
         key = protocol, port
-        found = {
-            service.id: service
-            for service in (*self._published.of(key), *self._host_published.of(key))
-        }
-        for service_id in self._task_ports.of(key):
-            service = self._services.get(service_id)
+        indexes = self.services_by_ingress_port, self.services_by_host_port
+        found = {service.id: service for index in indexes for service in index.of(key)}
+        for service_id in self.task_ports.of(key):
+            service = self.services.get(service_id)
             if service is not None:
                 found[service_id] = service
         return found.values()
 
-    def secret_holding_name(self, name: str) -> Secret | None:
-        """The secret that conflicts with that name, in any case."""
-        return self._secret_names.holder(name)
-
-    def config_holding_name(self, name: str) -> Config | None:
-        """The config that conflicts with that name, in any case."""
-        return self._config_names.holder(name)
+    def name_holder(self, model: type[Named], name: str) -> Named | None:
+        """The object of a kind that conflicts with that name, in any case."""
+        names: Mapping[type, Names[Any]] = {
+            Service: self.service_names,
+            Secret: self.secret_names,
+            Config: self.config_names,
+            Network: self.network_names,
+        }
+        return names[model].holder(name)
 
     def network_holding_name(self, name: str) -> Network | None:
         """The network that conflicts with that name, in any case."""
-        return self._network_names.holder(name)
+        return self.network_names.holder(name)
 
     def ingress_network(self) -> Network | None:
         """The network that carries the routing mesh."""
-        return self._networks.get(self._ingress_id)
+        return self.networks.get(self.ingress.id)
 
     def services_using_network(self, network_id: str) -> Collection[Service]:
         """The services that use the network."""
-        return self._network_uses.of(network_id)
+        return self.services_by_network.of(network_id)
 
     def services_with_tasks_on(self, network_id: str) -> Collection[Service]:
         """The services whose tasks have an address on the network, also if an update has removed it from them."""
-        found = map(self._services.get, self._task_networks.of(network_id))
+        found = map(self.services.get, self.task_networks.of(network_id))
         return [service for service in found if service is not None]
 
     def attachment_tasks_on(self, network_id: str) -> Collection[Task]:
         """The attachment tasks of standalone containers on it."""
-        return self._attachment_tasks.on(network_id)
+        return self.attachment_tasks.on(network_id)
 
     def services_using_secret(self, secret_id: str) -> Collection[Service]:
         """The services that use the secret."""
-        return self._secret_uses.of(secret_id)
+        return self.services_by_secret.of(secret_id)
 
     def services_using_config(self, config_id: str) -> Collection[Service]:
         """The services that use the config."""
-        return self._config_uses.of(config_id)
+        return self.services_by_config.of(config_id)
 
     def services_depending_on(self, name: str) -> Collection[Service]:
         """The services that depend on the service of that name (label ``swarmd.depends-on``)."""
-        return self._dependents.of(name)
-
-    def find_secret(self, reference: str) -> Secret:
-        """Finds a secret by id, name or unique id prefix.
-
-        Raises:
-            NotFoundError: there is none.
-            InvalidInputError: several ids begin so.
-        """
-        named = self._secret_names.named(reference)
-        return _find("secret", reference, self._secrets, (named,) if named else ())
-
-    def find_config(self, reference: str) -> Config:
-        """Finds a config by id, name or unique id prefix.
-
-        Raises:
-            NotFoundError: there is none.
-            InvalidInputError: several ids begin so.
-        """
-        named = self._config_names.named(reference)
-        return _find("config", reference, self._configs, (named,) if named else ())
-
-    def find_network(self, reference: str) -> Network:
-        """Finds a cluster network by id, name or unique id prefix.
-
-        Raises:
-            NotFoundError: there is none.
-            InvalidInputError: several ids begin so.
-        """
-        named = self._network_names.named(reference)
-        return _find("network", reference, self._networks, (named,) if named else ())
+        return self.services_by_dependency.of(name)
 
     def find_service(self, reference: str) -> Service:
         """Finds a service by id, name or unique id prefix.
@@ -272,8 +163,19 @@ class State:
             NotFoundError: there is none.
             InvalidInputError: several ids begin so.
         """
-        named = self.service_named(reference)
-        return _find("service", reference, self._services, (named,) if named else ())
+        return _find("service", reference, self.services, [self.service_named(reference)])
+
+    def find_secret(self, reference: str) -> Secret:
+        """Finds a secret, as ``find_service``."""
+        return _find("secret", reference, self.secrets, [self.secret_names.named(reference)])
+
+    def find_config(self, reference: str) -> Config:
+        """Finds a config, as ``find_service``."""
+        return _find("config", reference, self.configs, [self.config_names.named(reference)])
+
+    def find_network(self, reference: str) -> Network:
+        """Finds a cluster network, as ``find_service``."""
+        return _find("network", reference, self.networks, [self.network_names.named(reference)])
 
     def find_node(self, reference: str) -> Node:
         """Finds a node by id, name, hostname or unique id prefix.
@@ -284,10 +186,10 @@ class State:
         """
         called = (
             node
-            for node in self._nodes.values()
+            for node in self.nodes.values()
             if reference in (node.spec.name, node.description.hostname)
         )
-        return _find("node", reference, self._nodes, called)
+        return _find("node", reference, self.nodes, called)
 
     def find_task(self, reference: str) -> Task:
         """Finds a task by id, name (``web.1.<id>``), slot (``web.1``) or unique id prefix.
@@ -296,10 +198,10 @@ class State:
             NotFoundError: there is none.
             InvalidInputError: several ids begin so.
         """
-        named = self._tasks.get(reference.rpartition(".")[2])
+        named = self.tasks.get(reference.rpartition(".")[2])
         if named is not None and task_name(named) == reference:
             return named
-        return _find("task", reference, self._tasks, self.tasks_of_slot(reference)[-1:])
+        return _find("task", reference, self.tasks, self.tasks_of_slot(reference)[-1:])
 
     def tasks_of_slot(self, reference: str) -> list[Task]:
         """The tasks of the slot ``web.1``, or ``web.NODE`` of a global service; last the one that is to run."""
@@ -314,7 +216,7 @@ class State:
         return sorted(found, key=_how_current)
 
     def _hostname(self, task: Task) -> str:
-        node = self._nodes.get(task.node_id)
+        node = self.nodes.get(task.node_id)
         return "" if node is None else node.description.hostname
 
     def objects(self) -> dict[str, list[StoredObject]]:
@@ -323,159 +225,39 @@ class State:
         Tables that release 0.1.0 does not know are omitted while they are empty, so that it can read the
         result.
         """
-        known: dict[str, list[StoredObject]] = {
-            "cluster": [*self._clusters.values()],
-            "node": [*self._nodes.values()],
-            "service": [*self._services.values()],
-            "task": [*self._tasks.values()],
+        tables = ((kind, self.table(kind.model)) for kind in KINDS.values())
+        return {
+            kind.table: [*rows.values()]
+            for kind, rows in tables
+            if rows or kind.model in _ALWAYS_LISTED
         }
-        since: dict[str, list[StoredObject]] = {
-            "secret": [*self._secrets.values()],
-            "config": [*self._configs.values()],
-            "network": [*self._networks.values()],
-            "volume": [*self._copies.values()],
-            "volume_move": [*self._moves.values()],
-            "stack": [*self._stacks.values()],
-            "release": [*self._releases.values()],
-            "image_tag": [*self._image_tags.values()],
-            "webhook": [*self._webhooks.values()],
-            "credential": [*self._credentials.values()],
-            "trust_rule": [*self._trust_rules.values()],
-            "backup_config": [*self._backup_configs.values()],
-            "backup": [*self._backups.values()],
-            "backup_part": [*self._backup_parts.values()],
-            "restore": [*self._restores.values()],
-            "volume_restore": [*self._volume_restores.values()],
-        }
-        return known | {table: rows for table, rows in since.items() if rows}
 
     def excerpt(self, service: Service) -> "State":
         """A copy for a thread, with only the nodes, volume copies and moves, and the service's tasks and claims."""
         part = State()
-        part._nodes.update(self._nodes)
-        part._copies.update(self._copies)
-        part._moves.update(self._moves)
-        part._tasks_by_service.copy_group(self._tasks_by_service, service.id)
-        part.volumes.copy_claims(self.volumes, service.spec.name)
+        for model in (Node, VolumeCopy, VolumeMove):
+            part._tables[model].rows.update(self.table(model))
+        part.tasks_by_service.copy_group(self.tasks_by_service, service.id)
+        part.copies_by_service.copy_group(self.copies_by_service, service.spec.name)
+        part.claims.copy_ids.update(self.claims.copy_ids)
         return part
 
     def counts(self) -> dict[str, int]:
-        """The number of objects by table."""
-        return {
-            "cluster": len(self._clusters),
-            "node": len(self._nodes),
-            "service": len(self._services),
-            "task": len(self._tasks),
-            "secret": len(self._secrets),
-            "config": len(self._configs),
-            "network": len(self._networks),
-        }
+        """The number of objects by table, for the kinds that every release has."""
+        kinds = (kind for kind in KINDS.values() if kind.feature is None)
+        return {kind.table: len(self.table(kind.model)) for kind in kinds}
 
     # ------------------------------------------------------------------------------- writing
 
     def put(self, index: int, changed: Iterable[Changed]) -> None:
         """Applies the effects of an entry. Only the state machine calls this."""
         for item in changed:
-            match item.new or item.old:
-                case Task():
-                    self._put_task(item)
-                case Service():
-                    self._put_service(item)
-                case Node():
-                    _put(self._nodes, item)
-                case Secret():
-                    self._secret_names.note(*_put(self._secrets, item))
-                case Config():
-                    self._config_names.note(*_put(self._configs, item))
-                case Network():
-                    self._put_network(item)
-                case VolumeCopy():
-                    self.volumes.note_copy(*_put(self._copies, item))
-                case VolumeMove():
-                    self.volumes.note_move(*_put(self._moves, item))
-                case _:
-                    self._put_other(item)
+            self._tables[type(item.new or item.old)].put(item.old, item.new)
         self.index = index
 
     def become(self, other: "State") -> None:
         """Takes over the content of ``other``, which must not be used afterwards. Only the state machine calls this."""
         self.__dict__.update(other.__dict__)
-
-    def _put_other(self, item: Changed) -> None:
-        match item.new or item.old:
-            case Stack():
-                _put(self._stacks, item)
-            case Release():
-                _put(self._releases, item)
-            case ImageTag():
-                _put(self._image_tags, item)
-            case Webhook():
-                _put(self._webhooks, item)
-            case Credential():
-                _put(self._credentials, item)
-            case TrustRule():
-                _put(self._trust_rules, item)
-            case Cluster():
-                _put(self._clusters, item)
-            case _:
-                self._put_backup_object(item)
-
-    def _put_backup_object(self, item: Changed) -> None:
-        match item.new or item.old:
-            case BackupConfig():
-                _put(self._backup_configs, item)
-            case Backup():
-                _put(self._backups, item)
-            case BackupPart():
-                self.backup.note_part(*_put(self._backup_parts, item))
-            case Restore():
-                _put(self._restores, item)
-            case _:
-                self.restore.note(*_put(self._volume_restores, item))
-
-    def _put_task(self, item: Changed) -> None:
-        old, new = _put(self._tasks, item)
-        self._tasks_by_service.note(old, new)
-        self._tasks_by_node.note(old, new)
-        self._attachment_tasks.note(old, new)
-        self._task_ports.note(old, new)
-        self._task_networks.note(old, new)
-        if new is not None and len(self._tasks) > TRACKED_TASKS_MAX:
-            status = new.status
-            untrack((new, status, status.container_status, new.networks, *new.networks))
-
-    def _put_network(self, item: Changed) -> None:
-        old, new = _put(self._networks, item)
-        self._network_names.note(old, new)
-        if old is None or new is None or old.subnets != new.subnets:
-            for subnet, user in in_use(old) if old else ():
-                self.subnets.discard(subnet, user)
-            for subnet, user in in_use(new) if new else ():
-                self.subnets.add(subnet, user)
-        if new is not None and new.spec.ingress and self._ingress_id not in self._networks:
-            self._ingress_id = new.id
-        elif new is None and old is not None and old.id == self._ingress_id:
-            others = (one.id for one in self._networks.values() if one.spec.ingress)
-            self._ingress_id = next(others, "")
-
-    def _put_service(self, item: Changed) -> None:
-        old, new = _put(self._services, item)
-        self._service_names.note(old, new)
-        self.volumes.note_service(old, new)
-        self._image_words.note(old, new)
-        ids, names = self._service_prefixes
-        ids.note(old.id if old else None, new.id if new else None)
-        names.note(old.spec.name if old else None, new.spec.name if new else None)
-        for uses in (
-            self._published,
-            self._host_published,
-            self._secret_uses,
-            self._config_uses,
-            self._network_uses,
-            self._labelled,
-            self._dependents,
-        ):
-            uses.note(old, new)
 
 
 def _how_current(task: Task) -> tuple[bool, bool, float]:
@@ -484,21 +266,11 @@ def _how_current(task: Task) -> tuple[bool, bool, float]:
     return task.desired_state <= TaskState.COMPLETE, is_running, task.created_at
 
 
-def _put(table: dict[str, S], item: Changed) -> tuple[S | None, S | None]:
-    old: S | None = item.old  # type: ignore[assignment]  # the caller checked the type
-    new: S | None = item.new  # type: ignore[assignment]
-    if new is not None:
-        table[new.id] = new
-    elif old is not None:
-        del table[old.id]
-    return old, new
-
-
-def _find(kind: str, reference: str, table: Mapping[str, S], called: Iterable[S]) -> S:
+def _find(kind: str, reference: str, table: Mapping[str, S], called: Iterable[S | None]) -> S:
     exact = table.get(reference)
     if exact is not None:
         return exact
-    found = list(called)
+    found = [item for item in called if item is not None]
     if not found and reference:
         found = [table[object_id] for object_id in table if object_id.startswith(reference)]
     if not found:
@@ -517,4 +289,4 @@ def _words(item: Stored) -> str:
         return f"{item.spec.name or item.description.hostname}, {item.status.state.value}"
     if isinstance(item, Task):
         return f"{item.service_name}.{slot_name(item)}, {item.status.state.name.lower()}"
-    return item.spec.name if isinstance(item, Service | Secret | Config | Network) else ""
+    return item.spec.name if isinstance(item, Named) else ""

@@ -5,10 +5,18 @@ import random  # noqa: TID251 - only named as a type
 from collections.abc import Iterator, Sequence
 
 from common.encoding.codec import encode
-from common.errors import NoLeaderError, OutcomeUnknownError, TooLargeError, UnavailableError
+from common.errors import (
+    ConflictError,
+    NoLeaderError,
+    OutcomeUnknownError,
+    TooLargeError,
+    UnavailableError,
+)
+from common.features import is_enabled
 from common.system.clock import Clock
 from manager.raft.log import REQUEST_ID_BYTES, Applied, Apply, Log, check_size
-from manager.store.changes import Change, Entry, StoredObject
+from manager.store.changes import Change, Create, Entry, Update
+from manager.store.kinds import KIND_OF, StoredObject
 from manager.store.replica import Replica, raise_if_refused
 from manager.store.state import State
 from manager.store.watch import Watch
@@ -87,7 +95,7 @@ class Store:
         Raises:
             StaleVersionError: an object was changed since: look again, decide again.
             ReignOverError: the leader epoch is over.
-            ConflictError: a name or id is taken.
+            ConflictError: a name or id is taken, or the feature of a new object is not enabled.
             NotFoundError: an object is gone.
             TooLargeError: too many changes or bytes for one entry.
             NoLeaderError: there is no leader; nothing was changed.
@@ -100,9 +108,24 @@ class Store:
             raise TooLargeError(
                 f"{len(changes)} changes at once; at most {MAX_CHANGES_PER_ENTRY} are allowed"
             )
+        self._check_kinds(changes)
         epoch = self._epoch or (self.state.epoch if only_this_epoch else 0)
         entry = Entry(at=self._clock.now(), changes=tuple(changes), epoch=epoch)
         return await self._propose(entry)
+
+    def _check_kinds(self, changes: Sequence[Change]) -> None:
+        """A manager stops at an entry that it cannot decode or apply, so none may reach the log.
+
+        The state machine cannot check features: managers of release 0.2.0 would give another answer.
+        """
+        for change in changes:
+            if type(change) is Create or type(change) is Update:
+                kind = KIND_OF[type(change.object)]
+                feature = kind.feature if type(change) is Create else None
+                if feature and not is_enabled(self.state.cluster(), feature):
+                    raise ConflictError(
+                        f"table {kind.table} needs the feature {feature}, which this swarm has not enabled yet"
+                    )
 
     async def _propose(self, entry: Entry) -> int:
         request_id = self._next_request()

@@ -60,6 +60,14 @@ class Taken:
                 step = 1 << (pool.max_prefixlen - size)
                 self._searched[pool, size] = max(key[0] // step * step, int(pool.network_address))
 
+    def note(self, old: Network | None, new: Network | None) -> None:
+        """Takes in a created, changed or deleted network."""
+        if old is None or new is None or old.subnets != new.subnets:
+            for subnet, user in in_use(old) if old else ():
+                self.discard(subnet, user)
+            for subnet, user in in_use(new) if new else ():
+                self.add(subnet, user)
+
     def overlap(self, subnet: Subnet) -> str | None:
         """The user of a subnet that this one overlaps; None: it overlaps none."""
         found = self._overlapping(subnet.version, int(subnet.network_address), subnet.prefixlen)

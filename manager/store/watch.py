@@ -8,7 +8,7 @@ from types import TracebackType
 from typing import Self
 
 from common.errors import UnavailableError
-from manager.store.changes import StoredObject
+from manager.store.kinds import StoredObject
 
 WATCH_BACKLOG_MAX = 100_000
 """The most pending changes of a watcher. One that lags further gets WatchLaggedError, which bounds the memory."""

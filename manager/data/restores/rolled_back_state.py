@@ -7,15 +7,16 @@ from common.model.backup import Backup, BackupPhase
 from common.model.volume import VolumeCopy, VolumeFacts
 from manager.data.restores.swarm_state import rescheduled
 from manager.data.volumes.claims import is_outdated
-from manager.store.changes import StoredObject
+from manager.store.kinds import KINDS, StoredObject, check_computed
 from manager.store.state import State
+from manager.store.tables import InRollback
 
 
 def rolled_back_objects(
     saved: State, present: State | None, now: float
 ) -> dict[str, list[StoredObject]]:
     """The objects by table. ``present`` is the state that is replaced; None if the Raft log cannot be read."""
-    objects = {table: [*rows] for table, rows in saved.objects().items()}
+    objects = saved.objects()
     objects["service"] = [rescheduled(one, now) for one in saved.services.values()]
     if present is None or present.cluster() is None:
         return objects | {"volume": [*map(_unconfirmed, saved.copies.values())]}
@@ -30,12 +31,17 @@ def rolled_back_objects(
             for copy in _copies(saved, present)
         ],
         "volume_move": [*moves.values()],
-        "restore": [*present.restores.values()],
-        "volume_restore": [*present.volume_restores.values()],
     }
+    backups: dict[str, list[StoredObject]] = {
+        "backup": [one for one in present.backups.values() if _has_outcome(one)],
+        "backup_part": [],
+    }
+    check_computed(InRollback.MERGE, kept | backups)
+    for kind in KINDS.values():
+        if kind.in_rollback is InRollback.KEEP:
+            kept[kind.table] = [*present.table(kind.model).values()]
     if (repository := _repository(present)) and repository == _repository(saved):
-        kept["backup"] = [one for one in present.backups.values() if _has_outcome(one)]
-        kept["backup_part"] = []
+        kept |= backups
     return objects | {
         table: [replace(row, version=saved.index) for row in rows] for table, rows in kept.items()
     }

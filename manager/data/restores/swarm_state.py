@@ -26,14 +26,14 @@ from manager.orchestrator.slots import (
     is_wanted,
     was_assigned,
 )
-from manager.store.changes import StoredObject
+from manager.store.kinds import KINDS, StoredObject, check_computed
 from manager.store.state import State
+from manager.store.tables import InRestore
 from manager.store.verdict import NewId
 
 NODE_WAIT_SECONDS: Final = 120.0
 """The default for ``Restore.node_wait_seconds``."""
 NODE_LOST: Final = "its node was lost, and the swarm was restored from a backup"
-_DROPPED: Final = ("node", "volume", "volume_move", "backup_part", "restore", "volume_restore")
 S = TypeVar("S", Backup, Restore, VolumeRestore)
 
 
@@ -62,8 +62,7 @@ def restored_objects(
     restore, volumes = decided(*_restore(state, source, new_id), decisions)
     records = {one.id: one for one in state.backups.values() if not one.is_active}
     records[source.record.id] = _stamped(source.record, state, now)
-    tables = {name: rows for name, rows in state.objects().items() if name not in _DROPPED}
-    return tables | {
+    rebuilt: dict[str, list[StoredObject]] = {
         "cluster": [source.cluster],
         "service": [*services],
         "task": [task for one in services for task in _tasks(state, one, now, new_id)],
@@ -74,6 +73,12 @@ def restored_objects(
         "backup": [replace(one, repository=repository) for one in records.values()],
         "restore": [_stamped(restore, state, now)],
         "volume_restore": [_stamped(volume, state, now) for volume in volumes],
+    }
+    check_computed(InRestore.REBUILD, rebuilt)
+    return {
+        table: rows
+        for table, rows in (state.objects() | rebuilt).items()
+        if KINDS[table].in_restore is not InRestore.DROP
     }
 
 

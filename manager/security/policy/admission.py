@@ -1,6 +1,6 @@
 """Admission control: checks the changes that a request of a restricted credential would store. Pure."""
 
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 from typing import Final
 
@@ -25,21 +25,12 @@ from manager.security.policy.rules import Subject, subject_of
 from manager.security.policy.scope import controls
 from manager.security.policy.specs import check_spec, is_allowed
 from manager.stacks.history import history_of, numbered, saved_spec, services_of
-from manager.store.changes import KINDS, Change, Create, Delete, StoredObject, Update
+from manager.store.changes import Change, Create, Delete, Update
+from manager.store.kinds import KINDS, StoredObject
 from manager.store.state import State
 
 _Named = Service | Secret | Config | Network
-_TABLES: Final[Mapping[type, Callable[[State], Mapping[str, StoredObject]]]] = {
-    Service: lambda state: state.services,
-    Task: lambda state: state.tasks,
-    Secret: lambda state: state.secrets,
-    Config: lambda state: state.configs,
-    Network: lambda state: state.networks,
-    Stack: lambda state: state.stacks,
-    Release: lambda state: state.releases,
-    VolumeCopy: lambda state: state.copies,
-    VolumeMove: lambda state: state.moves,
-}
+_WRITABLE: Final = (Service, Task, Secret, Config, Network, Stack, Release, VolumeCopy, VolumeMove)
 """The kinds of objects that the role ``deploy`` can write."""
 
 
@@ -84,15 +75,15 @@ def _effect(
     """The object before and after a change."""
     new: StoredObject | None
     match change:
-        case Create(object=new) if type(new) in _TABLES:
+        case Create(object=new) if type(new) in _WRITABLE:
             return None, new
-        case Update(object=new) if type(new) in _TABLES:
+        case Update(object=new) if type(new) in _WRITABLE:
             kind, key = type(new), change.object.id
-        case Delete(table=table, id=key) if KINDS.get(table) in _TABLES:
-            kind, new = KINDS[table], None
+        case Delete(table=table, id=key) if table in KINDS and KINDS[table].model in _WRITABLE:
+            kind, new = KINDS[table].model, None
         case _:
             raise needs_admin(ownership.caller, "this kind of change")
-    old = _TABLES[kind](ownership.state).get(key)
+    old = ownership.state.table(kind).get(key)
     if old is None:
         raise NotFoundError(f"{kind.__name__.lower()} {key} not found")
     return old, new

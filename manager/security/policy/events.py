@@ -3,7 +3,6 @@
 An event may be about an object that is gone, and a worker has no state: then the name decides.
 """
 
-from collections.abc import Mapping
 from typing import Final
 
 from common.access.caller import Caller
@@ -11,7 +10,7 @@ from common.access.grants import Grant
 from common.events import Event
 from common.images.reference import is_image_reference, parse_reference
 from manager.security.policy.ownership import Ownership
-from manager.store.changes import StoredObject
+from manager.store.kinds import KINDS, StoredObject
 from manager.store.state import State
 
 _NO_STATE: Final = State()
@@ -35,14 +34,8 @@ def is_visible(state: State | None, caller: Caller, event: Event) -> bool:
                 or _sees(ownership, known.services.get(service_id), service)
             )
         case "service" | "secret" | "config" | "network":
-            tables: Mapping[str, Mapping[str, StoredObject]] = {
-                "service": known.services,
-                "secret": known.secrets,
-                "config": known.configs,
-                "network": known.networks,
-            }
             is_about_container = "container" in attributes  # it may be another stack's
-            found = tables[event.type].get(event.actor_id)
+            found = known.table(KINDS[event.type].model).get(event.actor_id)
             return not is_about_container and _sees(ownership, found, name)
         case "volume":
             is_shared = "container" in attributes and ownership.has(Grant.VOLUME, event.actor_id)

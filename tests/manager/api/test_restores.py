@@ -1,10 +1,13 @@
 """``/swarmd/restores``: bad requests, and what is never shown."""
 
 import json
+from dataclasses import replace
 
 import pytest
 
+from common.features import BACKUPS
 from common.model.restore import LostNode, Restore, RestoreSource, VolumeRestore
+from manager.store.changes import Update
 from tests.support.api_swarm import ApiSwarm
 
 SOURCE = RestoreSource(backup_id="b", volume="db", series="db", snapshot_id="0", key="hidden-key")
@@ -21,6 +24,8 @@ async def restoring(swarm: ApiSwarm) -> ApiSwarm:
         lost_nodes=(LostNode(id="old", name="w1", successor_name="w1"),),
     )
     volume = VolumeRestore(id="v1", restore_id="r1", name="db", source=SOURCE, lost_node_id="old")
+    cluster = replace(swarm.store.state.cluster(), features=(BACKUPS,))
+    await swarm.store.propose([Update(object=cluster)])
     await swarm.add(restore, volume)
     return swarm
 

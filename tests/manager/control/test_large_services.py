@@ -27,7 +27,7 @@ from manager.orchestrator.service_loop import ServiceLoop
 from manager.orchestrator.slots import ServiceView
 from manager.scheduler.scheduler import EXAMINED_MAX, Scheduler
 from manager.store.changes import AllocateTask, Create
-from manager.store.state import TRACKED_TASKS_MAX
+from manager.store.indexes import TRACKED_TASKS_MAX
 from manager.store.verdict import INLINE_TASKS_MAX, Deferred, Verdict
 from manager.store.watch import Changed
 from tests.manager.control.test_loop import Probe, create, running

@@ -164,7 +164,8 @@ async def test_a_token_is_refused_by_another_manager_after_a_leader_change(
             one.manager.store = Store(
                 replica, LaggingLog(entries, replica), one.clock, random.Random(seed)
             )
-        await first.add(state.cluster(), *state.trust_rules.values())
+        await first.add(state.cluster())
+        await first.add(*state.trust_rules.values())
         await second.store.begin_epoch()
         await first.store.begin_epoch()
         assert (await first.call("POST", LOGIN, json=body))[0] == 201
