@@ -40,7 +40,8 @@ from manager.node import Manager
 from manager.raft.membership import Peer
 from manager.raft.storage.open_storage import Storage
 from manager.security.audit.log import AuditLog
-from manager.store.changes import Change, Create, ObserveTask, StoredObject
+from manager.store.changes import Change, Create, ObserveTask
+from manager.store.kinds import StoredObject
 from manager.store.store import MAX_CHANGES_PER_ENTRY
 from tests.support.builders import node as node_named
 from tests.support.fake_swarm import CLUSTER_ID, NODE_ID, FakeEngine, FakeNode, ready_node

@@ -22,7 +22,8 @@ from common.system.process_limits import tune_garbage_collection
 from integration.bench.fresh_process import in_fresh_process, pss_bytes
 from integration.bench.rows import Row, row
 from manager.raft.log import REQUEST_ID_BYTES, REQUESTS_REMEMBERED
-from manager.store.changes import Create, Entry, StoredObject
+from manager.store.changes import Create, Entry
+from manager.store.kinds import StoredObject
 from manager.store.replica import Replica
 from manager.store.store import MAX_CHANGES_PER_ENTRY
 

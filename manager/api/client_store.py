@@ -25,7 +25,8 @@ from manager.api.manager_access import manager_of
 from manager.api.parse.references import with_network_ids
 from manager.orchestrator import transitions
 from manager.security.audit.trail import trail_of
-from manager.store.changes import Change, Create, StoredObject, Update
+from manager.store.changes import Change, Create, Update
+from manager.store.kinds import StoredObject
 from manager.store.state import State
 from manager.store.store import Store
 from manager.store.watch import Watch

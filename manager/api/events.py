@@ -27,7 +27,7 @@ from common.services.revisions import current_revision
 from common.system.clock import Clock
 from manager.api.interfaces import SwarmNode
 from manager.api.service_uses import is_image
-from manager.store.changes import StoredObject
+from manager.store.kinds import StoredObject
 from manager.store.store import Store
 from manager.store.watch import Changed, WatchLaggedError
 

@@ -29,7 +29,7 @@ from common.protocol.byte_stream import ByteStream
 from common.protocol.messages import LogLine
 from manager.data.backups.interfaces import Storage
 from manager.images.listing import SwarmImages
-from manager.store.changes import StoredObject
+from manager.store.kinds import StoredObject
 from manager.store.state import State
 from manager.store.watch import Watch
 

@@ -34,7 +34,6 @@ from common.model.secret import Secret
 from common.model.service import PinnedImage, Service, ServiceSpec
 from common.model.stack import STACK_LABEL, check_stack_name
 from common.model.task import Task, with_registry_auth
-from common.model.volume import VolumeCopy
 from common.network.driver_options import ignored_options
 from common.services.jobs import slot_count
 from common.services.revisions import current_revision
@@ -54,9 +53,8 @@ from manager.api.secrets_and_configs import CONFIGS, SECRETS
 from manager.api.service_checks import check_service
 from manager.orchestrator.spec_changes import auth_of, image_of
 from manager.orchestrator.transitions import check_same_kind, updated
-from manager.store.changes import StoredObject
+from manager.store.kinds import StoredObject
 from manager.store.state import State
-from manager.store.volume_tables import VolumeTables
 from manager.store.watch import Changed
 
 BODY_BYTES_MAX: Final = 128 * 1024 * 1024
@@ -64,18 +62,6 @@ WRITES_MAX: Final = 50_000
 ERRORS_MAX: Final = 50
 MESSAGE_CHARACTERS_MAX: Final = 1000
 _KINDS: Final = ("removal", "network", "secret", "config", "service")
-
-
-class _PlannedVolumes(VolumeTables):
-    """The swarm's copies. Planned services must not get into the swarm's own index."""
-
-    def __init__(self, actual: VolumeTables) -> None:
-        super().__init__({})
-        self._actual = actual
-
-    @override
-    def named(self, name: str) -> Collection[VolumeCopy]:
-        return self._actual.named(name)
 
 
 class _PlannedState(State):
@@ -86,11 +72,11 @@ class _PlannedState(State):
         self.actual = actual
         self.removed: set[str] = set()
         """The names of services."""
-        self.secrets = ChainMap(self._secrets, actual.secrets)  # type: ignore[arg-type]  # only read
-        self.configs = ChainMap(self._configs, actual.configs)  # type: ignore[arg-type]  # only read
-        self.networks = ChainMap(self._networks, actual.networks)  # type: ignore[arg-type]  # only read
+        self.secrets = ChainMap(self.secrets, actual.secrets)  # type: ignore[arg-type]  # only read
+        self.configs = ChainMap(self.configs, actual.configs)  # type: ignore[arg-type]  # only read
+        self.networks = ChainMap(self.networks, actual.networks)  # type: ignore[arg-type]  # only read
         self.stacks, self.credentials = actual.stacks, actual.credentials
-        self.volumes, self.image_tags = _PlannedVolumes(actual.volumes), actual.image_tags
+        self.copies_by_name, self.image_tags = actual.copies_by_name, actual.image_tags
 
     def add(self, item: StoredObject) -> None:
         self.put(0, [Changed(old=None, new=item)])
@@ -201,11 +187,10 @@ class _DryRun:
         noun = SECRETS if kind == "secret" else CONFIGS
         spec = noun.parse(raw)
         noun.check(spec)
-        holder = State.secret_holding_name if kind == "secret" else State.config_holding_name
-        _check_name_is_free(
-            spec.name, holder(self._state, spec.name), holder(self._actual, spec.name)
-        )
-        self._admit(holder(self._actual, spec.name), noun.make(spec.name, spec))
+        model = Secret if kind == "secret" else Config
+        before = self._actual.name_holder(model, spec.name)
+        _check_name_is_free(spec.name, self._state.name_holder(model, spec.name), before)
+        self._admit(before, noun.make(spec.name, spec))
         self._state.add(noun.make(spec.name, spec))
 
     def _service(self, raw: Any) -> None:  # noqa: ANN401 - JSON

@@ -16,7 +16,8 @@ from common.errors import StaleVersionError, SwarmdError, TooLargeError
 from common.system.clock import Clock
 from common.system.process_limits import postponed_full_collections
 from manager.control.work_queue import WorkQueue
-from manager.store.changes import KINDS, Change, StoredObject
+from manager.store.changes import Change
+from manager.store.kinds import KIND_OF, StoredObject
 from manager.store.state import State
 from manager.store.store import MAX_CHANGES_PER_ENTRY, Store
 from manager.store.verdict import Deferred, NewId, Verdict
@@ -130,7 +131,7 @@ async def run_together(
 async def _listen(watch: Watch, runners: Sequence["_Runner[Any]"], clock: Clock) -> Never:
     """Marks all keys, then those that committed changes touch."""
     by_kind: Mapping[type | None, Sequence[_Runner[Any]]] = {
-        kind: [runner for runner in runners if kind in runner.kinds] for kind in KINDS.values()
+        kind: [runner for runner in runners if kind in runner.kinds] for kind in KIND_OF
     }
     await _mark_all(runners)
     while True:

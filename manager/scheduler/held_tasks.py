@@ -4,7 +4,7 @@ from collections.abc import Iterator
 
 from common.model.task import Task
 from manager.data.volumes.holds import HOLD_KINDS, changes_holds, may_have_holds, why_held
-from manager.store.changes import StoredObject
+from manager.store.kinds import StoredObject
 from manager.store.state import State
 
 

@@ -17,7 +17,8 @@ from manager.scheduler.pending import Group, GroupKey, PreassignedTasks, Unassig
 from manager.scheduler.requirements import Requirement, located
 from manager.scheduler.successors import Successors
 from manager.scheduler.volume_tasks import VolumeTasks
-from manager.store.changes import AssignTask, ClaimVolume, ExplainTask, StoredObject
+from manager.store.changes import AssignTask, ClaimVolume, ExplainTask
+from manager.store.kinds import StoredObject
 from manager.store.state import State
 
 GROUP_MAX = 1000

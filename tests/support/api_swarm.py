@@ -14,7 +14,8 @@ from common.model.service import Service
 from common.model.task import Task, TaskState, TaskStatus
 from manager.api import routes
 from manager.security.audit.log import AuditLog
-from manager.store.changes import Create, StoredObject
+from manager.store.changes import Create
+from manager.store.kinds import StoredObject
 from manager.store.store import Store
 from tests.support.api_client import Client, api_client
 from tests.support.fake_clock import FakeClock

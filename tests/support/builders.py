@@ -31,7 +31,8 @@ from common.model.secret import Secret, SecretSpec
 from common.model.service import Global, Mode, Replicated, Service, ServiceSpec
 from common.model.task import Task, TaskSpec, TaskState, TaskStatus
 from manager.store.apply import effects
-from manager.store.changes import Change, Entry, StoredObject
+from manager.store.changes import Change, Entry
+from manager.store.kinds import StoredObject
 from manager.store.state import State
 from manager.store.watch import Changed
 

@@ -9,7 +9,7 @@ from common.model.container_spec import ContainerSpec
 from common.model.node import Node
 from common.model.service import Service
 from common.model.volume import VolumeCopy, VolumeFacts, VolumeUser, copy_id
-from manager.store.changes import StoredObject
+from manager.store.kinds import StoredObject
 from manager.store.state import State
 from tests.stories.volume_commands import mount_of
 from tests.support.builders import node, service, state_of, template

@@ -37,7 +37,7 @@ from manager.dispatcher.assignments.diffs import (
     split_records,
 )
 from manager.dispatcher.status_reports import WIREGUARD_KEYS_BYTES_MAX
-from manager.store.changes import StoredObject
+from manager.store.kinds import StoredObject
 from manager.store.state import State
 from manager.store.watch import Changed
 

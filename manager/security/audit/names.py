@@ -13,7 +13,7 @@ from common.model.node import Node, node_name
 from common.model.stack import Release
 from common.model.task import Task, task_name
 from common.model.volume import VolumeMove
-from manager.store.changes import StoredObject
+from manager.store.kinds import StoredObject
 from manager.store.state import State
 
 BODY_BYTES_MAX: Final = 64 * 1024

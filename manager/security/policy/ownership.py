@@ -19,8 +19,8 @@ from common.model.service import Service
 from common.model.stack import STACK_LABEL, Release, Stack
 from common.model.task import Task
 from common.model.volume import VolumeCopy, VolumeMove
-from manager.store.changes import StoredObject
 from manager.store.filtered import FilteredState
+from manager.store.kinds import StoredObject
 from manager.store.state import State
 
 GRANT_OF: Final[Mapping[type, Grant]] = {

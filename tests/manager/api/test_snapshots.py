@@ -11,7 +11,8 @@ from common.model.cluster import Cluster
 from common.model.node import Availability, Node
 from common.version import VERSION
 from manager.api import snapshots
-from manager.store.changes import Create, Entry, StoredObject
+from manager.store.changes import Create, Entry
+from manager.store.kinds import StoredObject
 from manager.store.replica import Replica
 from tests.support.api_swarm import NOW, ApiSwarm
 from tests.support.fake_swarm import CLUSTER_ID, NODE_ID

@@ -16,7 +16,7 @@ from manager.images.catalog import Catalog
 from manager.images.copies import Copies, keepers
 from manager.images.keeping import CHECKS_MAX, LOOK_SECONDS, ImageKeeping, Kept
 from manager.images.needs import Needs, needs_of
-from manager.store.changes import StoredObject
+from manager.store.kinds import StoredObject
 from manager.store.watch import Changed
 from tests.support.builders import service, state_of, template, updated
 from tests.support.fake_clock import FakeClock

@@ -25,7 +25,8 @@ from common.protocol.image_messages import (
 from common.services.service_labels import PULL
 from manager.images.finder import UNHEARD_SECONDS_MAX
 from manager.images.keeping import PAUSE_SECONDS
-from manager.store.changes import Create, StoredObject
+from manager.store.changes import Create
+from manager.store.kinds import StoredObject
 from tests.support.builders import service, state_of, task
 from tests.support.image_agents import FakeAgent, ImageLeader, node_of
 from tests.support.known_images import made, manifest_body, pulled

@@ -26,7 +26,7 @@ from common.protocol.image_messages import (
 from manager.images.keeping import LOOK_SECONDS
 from manager.images.sharing import ABSENT_SECONDS_MAX, AVOIDED_MAX
 from manager.images.take_over import TOLD_SECONDS_MAX
-from manager.store.changes import StoredObject
+from manager.store.kinds import StoredObject
 from manager.store.watch import Changed
 from tests.support.builders import service, state_of, task
 from tests.support.image_agents import FakeAgent, ImageLeader, node_of

@@ -25,7 +25,7 @@ from common.model.volume import VolumeUser
 from manager.api.parse.annotations import check_name
 from manager.data.volumes.claims import follows_volumes
 from manager.one_off.job import Command, one_off_job
-from manager.store.changes import StoredObject
+from manager.store.kinds import StoredObject
 from tests.support.builders import NOW, config, service, task, template_with
 from tests.support.volume_builders import DB, copy, mounting, new_node, tracking
 

@@ -40,9 +40,9 @@ from manager.store.changes import (
     ExplainTask,
     ObserveTask,
     SetDesiredState,
-    StoredObject,
     Update,
 )
+from manager.store.kinds import StoredObject
 from manager.store.replica import Replica
 from manager.store.state import State
 from manager.store.watch import Changed

@@ -14,7 +14,8 @@ from common.model.copy import changed
 from common.model.secret import Secret
 from common.model.service import Service
 from manager.raft.log import ENTRY_BYTES_MAX
-from manager.store.changes import Change, Create, Delete, Entry, StoredObject, Update
+from manager.store.changes import Change, Create, Delete, Entry, Update
+from manager.store.kinds import StoredObject
 from manager.store.replica import ACCEPTED, Replica
 from manager.store.state import State
 from tests.support.builders import applied, config, secret, service, state_of, template_with

@@ -17,7 +17,8 @@ from common.model.secret import Secret, SecretSpec
 from common.model.service import Service, ServiceSpec
 from common.model.task import Task
 from common.version import VERSION
-from manager.store.changes import Create, Delete, Entry, StoredObject
+from manager.store.changes import Create, Delete, Entry
+from manager.store.kinds import StoredObject
 from manager.store.replica import ACCEPTED, Replica
 from manager.store.snapshot import (
     BLOB_BYTES_MAX,

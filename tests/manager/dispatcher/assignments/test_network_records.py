@@ -45,7 +45,7 @@ from manager.dispatcher.assignments.network_records import (
     networks_of_task,
 )
 from manager.dispatcher.assignments.networks import KnownNetworks
-from manager.store.changes import StoredObject
+from manager.store.kinds import StoredObject
 from manager.store.state import State
 from manager.store.watch import Changed
 from tests.support.builders import node, service, state_of
