@@ -183,7 +183,6 @@ class AssignedVolumes:
         """Replaces the assignments."""
         before, self._is_all_frozen = self._state, False
         volumes = {volume.name: volume for volume in assignments.volumes}
-        outdated = [one for one in volumes.values() if _is_outdated(one, before.replaced)]
         replaced = _replaced(before.replaced, volumes.values())
         held = {
             name: existing[name].created_at if name in existing else before.held[name]
@@ -191,13 +190,11 @@ class AssignedVolumes:
             if (volume.is_claimed or volume.stale) and (name in existing or name in before.held)
         }
         for one in volumes.values():
-            if one.is_claimed and one.is_unconfirmed:
-                held.setdefault(one.name, 0.0)
-        for one in outdated:
-            if one.name in existing:
+            is_outdated = _is_outdated(one, before.replaced)
+            if is_outdated and one.name in existing:
                 volumes[one.name] = replace(one, stale=OUTDATED)
-            elif one.is_claimed:  # missing, so that no task creates an empty one
-                held.setdefault(one.name, 0.0)
+            elif one.is_claimed and (is_outdated or one.is_unconfirmed):
+                held.setdefault(one.name, 0.0)  # if it is missing, no task creates an empty one
         self._set(
             _State(
                 node_id=node_id,
