@@ -3,6 +3,7 @@
 Names are stored as plain strings, so that a node can read the names of a later release.
 """
 
+import re
 from typing import Final
 
 from common.model.cluster import Cluster
@@ -21,9 +22,17 @@ BACKUPS: Final = "backups"
 METRICS: Final = "metrics"
 """Managers store the webhook and what it has announced; nodes report their resource usage."""
 
-SUPPORTED: Final = (VOLUMES, ROLLOUTS, JOBS, ACCESS, BACKUPS, METRICS)
+_SINCE: Final = {
+    VOLUMES: (0, 2, 0),
+    ROLLOUTS: (0, 2, 0),
+    JOBS: (0, 2, 0),
+    ACCESS: (0, 2, 0),
+    BACKUPS: (0, 2, 0),
+    METRICS: (0, 2, 0),
+}
+"""The first release with each feature. No release removes one, so this also describes releases after this one."""
+SUPPORTED: Final = tuple(_SINCE)
 """The features of this release."""
-_FEATURES_BY_VERSION: Final = {"0.2.0": (VOLUMES, ROLLOUTS, JOBS, ACCESS, BACKUPS, METRICS)}
 
 
 def reported_features(node: Node) -> tuple[str, ...]:
@@ -32,8 +41,10 @@ def reported_features(node: Node) -> tuple[str, ...]:
     A 0.1.0 manager drops ``features`` from every node that it updates or writes to a snapshot, and the agent does not
     report them again until its next session. The version survives, and tells them.
     """
-    description = node.description
-    return description.features or _FEATURES_BY_VERSION.get(description.engine.engine_version, ())
+    if node.description.features:
+        return node.description.features
+    version = tuple(map(int, re.findall(r"[0-9]{1,9}", node.description.engine.engine_version)))
+    return tuple(name for name, since in _SINCE.items() if since <= version)
 
 
 def supports(node: Node, feature: str) -> bool:

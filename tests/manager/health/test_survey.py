@@ -27,7 +27,7 @@ WEB, TWO, GLOBAL = service(1), service(2), service(None)
 ALL = ", ".join(SUPPORTED)
 
 
-def node(name: str, version: str = "1.9", **more: Any) -> Node:
+def node(name: str, version: str = "0.1.9", **more: Any) -> Node:
     return builders.node(
         name, **{"engine": Engine(engine_version=version), "features": SUPPORTED, **more}
     )
@@ -75,22 +75,22 @@ NODES: dict[str, tuple[list[Any], str, list[str]]] = {
         ["w2 | fault | ready | almost full", "w10 | down | down"],
     ),
     "an old version": (
-        [node("w1"), node("w2", "1.10")],
+        [node("w1"), node("w2", "0.1.10")],
         "",
-        ["w1 | outdated | version 1.9 | others run 1.10"],
+        ["w1 | outdated | version 0.1.9 | others run 0.1.10"],
     ),
     "a manager keeps a feature disabled, even while it is down": (
         [node("m1", features=(), state=DOWN), node("w1", features=(), state=NodeState.UNKNOWN)],
         "+",
         [
             "m1 | down | down",
-            f"m1 | outdated | version 1.9 | upgrade this manager to enable the features: {ALL}",
+            f"m1 | outdated | version 0.1.9 | upgrade this manager to enable the features: {ALL}",
         ],
     ),
     "a worker lacks a feature": (
         [Cluster(id="c", features=SUPPORTED), node("w1", features=())],
         "",
-        [f"w1 | outdated | version 1.9 | upgrade this node, which lacks the features: {ALL}"],
+        [f"w1 | outdated | version 0.1.9 | upgrade this node, which lacks the features: {ALL}"],
     ),
     "a manager of five is lost": (
         [node("m1")],
