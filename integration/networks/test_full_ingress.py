@@ -1,9 +1,7 @@
 """The ingress network gets further subnets while services run on it, also on nodes of the former release."""
 
 import os
-import tempfile
 from collections.abc import Iterator
-from pathlib import Path
 
 import pytest
 
@@ -18,12 +16,9 @@ REPLICAS = 12
 @pytest.fixture
 def cluster() -> Iterator[Cluster]:
     """A manager with small networks and a worker of the former release."""
-    former_release.require()
-    with (
-        tempfile.TemporaryDirectory(prefix="swarmd-former-") as place,
-        lab(f"swarmd-i{os.getpid()}", hosts=("m1", "w1")) as made,
-    ):
-        made["w1"].release = former_release.unpack(Path(place))
+    former = former_release.checkout(former_release.FIRST)
+    with lab(f"swarmd-i{os.getpid()}", hosts=("m1", "w1")) as made:
+        made["w1"].release = former
         made.start()
         manager = made["m1"]
         manager.ctl(

@@ -10,7 +10,7 @@ import tomllib
 from pathlib import Path
 
 from integration.real_hosts.image import SUITE
-from integration.support.former_release import PREVIOUS
+from integration.support.former_release import V0_1_0
 from integration.support.host import REPOSITORY
 from integration.support.links import run
 
@@ -113,13 +113,13 @@ def _installed(directory: Path) -> Path:
 
 def _previous(directory: Path) -> Path:
     """What the installer of the previous release puts onto a host."""
-    archive = directory / PREVIOUS[:7] / "previous.tar"
+    archive = directory / V0_1_0[:7] / "previous.tar"
     if not archive.exists():
         print("==> installing the previous release into a directory", flush=True)
         archive.parent.mkdir(exist_ok=True)
         with tempfile.TemporaryDirectory(prefix="previous-", dir=directory) as name:
             place = Path(name)
-            run("git", "archive", "--output", place / "source.tar", PREVIOUS, cwd=REPOSITORY)
+            run("git", "archive", "--output", place / "source.tar", V0_1_0, cwd=REPOSITORY)
             run("tar", "-xf", "source.tar", cwd=place)
             run(place / "install.sh", "--root", place / "root", seconds=MAKE_SECONDS_MAX)
             run("tar", "-cf", "previous.tar", "-C", "root", ".", cwd=place)

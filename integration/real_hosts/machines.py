@@ -110,7 +110,7 @@ class Machines:
 
     def three_previous(self) -> list[Machine]:
         """Three hosts that run the previous release, in no swarm."""
-        saved = self._saved(f"debian/{carried.PREVIOUS[:7]}")
+        saved = self._saved(f"debian/{carried.V0_1_0[:7]}")
         if not saved.disk.exists():
             machine = self.fresh()
             machine.run("apt-get update -qq && apt-get install -qq -y python3-venv >/dev/null")

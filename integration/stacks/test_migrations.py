@@ -4,7 +4,6 @@ import json
 import os
 import signal
 import subprocess
-import tempfile
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
@@ -14,7 +13,7 @@ import pytest
 from common.features import JOBS
 from integration.support import former_release, postgres, stateful
 from integration.support.cluster import lab
-from integration.support.former_release import PREVIOUS, switch
+from integration.support.former_release import V0_1_0, switch
 from integration.support.host import TODAY, Host
 from integration.support.stateful import Deployment, wait_for
 
@@ -164,13 +163,10 @@ services:
 
 @pytest.fixture
 def old_host() -> Iterator[Host]:
-    """A one-node swarm of the previous release."""
-    former_release.require(PREVIOUS)
-    with (
-        tempfile.TemporaryDirectory(prefix="swarmd-former-") as place,
-        lab(f"swarmd-k{os.getpid()}", ("m1",)) as cluster,
-    ):
-        cluster["m1"].release = former_release.unpack(Path(place), PREVIOUS)
+    """A one-node swarm of release 0.1.0."""
+    former = former_release.checkout(V0_1_0)
+    with lab(f"swarmd-k{os.getpid()}", ("m1",)) as cluster:
+        cluster["m1"].release = former
         cluster.start()
         cluster.form(managers=("m1",))
         cluster["m1"].import_hello("1")

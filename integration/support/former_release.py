@@ -1,6 +1,10 @@
 """The earlier releases, which users have stored data with: checked out from git's history to run."""
 
+import functools
+import hashlib
+import shutil
 import subprocess
+import tempfile
 import venv
 from pathlib import Path
 
@@ -9,15 +13,48 @@ import pytest
 
 from integration.support.host import REPOSITORY, Host, Release
 from integration.support.links import run
+from integration.support.one_at_a_time import one_at_a_time
 
 FIRST = "1f9669656103cfaea543305b32686873a4bc15c1"
-"""The first release. It has no registry settings."""
-PREVIOUS = "58baf7b91d75cdf72b54d5c9e4d1d66eda4c50c6"
-"""The release before this one, and the last without the feature gate. Both report version 0.1.0."""
+"""The early build of 0.1.0. It has no registry settings."""
+V0_1_0 = "58baf7b91d75cdf72b54d5c9e4d1d66eda4c50c6"
+"""The final build of 0.1.0, and the last release without the feature gate."""
+V0_2_0 = "eb624121a5b5510273391110afba2e8e089c8a38"
 PROGRAMS = ("common", "manager", "worker", "cli")
+LIBRARIES = Path(aiohttp.__file__).resolve().parents[1]
+CACHE = Path(tempfile.gettempdir()) / "swarmd-releases"
 
 
-def require(commit: str = FIRST) -> None:
+@functools.cache
+def checkout(commit: str) -> Release:
+    """A release, unpacked and compiled once for all test processes. Tests must not write to its directory."""
+    _require(commit)
+    directory = CACHE / f"{commit[:7]}-{hashlib.sha256(bytes(LIBRARIES)).hexdigest()[:8]}"
+    release = Release(
+        python=str(directory / "python/bin/python"),
+        source=directory / "source",
+        has_registries=commit != FIRST,
+    )
+    with one_at_a_time(f"release-{directory.name}"):
+        if not (directory / "complete").exists():
+            shutil.rmtree(directory, ignore_errors=True)
+            _unpack(commit, release.source)
+            _create_python(directory / "python")
+            # Otherwise all hosts of a cluster compile the same modules at their first start.
+            imports = "import cli.swarmd.daemon, cli.swarmctl.main"
+            run(release.python, "-c", imports, cwd=release.source, env=release.environment)
+            (directory / "complete").touch()
+    return release
+
+
+def switch(host: Host, release: Release) -> None:
+    """Stops a host's swarmd, whose containers go on, and starts that of another release on the same data."""
+    host.stop()
+    host.release = release
+    host.start()
+
+
+def _require(commit: str) -> None:
     """Skips the test if git does not have the release, as in a shallow clone. In CI that skip is a failure."""
     try:
         looked = _git("cat-file", "-e", f"{commit}^{{commit}}")
@@ -30,38 +67,23 @@ def require(commit: str = FIRST) -> None:
         )
 
 
-def unpack(directory: Path, commit: str = FIRST) -> Release:
-    """Writes its source below a directory, which must stay until its last process has ended."""
-    archive = directory / "source.tar"
+def _unpack(commit: str, source: Path) -> None:
+    source.mkdir(parents=True)
+    archive = source.with_suffix(".tar")
     written = _git("archive", "--output", str(archive), commit, *PROGRAMS)
     assert written.returncode == 0, written.stderr
-    source = directory / "source"
-    source.mkdir()
     run("tar", "-xf", archive, "-C", source)
-    return Release(
-        python=_python(directory / "python"),
-        source=source,
-        compiled=directory / "compiled",
-        has_registries=commit != FIRST,
-    )
+    archive.unlink()
 
 
-def _python(directory: Path) -> str:
+def _create_python(directory: Path) -> None:
     """A Python with the libraries of these tests, and without today's swarmd, which is installed among them.
 
     Its confined helpers look there before they look in their own tree.
     """
     venv.create(directory)
     own = next(directory.glob("lib/python*/site-packages"))
-    (own / "libraries.pth").write_text(f"{Path(aiohttp.__file__).parents[1]}\n")
-    return str(directory / "bin/python")
-
-
-def switch(host: Host, release: Release) -> None:
-    """Stops a host's swarmd, whose containers go on, and starts that of another release on the same data."""
-    host.stop()
-    host.release = release
-    host.start()
+    (own / "libraries.pth").write_text(f"{LIBRARIES}\n")
 
 
 def _git(*words: str) -> subprocess.CompletedProcess[str]:

@@ -1,26 +1,23 @@
-"""A swarm of the previous release is upgraded host by host. The tests are the steps, in order."""
+"""A swarm of release 0.1.0 is upgraded host by host. The tests are the steps, in order."""
 
 import os
-import tempfile
 from collections.abc import Iterator
-from pathlib import Path
 
 import pytest
 
 from common.features import SUPPORTED
+from common.version import VERSION
 from integration.support import former_release
 from integration.support.cluster import Cluster, lab
-from integration.support.former_release import PREVIOUS, switch
+from integration.support.former_release import V0_1_0, switch
 from integration.support.host import NOT_PULLED, TODAY, Host, Release, wait_for
 
 TOO_OLD = "cannot be a manager: its swarmd is too old for features that this swarm has enabled"
 
 
 @pytest.fixture(scope="module")
-def previous() -> Iterator[Release]:
-    former_release.require(PREVIOUS)
-    with tempfile.TemporaryDirectory(prefix="swarmd-former-") as place:
-        yield former_release.unpack(Path(place), PREVIOUS)
+def previous() -> Release:
+    return former_release.checkout(V0_1_0)
 
 
 @pytest.fixture(scope="module")
@@ -69,6 +66,13 @@ def features(manager: Host) -> list[str]:
 def recorded(manager: Host) -> list[str]:
     file = manager.data_root / "swarm/raft/features"
     return file.read_text().split() if file.exists() else []
+
+
+def wait_version(manager: Host, node: str, version: str) -> None:
+    def reported() -> str:
+        return manager.engine.get(f"/nodes/{node}")["Description"]["Engine"]["EngineVersion"]
+
+    wait_for(f"{node} to report {version}", lambda: reported() == version)
 
 
 def wait_ready(cluster: Cluster, *names: str) -> None:
@@ -159,7 +163,8 @@ def test_a_node_that_is_downgraded_during_its_promotion_is_not_added_to_raft(
 ) -> None:
     manager, node = cluster["m1"], cluster["spare"]
     switch(node, TODAY)
-    wait_for("its new version", lambda: "0.1.0" not in manager.ctl("node", "ls").stdout)
+    wait_version(manager, "spare", VERSION)
+    assert "0.1.0" not in manager.ctl("node", "ls").stdout
     node.stop()
     manager.ctl("node", "promote", "spare")
     node.release = previous
@@ -194,7 +199,8 @@ def test_a_demoted_manager_can_be_rolled_back(cluster: Cluster, previous: Releas
     cluster["m2"].ctl("node", "demote", "spare")
     wait_for("it to be a worker", lambda: not (host.data_root / "swarm/raft").exists())
     switch(host, previous)
-    wait_for("its old version", lambda: "0.1.0" in cluster["m2"].ctl("node", "ls").stdout)
+    wait_version(cluster["m2"], "spare", "0.1.0")
+    assert "0.1.0" in cluster["m2"].ctl("node", "ls").stdout
     wait_ready(cluster, "m1", "m2", "spare")
 
 

@@ -48,10 +48,10 @@ asyncio.run(lead(*sys.argv[1:]))
 
 
 @pytest.fixture
-def former() -> Iterator[Path]:
-    former_release.require()
+def root() -> Iterator[Path]:
+    """An exec root whose path is short enough for unix sockets."""
     with tempfile.TemporaryDirectory(prefix="sd-") as place:
-        yield former_release.unpack(Path(place)).source
+        yield Path(place, "run")
 
 
 def free_port() -> int:
@@ -60,8 +60,8 @@ def free_port() -> int:
         return int(found.getsockname()[1])
 
 
-def test_connections_and_names_go_on_through_an_upgrade_and_back(former: Path) -> None:
-    root, port = former.parent / "run", free_port()
+def test_connections_and_names_go_on_through_an_upgrade_and_back(root: Path) -> None:
+    former, port = former_release.checkout(former_release.FIRST).source, free_port()
 
     def lead(source: Path, backend: int) -> int:
         """By the swarmd of a release; the doorkeeper's pid."""

@@ -2,7 +2,6 @@
 
 import json
 import os
-import tempfile
 import time
 from collections.abc import Iterator
 from dataclasses import dataclass
@@ -24,10 +23,8 @@ LOGGED_IN = {"auths": {"https://index.docker.io/v1/": {"auth": "dXNlcjpwYXNzd29y
 
 
 @pytest.fixture(scope="module")
-def former() -> Iterator[Release]:
-    former_release.require()
-    with tempfile.TemporaryDirectory(prefix="swarmd-former-") as place:
-        yield former_release.unpack(Path(place))
+def former() -> Release:
+    return former_release.checkout(former_release.FIRST)
 
 
 # ------------------------------------------------------------------- one host, and its data
@@ -438,7 +435,6 @@ def test_a_former_worker_gets_no_task_whose_port_it_would_not_publish(mixed: Clu
         "node.hostname==m1", "--container-label", "swarmd.run.publish=127.0.0.1:8090:80", "hello:1",
     )  # fmt: skip
     reason = "ports at a host address need a newer swarmd on 1 node"
-    wait_for(
-        "the reason", lambda: reason in leader.ctl("service", "ps", "--no-trunc", "private").stdout
-    )
+    wait_for("the reason", lambda: reason in str(leader.tasks("private")))
+    assert reason in leader.ctl("service", "ps", "--no-trunc", "private").stdout
     leader.ctl("service", "rm", "private")

@@ -6,8 +6,8 @@ from integration.support.stateful import MANAGERS
 
 
 def test_the_leader_is_upgraded_first_and_the_databases_worker_last() -> None:
-    former_release.require(former_release.PREVIOUS)
     upgrade(
+        former_release.V0_1_0,
         workers=("w1",),
         history=("m2", "w1"),
         order=lambda leader: (leader, *(name for name in MANAGERS if name != leader), "w1"),
