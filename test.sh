@@ -199,7 +199,8 @@ unit() {
     say "unit tests"
     # Starting the workers takes longer than a few files do.
     if [ $# -eq 0 ] || [ $# -gt 10 ]; then set -- --numprocesses 2 "$@"; fi
-    "$venv/bin/pytest" -q "$@"
+    # With a fixed order of sets, a seed gives the same examples and simulations in every run.
+    PYTHONHASHSEED=0 "$venv/bin/pytest" -q "$@"
 }
 
 integration() {
