@@ -1,13 +1,82 @@
-"""What holds for every unit test."""
+"""What holds for every unit test: the same inputs on every machine, and a record of the durations."""
 
-from hypothesis import HealthCheck, settings
+import gc
+import os
+import time
+from collections import Counter
+from collections.abc import Generator
 
-# On a busy machine an example takes as long as it takes. All else is as the environment has it: where CI is set, the
-# same examples are drawn every time.
+import pytest
+from hypothesis import HealthCheck, is_hypothesis_test, seed, settings
+from hypothesis.internal.conjecture import providers
+from hypothesis.internal.constants_ast import Constants
+
+PROPERTY_SEED = os.environ.get("SWARMD_PROPERTY_SEED")
+"""Set by ``./test.sh chaos --only properties``: run only the properties, with more examples, drawn from this seed."""
+MORE_EXAMPLES = 10
+DURATIONS = "swarmd/durations"
+"""The key in pytest's cache that scripts/affected_tests.py reads."""
+
+os.environ["TZ"] = "UTC"
+time.tzset()
+
+# The parent is named because Hypothesis chooses another one where CI is set. On a busy machine an example takes as long
+# as it takes.
 settings.register_profile(
-    "patient",
-    parent=settings.default,
+    "repeatable",
+    parent=settings.get_profile("default"),
+    derandomize=True,
+    database=None,
     deadline=None,
     suppress_health_check=[HealthCheck.too_slow],
 )
-settings.load_profile("patient")
+settings.load_profile("repeatable")
+
+# Hypothesis also draws the literals of whichever of our modules are loaded, so a test's examples would depend on the
+# tests that run with it, and change with unrelated code. It has no setting for this.
+assert hasattr(providers, "_get_local_constants")
+providers._get_local_constants = Constants
+
+
+def pytest_configure(config: pytest.Config) -> None:
+    is_partial = config.option.keyword or any("::" in argument for argument in config.args)
+    is_partial = is_partial or config.getoption("lf", default=False) or PROPERTY_SEED
+    if hasattr(config, "cache") and not hasattr(config, "workerinput") and not is_partial:
+        config.pluginmanager.register(DurationRecorder(config.cache))
+
+
+class DurationRecorder:
+    def __init__(self, cache: pytest.Cache) -> None:
+        self._cache = cache
+        self._seconds: Counter[str] = Counter()
+
+    def pytest_runtest_logreport(self, report: pytest.TestReport) -> None:
+        self._seconds[report.nodeid.partition("::")[0]] += report.duration
+
+    def pytest_sessionfinish(self) -> None:
+        self._cache.set(DURATIONS, self._cache.get(DURATIONS, {}) | self._seconds)
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_collection() -> Generator[None, object, object]:
+    """Hides modules and collected tests from the garbage collector: a full collection of them takes a second."""
+    gc.disable()
+    try:
+        return (yield)
+    finally:
+        gc.freeze()
+        gc.enable()
+
+
+def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
+    if PROPERTY_SEED is None:
+        return
+    others = [item for item in items if not is_hypothesis_test(item.obj)]
+    config.hook.pytest_deselected(items=others)
+    items[:] = [item for item in items if is_hypothesis_test(item.obj)]
+    for test in {item.function for item in items}:
+        seed(f"{PROPERTY_SEED} {test.__name__}")(test)
+        own = test._hypothesis_internal_use_settings
+        test._hypothesis_internal_use_settings = settings(
+            own, max_examples=own.max_examples * MORE_EXAMPLES
+        )

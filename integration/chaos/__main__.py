@@ -1,8 +1,9 @@
 """``./test.sh chaos``: long runs that try to break things, from a seed.
 
-    python -m integration.chaos [--rounds N] [--seed S]
+    python -m integration.chaos [--rounds N] [--seed S] [--only PART]
 
-First the simulated cluster, ``SEEDS_PER_ROUND`` seeds a round, and a leader with ``FLEET_AGENTS`` simulated agents.
+First the property tests with new examples, the simulated cluster, ``SEEDS_PER_ROUND`` seeds a round, and a leader with
+``FLEET_AGENTS`` simulated agents.
 Then a real host: each round changes services at random, kills swarmd or a container with SIGKILL at a random moment,
 starts swarmd again, and asks: are all services as they should be, is every acknowledged change there, does nothing
 run that should not? Exit code 1 at the first answer that is no; the seed repeats the choices (not the timing).
@@ -59,36 +60,43 @@ def main() -> None:
     print("chaos: nothing broke", flush=True)
 
 
-def simulate(seed: int, rounds: int) -> None:
-    """The whole cluster in one process and virtual time, a seed a run."""
-    count = rounds * SEEDS_PER_ROUND
-    print(f"==> simulation: seeds {seed} to {seed + count - 1}", flush=True)
+def run_unit_tests(path: str, *options: str, **environment: object) -> None:
+    """Runs pytest with these environment variables. If it fails, says how to repeat that and exits."""
+    variables = {name: str(value) for name, value in environment.items()}
     done = subprocess.run(
-        [sys.executable, "-m", "pytest", "-q", "-x", "tests/simulation"],
-        env=os.environ | {"SWARMD_SEEDS": f"{seed}:{seed + count}"},
+        [sys.executable, "-m", "pytest", "-q", *options, path],
+        env=os.environ | variables,
         cwd=REPOSITORY,
         check=False,
     )
     if done.returncode:
-        sys.exit(1)
+        assignments = " ".join(f"{name}={value}" for name, value in variables.items())
+        sys.exit(f"chaos: to repeat a failure: {assignments} .venv/bin/pytest FILE::TEST")
+
+
+def check_properties(seed: int, _rounds: int) -> None:
+    """Every property test with new examples, ten times as many (tests/conftest.py)."""
+    print(f"==> properties: seed {seed}; keep a failing input as an @example", flush=True)
+    run_unit_tests("tests", SWARMD_PROPERTY_SEED=seed, PYTHONHASHSEED=seed % 2**32)
+
+
+def simulate(seed: int, rounds: int) -> None:
+    """The whole cluster in one process and virtual time, a seed a run."""
+    count = rounds * SEEDS_PER_ROUND
+    print(f"==> simulation: seeds {seed} to {seed + count - 1}", flush=True)
+    run_unit_tests("tests/simulation", "-x", SWARMD_SEEDS=f"{seed}:{seed + count}")
 
 
 def simulate_agents(seed: int, rounds: int) -> None:
     """One leader with 5,000 agents in one process and virtual time, a seed a run."""
     count = max(1, rounds // ROUNDS_PER_FLEET)
     print(f"==> {FLEET_AGENTS} agents: seeds {seed} to {seed + count - 1}", flush=True)
-    environment = {
-        "SWARMD_AGENTS": str(FLEET_AGENTS),
-        "SWARMD_FLEET_SEEDS": f"{seed}:{seed + count}",
-    }
-    done = subprocess.run(
-        [sys.executable, "-m", "pytest", "-q", "-x", "tests/simulation/test_dispatch.py"],
-        env=os.environ | environment,
-        cwd=REPOSITORY,
-        check=False,
+    run_unit_tests(
+        "tests/simulation/test_dispatch.py",
+        "-x",
+        SWARMD_AGENTS=FLEET_AGENTS,
+        SWARMD_FLEET_SEEDS=f"{seed}:{seed + count}",
     )
-    if done.returncode:
-        sys.exit(1)
 
 
 def kill_for_real(seed: int, rounds: int) -> None:
@@ -208,6 +216,7 @@ class RealChaos:
 
 
 PARTS = {
+    "properties": check_properties,
     "simulation": simulate,
     "agents": simulate_agents,
     "host": kill_for_real,

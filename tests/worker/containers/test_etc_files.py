@@ -3,7 +3,7 @@
 from dataclasses import replace
 
 import pytest
-from hypothesis import given
+from hypothesis import example, given
 from hypothesis import strategies as st
 
 from common.errors import InvalidInputError
@@ -140,13 +140,14 @@ def test_hosts_says_what_was_given_and_nothing_else(
 
 
 @given(dns=st.builds(DnsConfig, nameservers=TEXTS, search=TEXTS, options=TEXTS))
+@example(dns=DnsConfig(search=(".",)))  # as in Docker, no search domain: the file has no settings
 def test_resolv_conf_says_what_was_given_and_nothing_else(dns: DnsConfig) -> None:
     try:
         check_etc_text(ContainerSpec(dns_config=dns))
     except InvalidInputError:
         return
     read: dict[str, list[str]] = {"nameserver": [], "search": [], "options": []}
-    for line in resolv_conf_text(dns, None, "").splitlines():
+    for line in filter(None, resolv_conf_text(dns, None, "").splitlines()):
         kind, *words = line.split()
         read[kind] += words
     if " ".join(dns.nameservers).strip():  # else it is the host's
