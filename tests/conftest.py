@@ -2,23 +2,31 @@
 
 import gc
 import os
+import re
 import time
 from collections import Counter
-from collections.abc import Generator
+from collections.abc import Generator, Iterator
 
 import pytest
 from hypothesis import HealthCheck, is_hypothesis_test, seed, settings
 from hypothesis.internal.conjecture import providers
 from hypothesis.internal.constants_ast import Constants
 
+from tests.support.idle_time import use_idle_time
+
 PROPERTY_SEED = os.environ.get("SWARMD_PROPERTY_SEED")
 """Set by ``./test.sh chaos --only properties``: run only the properties, with more examples, drawn from this seed."""
 MORE_EXAMPLES = 10
 DURATIONS = "swarmd/durations"
 """The key in pytest's cache that scripts/affected_tests.py reads."""
+USER_SETTINGS = re.compile(r"(DOCKER|COMPOSE|SWARM)_.*|(?i:.*_proxy)|SSH_AUTH_SOCK")
+"""Environment variables that change what swarmctl and swarmd do."""
 
-os.environ["TZ"] = "UTC"
+for name in list(filter(USER_SETTINGS.fullmatch, os.environ)):
+    del os.environ[name]
+os.environ |= {"TZ": "UTC", "LC_ALL": "C.UTF-8"}
 time.tzset()
+os.umask(0o022)
 
 # The parent is named because Hypothesis chooses another one where CI is set. On a busy machine an example takes as long
 # as it takes.
@@ -36,6 +44,14 @@ settings.load_profile("repeatable")
 # tests that run with it, and change with unrelated code. It has no setting for this.
 assert hasattr(providers, "_get_local_constants")
 providers._get_local_constants = Constants
+
+
+@pytest.fixture
+def idle_time() -> Iterator[None]:
+    """See tests/support/idle_time.py. Request it with ``usefixtures``, so that it outlasts the other fixtures."""
+    with pytest.MonkeyPatch.context() as monkeypatch:
+        use_idle_time(monkeypatch)
+        yield
 
 
 def pytest_configure(config: pytest.Config) -> None:

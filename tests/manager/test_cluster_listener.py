@@ -23,6 +23,8 @@ from tests.support.fake_clock import FakeClock
 from tests.support.pki import CLUSTER_ID, DECADES, NOW, credentials, files_of, identity, root_of
 from tests.support.tls_streams import MANAGER, WORKER, client_of
 
+pytestmark = pytest.mark.usefixtures("idle_time")
+
 callers: list[Caller] = []
 
 

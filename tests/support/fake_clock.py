@@ -14,6 +14,19 @@ async def settle(turns: int = TURNS) -> None:
         await asyncio.sleep(0)
 
 
+async def _settle_until_idle() -> None:
+    """Like ``settle``, but stops when nothing else is ready: simulations do this for every sleeper that wakes."""
+    ready = asyncio.get_running_loop()._ready
+    was_idle = False
+    for _ in range(TURNS):
+        await asyncio.sleep(0)
+        if (
+            was_idle and not ready
+        ):  # twice, because what a turn writes to a socket is read in the next
+            return
+        was_idle = not ready
+
+
 class FakeClock:
     """A ``common.system.clock.Clock``: ``await clock.advance(25)`` instead of sleeping."""
 
@@ -54,7 +67,7 @@ class FakeClock:
         while (next_at := self.next_at) is not None and next_at <= until:
             self._now = max(self._now, next_at)
             heapq.heappop(self._sleepers)[2].set_result(None)
-            await settle()
+            await _settle_until_idle()
         self._now = until
         await settle()
 

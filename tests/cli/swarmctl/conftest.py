@@ -4,6 +4,7 @@ from pathlib import Path
 import pytest
 
 from cli.swarmctl.main import main
+from common.system.stopwatch import Stopwatch
 from tests.support.unix_api import UnixApi, unix_api
 
 Run = Callable[..., tuple[int, str, str]]
@@ -34,3 +35,17 @@ def run(api: UnixApi, capsys: pytest.CaptureFixture[str]) -> Run:
         return int(ended.value.code or 0), out, err
 
     return run_swarmctl
+
+
+@pytest.fixture
+def virtual_time(monkeypatch: pytest.MonkeyPatch) -> list[float]:
+    """Commands wait without sleeping; the one item is the time that has passed."""
+    passed = [0.0]
+
+    def sleep(_: Stopwatch, seconds: float) -> None:
+        passed[0] += max(seconds, 0.5)
+        assert passed[0] < 400, "waited forever"
+
+    monkeypatch.setattr(Stopwatch, "read", lambda _: passed[0])
+    monkeypatch.setattr(Stopwatch, "sleep", sleep)
+    return passed

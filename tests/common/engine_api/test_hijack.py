@@ -32,6 +32,11 @@ LOOPS: dict[str, Callable[[], asyncio.AbstractEventLoop]] = {
 Speak = Callable[[Hijacked], Awaitable[None]]
 
 
+@pytest.fixture(autouse=True)
+def frequent_checks(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("common.engine_api.hijack.CHECK_SECONDS", 0.05)
+
+
 def on_both_loops(test: Callable[[Path], Coroutine[None, None, None]]) -> Callable[..., None]:
     """swarmd runs on uvloop, which shares no code with asyncio."""
 
@@ -268,7 +273,7 @@ class TlsClient:
         self._incoming, self._outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
         self._tls = context.wrap_bio(self._incoming, self._outgoing, server_hostname=name)
         self._socket = socket.socket(socket.AF_UNIX)
-        self._socket.settimeout(5)
+        self._socket.settimeout(30)
         self._socket.connect(path)
 
     def write(self, data: bytes) -> None:

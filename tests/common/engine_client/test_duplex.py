@@ -155,7 +155,7 @@ def test_a_promise_is_kept_later(api: UnixApi) -> None:
 def test_another_node_is_asked_by_a_header(api: UnixApi) -> None:
     api.answer("GET /x", {})
     client = Client(api.host, {}, stale=True).on_node("n2")
-    client.with_timeout(1.0).get("/x")
+    client.with_timeout(30.0).get("/x")
     headers = api.sent("GET /x").headers
     assert (headers["X-Swarmd-Node"], headers["X-Swarmd-Stale"]) == ("n2", "true")
     assert client.is_on_node

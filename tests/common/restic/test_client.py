@@ -18,11 +18,15 @@ REPOSITORY = Repository(
 )
 
 
-async def failure_of(tmp_path: Path, script: str, method: str = "prune") -> ResticError:
+async def failure_of(
+    tmp_path: Path, script: str, method: str = "prune", stall_seconds: float = 30
+) -> ResticError:
     program = tmp_path / "restic"
     program.write_text(f"#!/bin/sh\n{script}\n")
     program.chmod(0o755)
-    restic = client.Restic(REPOSITORY, tmp_path / "cache", program=str(program), stall_seconds=1)
+    restic = client.Restic(
+        REPOSITORY, tmp_path / "cache", program=str(program), stall_seconds=stall_seconds
+    )
     with pytest.raises(ResticError) as caught:
         await getattr(restic, method)()
     return caught.value
@@ -48,7 +52,7 @@ async def test_it_inherits_no_variables(tmp_path: Path, monkeypatch: pytest.Monk
 async def test_endless_retries_are_given_up(tmp_path: Path, cause: str, failure: Failure) -> None:
     line = f"Save(<data/ab>) returned error, retrying after 1s: {cause}"
     script = f"while :; do echo '{line}' >&2; head -c 99999 /dev/zero >/dev/null; sleep 0.1; done"
-    assert (await failure_of(tmp_path, script)).failure is failure
+    assert (await failure_of(tmp_path, script, stall_seconds=1)).failure is failure
 
 
 async def test_an_old_or_missing_restic_is_named(

@@ -21,6 +21,8 @@ from manager.images.relay import (
 from tests.support.known_images import blob_digest
 from tests.support.stream_pairs import stream_pair
 
+pytestmark = pytest.mark.usefixtures("idle_time")
+
 L1 = blob_digest("l1")
 WANTED = WantedBlob(node_id="w1", digest=L1, offset=7)
 

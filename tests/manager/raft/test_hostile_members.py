@@ -9,6 +9,8 @@ import pytest
 from manager.raft.transport.messages import Removed
 from tests.support.raft_cluster import RaftCluster
 
+pytestmark = pytest.mark.usefixtures("idle_time")
+
 
 @pytest.fixture
 async def three(tmp_path: Path) -> AsyncIterator[RaftCluster]:

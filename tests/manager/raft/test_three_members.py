@@ -16,6 +16,8 @@ from manager.raft.forwarding import ANSWER_SECONDS_MAX
 from manager.raft.transport.messages import SnapshotPart
 from tests.support.raft_cluster import QUICK, WAIT_SECONDS, RaftCluster, RaftMember
 
+pytestmark = pytest.mark.usefixtures("idle_time")
+
 
 @pytest.fixture
 async def cluster(tmp_path: Path) -> AsyncIterator[RaftCluster]:

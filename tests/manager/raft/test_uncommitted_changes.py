@@ -10,6 +10,8 @@ from common.errors import OutcomeUnknownError
 from manager.raft.transport.messages import Append
 from tests.support.raft_cluster import WAIT_SECONDS, RaftCluster, RaftMember
 
+pytestmark = pytest.mark.usefixtures("idle_time")
+
 
 @pytest.fixture
 async def three(tmp_path: Path) -> AsyncIterator[RaftCluster]:

@@ -10,6 +10,8 @@ from common.errors import NoLeaderError, OutcomeUnknownError
 from manager.raft.transport.messages import Append, Forwarded, Message, ReadIndex
 from tests.support.raft_cluster import WAIT_SECONDS, RaftCluster, RaftMember
 
+pytestmark = pytest.mark.usefixtures("idle_time")
+
 
 @pytest.fixture
 async def three(tmp_path: Path) -> AsyncIterator[RaftCluster]:

@@ -30,6 +30,8 @@ from manager.store.watch import Watch, WatchLaggedError
 from tests.support.fake_links import FakeNetwork
 from tests.support.raft_cluster import QUICK, WAIT_SECONDS
 
+pytestmark = pytest.mark.usefixtures("idle_time")
+
 NAMES = ("a", "b", "c")
 COUNTER = "counter"
 
@@ -44,7 +46,7 @@ class StoreMember:
 
     def restore(self) -> None:
         """Everything anew that is not on its disk."""
-        clock, rng = SystemClock(), random.Random(self.name + str(random.random()))
+        clock, rng = SystemClock(), random.Random(self.cluster.rng.random())
         self.replica = Replica()
         self.log = ReplicatedLog(
             Storage.at(self.cluster.directory / self.name),
@@ -70,6 +72,7 @@ class StoreCluster:
     def __init__(self, directory: Path, settings: RaftSettings) -> None:
         self.directory, self.settings = directory, settings
         self.network = FakeNetwork()
+        self.rng = random.Random(0)
         self.members: dict[str, StoreMember] = {}
         self.failures: list[str] = []
 

@@ -44,6 +44,8 @@ from worker.agent.image_requests import (
 )
 from worker.images.held import Held
 
+pytestmark = pytest.mark.usefixtures("idle_time")
+
 WEB = HeldImage(id="sha256:1", manifest="sha256:2", names=("docker.io/library/web:1",))
 
 

@@ -76,11 +76,15 @@ async def test_reads_to_the_end_and_passes_over_what_is_no_entry(tmp_path: Path)
     assert [one async for one in found] == [OUT, OUT]
 
 
-async def test_who_follows_is_done_when_the_container_is(tmp_path: Path) -> None:
+async def test_who_follows_is_done_when_the_container_is(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("worker.containers.journal_reader.LOOK_SECONDS", 0.05)
+    printed = tmp_path / "printed"
     (tmp_path / "out").write_text(json.dumps(ENTRY) + "\n")
-    script = f"echo $$ > {tmp_path}/pid; cat {tmp_path}/out; exec sleep 1000"
+    script = f"echo $$ > {tmp_path}/pid; cat {tmp_path}/out; touch {printed}; exec sleep 1000"
     found = read_journal(
-        "abc", LogQuery(follow=True), has_ended=lambda: True, program=program(tmp_path, script)
+        "abc", LogQuery(follow=True), has_ended=printed.exists, program=program(tmp_path, script)
     )
     assert [one async for one in found] == [OUT]
     assert has_ended((tmp_path / "pid").read_text())

@@ -12,6 +12,8 @@ from worker.dns import forwarding
 from worker.dns.forwarding import Forwarder, Route
 from worker.dns.messages import ResponseCode, code_of, parse
 
+pytestmark = pytest.mark.usefixtures("idle_time")
+
 QUERY = b"\x12\x34\x01\0\0\1\0\0\0\0\0\0\7example\0\0\1\0\1"
 ADDRESS = b"\xc0\x0c\0\1\0\1\0\0\0\x3c\0\4\1\2\3\4"
 Answering = Callable[[bytes], Sequence[bytes]]

@@ -107,7 +107,7 @@ def client(api):
 
 
 @pytest.fixture
-def deploy(api, client, run, tmp_path):
+def deploy(api, client, run, tmp_path, virtual_time):
     """Deploys a migration that ends as given, and a dependent; returns the result and the created services."""
 
     def deploy(outcome, *flags, required=True):

@@ -8,6 +8,8 @@ import pytest
 from cli.swarmctl.compose import build
 from tests.support.unix_api import Answer
 
+pytestmark = pytest.mark.usefixtures("virtual_time")
+
 DIGEST, OTHER = "sha256:" + "1" * 64, "sha256:" + "2" * 64
 FILE = "services: {web: {image: 'registry.test/web:1', network_mode: host, build: .}}\n"
 UPDATE, READ = "POST /services/s1/update", "GET /swarmd/releases/r1"

@@ -262,7 +262,10 @@ FAILURES = {
 def test_a_helper_that_fails_says_so(path, write, helper, script, says) -> None:
     helper(script)
     write({"credsStore": "mine"})
-    store = CredentialStore(ConfigFile(path), lambda name: CredentialHelper(name, seconds_max=0.2))
+    seconds = 0.2 if "timed out" in says else 30.0
+    store = CredentialStore(
+        ConfigFile(path), lambda name: CredentialHelper(name, seconds_max=seconds)
+    )
     with pytest.raises(SystemFailureError, match=f"docker-credential-mine.*{says}"):
         store.get(HOST)
 

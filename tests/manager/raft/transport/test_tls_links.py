@@ -37,6 +37,8 @@ from tests.support.pki import CLUSTER_ID, DECADES, files_of, identity, root_of
 from tests.support.raft_status import status_of
 from tests.support.tls_streams import client_of
 
+pytestmark = pytest.mark.usefixtures("idle_time")
+
 A, B, C = "a" * 16, "b" * 16, "c" * 16
 
 

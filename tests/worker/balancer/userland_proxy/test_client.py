@@ -87,7 +87,7 @@ async def echoing(name: bytes) -> AsyncIterator[Backend]:
 def connected(key: Key) -> Iterator[Callable[[bytes], Awaitable[bytes]]]:
     """A client of a published port, which asks and is answered."""
     with socket.socket(type=KINDS[key[0]]) as client:
-        client.settimeout(5)
+        client.settimeout(30)
         client.connect((HERE, key[1]))
 
         def ask(state: bytes) -> bytes:

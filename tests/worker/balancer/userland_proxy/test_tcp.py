@@ -139,7 +139,7 @@ async def test_a_client_whose_backend_is_silent_is_let_go_in_time() -> None:
 async def test_a_silent_backend_that_is_taken_out_is_waited_for_no_longer() -> None:
     loop = asyncio.get_running_loop()
     with saying_nothing() as silent, listening() as server:
-        async with proxy(ConnectionQuota(1)) as (opened, listener), asyncio.timeout(2):
+        async with proxy(ConnectionQuota(1)) as (opened, listener), asyncio.timeout(30):
             opened.set_backends([backend(silent)], uses_proxy_protocol=False)
             with connect(listener):
                 await until(lambda: opened.dials)

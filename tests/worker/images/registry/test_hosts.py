@@ -29,6 +29,8 @@ from tests.support.faulty_registry import (
 from tests.support.web_certificates import WebAuthority
 from worker.images.registry.transport import REDIRECTS_MAX, Timing
 
+pytestmark = pytest.mark.usefixtures("idle_time")
+
 BODY = manifest_of(b"layer")
 PUBLIC = parse_reference("registry.test/team/app:1")
 """A name that only a proxy knows."""

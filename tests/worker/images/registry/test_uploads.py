@@ -31,6 +31,8 @@ from tests.support.faulty_registry import (
 from worker.images.registry.client import PushedAs
 from worker.images.registry.upload import PIECE_BYTES_MIN, as_registry
 
+pytestmark = pytest.mark.usefixtures("idle_time")
+
 DATA = os.urandom(5 * PIECE_BYTES_MIN + 7)
 BLOB = Descriptor(media_type=OCI_LAYER_GZIP, digest=digest_of(DATA), size=len(DATA))
 

@@ -32,6 +32,8 @@ from worker.images.sharing.rate import ShareRate
 from worker.images.sharing.server import DECISION_SECONDS, BlobServer
 from worker.images.unpacker.process import DownloadProgress
 
+pytestmark = pytest.mark.usefixtures("idle_time")
+
 DATA = random.Random(1).randbytes(3 * PIECE_BYTES + 77)
 BLOB = digest(DATA)
 Handler = Callable[[web.Request, Caller], Awaitable[web.StreamResponse]]

@@ -16,7 +16,6 @@ from common.errors import SwarmdError, UnavailableError
 from common.protocol.byte_stream import BOUNDS, ByteStream
 from tests.support.file_trees import IS_ROOT, describe, fill_with_every_kind, mutate
 from tests.support.stream_pairs import stream_pair
-from worker.volumes.transfer.sender import SETTLE_SECONDS
 from worker.volumes.transfer.session import Progress, TreeReceiver, send_tree
 
 needs_root = pytest.mark.skipif(not IS_ROOT, reason="needs root")
@@ -93,12 +92,15 @@ async def test_keeps_every_kind_of_file_and_metadata(source, target):
     )
 
 
-async def test_sends_only_changed_blocks_and_sees_changes_that_keep_the_times(source, target):
+async def test_sends_only_changed_blocks_and_sees_changes_that_keep_the_times(
+    source, target, monkeypatch
+):
+    monkeypatch.setattr("worker.volumes.transfer.sender.SETTLE_SECONDS", 0.1)
     for name in ("rewritten", "mapped", "same"):
         (source / name).write_bytes(os.urandom(1_000_000))
     with (source / "mapped").open("r+b") as file, mmap.mmap(file.fileno(), 0) as mapped:
         mapped[0:5] = b"dirty"
-        await asyncio.sleep(SETTLE_SECONDS + 0.1)  # the real clock: it is compared with ctime
+        await asyncio.sleep(0.2)  # the real clock: it is compared with ctime
         async with transfer(source, target) as receiver:
             await receiver.copy()
             mapped[0:5] = b"again"
