@@ -11,7 +11,6 @@ from manager.orchestrator.jobs import ATTEMPTS_MAX
 from manager.orchestrator.restart import last_refusals, policy_of
 from manager.orchestrator.slots import (
     Slot,
-    age,
     by_node,
     by_number,
     ended_by_itself,
@@ -110,8 +109,9 @@ def _needed(slot: Slot, service: Service) -> set[str]:
     attempts = max((policy_of(task).max_attempts or 0 for task in slot.tasks), default=0)
     ends = [task.id for task in slot.past if ended_by_itself(task)] if attempts else []
     needed = set(ends[-attempts - 1 :])
-    if any(task.desired_state < TaskState.RUNNING for task in slot.wanted):
-        needed.add(max(slot.past, key=age).id)
+    for waiting in (task for task in slot.wanted if task.desired_state < TaskState.RUNNING):
+        before = [task for task in slot.past if task.created_at <= waiting.created_at]
+        needed.update(task.id for task in (*before[-1:], slot.past[-1]))
     if not slot.wanted and slot.last_tried is not None:
         needed.add(slot.last_tried.id)
     wanted = {task.id for task in slot.wanted}

@@ -4,7 +4,7 @@ from collections import Counter
 from collections.abc import Callable
 from dataclasses import replace
 
-from hypothesis import given, settings
+from hypothesis import example, given, settings
 
 from common.model.node import Node
 from common.model.policies import RestartCondition, RestartPolicy
@@ -160,6 +160,19 @@ def test_a_completed_task_is_not_run_again_because_of_a_cancelled_successor() ->
 
 @EXAMPLES
 @given(clusters())
+@example(  # the restart delay counts from the rejected task, although a cancelled task is newer
+    (
+        builders.service(replicas=1),
+        [
+            builders.task(
+                1, TaskState.REJECTED, name="rejected", desired=TaskState.READY, at=NOW - 20
+            ),
+            builders.task(1, TaskState.NEW, name="waiting", desired=TaskState.READY, at=NOW - 1),
+            builders.task(1, TaskState.NEW, name="cancelled", desired=TaskState.READY, at=NOW),
+        ],
+        [],
+    )
+)
 def test_forgetting_does_not_change_what_the_orchestrator_decides(cluster: Cluster) -> None:
     state = settled(cluster, deciding(numbered_ids()))
     view = HistoryView(
