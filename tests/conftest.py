@@ -17,6 +17,7 @@ from tests.support.idle_time import use_idle_time
 PROPERTY_SEED = os.environ.get("SWARMD_PROPERTY_SEED")
 """Set by ``./test.sh chaos --only properties``: run only the properties, with more examples, drawn from this seed."""
 MORE_EXAMPLES = 10
+GC_THRESHOLD = 10_000
 DURATIONS = "swarmd/durations"
 """The key in pytest's cache that scripts/affected_tests.py reads."""
 USER_SETTINGS = re.compile(r"(DOCKER|COMPOSE|SWARM)_.*|(?i:.*_proxy)|SSH_AUTH_SOCK")
@@ -25,8 +26,12 @@ USER_SETTINGS = re.compile(r"(DOCKER|COMPOSE|SWARM)_.*|(?i:.*_proxy)|SSH_AUTH_SO
 for name in list(filter(USER_SETTINGS.fullmatch, os.environ)):
     del os.environ[name]
 os.environ |= {"TZ": "UTC", "LC_ALL": "C.UTF-8"}
+os.environ["SSL_CERT_FILE"] = os.devnull  # each TLS context would load the system's CAs
 time.tzset()
 os.umask(0o022)
+
+# Tests of durability simulate the disk. A real flush proves nothing here, and stalls when the disk is busy.
+os.fsync = os.fdatasync = os.fstat
 
 # The parent is named because Hypothesis chooses another one where CI is set. On a busy machine an example takes as long
 # as it takes.
@@ -81,7 +86,21 @@ def pytest_collection() -> Generator[None, object, object]:
         return (yield)
     finally:
         gc.freeze()
+        gc.set_threshold(GC_THRESHOLD)
         gc.enable()
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_teardown(
+    item: pytest.Item, nextitem: pytest.Item | None
+) -> Generator[None, None, None]:
+    """Collects the garbage of each test file, and hides what survives."""
+    try:
+        return (yield)
+    finally:
+        if nextitem is None or nextitem.path != item.path:
+            gc.collect()
+            gc.freeze()
 
 
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:

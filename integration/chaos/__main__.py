@@ -34,6 +34,7 @@ from integration.support.host import REPOSITORY, Host, wait_for
 from integration.support.start_faults import sweep_all
 
 SEEDS_PER_ROUND = 20
+IMAGE_NODES = 1000
 FLEET_AGENTS, ROUNDS_PER_FLEET = 5000, 5
 CHANGES_PER_ROUND = 4
 SERVICES_MAX = 4
@@ -84,7 +85,12 @@ def simulate(seed: int, rounds: int) -> None:
     """The whole cluster in one process and virtual time, a seed a run."""
     count = rounds * SEEDS_PER_ROUND
     print(f"==> simulation: seeds {seed} to {seed + count - 1}", flush=True)
-    run_unit_tests("tests/simulation", "-x", SWARMD_SEEDS=f"{seed}:{seed + count}")
+    run_unit_tests(
+        "tests/simulation",
+        "-x",
+        SWARMD_SEEDS=f"{seed}:{seed + count}",
+        SWARMD_IMAGE_NODES=IMAGE_NODES,
+    )
 
 
 def simulate_agents(seed: int, rounds: int) -> None:

@@ -10,6 +10,9 @@ import pytest
 from tests.simulation.image_fleet import LAYERS, MIB, Fleet, Node
 from tests.support.virtual_time import run_virtually
 
+NODES_MAX = int(os.environ.get("SWARMD_IMAGE_NODES", "200"))
+"""``./test.sh chaos --only simulation`` runs 1,000."""
+
 
 def seeds() -> range:
     first, _, end = os.environ.get("SWARMD_IMAGE_SEEDS", "0:3").partition(":")
@@ -29,7 +32,7 @@ def check_all_have_it(fleet: Fleet) -> None:
     assert all(node.images for node in left(fleet))
 
 
-@pytest.mark.parametrize("nodes", [100, 1000])
+@pytest.mark.parametrize("nodes", [100, NODES_MAX])
 def test_a_rollout_takes_little_longer_than_one_pull(nodes: int) -> None:
     fleet = Fleet(nodes)
     seconds = roll_out(fleet)

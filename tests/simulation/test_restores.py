@@ -81,7 +81,7 @@ async def heal(made: Swarm, witness: Witness) -> None:
     await made.clock.advance(SETTLE_SECONDS)
 
 
-@pytest.mark.parametrize("seed", seeds()[:: 1 if len(seeds()) > 12 else 3])
+@pytest.mark.parametrize("seed", seeds())
 async def test_no_task_of_a_restored_swarm_starts_without_its_data(seed: int) -> None:
     rng, witness = random.Random(seed), Witness(seed)
     names = dict(zip(HOSTS, rng.choice((HOSTS, ("a", "b", "c"), ("m1", "w2", "w1"))), strict=True))
@@ -105,7 +105,7 @@ async def test_no_task_of_a_restored_swarm_starts_without_its_data(seed: int) ->
         assert len(new.agents.installs) == len(new.state.volume_restores)
 
 
-@pytest.mark.parametrize("seed", seeds()[:: 1 if len(seeds()) > 12 else 3])
+@pytest.mark.parametrize("seed", seeds())
 async def test_volumes_that_are_replaced_together_are_never_used_half_restored(seed: int) -> None:
     rng, witness = random.Random(seed), Witness(seed)
     async with swarm(seed=seed, behaviour=witness) as made:

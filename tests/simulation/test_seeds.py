@@ -19,7 +19,7 @@ SETTLE_SECONDS = 400
 
 
 def seeds() -> range:
-    first, _, end = os.environ.get("SWARMD_SEEDS", "0:12").partition(":")
+    first, _, end = os.environ.get("SWARMD_SEEDS", "0:6").partition(":")
     return range(int(first), int(end))
 
 

@@ -7,10 +7,10 @@ import os
 
 import pytest
 
-from tests.simulation.raft.profiles import profile_of
+from tests.simulation.raft.profiles import PROFILES, profile_of
 from tests.simulation.raft.run import Run
 
-SEEDS = "0:32"
+SEEDS = f"0:{len(PROFILES)}"
 
 
 def seeds() -> range:
