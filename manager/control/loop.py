@@ -11,11 +11,13 @@ from collections.abc import Collection, Hashable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Generic, Never, Protocol, TypeVar
 
+from common.aio.backoff import backoff_seconds
 from common.errors import StaleVersionError, SwarmdError, TooLargeError
 from common.system.clock import Clock
 from common.system.process_limits import postponed_full_collections
 from manager.control.work_queue import WorkQueue
-from manager.store.changes import KINDS, Change, StoredObject
+from manager.store.changes import Change
+from manager.store.kinds import KIND_OF, StoredObject
 from manager.store.state import State
 from manager.store.store import MAX_CHANGES_PER_ENTRY, Store
 from manager.store.verdict import Deferred, NewId, Verdict
@@ -114,11 +116,6 @@ class Loop(Protocol[Key]):
         ...
 
 
-async def run_loop(loop: Loop[Key], store: Store, clock: Clock, new_id: NewId) -> Never:
-    """Runs one controller while this manager leads."""
-    await run_together([loop], store, clock, new_id)
-
-
 async def run_together(
     loops: Iterable[Loop[Any]], store: Store, clock: Clock, new_id: NewId
 ) -> Never:
@@ -134,7 +131,7 @@ async def run_together(
 async def _listen(watch: Watch, runners: Sequence["_Runner[Any]"], clock: Clock) -> Never:
     """Marks all keys, then those that committed changes touch."""
     by_kind: Mapping[type | None, Sequence[_Runner[Any]]] = {
-        kind: [runner for runner in runners if kind in runner.kinds] for kind in KINDS.values()
+        kind: [runner for runner in runners if kind in runner.kinds] for kind in KIND_OF
     }
     await _mark_all(runners)
     while True:
@@ -298,5 +295,5 @@ class _Runner(Generic[Key]):
         """Retries the key after an exponential backoff."""
         failures = self._failures.get(key, 0)
         self._failures[key] = failures + 1
-        pause = min(BACKOFF_SECONDS * 2.0 ** min(failures, 16), BACKOFF_SECONDS_MAX)
+        pause = backoff_seconds(BACKOFF_SECONDS, BACKOFF_SECONDS_MAX, failures)
         self._queue.schedule(key, self._clock.now() + pause)

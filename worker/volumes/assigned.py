@@ -44,11 +44,6 @@ class _State:
     """``restated_at`` of the last stale assignment of each name, oldest first. It outlasts the copy."""
 
 
-def is_active(move: AssignedMove) -> bool:
-    """Whether a move has neither completed nor failed."""
-    return move.phase not in (MovePhase.DONE, MovePhase.FAILED)
-
-
 class AssignedVolumes:
     """Changes take effect in memory at once; ``save`` makes them durable."""
 
@@ -188,7 +183,6 @@ class AssignedVolumes:
         """Replaces the assignments."""
         before, self._is_all_frozen = self._state, False
         volumes = {volume.name: volume for volume in assignments.volumes}
-        outdated = [one for one in volumes.values() if _is_outdated(one, before.replaced)]
         replaced = _replaced(before.replaced, volumes.values())
         held = {
             name: existing[name].created_at if name in existing else before.held[name]
@@ -196,13 +190,11 @@ class AssignedVolumes:
             if (volume.is_claimed or volume.stale) and (name in existing or name in before.held)
         }
         for one in volumes.values():
-            if one.is_claimed and one.is_unconfirmed:
-                held.setdefault(one.name, 0.0)
-        for one in outdated:
-            if one.name in existing:
+            is_outdated = _is_outdated(one, before.replaced)
+            if is_outdated and one.name in existing:
                 volumes[one.name] = replace(one, stale=OUTDATED)
-            elif one.is_claimed:  # missing, so that no task creates an empty one
-                held.setdefault(one.name, 0.0)
+            elif one.is_claimed and (is_outdated or one.is_unconfirmed):
+                held.setdefault(one.name, 0.0)  # if it is missing, no task creates an empty one
         self._set(
             _State(
                 node_id=node_id,
@@ -256,7 +248,10 @@ class AssignedVolumes:
     def _set(self, state: _State) -> None:
         self._state = state
         self._moving = {
-            name: move for move in state.moves.values() if is_active(move) for name in move.volumes
+            name: move
+            for move in state.moves.values()
+            if move.phase.is_active
+            for name in move.volumes
         }
 
 
