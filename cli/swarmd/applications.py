@@ -2,14 +2,13 @@
 
 import random  # noqa: TID251 - only named as a type
 from collections.abc import Awaitable
-from functools import cached_property
 from typing import TYPE_CHECKING
 
 from aiohttp import web
 from aiohttp.typedefs import Handler, Middleware
 
-from common.access.rulings import Rulings, restricted
 from common.engine_api.application import engine_application
+from common.engine_api.routes import Route, restricted
 from common.errors import UnauthorizedError
 from common.events import EventLog
 from common.pki.identity import credential_id_in
@@ -55,17 +54,17 @@ class Applications:
 
     def for_api_port(self, gate: "Gate") -> web.Application:
         """For clients with credentials."""
-        anonymous = {route for route, ruling in self._rulings.items() if ruling.anonymous}
-        routes = restricted(self._routes, self._rulings)
+        anonymous = {key for one in self._routes if one.ruling.anonymous for key in one.endpoints}
+        routes = restricted(self._routes)
         record = self._recorder(on_api_port=True)
         return _application(routes, record, gate.middleware(anonymous), node_proxy(self._node))
 
     def for_tunnels(self, identify: Middleware) -> web.Application:
         """For requests that a manager forwards with the rights of a credential; they are not forwarded again."""
-        return _application(restricted(self._routes, self._rulings), identify)
+        return _application(restricted(self._routes), identify)
 
     def _recorder(self, *, on_api_port: bool) -> Middleware:
-        return Recorder(self._auditor, NODE, on_api_port=on_api_port).middleware
+        return Recorder(self._auditor, self._routes, NODE, on_api_port=on_api_port).middleware
 
     def _state(self) -> State | None:
         manager = self._node.manager
@@ -78,12 +77,6 @@ class Applications:
         network = self._worker.own_networks.find(reference) if kind == "network" else None
         return None if network is None else (network["Name"], network["Id"])
 
-    @cached_property
-    def _rulings(self) -> Rulings:
-        from manager.api.rulings import rulings  # noqa: PLC0415 - only with credentials
-
-        return {**rulings(self._node, self._worker), **self._worker.rulings()}
-
 
 @web.middleware
 def _refuse_credentials(request: web.Request, handler: Handler) -> Awaitable[web.StreamResponse]:
@@ -93,5 +86,5 @@ def _refuse_credentials(request: web.Request, handler: Handler) -> Awaitable[web
     return handler(request)
 
 
-def _application(routes: list[web.RouteDef], *middlewares: Middleware) -> web.Application:
+def _application(routes: list[Route], *middlewares: Middleware) -> web.Application:
     return engine_application(routes, server=f"swarmd/{VERSION} (linux)", middlewares=middlewares)

@@ -18,6 +18,7 @@ from cli.swarmd.node.swarm_node import SwarmNode
 from cli.swarmd.options import RELOADABLE, Options, parse_arguments
 from cli.swarmd.pidfile import PidFile
 from cli.swarmd.service_manager import READY, STOPPING, ServiceManager, unix_sockets
+from common.engine_api.routes import lazily
 from common.errors import SwarmdError
 from common.events import EventLog
 from common.ids import system_random
@@ -26,7 +27,7 @@ from common.system.heap import trimmed_heap
 from common.system.log import set_up_logging
 from common.text.numbers import seconds
 from common.version import VERSION
-from manager.api.monitoring import Monitoring, lazily
+from manager.api.monitoring import Monitoring
 from manager.security.audit.log import AuditLog
 from worker.images.sharing.rate import bytes_per_second
 from worker.node import WorkerNode, WorkerOptions
@@ -117,8 +118,8 @@ class Daemon:
         if options.metrics_addr:
             from cli.swarmd.metrics_listener import metrics_listener  # noqa: PLC0415 - only if it is set
 
-            monitoring = Monitoring(node, worker, self._clock, self._rng)
-            handler = lazily(lambda: monitoring.metrics.of_this_node)
+            monitoring = Monitoring(node, worker, self._clock)
+            handler = lazily(lambda: monitoring.metrics).of_this_node
             await stack.enter_async_context(metrics_listener(options.metrics_addr, handler))
         self._events.on_event = await stack.enter_async_context(trimmed_heap(self._clock))
         return True

@@ -1,9 +1,56 @@
-"""What handlers report to the audit log about a request, beyond its route and status."""
+"""The audit action of a route, and what its handler reports to the audit log beyond the status."""
 
 from contextlib import AbstractAsyncContextManager, nullcontext
+from dataclasses import dataclass
+from enum import Enum, auto
 from typing import Final, Protocol
 
 from aiohttp import web
+
+
+class Kind(Enum):
+    """When a request is recorded. A refusal always is."""
+
+    QUIET = auto()
+    """An ordinary read, a lease renewal or a resize: only if it is refused."""
+    TOKENS = auto()
+    """A read that shows secrets to ``admin`` only: if that is the caller's role."""
+    CHANGE = auto()
+    """When it ends."""
+    TRANSFER = auto()
+    """When it starts and when it ends."""
+    SESSION = auto()
+    """When it starts, and again only if it fails to start."""
+    CHANNEL = auto()
+    """A connection whose handler records each operation itself."""
+
+
+@dataclass(frozen=True, slots=True)
+class Action:
+    """The audit action of a route. The first word of ``name`` is the type of the object in the path."""
+
+    name: str
+    """``{action}`` stands for the variable of the path with that name."""
+    kind: Kind
+    object_parameter: str = ""
+    """The query parameter that names the object, if the path does not."""
+    details: tuple[str, ...] = ()
+    """Query parameters that are recorded. No other is."""
+
+
+def quiet(name: str) -> Action:
+    """An action of ``Kind.QUIET``."""
+    return Action(name, Kind.QUIET)
+
+
+def change(name: str, object_parameter: str = "", details: tuple[str, ...] = ()) -> Action:
+    """An action of ``Kind.CHANGE``."""
+    return Action(name, Kind.CHANGE, object_parameter, details)
+
+
+def transfer(name: str, object_parameter: str = "", details: tuple[str, ...] = ()) -> Action:
+    """An action of ``Kind.TRANSFER``."""
+    return Action(name, Kind.TRANSFER, object_parameter, details)
 
 
 class RequestAudit(Protocol):

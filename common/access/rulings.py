@@ -1,10 +1,11 @@
-"""The allow-list of routes: which role may call each, and the check that runs before its handler."""
+"""The ruling of a route: which roles may call it, and the check that runs before its handler."""
 
-from collections.abc import Awaitable, Callable, Iterable, Mapping
+from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from typing import Final
 
 from aiohttp import web
+from aiohttp.typedefs import Handler
 
 from common.access.caller import ROOT, Caller, needs_admin
 from common.errors import UnauthorizedError
@@ -17,7 +18,6 @@ IS_UP_TO_DATE: Final = web.RequestKey("is_up_to_date", bool)
 """Authentication has already brought this manager's state up to date."""
 Guard = Callable[[web.Request, Caller], Awaitable[None]]
 """Raises ``ForbiddenError`` to refuse a request."""
-_Handler = Callable[[web.Request], Awaitable[web.StreamResponse]]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -32,31 +32,18 @@ class Ruling:
 
 ADMIN_ONLY: Final = Ruling()
 ANY_ROLE: Final = Ruling(view=True, deploy=True)
-Rulings = Mapping[tuple[str, str], Ruling]
-"""By method and path, as in the route's definition."""
 
 
 def caller_of(request: web.Request) -> Caller:
-    """The client of a request. Where credentials are accepted, ``restricted`` lets no request in without one."""
+    """The client of a request. Where credentials are accepted, ``guarded`` lets no request in without one."""
     caller: Caller = request.get(CALLER, ROOT)
     return caller
 
 
-def restricted(routes: Iterable[web.RouteDef], rulings: Rulings) -> list[web.RouteDef]:
-    """The routes behind their rulings. A route without one is for ``admin`` only."""
-    return [
-        web.RouteDef(
-            route.method,
-            route.path,
-            _guarded(route.handler, rulings.get((route.method, route.path), ADMIN_ONLY)),
-            route.kwargs,
-        )
-        for route in routes
-    ]
+def guarded(handler: Handler, ruling: Ruling) -> Handler:
+    """The handler behind the ruling."""
 
-
-def _guarded(handler: _Handler, ruling: Ruling) -> _Handler:
-    async def guarded(request: web.Request) -> web.StreamResponse:
+    async def handle(request: web.Request) -> web.StreamResponse:
         caller = request.get(CALLER)
         if caller is None:
             if not ruling.anonymous:
@@ -69,4 +56,4 @@ def _guarded(handler: _Handler, ruling: Ruling) -> _Handler:
                 await rule(request, caller)
         return await handler(request)
 
-    return guarded
+    return handle

@@ -13,16 +13,24 @@ from aiohttp import web
 
 from common.access.caller import ROOT, Caller
 from common.engine_api.application import engine_application
+from common.engine_api.routes import Route
 from common.events import EventLog
 from integration.builds.test_buildx import BUILDX, DEBIAN
 from integration.support.build_world import BUSYBOX, box_archive, build_node
 from tests.support.api_client import api_client
 from tests.support.api_swarm import api_swarm
 from tests.support.archives import chunks, file, tar
-from tests.support.confined_node import PRIVATE, as_caller, deployer, node_rulings, publish
+from tests.support.confined_node import (
+    PRIVATE,
+    address_filter,
+    as_caller,
+    deployer,
+    image_sources,
+    publish,
+)
 from tests.support.fake_registries import transfers
 from tests.support.faulty_registry import FaultyRegistry, running
-from tests.support.local_node import NodeNetwork
+from tests.support.local_node import NodeNetwork, empty_report
 from worker.api import NodeParts, routes
 
 pytestmark = [
@@ -41,7 +49,7 @@ CLIENTS = {
 class World:
     socket: Path
     registry: FaultyRegistry
-    routes: list[web.RouteDef]
+    routes: list[Route]
     caller: Caller = SHOP
 
     async def build(self, caller: Caller, dockerfile: str, **query: str) -> str:
@@ -57,6 +65,7 @@ async def world(tmp_path: Path) -> AsyncIterator[World]:
     async with AsyncExitStack() as stack:
         node = await stack.enter_async_context(build_node())
         await node.images.load(chunks(box_archive("bank-web:1"), 65536))
+        sources, registry = await stack.enter_async_context(image_sources(node.images, tmp_path))
         parts = NodeParts(
             images=node.images,
             engine=node.engine,
@@ -64,10 +73,12 @@ async def world(tmp_path: Path) -> AsyncIterator[World]:
             volumes=node.volumes,
             builder=node.builder,
             build_contexts=node.builder.kept_contexts,
+            network_report=empty_report,
+            image_sources=lambda: sources,
+            address_filter=address_filter,
         )
-        table, registry = await stack.enter_async_context(node_rulings(parts, tmp_path))
         own = routes(parts, node.clock, EventLog(node.clock), transfers(node.images, node.clock))
-        made = World(node.root / "api.sock", registry, as_caller(own, table, lambda _: made.caller))
+        made = World(node.root / "api.sock", registry, as_caller(own, lambda _: made.caller))
         swarm = await stack.enter_async_context(api_swarm())
         runner = web.AppRunner(engine_application([*swarm.routes(), *made.routes], server="test"))
         await runner.setup()

@@ -42,38 +42,45 @@ _LAST_MOMENT: Final = 253402300799.0
 Lines = AsyncGenerator[bytes, None]
 
 
-async def read_audit(
-    request: web.Request, node: SwarmNode, log: AuditLog, clock: Clock
-) -> web.StreamResponse:
-    """Needs no quorum: without a leader, the other managers are reported as unreadable."""
-    now = clock.now()
-    since, until = _moment(request, "since", now, 1.0), _moment(request, "until", now, _LAST_MOMENT)
-    selection = _selection(request, since, until)
-    lines = _local_lines(log, selection)
-    if not flag(request, "local"):
-        manager = manager_of(node)
-        query = {key: request.query.get(key, "") for key in ("tail", "filters")}
-        query |= {"since": f"{since:.9f}", "until": f"{until:.9f}", "local": "true"}
-        own = manager.store.state.nodes.get(node.node_id)
-        sources = [_Source(node_name(own) if own else node.node_id, lines)]
-        sources += [
-            _Source(node_name(other), _remote_lines(manager, other, urlencode(query)))
-            for other in _nodes_with_logs(manager)
-            if other.id != node.node_id
-        ]
-        lines = _merged(sources, selection.tail)
-    response = web.StreamResponse(headers={"Content-Type": "application/x-ndjson"})
-    await response.prepare(request)
-    batch: list[bytes] = []
-    async with aclosing(lines):
-        async for line in lines:
-            batch.append(line + b"\n")
-            if len(batch) >= BATCH_LINES:
-                await response.write(b"".join(batch))
-                await asyncio.sleep(0)
-                batch.clear()
-    await response.write_eof(b"".join(batch) + b"\n")
-    return response
+class AuditReader:
+    """The handler of the route."""
+
+    def __init__(self, node: SwarmNode, log: AuditLog, clock: Clock) -> None:
+        self._node, self._log, self._clock = node, log, clock
+
+    async def read(self, request: web.Request) -> web.StreamResponse:
+        """Needs no quorum: without a leader, the other managers are reported as unreadable."""
+        now = self._clock.now()
+        since, until = (
+            _moment(request, "since", now, 1.0),
+            _moment(request, "until", now, _LAST_MOMENT),
+        )
+        selection = _selection(request, since, until)
+        lines = _local_lines(self._log, selection)
+        if not flag(request, "local"):
+            manager = manager_of(self._node)
+            query = {key: request.query.get(key, "") for key in ("tail", "filters")}
+            query |= {"since": f"{since:.9f}", "until": f"{until:.9f}", "local": "true"}
+            own = manager.store.state.nodes.get(self._node.node_id)
+            sources = [_Source(node_name(own) if own else self._node.node_id, lines)]
+            sources += [
+                _Source(node_name(other), _remote_lines(manager, other, urlencode(query)))
+                for other in _nodes_with_logs(manager)
+                if other.id != self._node.node_id
+            ]
+            lines = _merged(sources, selection.tail)
+        response = web.StreamResponse(headers={"Content-Type": "application/x-ndjson"})
+        await response.prepare(request)
+        batch: list[bytes] = []
+        async with aclosing(lines):
+            async for line in lines:
+                batch.append(line + b"\n")
+                if len(batch) >= BATCH_LINES:
+                    await response.write(b"".join(batch))
+                    await asyncio.sleep(0)
+                    batch.clear()
+        await response.write_eof(b"".join(batch) + b"\n")
+        return response
 
 
 def _moment(request: web.Request, name: str, now: float, default: float) -> float:

@@ -1,14 +1,8 @@
-"""The handlers of metrics, usage and the webhook. Each is imported and created by its first request."""
+"""The handlers of metrics and usage, which share the reports of nodes."""
 
-import random  # noqa: TID251 - only named as a type
-from collections.abc import Callable
 from functools import cached_property
 from typing import TYPE_CHECKING
 
-from aiohttp import web
-from aiohttp.typedefs import Handler
-
-from common.ids import id_source
 from common.system.clock import Clock
 from manager.api.interfaces import LocalEngine, SwarmNode
 from manager.api.manager_access import manager_of
@@ -17,26 +11,14 @@ if TYPE_CHECKING:
     from manager.api.metrics import Metrics
     from manager.api.reports import OwnReports
     from manager.api.usage import Usage
-    from manager.api.webhook import Webhooks
     from manager.metrics.node_reports import NodeReports
 
 
-def lazily(find: Callable[[], Handler]) -> Handler:
-    """A handler that is looked up when a request arrives."""
-
-    async def handle(request: web.Request) -> web.StreamResponse:
-        return await find()(request)
-
-    return handle
-
-
 class Monitoring:
-    """Creates the handlers on first use."""
+    """Imports and creates each on first use, for ``lazily``."""
 
-    def __init__(
-        self, node: SwarmNode, engine: LocalEngine, clock: Clock, rng: random.Random
-    ) -> None:
-        self._node, self._engine, self._clock, self._rng = node, engine, clock, rng
+    def __init__(self, node: SwarmNode, engine: LocalEngine, clock: Clock) -> None:
+        self._node, self._engine, self._clock = node, engine, clock
 
     @cached_property
     def reports(self) -> "OwnReports":
@@ -58,13 +40,6 @@ class Monitoring:
         from manager.api.usage import Usage  # noqa: PLC0415
 
         return Usage(self._node, self._node_reports, self._clock)
-
-    @cached_property
-    def webhook(self) -> "Webhooks":
-        """The webhook's settings."""
-        from manager.api.webhook import Webhooks  # noqa: PLC0415
-
-        return Webhooks(self._node, self._clock, id_source(self._rng))
 
     @cached_property
     def _node_reports(self) -> "NodeReports":

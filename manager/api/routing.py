@@ -1,13 +1,22 @@
-"""The routes of this half of the Engine API, and the read consistency of those about the cluster."""
+"""The routing table of the swarm's half of the Engine API.
+
+A route that ``deploy`` may call reads through ``state_of`` and writes through ``ClientStore``, which confine it to its
+stacks. One that ``view`` may call redacts its response (``render.redaction``).
+"""
 
 import random  # noqa: TID251 - only named as a type
-from collections.abc import Awaitable, Callable, Iterable
-from functools import cache
+from dataclasses import replace
+from typing import TYPE_CHECKING, Final
 
 from aiohttp import web
+from aiohttp.typedefs import Handler
 
-from common.access.rulings import IS_UP_TO_DATE
+from common.access.audit import Action, Kind, change, quiet, transfer
+from common.access.caller import Caller, needs_admin
+from common.access.rulings import ADMIN_ONLY, ANY_ROLE, IS_UP_TO_DATE, Ruling
+from common.engine_api.routes import CURRENT, LOCAL, Route, lazily
 from common.events import EventLog
+from common.ids import id_source
 from common.labels.values import ACTIONS
 from common.system.clock import Clock
 from manager.api.access import Access
@@ -18,7 +27,7 @@ from manager.api.jobs import Jobs
 from manager.api.local_snapshots import LocalSnapshots
 from manager.api.logs import Logs
 from manager.api.manager_access import takes_stale
-from manager.api.monitoring import Monitoring, lazily
+from manager.api.monitoring import Monitoring
 from manager.api.network_verify import NetworkVerify
 from manager.api.networks import Networks
 from manager.api.nodes import Nodes
@@ -37,7 +46,28 @@ from manager.api.trust import Trust
 from manager.api.volumes import Volumes
 from manager.security.audit.log import AuditLog
 
-_Handler = Callable[[web.Request], Awaitable[web.StreamResponse]]
+if TYPE_CHECKING:
+    from manager.api.audit import AuditReader
+    from manager.api.backups import Backups
+    from manager.api.overview.handler import Overview
+    from manager.api.restores import Restores
+    from manager.api.swarm_restore import SwarmRestore
+    from manager.api.webhook import Webhooks
+
+
+async def _own_stack(request: web.Request, caller: Caller) -> None:
+    name = request.match_info["name"]
+    if name not in caller.rights.stacks:
+        raise needs_admin(caller, f"the stack {name[:100]}")
+
+
+VIEW: Final = Ruling(view=True)
+DEPLOY: Final = Ruling(deploy=True)
+OWN_STACK: Final = Ruling(deploy=_own_stack)
+VIEW_OR_OWN_STACK: Final = Ruling(view=True, deploy=_own_stack)
+ANONYMOUS: Final = Ruling(view=True, deploy=True, anonymous=True)
+_ACTIONS: Final = "|".join(ACTIONS)
+_ROTATIONS: Final = ("rotateWorkerToken", "rotateManagerToken", "rotateManagerUnlockKey")
 
 
 def routes(
@@ -47,215 +77,219 @@ def routes(
     audit: AuditLog,
     clock: Clock,
     rng: random.Random,
-) -> list[web.RouteDef]:
+) -> list[Route]:
     """All routes, without a version prefix, for ``common.engine_api.application``; ``worker.api`` adds its own."""
-    system = System(node, engine, events, audit, clock)
+    system, event_stream = System(node, engine, events, audit, clock), Events(node, events, clock)
     swarm, nodes, tasks = Swarm(node, clock), Nodes(node, clock), Tasks(node)
-    logs = Logs(node, clock)
+    logs, problems, images = Logs(node, clock), Problems(node, clock), Images(node)
     snapshots, local_snapshots = Snapshots(node, clock), LocalSnapshots(node)
-    services = Services(node, engine, clock, rng)
-    rollouts = Rollouts(node, clock)
-    one_offs = OneOffs(node, engine, clock, rng)
-    access = Access(node, clock, rng)
-    trust = Trust(node, clock, rng)
-    jobs = Jobs(node, clock)
-    monitoring = Monitoring(node, engine, clock, rng)
-    stacks = Stacks(node, clock, rng)
+    services, one_offs = Services(node, engine, clock, rng), OneOffs(node, engine, clock, rng)
+    rollouts, jobs = Rollouts(node, clock), Jobs(node, clock)
+    access, trust = Access(node, clock, rng), Trust(node, clock, rng)
+    stacks, stack_check = Stacks(node, clock, rng), StackCheck(node, engine)
     volumes = Volumes(node, clock, rng)
     networks = Networks(node, engine, clock, rng)
+    network_verify = NetworkVerify(node, engine, clock)
     secrets, configs = SecretsAndConfigs(node, SECRETS, rng), SecretsAndConfigs(node, CONFIGS, rng)
+    monitoring = Monitoring(node, engine, clock)
+    reports = lazily(lambda: monitoring.reports)
+    metrics = lazily(lambda: monitoring.metrics)
+    usage = lazily(lambda: monitoring.usage)
 
-    async def read_audit(request: web.Request) -> web.StreamResponse:
-        from manager.api import audit as handler  # noqa: PLC0415 - only when the log is read
+    @lazily
+    def webhook() -> "Webhooks":
+        from manager.api.webhook import Webhooks  # noqa: PLC0415
 
-        return await handler.read_audit(request, node, audit, clock)
+        return Webhooks(node, clock, id_source(rng))
 
-    @cache
-    def overview() -> _Handler:
-        from manager.api.overview.handler import Overview  # noqa: PLC0415 - only for a dashboard
+    @lazily
+    def audit_reader() -> "AuditReader":
+        from manager.api.audit import AuditReader  # noqa: PLC0415
 
-        return Overview(node, clock).get
+        return AuditReader(node, audit, clock)
 
-    def backups(name: str) -> _Handler:
-        async def handle(request: web.Request) -> web.StreamResponse:
-            from manager.api.backups import Backups  # noqa: PLC0415 - only with backups
+    @lazily
+    def overview() -> "Overview":
+        from manager.api.overview.handler import Overview  # noqa: PLC0415
 
-            handler: _Handler = getattr(Backups(node, clock, rng), name)
-            return await handler(request)
+        return Overview(node, clock)
 
-        return handle
+    @lazily
+    def backups() -> "Backups":
+        from manager.api.backups import Backups  # noqa: PLC0415
 
-    def restores(name: str) -> _Handler:
-        async def handle(request: web.Request) -> web.StreamResponse:
-            from manager.api.restores import Restores  # noqa: PLC0415 - only for a restore
+        return Backups(node, clock, rng)
 
-            handler: _Handler = getattr(Restores(node, clock, rng), name)
-            return await handler(request)
+    @lazily
+    def restores() -> "Restores":
+        from manager.api.restores import Restores  # noqa: PLC0415
 
-        return handle
+        return Restores(node, clock, rng)
 
-    async def restore_swarm(request: web.Request) -> web.StreamResponse:
-        from manager.api.swarm_restore import SwarmRestore  # noqa: PLC0415 - as above
+    @lazily
+    def swarm_restore() -> "SwarmRestore":
+        from manager.api.swarm_restore import SwarmRestore  # noqa: PLC0415
 
-        return await SwarmRestore(node, engine, clock, rng).restore(request)
+        return SwarmRestore(node, engine, clock, rng)
 
-    return [
-        web.get("/_ping", system.ping),
-        web.get("/version", system.version),
-        web.get("/info", system.info),
-        web.get("/events", Events(node, events, clock).stream),
+    table = [
+        Route("GET /_ping", system.ping, ANY_ROLE, quiet("system ping"), LOCAL),
+        Route("GET /version", system.version, ANY_ROLE, quiet("system version"), LOCAL),
+        Route("GET /info", system.info, ANY_ROLE, quiet("system info"), LOCAL),
+        Route("GET /events", event_stream.stream, ANY_ROLE, quiet("system events"), LOCAL),
         # this node's membership
-        web.post("/swarm/init", swarm.init),
-        web.post("/swarm/join", swarm.join),
-        web.post("/swarm/leave", swarm.leave),
-        web.post("/swarm/unlock", swarm.unlock),
-        web.post("/swarmd/addresses", swarm.set_addresses),
-        web.post("/swarm/snapshot", snapshots.restore),
-        web.post("/swarmd/restores/swarm", restore_swarm),
-        web.get("/swarmd/snapshots", local_snapshots.list),
-        web.post("/swarmd/snapshots/{id}/rollback", local_snapshots.roll_back),
+        Route("POST /swarm/init", swarm.init, ADMIN_ONLY, change("swarm init"), LOCAL),
+        Route("POST /swarm/join", swarm.join, ADMIN_ONLY, change("swarm join"), LOCAL),
+        Route("POST /swarm/leave", swarm.leave, ADMIN_ONLY, change("swarm leave"), LOCAL),
+        Route("POST /swarm/unlock", swarm.unlock, ADMIN_ONLY, change("swarm unlock"), LOCAL),
+        Route("POST /swarmd/addresses", swarm.set_addresses, ADMIN_ONLY, change("swarm set-address"), LOCAL),
+        Route("POST /swarm/snapshot", snapshots.restore, ADMIN_ONLY, change("swarm snapshot restore"), LOCAL),
+        Route("POST /swarmd/restores/swarm", swarm_restore.restore, ADMIN_ONLY, change("swarm restore"), LOCAL),
+        Route("GET /swarmd/snapshots", local_snapshots.list, ADMIN_ONLY, quiet("swarm snapshot list"), LOCAL),
+        Route("POST /swarmd/snapshots/{id}/rollback", local_snapshots.roll_back,
+              ADMIN_ONLY, change("swarm snapshot rollback"), LOCAL),
         # networks, also node-local ones
-        web.get("/networks", networks.list),
-        web.get("/networks/", networks.list),
-        web.post("/networks/create", networks.create),
-        web.post("/networks/prune", networks.prune),
-        web.get("/networks/{id:.+}", networks.inspect),
-        web.delete("/networks/{id:.+}", networks.remove),
-        web.post("/networks/{id:.+}/connect", networks.connect),
-        web.post("/networks/{id:.+}/disconnect", networks.disconnect),
-        web.get("/plugins", system.plugins),
+        Route("GET /networks", networks.list, ANY_ROLE, quiet("network list"), LOCAL),
+        Route("GET /networks/", networks.list, ANY_ROLE, quiet("network list"), LOCAL),
+        Route("POST /networks/create", networks.create, DEPLOY, change("network create"), LOCAL),
+        Route("POST /networks/prune", networks.prune, ADMIN_ONLY, change("network prune"), LOCAL),
+        Route("GET /networks/{id:.+}", networks.inspect, ANY_ROLE, quiet("network inspect"), LOCAL),
+        Route("DELETE /networks/{id:.+}", networks.remove, DEPLOY, change("network remove"), LOCAL),
+        Route("POST /networks/{id:.+}/connect", networks.connect, ADMIN_ONLY, change("network connect"), LOCAL),
+        Route("POST /networks/{id:.+}/disconnect", networks.disconnect,
+              ADMIN_ONLY, change("network disconnect"), LOCAL),
+        Route("GET /plugins", system.plugins, ANY_ROLE, quiet("plugin list"), LOCAL),
         # brings the state up to date itself, if it has to
-        web.post("/services/create", services.create),
-        web.get("/swarmd/problems", Problems(node, clock).list),
-        web.get("/swarmd/overview", lazily(overview)),
-        web.get("/swarmd/reports/metrics", lazily(lambda: monitoring.reports.get_metrics)),
-        web.get("/swarmd/reports/usage", lazily(lambda: monitoring.reports.get_usage)),
-        web.get("/swarmd/reports/history", lazily(lambda: monitoring.reports.get_history)),
-        web.get("/swarmd/audit", read_audit),
-        *about_the_cluster(
-            node,
-            [
-                web.get("/swarm", swarm.inspect),
-                web.post("/swarm/update", swarm.update),
-                web.get("/swarm/unlockkey", swarm.unlock_key),
-                web.get("/swarm/snapshot", snapshots.save),
-                web.get("/swarmd/networks/verify", NetworkVerify(node, engine, clock).verify),
-                web.get("/swarmd/images", Images(node).list),
-                # monitoring
-                web.get("/swarmd/metrics/targets", lazily(lambda: monitoring.metrics.targets)),
-                web.get("/swarmd/metrics/swarm", lazily(lambda: monitoring.metrics.of_swarm)),
-                web.get("/swarmd/metrics/nodes/{id}", lazily(lambda: monitoring.metrics.of_node)),
-                web.get("/swarmd/usage", lazily(lambda: monitoring.usage.of_nodes)),
-                web.get("/swarmd/usage/nodes/{id}", lazily(lambda: monitoring.usage.of_node)),
-                web.get("/swarmd/usage/services/{id}", lazily(lambda: monitoring.usage.of_service)),
-                web.get("/swarmd/usage/stacks/{name}", lazily(lambda: monitoring.usage.of_stack)),
-                web.get("/swarmd/webhook", lazily(lambda: monitoring.webhook.inspect)),
-                web.post("/swarmd/webhook", lazily(lambda: monitoring.webhook.update)),
-                web.post("/swarmd/webhook/test", lazily(lambda: monitoring.webhook.test)),
-                web.delete("/swarmd/webhook", lazily(lambda: monitoring.webhook.remove)),
-                # credentials
-                web.get("/swarmd/access/port", access.inspect_port),
-                web.post("/swarmd/access/port", access.update_port),
-                web.get("/swarmd/access/self", access.inspect_own),
-                web.get("/swarmd/access/credentials", access.list),
-                web.post("/swarmd/access/credentials", access.create),
-                web.get("/swarmd/access/credentials/{id}", access.inspect),
-                web.post("/swarmd/access/credentials/{id}/renew", access.renew),
-                web.delete("/swarmd/access/credentials/{id}", access.revoke),
-                web.get("/swarmd/access/trust", trust.list),
-                web.post("/swarmd/access/trust", trust.create),
-                web.get("/swarmd/access/trust/{id}", trust.inspect),
-                web.delete("/swarmd/access/trust/{id}", trust.remove),
-                web.post("/swarmd/access/login", trust.login),
-                # volumes
-                web.get("/swarmd/volumes", volumes.list),
-                web.post("/swarmd/volumes/{name}/move", volumes.move),
-                web.post("/swarmd/volumes/{name}/use", volumes.use),
-                web.get("/swarmd/volume-moves/{id}", volumes.inspect_move),
-                web.delete("/swarmd/volume-moves/{id}", volumes.cancel_move),
-                web.get("/swarmd/services/{id}/warnings", volumes.warnings),
-                # backups
-                web.get("/swarmd/backups", backups("list")),
-                web.post("/swarmd/backups", backups("start")),
-                web.get("/swarmd/backups/config", backups("inspect_config")),
-                web.post("/swarmd/backups/config", backups("configure")),
-                web.delete("/swarmd/backups/config", backups("disable")),
-                web.get("/swarmd/backups/status", backups("status")),
-                web.post("/swarmd/backups/check", backups("check")),
-                web.post("/swarmd/backups/unlock", backups("unlock")),
-                web.get("/swarmd/backups/{id}", backups("inspect")),
-                web.post("/swarmd/backups/{id}/cancel", backups("cancel")),
-                web.get("/swarmd/restores", restores("list")),
-                web.post("/swarmd/restores", restores("create")),
-                web.get("/swarmd/restores/{id}", restores("inspect")),
-                web.delete("/swarmd/restores/{id}", restores("cancel")),
-                web.post("/swarmd/restores/{id}/resume", restores("resume")),
-                # nodes
-                web.get("/nodes", nodes.list),
-                web.get("/nodes/{id}", nodes.inspect),
-                web.post("/nodes/{id}/update", nodes.update),
-                web.delete("/nodes/{id}", nodes.remove),
-                # services
-                web.get("/services", services.list),
-                web.get("/services/{id}", services.inspect),
-                web.post("/services/{id}/update", services.update),
-                web.delete("/services/{id}", services.remove),
-                web.get("/services/{id}/logs", logs.of_service),
-                web.get("/swarmd/services/{id}/revisions", rollouts.revisions),
-                web.post("/swarmd/services/{id}/rebalance", rollouts.rebalance),
-                web.post(f"/swarmd/services/{{id}}/{{action:{'|'.join(ACTIONS)}}}", rollouts.act),
-                # one-off commands
-                web.post("/swarmd/services/{id}/run", one_offs.create),
-                web.post("/swarmd/services/{id}/run/{action:start|renew}", one_offs.act),
-                # jobs
-                web.get("/swarmd/services/{id}/runs", jobs.runs),
-                web.post("/swarmd/services/{id}/trigger", jobs.trigger),
-                web.post("/swarmd/dependencies", jobs.dependencies),
-                # stacks
-                web.get("/swarmd/stacks/{name}", stacks.inspect),
-                web.delete("/swarmd/stacks/{name}", stacks.remove),
-                web.post("/swarmd/stacks/{name}/check", StackCheck(node, engine).check),
-                web.post("/swarmd/stacks/{name}/deploy", stacks.deploy),
-                web.post("/swarmd/stacks/{name}/rollback", stacks.rollback),
-                web.get("/swarmd/releases/{id}", stacks.inspect_release),
-                web.post("/swarmd/releases/{id}/{action:renew|submit|fail}", stacks.act),
-                # tasks
-                web.get("/tasks", tasks.list),
-                web.get("/tasks/{id}", tasks.inspect),
-                web.get("/tasks/{id}/logs", logs.of_task),
-                # secrets and configs
-                web.get("/secrets", secrets.list),
-                web.post("/secrets/create", secrets.create),
-                web.get("/secrets/{id}", secrets.inspect),
-                web.post("/secrets/{id}/update", secrets.update),
-                web.delete("/secrets/{id}", secrets.remove),
-                web.get("/configs", configs.list),
-                web.post("/configs/create", configs.create),
-                web.get("/configs/{id}", configs.inspect),
-                web.post("/configs/{id}/update", configs.update),
-                web.delete("/configs/{id}", configs.remove),
-            ],
-        ),
-    ]
+        Route("POST /services/create", services.create, DEPLOY, change("service create"), LOCAL),
+        # diagnostics, which must work without a leader
+        Route("GET /swarmd/problems", problems.list, ANY_ROLE, quiet("swarm status"), LOCAL),
+        Route("GET /swarmd/overview", overview.get, ANY_ROLE, quiet("swarm overview"), LOCAL),
+        Route("GET /swarmd/reports/metrics", reports.get_metrics, ADMIN_ONLY, quiet("node report"), LOCAL),
+        Route("GET /swarmd/reports/usage", reports.get_usage, ADMIN_ONLY, quiet("node report"), LOCAL),
+        Route("GET /swarmd/reports/history", reports.get_history, ADMIN_ONLY, quiet("node report"), LOCAL),
+        Route("GET /swarmd/audit", audit_reader.read, ADMIN_ONLY, quiet("audit read"), LOCAL),
+        # the swarm
+        Route("GET /swarm", swarm.inspect, ANY_ROLE, Action("swarm inspect", Kind.TOKENS), CURRENT),
+        Route("POST /swarm/update", swarm.update, ADMIN_ONLY, change("swarm update", details=_ROTATIONS), CURRENT),
+        Route("GET /swarm/unlockkey", swarm.unlock_key, ADMIN_ONLY, change("swarm unlock-key"), CURRENT),
+        Route("GET /swarm/snapshot", snapshots.save, ADMIN_ONLY, transfer("swarm snapshot save"), CURRENT),
+        Route("GET /swarmd/networks/verify", network_verify.verify, VIEW, quiet("network verify"), CURRENT),
+        Route("GET /swarmd/images", images.list, ANY_ROLE, quiet("image list"), CURRENT),
+        # monitoring
+        Route("GET /swarmd/metrics/targets", metrics.targets, VIEW, quiet("swarm metrics"), CURRENT),
+        Route("GET /swarmd/metrics/swarm", metrics.of_swarm, VIEW, quiet("swarm metrics"), CURRENT),
+        Route("GET /swarmd/metrics/nodes/{id}", metrics.of_node, VIEW, quiet("node metrics"), CURRENT),
+        Route("GET /swarmd/usage", usage.of_nodes, ANY_ROLE, quiet("node stats"), CURRENT),
+        Route("GET /swarmd/usage/nodes/{id}", usage.of_node, ANY_ROLE, quiet("node stats"), CURRENT),
+        Route("GET /swarmd/usage/services/{id}", usage.of_service, ANY_ROLE, quiet("service stats"), CURRENT),
+        Route("GET /swarmd/usage/stacks/{name}", usage.of_stack, VIEW_OR_OWN_STACK, quiet("stack stats"), CURRENT),
+        Route("GET /swarmd/webhook", webhook.inspect, ADMIN_ONLY, quiet("webhook inspect"), CURRENT),
+        Route("POST /swarmd/webhook", webhook.update, ADMIN_ONLY, change("webhook set"), CURRENT),
+        Route("POST /swarmd/webhook/test", webhook.test, ADMIN_ONLY, change("webhook test"), CURRENT),
+        Route("DELETE /swarmd/webhook", webhook.remove, ADMIN_ONLY, change("webhook remove"), CURRENT),
+        # credentials
+        Route("GET /swarmd/access/port", access.inspect_port, ADMIN_ONLY, quiet("api-port inspect"), CURRENT),
+        Route("POST /swarmd/access/port", access.update_port, ADMIN_ONLY, change("api-port update"), CURRENT),
+        Route("GET /swarmd/access/self", access.inspect_own, ANY_ROLE, quiet("credential inspect"), CURRENT),
+        Route("GET /swarmd/access/credentials", access.list, ADMIN_ONLY, quiet("credential list"), CURRENT),
+        Route("POST /swarmd/access/credentials", access.create, ADMIN_ONLY, change("credential create"), CURRENT),
+        Route("GET /swarmd/access/credentials/{id}", access.inspect, ADMIN_ONLY, quiet("credential inspect"), CURRENT),
+        Route("POST /swarmd/access/credentials/{id}/renew", access.renew,
+              ADMIN_ONLY, change("credential renew"), CURRENT),
+        Route("DELETE /swarmd/access/credentials/{id}", access.revoke,
+              ADMIN_ONLY, change("credential revoke"), CURRENT),
+        Route("GET /swarmd/access/trust", trust.list, ADMIN_ONLY, quiet("trust-rule list"), CURRENT),
+        Route("POST /swarmd/access/trust", trust.create, ADMIN_ONLY, change("trust-rule create"), CURRENT),
+        Route("GET /swarmd/access/trust/{id}", trust.inspect, ADMIN_ONLY, quiet("trust-rule inspect"), CURRENT),
+        Route("DELETE /swarmd/access/trust/{id}", trust.remove, ADMIN_ONLY, change("trust-rule remove"), CURRENT),
+        Route("POST /swarmd/access/login", trust.login, ANONYMOUS, change("credential login"), CURRENT),
+        # volumes
+        Route("GET /swarmd/volumes", volumes.list, ANY_ROLE, quiet("volume list"), CURRENT),
+        Route("POST /swarmd/volumes/{name}/move", volumes.move, DEPLOY, change("volume move"), CURRENT),
+        Route("POST /swarmd/volumes/{name}/use", volumes.use, DEPLOY, change("volume use"), CURRENT),
+        Route("GET /swarmd/volume-moves/{id}", volumes.inspect_move, ANY_ROLE, quiet("volume-move inspect"), CURRENT),
+        Route("DELETE /swarmd/volume-moves/{id}", volumes.cancel_move, DEPLOY, change("volume-move cancel"), CURRENT),
+        Route("GET /swarmd/services/{id}/warnings", volumes.warnings, ANY_ROLE, quiet("service inspect"), CURRENT),
+        # backups
+        Route("GET /swarmd/backups", backups.list, VIEW, quiet("backup list"), CURRENT),
+        Route("POST /swarmd/backups", backups.start, ADMIN_ONLY, change("backup start"), CURRENT),
+        Route("GET /swarmd/backups/config", backups.inspect_config, VIEW, quiet("backup status"), CURRENT),
+        Route("POST /swarmd/backups/config", backups.configure, ADMIN_ONLY, change("backup configure"), CURRENT),
+        Route("DELETE /swarmd/backups/config", backups.disable, ADMIN_ONLY, change("backup disable"), CURRENT),
+        Route("GET /swarmd/backups/status", backups.status, VIEW, quiet("backup status"), CURRENT),
+        Route("POST /swarmd/backups/check", backups.check, ADMIN_ONLY, change("backup check"), CURRENT),
+        Route("POST /swarmd/backups/unlock", backups.unlock, ADMIN_ONLY, change("backup unlock"), CURRENT),
+        Route("GET /swarmd/backups/{id}", backups.inspect, VIEW, quiet("backup inspect"), CURRENT),
+        Route("POST /swarmd/backups/{id}/cancel", backups.cancel, ADMIN_ONLY, change("backup cancel"), CURRENT),
+        Route("GET /swarmd/restores", restores.list, VIEW, quiet("restore list"), CURRENT),
+        Route("POST /swarmd/restores", restores.create, ADMIN_ONLY, change("restore start"), CURRENT),
+        Route("GET /swarmd/restores/{id}", restores.inspect, VIEW, quiet("restore inspect"), CURRENT),
+        Route("DELETE /swarmd/restores/{id}", restores.cancel, ADMIN_ONLY, change("restore cancel"), CURRENT),
+        Route("POST /swarmd/restores/{id}/resume", restores.resume, ADMIN_ONLY, change("restore resume"), CURRENT),
+        # nodes
+        Route("GET /nodes", nodes.list, ANY_ROLE, quiet("node list"), CURRENT),
+        Route("GET /nodes/{id}", nodes.inspect, ANY_ROLE, quiet("node inspect"), CURRENT),
+        Route("POST /nodes/{id}/update", nodes.update, ADMIN_ONLY, change("node update"), CURRENT),
+        Route("DELETE /nodes/{id}", nodes.remove, ADMIN_ONLY, change("node remove"), CURRENT),
+        # services
+        Route("GET /services", services.list, ANY_ROLE, quiet("service list"), CURRENT),
+        Route("GET /services/{id}", services.inspect, ANY_ROLE, quiet("service inspect"), CURRENT),
+        Route("POST /services/{id}/update", services.update,
+              DEPLOY, change("service update", details=("rollback",)), CURRENT),
+        Route("DELETE /services/{id}", services.remove, DEPLOY, change("service remove"), CURRENT),
+        Route("GET /services/{id}/logs", logs.of_service, ANY_ROLE, quiet("service logs"), CURRENT),
+        Route("GET /swarmd/services/{id}/revisions", rollouts.revisions, ANY_ROLE, quiet("service history"), CURRENT),
+        Route("POST /swarmd/services/{id}/rebalance", rollouts.rebalance, DEPLOY, change("service rebalance"), CURRENT),
+        Route(f"POST /swarmd/services/{{id}}/{{action:{_ACTIONS}}}", rollouts.act,
+              DEPLOY, change("service {action}"), CURRENT),
+        # one-off commands
+        Route("POST /swarmd/services/{id}/run", one_offs.create, DEPLOY, change("service run"), CURRENT),
+        Route("POST /swarmd/services/{id}/run/{action:start|renew}", one_offs.act,
+              DEPLOY, change("service run {action}"), CURRENT),
+        # jobs
+        Route("GET /swarmd/services/{id}/runs", jobs.runs, ANY_ROLE, quiet("service runs"), CURRENT),
+        Route("POST /swarmd/services/{id}/trigger", jobs.trigger, DEPLOY, change("service trigger"), CURRENT),
+        Route("POST /swarmd/dependencies", jobs.dependencies, ANY_ROLE, quiet("service dependencies"), CURRENT),
+        # stacks
+        Route("GET /swarmd/stacks/{name}", stacks.inspect, VIEW_OR_OWN_STACK, quiet("stack history"), CURRENT),
+        Route("DELETE /swarmd/stacks/{name}", stacks.remove, OWN_STACK, change("stack remove"), CURRENT),
+        Route("POST /swarmd/stacks/{name}/check", stack_check.check, OWN_STACK, quiet("stack check"), CURRENT),
+        Route("POST /swarmd/stacks/{name}/deploy", stacks.deploy, OWN_STACK, change("stack deploy"), CURRENT),
+        Route("POST /swarmd/stacks/{name}/rollback", stacks.rollback, OWN_STACK, change("stack rollback"), CURRENT),
+        Route("GET /swarmd/releases/{id}", stacks.inspect_release, ANY_ROLE, quiet("release inspect"), CURRENT),
+        Route("POST /swarmd/releases/{id}/{action:renew|submit|fail}", stacks.act,
+              DEPLOY, change("release {action}"), CURRENT),
+        # tasks
+        Route("GET /tasks", tasks.list, ANY_ROLE, quiet("task list"), CURRENT),
+        Route("GET /tasks/{id}", tasks.inspect, ANY_ROLE, quiet("task inspect"), CURRENT),
+        Route("GET /tasks/{id}/logs", logs.of_task, ANY_ROLE, quiet("task logs"), CURRENT),
+        # secrets and configs
+        Route("GET /secrets", secrets.list, ANY_ROLE, quiet("secret list"), CURRENT),
+        Route("POST /secrets/create", secrets.create, DEPLOY, change("secret create"), CURRENT),
+        Route("GET /secrets/{id}", secrets.inspect, ANY_ROLE, quiet("secret inspect"), CURRENT),
+        Route("POST /secrets/{id}/update", secrets.update, DEPLOY, change("secret update"), CURRENT),
+        Route("DELETE /secrets/{id}", secrets.remove, DEPLOY, change("secret remove"), CURRENT),
+        Route("GET /configs", configs.list, ANY_ROLE, quiet("config list"), CURRENT),
+        Route("POST /configs/create", configs.create, DEPLOY, change("config create"), CURRENT),
+        Route("GET /configs/{id}", configs.inspect, ANY_ROLE, quiet("config inspect"), CURRENT),
+        Route("POST /configs/{id}/update", configs.update, DEPLOY, change("config update"), CURRENT),
+        Route("DELETE /configs/{id}", configs.remove, DEPLOY, change("config remove"), CURRENT),
+    ]  # fmt: skip
+    return [replace(row, handler=_with_consistency(node, row), allow_head=True) for row in table]
 
 
-def about_the_cluster(node: SwarmNode, routes: Iterable[web.RouteDef]) -> list[web.RouteDef]:
-    """The routes, each of which first brings this manager's state up to date.
+def _with_consistency(node: SwarmNode, route: Route) -> Handler:
+    """The route's handler; for ``CURRENT``, it first brings this manager's state up to date.
 
     Changes need that too: a manager that follows must not say "not found" of what another has just created. A GET with
     ``?stale=true``, or the header, reads this manager's state as it is, also without a leader.
     """
-    return [
-        web.RouteDef(route.method, route.path, _current(node, route.handler), route.kwargs)
-        for route in routes
-    ]
+    handler = route.handler
 
-
-def _current(node: SwarmNode, handler: _Handler) -> _Handler:
     async def current(request: web.Request) -> web.StreamResponse:
         stale = takes_stale(request)
         if node.manager is not None and not stale and IS_UP_TO_DATE not in request:
             await node.manager.store.up_to_date()
         return await handler(request)
 
-    return current
+    return current if route.consistency is CURRENT else handler

@@ -12,7 +12,7 @@ Client = TestClient[web.Request, web.Application]
 
 
 @asynccontextmanager
-async def api_client(routes: Iterable[web.RouteDef]) -> AsyncIterator[Client]:
+async def api_client(routes: Iterable[web.AbstractRouteDef]) -> AsyncIterator[Client]:
     """A client of an application made of these routes."""
     application = engine_application(routes, server="swarmd/test")
     async with TestClient(TestServer(application)) as client:

@@ -12,14 +12,15 @@ import aiohttp
 from aiohttp import web
 
 from cli.swarmd.local_api import api_runner
-from common.access.rulings import ANY_ROLE, restricted
+from common.access.audit import quiet
+from common.access.rulings import ADMIN_ONLY, ANY_ROLE
 from common.engine_api.application import engine_application
+from common.engine_api.routes import LOCAL, Route, restricted
 from common.errors import UnavailableError
 from common.features import SUPPORTED
 from common.model.access import ApiSettings
 from common.model.cluster import RootCa
 from common.pki.authority import new_request, new_root
-from manager.api.rulings import rulings
 from manager.api.services import until
 from manager.security.access.gate import Gate
 from manager.security.access.port import ApiPort, ManagerHost
@@ -126,17 +127,15 @@ async def open_port(directory: Path) -> AsyncIterator[OpenPort]:
             api=ApiSettings(port=free_port()),
         )
         gate = Gate(swarm.store, lambda: swarm.manager.leads, NODE_ID, swarm.clock)
-        extra = [
-            web.get("/endless", _endless),
-            web.get("/broken", _broken),
-            web.post("/upload", _upload),
+        routes = [
+            *swarm.routes(),
+            Route("GET /endless", _endless, ANY_ROLE, quiet("test"), LOCAL),
+            Route("GET /broken", _broken, ADMIN_ONLY, quiet("test"), LOCAL),
+            Route("POST /upload", _upload, ADMIN_ONLY, quiet("test"), LOCAL),
         ]
-        table = {**rulings(swarm.node, swarm.engine), ("GET", "/endless"): ANY_ROLE}
-        anonymous = {route for route, ruling in table.items() if ruling.anonymous}
+        anonymous = {key for one in routes if one.ruling.anonymous for key in one.endpoints}
         application = engine_application(
-            restricted([*swarm.routes(), *extra], table),
-            server="test",
-            middlewares=[gate.middleware(anonymous)],
+            restricted(routes), server="test", middlewares=[gate.middleware(anonymous)]
         )
         runner = api_runner(application)
         await runner.setup()

@@ -7,8 +7,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
-from aiohttp import web
-
+from common.engine_api.routes import Route
 from common.events import EventLog
 from common.model.service import Service
 from common.model.task import Task, TaskState, TaskStatus
@@ -43,7 +42,7 @@ class ApiSwarm:
     def store(self) -> Store:
         return self.manager.store
 
-    def routes(self, seed: int = 7) -> list[web.RouteDef]:
+    def routes(self, seed: int = 7) -> list[Route]:
         audit = AuditLog(Path("/nonexistent"), self.clock)
         return routes(self.node, self.engine, self.events, audit, self.clock, random.Random(seed))
 

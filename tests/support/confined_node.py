@@ -5,15 +5,15 @@ import json
 import random
 from collections.abc import AsyncIterator, Callable, Iterable, Mapping
 from contextlib import asynccontextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
 
 from aiohttp import ClientTimeout, web
 
 from common.access.caller import Caller, NodeScope
-from common.access.rulings import CALLER, Rulings, restricted
-from common.events import EventLog
+from common.access.rulings import CALLER
+from common.engine_api.routes import Route, restricted
 from common.images.oci import OCI_CONFIG, manifest_of
 from common.model.access import AccessRole, Rights
 from common.system.clock import SystemClock
@@ -21,8 +21,6 @@ from tests.support.api_client import Client, api_client
 from tests.support.archives import digest, file, tar
 from tests.support.faulty_registry import FaultyRegistry, running
 from tests.support.local_node import Node, local_node
-from worker.api import NodeParts
-from worker.api.rulings import rulings
 from worker.images.confined import ImageSources
 from worker.images.manifest import architecture
 from worker.images.named_images import NamedImages
@@ -31,6 +29,7 @@ from worker.images.pull_policy import ImageSupply
 from worker.images.registry.address_filter import AddressFilter
 from worker.images.registry.client import Registries
 from worker.images.registry.settings import RegistrySettings
+from worker.images.store import ImageStore
 
 PUBLIC, PRIVATE = "127.0.0.1", "127.0.0.2"
 """The filter of these tests allows only the first."""
@@ -54,22 +53,17 @@ def deployer(
     )
 
 
-def as_caller(
-    routes: Iterable[web.RouteDef], table: Rulings, caller: Callable[[web.Request], Caller]
-) -> list[web.RouteDef]:
+def as_caller(routes: Iterable[Route], caller: Callable[[web.Request], Caller]) -> list[Route]:
     """The restricted routes, with the caller set as the gate does."""
 
-    async def handle(route: web.RouteDef, request: web.Request) -> web.StreamResponse:
-        request[CALLER] = caller(request)
-        return await route.handler(request)
-
-    def wrapped(route: web.RouteDef) -> web.RouteDef:
+    def identified(route: Route) -> Route:
         async def handler(request: web.Request) -> web.StreamResponse:
-            return await handle(route, request)
+            request[CALLER] = caller(request)
+            return await route.handler(request)
 
-        return web.RouteDef(route.method, route.path, handler, route.kwargs)
+        return replace(route, handler=handler)
 
-    return [wrapped(route) for route in restricted(routes, table)]
+    return [identified(route) for route in restricted(routes)]
 
 
 def publish(registry: FaultyRegistry, tag: str, content: bytes = b"public") -> str:
@@ -85,10 +79,10 @@ def publish(registry: FaultyRegistry, tag: str, content: bytes = b"public") -> s
 
 
 @asynccontextmanager
-async def node_rulings(
-    parts: NodeParts, root: Path
-) -> AsyncIterator[tuple[Rulings, FaultyRegistry]]:
-    """The rulings of a node, and a registry at the public address that also stands in for Docker Hub."""
+async def image_sources(
+    images: ImageStore, root: Path
+) -> AsyncIterator[tuple[ImageSources, FaultyRegistry]]:
+    """The image sources of a node, and a registry at the public address that also stands in for Docker Hub."""
     clock = SystemClock()
     async with running(FaultyRegistry(PUBLIC)) as registry:
         hub = root / "certs.d" / "docker.io"
@@ -97,17 +91,17 @@ async def node_rulings(
         settings = RegistrySettings(config_path=(hub.parent,))
         client = partial(Registries, settings, clock, random.Random(0))
         async with client() as registries:
-            puller = Puller(parts.images, registries)
-            supply = ImageSupply(parts.images.catalog, registries, puller)
+            puller = Puller(images, registries)
+            supply = ImageSupply(images.catalog, registries, puller)
             sources = ImageSources(
-                store=parts.images,
+                store=images,
                 registries=registries,
                 puller=puller,
                 supply=supply,
-                named=NamedImages(parts.images, registries, puller, supply),
+                named=NamedImages(images, registries, puller, supply),
                 filtered_registries=lambda: client(address_filter=address_filter()),
             )
-            yield rulings(parts, sources, address_filter(), clock, EventLog(clock)), registry
+            yield sources, registry
 
 
 @dataclass
@@ -115,7 +109,6 @@ class ConfinedNode:
     node: Node
     """Its client is unrestricted."""
     client: Client
-    rulings: Rulings
     registry: FaultyRegistry
     callers: list[Caller]
 
@@ -144,7 +137,10 @@ class ConfinedNode:
 @asynccontextmanager
 async def confined_node(root: Path) -> AsyncIterator[ConfinedNode]:
     callers: list[Caller] = []
-    async with local_node(root) as node, node_rulings(node.parts, root) as (table, registry):
-        routes = as_caller(node.routes, table, lambda it: callers[int(it.headers["X-Test-Caller"])])
+    async with (
+        local_node(root, lambda: sources, address_filter) as node,
+        image_sources(node.images, root) as (sources, registry),
+    ):
+        routes = as_caller(node.routes, lambda it: callers[int(it.headers["X-Test-Caller"])])
         async with api_client(routes) as client:
-            yield ConfinedNode(node, client, table, registry, callers)
+            yield ConfinedNode(node, client, registry, callers)

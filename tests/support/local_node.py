@@ -5,11 +5,11 @@ from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any
+from typing import Any, Never
 
-from aiohttp import web
-
+from common.engine_api.network_report import NetworkReport
 from common.engine_api.network_request import find_network
+from common.engine_api.routes import Route
 from common.errors import ForbiddenError
 from common.events import EventLog
 from common.model.container_spec import ContainerSpec, Driver
@@ -29,7 +29,9 @@ from worker.build.context.kept import KeptFiles
 from worker.containers.assembly import EngineBackends
 from worker.containers.engine import EngineDependencies, LocalEngine
 from worker.containers.record import ContainerConfig
+from worker.images.confined import ImageSources
 from worker.images.content_store import ContentStore
+from worker.images.registry.address_filter import AddressFilter
 from worker.images.store import ImageStore
 from worker.network.builtin import builtin_id
 from worker.volumes.local import LocalVolumes
@@ -100,7 +102,7 @@ class Node:
     images: ImageStore
     registries: FakeRegistries
     builder: FakeBuilder
-    routes: list[web.RouteDef]
+    routes: list[Route]
     filled: list[str]
     """The targets of the volumes that were to be filled from an image."""
     parts: NodeParts
@@ -129,8 +131,20 @@ class Node:
         return container.id
 
 
+async def empty_report() -> NetworkReport:
+    return NetworkReport()
+
+
+def _not_confined() -> Never:
+    raise AssertionError("requests with a credential need a confined_node")
+
+
 @asynccontextmanager
-async def local_node(tmp_path: Path) -> AsyncIterator[Node]:
+async def local_node(
+    tmp_path: Path,
+    image_sources: Callable[[], ImageSources] = _not_confined,
+    address_filter: Callable[[], AddressFilter] = _not_confined,
+) -> AsyncIterator[Node]:
     clock, root = FakeClock(), tmp_path
     events = EventLog(clock)
     names = iter(f"{number:064x}" for number in range(1, 1000))
@@ -169,6 +183,9 @@ async def local_node(tmp_path: Path) -> AsyncIterator[Node]:
             volumes=volumes,
             builder=builder,
             build_contexts=KeptFiles(clock),
+            network_report=empty_report,
+            image_sources=image_sources,
+            address_filter=address_filter,
         )
         table = routes(parts, clock, events, handlers)
         async with api_client(table) as client:

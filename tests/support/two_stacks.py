@@ -12,14 +12,14 @@ from aiohttp.typedefs import Handler
 
 from common.access.caller import Caller
 from common.access.grants import checked_rights
-from common.access.rulings import CALLER, restricted
+from common.access.rulings import CALLER
 from common.engine_api.application import engine_application
+from common.engine_api.routes import restricted
 from common.features import SUPPORTED
 from common.model.access import AccessRole, Rights
 from common.model.stack import STACK_LABEL
 from common.model.volume import VolumeCopy, VolumeFacts, VolumeMove, VolumeUser, copy_id
 from common.protocol.messages import LogLine
-from manager.api.rulings import rulings
 from manager.security.policy.scope import on_node
 from manager.store.changes import Update
 from tests.support.api_client import Client
@@ -149,8 +149,7 @@ async def two_stacks() -> AsyncIterator[TwoStacks]:
         swarm = TwoStacks(root)
         for stack in ("shop", "billing"):
             await swarm.populate(stack)
-        handlers = root.routes(seed=8)
-        guarded = restricted(handlers, rulings(root.node, root.engine))
+        guarded = restricted(root.routes(seed=8))
         application = engine_application(guarded, server="test", middlewares=[identify])
         async with TestClient(TestServer(application)) as swarm.client:
             yield swarm

@@ -8,8 +8,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from aiohttp import web
-
+from common.engine_api.routes import Route
 from tests.support.api_client import Client, api_client
 from tests.support.api_swarm import ApiSwarm, api_swarm, task_of
 from tests.support.local_node import Node, local_node
@@ -20,7 +19,7 @@ DATA = base64.b64encode(b"data").decode()
 @dataclass
 class WholeApi:
     client: Client
-    routes: list[web.RouteDef]
+    routes: list[Route]
     swarm: ApiSwarm
     node: Node
     references: dict[str, str]

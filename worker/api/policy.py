@@ -1,4 +1,4 @@
-"""What handlers ask about the rights of their client. The guards of ``rulings.py`` attach a restricted policy."""
+"""What handlers ask about the rights of their client. The guards in ``access`` attach a restricted policy."""
 
 from collections.abc import Mapping
 from contextlib import AbstractContextManager, nullcontext

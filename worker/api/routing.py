@@ -1,11 +1,22 @@
-"""The routes of the local half of the Engine API."""
+"""The routing table of the local half of the Engine API.
 
-from collections.abc import Callable
+Every guard attaches the role's ``Policy`` to the request. Handlers ask it to filter lists, and about request bodies and
+image names, which they alone parse.
+"""
+
+from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
+from typing import TYPE_CHECKING
 
 from aiohttp import web
 from aiohttp.typedefs import Handler
 
+from common.access.audit import Action, Kind, change, quiet, transfer
+from common.access.caller import Caller
+from common.access.rulings import ADMIN_ONLY, Guard, Ruling
+from common.engine_api.http import json_response
+from common.engine_api.network_report import REPORT_PATH, NetworkReport, to_json
+from common.engine_api.routes import LOCAL, Route, lazily
 from common.events import EventLog
 from common.system.clock import Clock
 from worker.api.archive import Archive
@@ -33,6 +44,13 @@ from worker.containers.engine import LocalEngine
 from worker.images.store import ImageStore
 from worker.volumes.local import LocalVolumes
 
+if TYPE_CHECKING:
+    from worker.api.access.containers import ContainerGuards
+    from worker.api.access.policies import RoleGuards
+    from worker.api.access.volumes import VolumeGuards
+    from worker.images.confined import ImageSources
+    from worker.images.registry.address_filter import AddressFilter
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class NodeParts:
@@ -45,23 +63,17 @@ class NodeParts:
     builder: Builder
     build_contexts: KeptFiles
     """The builder's, for files that clients have sent."""
+    network_report: Callable[[], Awaitable[NetworkReport]]
+    image_sources: Callable[[], "ImageSources"]
+    address_filter: Callable[[], "AddressFilter"]
+    """Like ``image_sources``, it is called only when a credential is used."""
 
 
-def build_handlers(
-    builder: Builder, contexts: Contexts, network: NodeNetworks, clock: Clock, events: EventLog
-) -> Builds:
-    """The handlers of builds, with sessions and build ids of their own."""
-    buildkit = BuildKitEndpoints(builder, contexts, clock, network.host_address)
-    return Builds(builder, contexts, buildkit, clock, events)
-
-
-def routes(
-    parts: NodeParts, clock: Clock, events: EventLog, transfers: Transfers
-) -> list[web.RouteDef]:
+def routes(parts: NodeParts, clock: Clock, events: EventLog, transfers: Transfers) -> list[Route]:
     """The routes, without a version, for ``common.engine_api.application``."""
     images, engine, network, volumes = parts.images, parts.engine, parts.network, parts.volumes
     image, container = Images(images, engine, transfers), Containers(engine, images.catalog, clock)
-    volume = Volumes(volumes)
+    image_list, volume = ImageList(images, clock), Volumes(volumes)
     lifecycle = Lifecycle(
         engine, images, lambda: node_of(engine, network), clock, volumes.assigned.stale
     )
@@ -71,8 +83,12 @@ def routes(
     volume_archives = VolumeArchives(volumes, engine, clock)
     pruning = Pruning(images, clock, lambda: (one.config.spec.image for one in engine.all()))
     system_df = SystemDf(engine, images, volumes, parts.builder, clock)
-    contexts = Contexts(images, parts.build_contexts)
-    builds = build_handlers(parts.builder, contexts, network, clock, events)
+
+    def build_handlers(builder: Builder, contexts: Contexts) -> Builds:
+        buildkit = BuildKitEndpoints(builder, contexts, clock, network.host_address)
+        return Builds(builder, contexts, buildkit, clock, events)
+
+    builds = build_handlers(parts.builder, Contexts(images, parts.build_contexts))
 
     def of_client(pick: Callable[[BuildHandlers], Handler]) -> Handler:
         async def handle(request: web.Request) -> web.StreamResponse:
@@ -81,67 +97,130 @@ def routes(
 
         return handle
 
+    async def network_report(_: web.Request) -> web.Response:
+        return json_response(to_json(await parts.network_report()))
+
+    @lazily
+    def roles() -> "RoleGuards":
+        from worker.api.access.builds import CredentialBuilds  # noqa: PLC0415
+        from worker.api.access.policies import RoleGuards  # noqa: PLC0415
+
+        sources, contexts = parts.image_sources(), Contexts(images, parts.build_contexts)
+        return RoleGuards(
+            sources,
+            CredentialBuilds(
+                parts.builder, contexts, sources, parts.address_filter(), build_handlers
+            ),
+        )
+
+    @lazily
+    def container_guards() -> "ContainerGuards":
+        from worker.api.access.containers import ContainerGuards  # noqa: PLC0415
+
+        return ContainerGuards(engine)
+
+    @lazily
+    def volume_guards() -> "VolumeGuards":
+        from worker.api.access.volumes import VolumeGuards  # noqa: PLC0415
+
+        return VolumeGuards(volumes)
+
+    view, deploy = Ruling(view=roles.view), Ruling(deploy=roles.deploy)
+    any_role = Ruling(view=roles.view, deploy=roles.deploy)
+    build = _deploy_if(roles, roles.check_build_request)
+    read_container = _deploy_if(roles, container_guards.read, view=roles.view)
+    wait = _deploy_if(roles, container_guards.read)
+    top = _deploy_if(roles, container_guards.top)
+    control = _deploy_if(roles, container_guards.control)
+    attach_to = _deploy_if(roles, container_guards.attach)
+    enter = _deploy_if(roles, container_guards.enter)
+    use_exec = _deploy_if(roles, container_guards.use_exec)
+    read_volume = _deploy_if(roles, volume_guards.inspect, view=roles.view)
+    use_volume = _deploy_if(roles, volume_guards.use)
     return [
-        web.post("/build", of_client(lambda own: own.build)),
-        web.post("/build/cancel", of_client(lambda own: own.cancel)),
-        web.post("/build/session", of_client(lambda own: own.client_session)),
-        web.post("/build/prune", builds.prune),
-        web.post("/grpc", of_client(lambda own: own.grpc)),
-        web.post("/session", of_client(lambda own: own.buildkit_session)),
-        web.get("/images/json", ImageList(images, clock).list, allow_head=False),
-        web.post("/images/create", image.create),
-        web.post("/images/load", image.load),
-        web.post("/images/prune", pruning.images),
-        web.get("/images/{name:.+}/json", image.inspect, allow_head=False),
-        web.get("/images/{name:.+}/history", image.history, allow_head=False),
-        web.get("/images/get", image.save, allow_head=False),
-        web.get("/images/search", transfers.search, allow_head=False),
-        web.get("/images/{name:.+}/get", image.save, allow_head=False),
-        web.post("/images/{name:.+}/push", transfers.push),
-        web.post("/images/{name:.+}/tag", image.tag),
-        web.delete("/images/{name:.+}", image.remove),
-        web.post("/auth", transfers.log_in),
-        web.get("/distribution/{name:.+}/json", transfers.distribution, allow_head=False),
+        # builds
+        Route("POST /build", of_client(lambda own: own.build), build, transfer("image build", "t"), LOCAL),
+        Route("POST /build/cancel", of_client(lambda own: own.cancel), deploy, change("build cancel"), LOCAL),
+        Route("POST /build/session", of_client(lambda own: own.client_session), deploy, quiet("build session"), LOCAL),
+        Route("POST /build/prune", builds.prune, ADMIN_ONLY, change("builder prune"), LOCAL),
+        Route("POST /grpc", of_client(lambda own: own.grpc), deploy, Action("build connect", Kind.CHANNEL), LOCAL),
+        Route("POST /session", of_client(lambda own: own.buildkit_session), deploy, quiet("build session"), LOCAL),
+        # images
+        Route("GET /images/json", image_list.list, any_role, quiet("image list"), LOCAL),
+        Route("POST /images/create", image.create,
+              deploy, transfer("image pull", "fromImage", details=("tag",)), LOCAL),
+        Route("POST /images/load", image.load, deploy, transfer("image load"), LOCAL),
+        Route("POST /images/prune", pruning.images, ADMIN_ONLY, change("image prune"), LOCAL),
+        Route("GET /images/{name:.+}/json", image.inspect, any_role, quiet("image inspect"), LOCAL),
+        Route("GET /images/{name:.+}/history", image.history, any_role, quiet("image history"), LOCAL),
+        Route("GET /images/get", image.save, deploy, transfer("image save", "names"), LOCAL),
+        Route("GET /images/search", transfers.search, deploy, quiet("image search"), LOCAL),
+        Route("GET /images/{name:.+}/get", image.save, deploy, transfer("image save"), LOCAL),
+        Route("POST /images/{name:.+}/push", transfers.push, deploy, transfer("image push", details=("tag",)), LOCAL),
+        Route("POST /images/{name:.+}/tag", image.tag, deploy, change("image tag", details=("repo", "tag")), LOCAL),
+        Route("DELETE /images/{name:.+}", image.remove, deploy, change("image remove"), LOCAL),
+        Route("POST /auth", transfers.log_in, deploy, change("registry login"), LOCAL),
+        Route("GET /distribution/{name:.+}/json", transfers.distribution, deploy, quiet("image inspect"), LOCAL),
         # containers
-        web.get("/containers/json", container.list, allow_head=False),
-        web.get("/containers/{id}/json", container.inspect, allow_head=False),
-        web.get("/containers/{id}/logs", container.logs, allow_head=False),
-        web.post("/containers/create", lifecycle.create),
-        web.post("/containers/prune", lifecycle.prune),
-        web.post("/containers/{id}/start", lifecycle.start),
-        web.post("/containers/{id}/stop", lifecycle.stop),
-        web.post("/containers/{id}/restart", lifecycle.restart),
-        web.post("/containers/{id}/kill", lifecycle.kill),
-        web.post("/containers/{id}/pause", lifecycle.pause),
-        web.post("/containers/{id}/unpause", lifecycle.unpause),
-        web.post("/containers/{id}/rename", lifecycle.rename),
-        web.post("/containers/{id}/resize", lifecycle.resize),
-        web.post("/containers/{id}/update", lifecycle.update),
-        web.post("/containers/{id}/wait", lifecycle.wait),
-        web.delete("/containers/{id:.+}", lifecycle.remove),
-        web.get("/containers/{id}/top", container.top, allow_head=False),
-        web.get("/containers/{id}/stats", stats.stats, allow_head=False),
-        web.post("/containers/{id}/attach", attach.attach),
-        web.get("/containers/{id}/attach/ws", attach.attach_web_socket, allow_head=False),
+        Route("GET /containers/json", container.list, any_role, quiet("container list"), LOCAL),
+        Route("GET /containers/{id}/json", container.inspect, read_container, quiet("container inspect"), LOCAL),
+        Route("GET /containers/{id}/logs", container.logs, read_container, quiet("container logs"), LOCAL),
+        Route("POST /containers/create", lifecycle.create, ADMIN_ONLY, change("container create", "name"), LOCAL),
+        Route("POST /containers/prune", lifecycle.prune, ADMIN_ONLY, change("container prune"), LOCAL),
+        Route("POST /containers/{id}/start", lifecycle.start, ADMIN_ONLY, change("container start"), LOCAL),
+        Route("POST /containers/{id}/stop", lifecycle.stop, ADMIN_ONLY, change("container stop"), LOCAL),
+        Route("POST /containers/{id}/restart", lifecycle.restart, ADMIN_ONLY, change("container restart"), LOCAL),
+        Route("POST /containers/{id}/kill", lifecycle.kill,
+              control, change("container kill", details=("signal",)), LOCAL),
+        Route("POST /containers/{id}/pause", lifecycle.pause, ADMIN_ONLY, change("container pause"), LOCAL),
+        Route("POST /containers/{id}/unpause", lifecycle.unpause, ADMIN_ONLY, change("container unpause"), LOCAL),
+        Route("POST /containers/{id}/rename", lifecycle.rename,
+              ADMIN_ONLY, change("container rename", details=("name",)), LOCAL),
+        Route("POST /containers/{id}/resize", lifecycle.resize, control, quiet("container resize"), LOCAL),
+        Route("POST /containers/{id}/update", lifecycle.update, ADMIN_ONLY, change("container update"), LOCAL),
+        Route("POST /containers/{id}/wait", lifecycle.wait, wait, quiet("container wait"), LOCAL),
+        Route("DELETE /containers/{id:.+}", lifecycle.remove, ADMIN_ONLY, change("container remove"), LOCAL),
+        Route("GET /containers/{id}/top", container.top, top, quiet("container top"), LOCAL),
+        Route("GET /containers/{id}/stats", stats.stats, read_container, quiet("container stats"), LOCAL),
+        Route("POST /containers/{id}/attach", attach.attach,
+              attach_to, Action("container attach", Kind.SESSION), LOCAL),
+        Route("GET /containers/{id}/attach/ws", attach.attach_web_socket,
+              ADMIN_ONLY, Action("container attach", Kind.SESSION), LOCAL),
         # exec
-        web.post("/containers/{id}/exec", exec_.create),
-        web.get("/exec/{id}/json", exec_.inspect, allow_head=False),
-        web.post("/exec/{id}/start", exec_.start),
-        web.post("/exec/{id}/resize", exec_.resize),
+        Route("POST /containers/{id}/exec", exec_.create, enter, change("container exec"), LOCAL),
+        Route("GET /exec/{id}/json", exec_.inspect, use_exec, quiet("exec inspect"), LOCAL),
+        Route("POST /exec/{id}/start", exec_.start, use_exec, Action("exec start", Kind.SESSION), LOCAL),
+        Route("POST /exec/{id}/resize", exec_.resize, use_exec, quiet("exec resize"), LOCAL),
         # files
-        web.head("/containers/{id}/archive", archive.head),
-        web.get("/containers/{id}/archive", archive.get, allow_head=False),
-        web.put("/containers/{id}/archive", archive.put),
-        web.get("/containers/{id}/changes", archive.changes, allow_head=False),
-        web.get("/containers/{id}/export", archive.export, allow_head=False),
-        web.post("/commit", commits.commit),
-        web.get("/system/df", system_df.df, allow_head=False),
+        Route("HEAD /containers/{id}/archive", archive.head, enter, quiet("container stat"), LOCAL),
+        Route("GET /containers/{id}/archive", archive.get,
+              enter, transfer("container copy from", details=("path",)), LOCAL),
+        Route("PUT /containers/{id}/archive", archive.put,
+              enter, transfer("container copy to", details=("path",)), LOCAL),
+        Route("GET /containers/{id}/changes", archive.changes, ADMIN_ONLY, quiet("container diff"), LOCAL),
+        Route("GET /containers/{id}/export", archive.export, ADMIN_ONLY, transfer("container export"), LOCAL),
+        Route("POST /commit", commits.commit,
+              ADMIN_ONLY, change("container commit", "container", details=("repo", "tag")), LOCAL),
+        Route("GET /system/df", system_df.df, view, quiet("system df"), LOCAL),
         # volumes
-        web.get("/volumes", volume.list, allow_head=False),
-        web.post("/volumes/create", volume.create),
-        web.post("/volumes/prune", volume.prune),
-        web.get("/volumes/{name}", volume.inspect, allow_head=False),
-        web.get("/volumes/{name}/export", volume_archives.export, allow_head=False),
-        web.post("/volumes/{name}/import", volume_archives.import_),
-        web.delete("/volumes/{name}", volume.remove),
-    ]
+        Route("GET /volumes", volume.list, any_role, quiet("volume list"), LOCAL),
+        Route("POST /volumes/create", volume.create, deploy, change("volume create"), LOCAL),
+        Route("POST /volumes/prune", volume.prune, ADMIN_ONLY, change("volume prune"), LOCAL),
+        Route("GET /volumes/{name}", volume.inspect, read_volume, quiet("volume inspect"), LOCAL),
+        Route("GET /volumes/{name}/export", volume_archives.export, use_volume, transfer("volume export"), LOCAL),
+        Route("POST /volumes/{name}/import", volume_archives.import_, use_volume, transfer("volume import"), LOCAL),
+        Route("DELETE /volumes/{name}", volume.remove, use_volume, change("volume remove"), LOCAL),
+        # what ``network verify`` asks each node for
+        Route(f"GET {REPORT_PATH}", network_report, view, quiet("network verify"), LOCAL, allow_head=True),
+    ]  # fmt: skip
+
+
+def _deploy_if(roles: "RoleGuards", check: Guard, *, view: bool | Guard = False) -> Ruling:
+    """A ruling that admits ``deploy``, with its policy, if the check passes."""
+    attach_policy = roles.deploy
+
+    async def guard(request: web.Request, caller: Caller) -> None:
+        await attach_policy(request, caller)
+        await check(request, caller)
+
+    return Ruling(view=view, deploy=guard)

@@ -1,17 +1,18 @@
 """The middleware that records requests, and the step between authorization and handler that begins a record."""
 
 from collections.abc import Iterable
+from dataclasses import replace
 from typing import Final
 from weakref import WeakKeyDictionary
 
 from aiohttp import web
 from aiohttp.typedefs import Handler
 
-from common.access.audit import AUDIT
-from manager.security.audit.actions import UNKNOWN_ROUTE, Action, Kind, action_of
+from common.access.audit import AUDIT, Action, Kind
+from common.engine_api.routes import Route
 from manager.security.audit.clients import is_tunnel, peer_of
 from manager.security.audit.record import Client, Result
-from manager.security.audit.trail import Auditor, Trail, outcome_of, trail_of
+from manager.security.audit.trail import UNKNOWN_ROUTE, Auditor, Trail, outcome_of, trail_of
 
 _BECOMING_MANAGER: Final = (
     "swarm init",
@@ -25,9 +26,11 @@ _BECOMING_MANAGER: Final = (
 class Recorder:
     """A request with ``node_header`` may be forwarded, and refused by the other node."""
 
-    def __init__(self, auditor: Auditor, node_header: str, *, on_api_port: bool) -> None:
+    def __init__(
+        self, auditor: Auditor, routes: Iterable[Route], node_header: str, *, on_api_port: bool
+    ) -> None:
         self._auditor, self._node_header, self._on_api_port = auditor, node_header, on_api_port
-        self._actions: dict[tuple[web.AbstractRoute, str], Action] = {}
+        self._actions = {key: route.action for route in routes for key in route.endpoints}
         self._peers: WeakKeyDictionary[web.RequestHandler, Client] = WeakKeyDictionary()
 
     @web.middleware
@@ -56,13 +59,10 @@ class Recorder:
         return response
 
     def _action(self, request: web.Request) -> Action:
-        route, method = request.match_info.route, request.method
-        action = self._actions.get((route, method))
-        if action is None:
-            if route.resource is None:
-                return UNKNOWN_ROUTE
-            action = self._actions[route, method] = action_of(method, route.resource.canonical)
-        return action
+        resource = request.match_info.route.resource
+        if resource is None:
+            return UNKNOWN_ROUTE
+        return self._actions[request.method, resource.canonical]
 
     def _trail(self, request: web.Request, action: Action) -> Trail | None:
         """A node that is no manager records only the requests that may make it one."""
@@ -77,12 +77,12 @@ class Recorder:
         return Trail(self._auditor, request, action, peer)
 
 
-def with_trails(routes: Iterable[web.RouteDef]) -> list[web.RouteDef]:
+def with_trails(routes: Iterable[Route]) -> list[Route]:
     """The routes, each of which begins its request's trail. Authorization must wrap these."""
     return [
         route
-        if action_of(route.method, route.path).kind is Kind.QUIET
-        else web.RouteDef(route.method, route.path, _beginning(route.handler), route.kwargs)
+        if route.action.kind is Kind.QUIET
+        else replace(route, handler=_beginning(route.handler))
         for route in routes
     ]
 

@@ -8,7 +8,7 @@ from typing import Final
 
 from aiohttp import web
 
-from common.access.audit import AUDIT
+from common.access.audit import AUDIT, Action, Kind
 from common.access.caller import GRANT_HINT
 from common.access.rulings import CALLER, caller_of
 from common.engine_api.application import status_of
@@ -16,7 +16,6 @@ from common.engine_api.streaming import is_connected
 from common.errors import OutcomeUnknownError, SwarmdError, UnavailableError
 from common.system.clock import Clock
 from manager.security.audit import names
-from manager.security.audit.actions import IMPORT, UNKNOWN_ROUTE, Action, Kind
 from manager.security.audit.clients import ANONYMOUS, client_of
 from manager.security.audit.forwarded import ForwardedResponse
 from manager.security.audit.log import STALL_SECONDS, AuditLog
@@ -26,6 +25,9 @@ from manager.store.state import State
 
 LOCAL_WAIT_SECONDS: Final = 1.0
 """How long a request on another listener than the API port waits for the record of its start."""
+UNKNOWN_ROUTE: Final = Action("unknown request", Kind.QUIET)
+_IMPORT: Final = Action("image import", Kind.TRANSFER, "repo", ("tag",))
+"""``POST /images/create`` without ``fromImage``."""
 _EXEC: Final = "container exec"
 _GRANT: Final = re.compile(rf"{GRANT_HINT}(--[a-z-]+)")
 _STORED_AS: Final = {"swarm": "cluster", "api-port": "cluster", "stack": "release"}
@@ -50,7 +52,7 @@ class Trail:
         self, auditor: Auditor, request: web.Request, action: Action, peer: Client
     ) -> None:
         if action.object_parameter == "fromImage" and not request.query.get("fromImage"):
-            action = IMPORT
+            action = _IMPORT
         self._auditor, self._request, self._action, self._peer = auditor, request, action, peer
         self._name, self._kind = action.name, action.kind
         if "{action}" in action.name:

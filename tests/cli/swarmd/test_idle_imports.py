@@ -25,6 +25,7 @@ print(*sys.modules)
 """
 LOADED_ON_FIRST_USE = {
     "manager.api.overview", "manager.api.audit", "manager.security.audit.reading",
+    "manager.api.restores", "manager.api.swarm_restore", "manager.api.webhook", "manager.api.usage",
     "prometheus_client", "manager.metrics", "common.metrics.reports", "worker.metrics.monitor",
     "manager.api.backups", "manager.data.backups.runner", "manager.data.backups.transitions", "manager.health.backups",
     "jwt", "manager.security.access.identity_token", "manager.security.access.issuer_keys",
@@ -32,7 +33,7 @@ LOADED_ON_FIRST_USE = {
     "worker.volumes.moves.source", "worker.volumes.moves.target", "worker.volumes.transfer.session", "xxhash",
     "pyroute2", "yaml", "cli.swarmd.node.snapshot_rollback",
     "worker.containerfs.volume_export", "worker.containerfs.volume_import",
-    "worker.api.access", "worker.api.rulings", "worker.images.confined", "worker.images.registry.address_filter",
+    "worker.api.access", "worker.images.confined", "worker.images.registry.address_filter",
 }  # fmt: skip
 NEVER_LOADED = {"cli.lab", "cli.swarmctl", "click"}
 

@@ -10,7 +10,6 @@ from common.model.service import Revision, Rollout, UpdateState, UpdateStatus
 from common.model.stack import STACK_LABEL
 from common.model.task import TaskState
 from manager.api.overview import handler, records, snapshot
-from manager.api.rulings import rulings
 from manager.store.changes import Delete, Update
 from tests.support.api_client import api_client
 from tests.support.api_swarm import ApiSwarm, task_of
@@ -175,8 +174,7 @@ async def test_each_role_sees_only_what_it_may(swarm: ApiSwarm):
             task_of(swarm.service(f"{stack}_web"), 1, node_id="gone", state=TaskState.FAILED)
         )
     callers = {"view": VIEW, "deploy": deployer("shop")}
-    table = rulings(swarm.node, swarm.engine)
-    routes = as_caller(swarm.routes(), table, lambda request: callers[request.headers["Who"]])
+    routes = as_caller(swarm.routes(), lambda request: callers[request.headers["Who"]])
     async with api_client(routes) as client:
         streams = {
             who: await client.get(f"{PATH}?follow=1", headers={"Who": who}) for who in callers

@@ -1,18 +1,21 @@
-"""The policies of the roles ``view`` and ``deploy``."""
+"""The policies of the roles ``view`` and ``deploy``, and the guards that attach them to a request."""
 
+import os
 from collections.abc import Mapping
 from contextlib import AbstractContextManager
 
+from aiohttp import web
 from typing_extensions import override
 
 from common.access.caller import Caller
 from common.access.grants import Grant, Privilege, is_granted
-from worker.api.access.builds import CredentialBuilds
+from worker.api.access.builds import CredentialBuilds, check_build
 from worker.api.access.containers import is_own_container
 from worker.api.access.volumes import check_name, check_options, is_own_volume
-from worker.api.policy import BuildHandlers, Policy
+from worker.api.parse.build import BUILDKIT, build_request
+from worker.api.policy import POLICY, BuildHandlers, Policy
 from worker.containers.record import Container
-from worker.images.confined import ConfinedImages
+from worker.images.confined import ConfinedImages, ImageSources
 from worker.volumes.volume import Volume
 
 
@@ -50,3 +53,24 @@ class DeployPolicy(Policy):
     @override
     def builds(self, _shared: BuildHandlers, /) -> AbstractContextManager[BuildHandlers]:
         return self._builds.of(self._caller)
+
+
+class RoleGuards:
+    """The guards that do not concern an object in the path."""
+
+    def __init__(self, sources: ImageSources, builds: CredentialBuilds) -> None:
+        self._sources, self._builds = sources, builds
+
+    async def view(self, request: web.Request, _caller: Caller) -> None:
+        """Attaches a ``ViewPolicy``."""
+        request[POLICY] = ViewPolicy()
+
+    async def deploy(self, request: web.Request, caller: Caller) -> None:
+        """Attaches a ``DeployPolicy``."""
+        request[POLICY] = DeployPolicy(caller, ConfinedImages(self._sources, caller), self._builds)
+
+    async def check_build_request(self, request: web.Request, caller: Caller) -> None:
+        """Refuses before the upload; the builder checks again. A BuildKit client would hang on so early an error."""
+        if request.query.get("version") != BUILDKIT:
+            wanted = build_request(request.query, "", cpus=os.cpu_count() or 1)
+            check_build(wanted.options, caller, ConfinedImages(self._sources, caller))

@@ -8,10 +8,12 @@ from aiohttp import web
 
 from cli.swarmd.local_api import LocalApi, api_runner
 from cli.swarmd.node.node_tunnel import NodeTunnel
+from common.access.audit import quiet
 from common.access.caller import ROOT, Caller, NodeScope
-from common.access.rulings import ANY_ROLE, caller_of, restricted
+from common.access.rulings import ADMIN_ONLY, ANY_ROLE, caller_of
 from common.access.tunnel import preamble
 from common.engine_api.application import engine_application
+from common.engine_api.routes import LOCAL, Route, restricted
 from common.model.access import AccessRole, Rights
 from common.protocol.byte_stream import BOUNDS, ByteStream
 from tests.support.stream_pairs import stream_pair
@@ -28,10 +30,13 @@ async def describe(request):
 
 
 class Applications:
-    routes = (web.get("/open", describe), web.get("/closed", describe))
+    routes = (
+        Route("GET /open", describe, ANY_ROLE, quiet("test"), LOCAL),
+        Route("GET /closed", describe, ADMIN_ONLY, quiet("test"), LOCAL),
+    )
 
     def for_tunnels(self, identify):
-        routes = restricted(self.routes, {("GET", "/open"): ANY_ROLE})
+        routes = restricted(self.routes)
         return engine_application(routes, server="test", middlewares=[identify])
 
 

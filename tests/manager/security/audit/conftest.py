@@ -35,7 +35,7 @@ CALLERS = {
 class Worker(FakeEngine):
     def __init__(self, node: Node) -> None:
         super().__init__()
-        self.routes, self.rulings = lambda: node.routes, dict
+        self.routes = lambda: node.routes
         self.find_container = node.engine.find
 
 

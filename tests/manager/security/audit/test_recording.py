@@ -3,23 +3,20 @@
 import asyncio
 import json
 import os
-import random
 from dataclasses import replace
 
 import pytest
 from aiohttp import web
 
 from cli.swarmd.node.node_tunnel import NodeTunnel
+from common.access.audit import Kind
 from common.errors import ForbiddenError, OutcomeUnknownError
-from common.events import EventLog
 from common.features import SUPPORTED
 from common.model.cluster import RootCa
 from common.model.node import Node, NodeDescription, NodeSpec, NodeState, NodeStatus, Role
 from common.pki.authority import new_request, new_root
 from common.protocol.byte_stream import BOUNDS, ByteStream
-from common.system.clock import SystemClock
 from manager.api import access
-from manager.security.audit.actions import ACTIONS, Kind, route_key
 from manager.security.audit.record import Client, Record, Result, line_of
 from manager.security.audit.trail import outcome_of
 from manager.store.changes import Update
@@ -27,7 +24,6 @@ from tests.support.api_swarm import NOW, service_body
 from tests.support.fake_swarm import standing
 from tests.support.local_node import until
 from tests.support.stream_pairs import stream_pair
-from worker.node import WorkerNode, WorkerOptions
 
 SECRET = "hunter2"
 CHUNKED = b"HTTP/1.1 200 OK\r\nContent-Type: application/json\r\nTransfer-Encoding: chunked\r\n\r\n"
@@ -56,17 +52,9 @@ async def respond(audited, name: str, response: bytes) -> None:
     await end.end()
 
 
-async def test_every_route_has_an_audit_decision(audited, tmp_path):
-    clock = SystemClock()
-    options = WorkerOptions(
-        data_root=tmp_path, exec_root=tmp_path, cgroup_parent="/none", bridge="none0", version="0"
-    )
-    worker = WorkerNode(options, EventLog(clock), clock, random.Random(0))
-    worker._netfilter.close()
-    routes = [*audited.swarm.routes(), *worker.routes()]
-
-    assert set(ACTIONS) == {route_key(route.method, route.path) for route in routes}
-    quiet = {key for key, action in ACTIONS.items() if action.kind is Kind.QUIET}
+async def test_only_reads_and_requests_without_effect_are_quiet(audited):
+    routes = [*audited.swarm.routes(), *audited.node.routes]
+    quiet = {route.pattern for route in routes if route.action.kind is Kind.QUIET}
     assert {key.rpartition("/")[2] for key in quiet if not key.startswith(("GET", "HEAD"))} == {
         "check", "dependencies", "resize", "session", "wait",
     }  # fmt: skip

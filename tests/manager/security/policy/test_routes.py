@@ -7,7 +7,6 @@ import pytest
 
 from common.access.rulings import ADMIN_ONLY
 from common.protocol.image_messages import HeldImage, HeldImages
-from manager.api.rulings import rulings
 from tests.support.api_swarm import NOW
 from tests.support.fake_swarm import NODE_ID
 from tests.support.two_stacks import (
@@ -69,11 +68,6 @@ async def swarm(swarm):
     return swarm
 
 
-async def test_every_route_has_a_ruling(swarm):
-    routes = {(route.method, route.path) for route in swarm.root.routes()}
-    assert set(rulings(swarm.root.node, swarm.root.engine)) == routes
-
-
 async def test_an_administrator_sees_every_canary(swarm):
     texts = [
         (await send(swarm, route, path))[1]
@@ -86,9 +80,8 @@ async def test_an_administrator_sees_every_canary(swarm):
 
 async def test_view_reads_everything_but_values_and_changes_nothing(swarm):
     swarm.caller, index = VIEWER, swarm.root.store.state.index
-    table = rulings(swarm.root.node, swarm.root.engine)
     for route, path in requests(swarm, "billing"):
-        ruling = table[route.method, route.path]
+        ruling = route.ruling
         if ruling.anonymous or "verify" in path:
             continue
         status, text = await send(swarm, route, path)
@@ -115,12 +108,11 @@ async def test_deploy_neither_sees_nor_changes_another_stack(swarm):
 
 async def test_deploy_reaches_its_own_stack_and_no_route_of_administrators(swarm):
     swarm.caller = deployer()
-    table = rulings(swarm.root.node, swarm.root.engine)
     in_order = sorted(
         requests(swarm, "shop"), key=lambda one: (one[0].method == "DELETE", one[0].method)
     )
     for route, path in in_order:
-        ruling = table[route.method, route.path]
+        ruling = route.ruling
         if ruling.anonymous or path == "/networks/create":
             continue
         status, text = await send(swarm, route, path)
@@ -128,7 +120,8 @@ async def test_deploy_reaches_its_own_stack_and_no_route_of_administrators(swarm
         assert not re.search(f"billing|{TOKEN}|internal error", text), (route, text)
         if route.method == "GET" and ruling.deploy and not re.search("/runs|/self", path):
             assert status == 200, (route, text)
-    assert table["GET", "/swarm/snapshot"] is table["GET", "/swarm/unlockkey"] is ADMIN_ONLY
+    table = {route.pattern: route.ruling for route in swarm.root.routes()}
+    assert table["GET /swarm/snapshot"] is table["GET /swarm/unlockkey"] is ADMIN_ONLY
 
 
 @pytest.mark.parametrize(

@@ -1,20 +1,16 @@
 """Every route of a node against every role."""
 
-import random
 import re
 
 from common.access.caller import ROOT, NodeScope
-from common.events import EventLog
-from common.system.clock import SystemClock
 from tests.support.confined_node import VIEW, deployer
 from worker.containers.execs import ExecConfig
-from worker.node import WorkerNode, WorkerOptions
 from worker.runtime.bundle import FurtherProcess
 
 VIEW_ROUTES = {
     "GET /containers/json", "GET /containers/{id}/json", "GET /containers/{id}/logs", "GET /containers/{id}/stats",
     "GET /images/json", "GET /images/{name}/json", "GET /images/{name}/history",
-    "GET /volumes", "GET /volumes/{name}", "GET /system/df",
+    "GET /volumes", "GET /volumes/{name}", "GET /system/df", "GET /swarmd/networks/report",
 }  # fmt: skip
 ADMIN_ROUTES = {
     "POST /build/prune", "POST /images/prune", "POST /volumes/prune", "POST /containers/prune", "POST /commit",
@@ -47,17 +43,6 @@ def requests(api, stack):
         yield f"{route.method} {template}", f"{route.method} {path}"
 
 
-async def test_every_route_has_a_ruling(tmp_path):
-    clock = SystemClock()
-    options = WorkerOptions(
-        data_root=tmp_path, exec_root=tmp_path, cgroup_parent="/none", bridge="none0", version="0"
-    )
-    worker = WorkerNode(options, EventLog(clock), clock, random.Random(0))
-    worker._netfilter.close()
-
-    assert set(worker.rulings()) == {(route.method, route.path) for route in worker.routes()}
-
-
 async def test_view_reads_state_without_values_and_changes_nothing(api):
     for route, request in requests(api, "bank"):
         status, text = await api.send(VIEW, request, **QUERY)
@@ -86,9 +71,9 @@ async def test_deploy_neither_sees_nor_changes_another_stack(api):
 
 async def test_deploy_cannot_use_the_routes_of_admin_on_its_own_stack(api):
     closed = {
-        f"{method} {path.replace(':.+', '')}"
-        for (method, path), ruling in api.rulings.items()
-        if ruling.deploy is False
+        route.pattern.replace(":.+", "")
+        for route in api.node.routes
+        if route.ruling.deploy is False
     }
     assert closed == ADMIN_ROUTES | {"GET /system/df", "GET /swarmd/networks/report"}
     for route, request in requests(api, "shop"):

@@ -1,0 +1,90 @@
+"""The row type of the routing tables (``manager.api.routing``, ``worker.api.routing``), and lazily loaded handlers."""
+
+import re
+from collections.abc import Awaitable, Callable, Iterable
+from dataclasses import dataclass, field, replace
+from enum import Enum, auto
+from functools import cache
+from typing import Final, TypeVar, cast
+
+from aiohttp import web
+from aiohttp.typedefs import Handler
+from typing_extensions import override
+
+from common.access.audit import Action
+from common.access.rulings import Ruling, guarded
+
+T = TypeVar("T")
+
+
+class ReadConsistency(Enum):
+    """How recent the swarm's state is when the handler starts."""
+
+    LOCAL = auto()
+    """As this node has it: the handler does not need the state, or brings it up to date itself."""
+    CURRENT = auto()
+    """It has everything that was committed before the request, unless a GET asks for a stale read."""
+
+
+LOCAL: Final = ReadConsistency.LOCAL
+CURRENT: Final = ReadConsistency.CURRENT
+
+
+@dataclass(frozen=True, slots=True)
+class Route(web.AbstractRouteDef):
+    """A route, who may call it, how it is audited, and what its handler reads."""
+
+    pattern: str
+    """The method and the path without an API version, such as ``GET /images/{name:.+}/json``."""
+    handler: Handler
+    ruling: Ruling
+    action: Action
+    consistency: ReadConsistency
+    allow_head: bool = field(default=False, kw_only=True)
+    """Whether a GET route also serves HEAD, with the same ruling and action."""
+
+    @property
+    def method(self) -> str:
+        """The HTTP method."""
+        return self.pattern.partition(" ")[0]
+
+    @property
+    def path(self) -> str:
+        """The path, in aiohttp's syntax."""
+        return self.pattern.partition(" ")[2]
+
+    @property
+    def endpoints(self) -> list[tuple[str, str]]:
+        """Each method that it serves, with the path as a middleware sees it in ``resource.canonical``."""
+        canonical = re.sub(r":[^}]*\}", "}", self.path)
+        methods = ("HEAD", "GET") if self.allow_head and self.method == "GET" else (self.method,)
+        return [(method, canonical) for method in methods]
+
+    @override
+    def register(self, router: web.UrlDispatcher) -> list[web.AbstractRoute]:
+        return [router.add_route(method, self.path, self.handler) for method, _ in self.endpoints]
+
+
+def restricted(routes: Iterable[Route]) -> list[Route]:
+    """The routes behind their rulings, for a listener that accepts credentials."""
+    return [replace(route, handler=guarded(route.handler, route.ruling)) for route in routes]
+
+
+def lazily(create: Callable[[], T]) -> T:
+    """A proxy for the async methods of an object, which is created by the first call of any of them.
+
+    ``create`` imports the object's module, so that a feature that is not in use costs no memory. The proxy has the
+    object's type, so that mypy checks the methods that a table names.
+    """
+    return cast("T", _LazyProxy(create))
+
+
+class _LazyProxy:
+    def __init__(self, create: Callable[[], object]) -> None:
+        self._target = cache(create)
+
+    def __getattr__(self, name: str) -> Callable[..., Awaitable[object]]:
+        async def call(*arguments: object) -> object:
+            return await getattr(self._target(), name)(*arguments)
+
+        return call
