@@ -54,6 +54,31 @@ def test_names_are_unique():
     assert len({row.name for row in LABELS}) == len(LABELS)
 
 
+@pytest.mark.parametrize("omitted", ["type", "ruling"])
+def test_a_row_has_no_default_for_its_validation_or_its_ruling(omitted):
+    with pytest.raises(TypeError, match=omitted):
+        table.Label(**{key: value for key, value in table.PULL._asdict().items() if key != omitted})
+
+
+def test_a_value_type_has_no_default_parser():
+    with pytest.raises(TypeError, match="parse"):
+        values.ValueType("a new syntax")
+
+
+@pytest.mark.parametrize("default", [True, False])
+def test_a_stored_boolean_that_is_absent_or_invalid_has_the_default(default):
+    expected = {"TRUE": True, "1": True, "False": False, "0": False, "": default, "yes": default}
+    assert {text: values.boolean_or(text, default=default) for text in expected} == expected
+
+
+def test_an_invalid_value_is_reported_before_a_conflict():
+    labels = {table.BACKUP_DUMP.name: "pg_dump", table.BACKUP_MODE.name: "stop"}
+    with pytest.raises(InvalidInputError, match=r"dump cannot be combined with .*mode=stop"):
+        submit(Target.SERVICE, labels)
+    with pytest.raises(InvalidInputError, match="use true or false"):
+        submit(Target.SERVICE, {**labels, table.STICKY.name: "yes"})
+
+
 def test_each_run_label_is_a_field_of_the_run_options():
     names = {row.name for row in LABELS if row.name.startswith(table.RUN_PREFIX)}
     fields = dataclasses.fields(RunOptions)

@@ -12,6 +12,7 @@ from common.errors import InvalidInputError
 from common.images.reference import parse_reference
 from common.model.access import AccessRole, Rights
 from common.model.stack import check_stack_name
+from common.privileges import Privilege
 
 STACKS_MAX: Final = 32
 GRANTS_MAX: Final = 256
@@ -39,21 +40,6 @@ class Grant(StrEnum):
     CONFIG = "config"
     NETWORK = "network"
     VOLUME = "volume"
-
-
-class Privilege(StrEnum):
-    """The values of ``Grant.PRIVILEGE``."""
-
-    EXEC = "exec"
-    PRIVILEGED = "privileged"
-    DEVICES = "devices"
-    HOST_NETWORK = "host-network"
-    HOST_NAMESPACES = "host-namespaces"
-    UNCONFINED = "unconfined"
-    SYSCTLS = "sysctls"
-    LOG_DRIVERS = "log-drivers"
-    VOLUME_OPTIONS = "volume-options"
-    NETWORK_OPTIONS = "network-options"
 
 
 def flag_of(grant: Grant, value: str) -> str:

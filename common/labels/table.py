@@ -1,14 +1,16 @@
 """The table of all ``swarmd.*`` labels. Pure.
 
-Validation, the flags of ``service create`` and ``service update``, compose keys with a single value, and docs/labels.md
-are derived from it. To add a label, add a row and run ``scripts/label_reference.py``.
+Validation, what credentials may set, the flags of ``service create`` and ``service update``, compose keys with a single
+value, and docs/labels.md are derived from it. To add a label, add a row and run ``scripts/label_reference.py``.
 """
 
 from enum import StrEnum
 from typing import Final, NamedTuple
 
 from common.labels import values
+from common.labels.rulings import Allowed, LabelRuling, Needs
 from common.labels.values import ValueType, one_of, structured
+from common.privileges import Privilege
 
 PREFIX: Final = "swarmd."
 RUN_PREFIX: Final = "swarmd.run."
@@ -34,6 +36,8 @@ class Label(NamedTuple):
     name: str
     targets: tuple[Target, ...]
     type: ValueType
+    """Parses and validates the value."""
+    ruling: LabelRuling
     description: str
     """One line, for ``--help`` and the reference page."""
     default: str = ""
@@ -46,6 +50,8 @@ class Label(NamedTuple):
     """The keys of a compose service that set it."""
     manual: str = ""
     """The section of docs/ that has the details."""
+    conflicts_with: tuple[tuple[str, str], ...] = ()
+    """The names and values of labels beside which it must be blank."""
 
 
 _SERVICE: Final = (Target.SERVICE,)
@@ -58,6 +64,7 @@ DEPENDS_ON: Final = Label(
     "swarmd.depends-on",
     _SERVICE,
     structured("list of `SERVICE[:CONDITION][:restart][:optional]`"),
+    Allowed.OWN_SERVICES,
     "services that must be started, healthy or completed before new tasks start",
     compose=("depends_on",),
     manual="services.md#dependencies",
@@ -66,6 +73,7 @@ PULL: Final = Label(
     "swarmd.pull",
     _SERVICE,
     one_of("always", "missing", "never"),
+    Allowed.ANY_VALUE,  # ``policy.images`` decides on it together with the image
     "when a node pulls the image before it starts a task",
     default="as Docker",
     flag="pull",
@@ -76,6 +84,7 @@ DRAIN: Final = Label(
     "swarmd.drain",
     _SERVICE,
     values.DURATION,
+    Allowed.ANY_VALUE,
     "how long open TCP connections may delay a task's stop signal, at most the stop grace period",
     default="2s",
     manual="networks.md#tasks-that-come-and-go",
@@ -84,6 +93,7 @@ STICKY: Final = Label(
     "swarmd.balance.sticky",
     _SERVICE,
     values.BOOLEAN,
+    Allowed.ANY_VALUE,
     "send connections from one address to one task, while the set of tasks does not change",
     default="false",
 )
@@ -91,6 +101,7 @@ CLIENT_ADDRESS: Final = Label(
     "swarmd.publish.client-address",
     _SERVICE,
     _CLIENT_ADDRESS,
+    Allowed.ANY_VALUE,
     "how tasks learn the client's address on published ports, like the fields of `--publish`",
     default="hidden",
     manual="networks.md#the-address-of-clients",
@@ -99,6 +110,7 @@ CLIENT_ADDRESS_OF_PORT: Final = Label(
     "swarmd.publish.PORT.client-address",
     _SERVICE,
     _CLIENT_ADDRESS,
+    Allowed.ANY_VALUE,
     "overrides `swarmd.publish.client-address` for one published or target port",
     manual="networks.md#the-address-of-clients",
 )
@@ -107,6 +119,7 @@ DISCONNECT_STOP_AFTER: Final = Label(
     _SERVICE,
     # With the stop grace period, it must expire long before the tasks of a down node are marked as orphaned.
     values.duration_between(min_seconds=1, max_hours=12),
+    Allowed.ANY_VALUE,
     "stop tasks whose node has had no manager for this long, and only then replace them",
     default="never",
     flag="disconnect-stop-after",
@@ -116,6 +129,7 @@ DISCONNECT_REPLACE: Final = Label(
     "swarmd.disconnect.replace",
     _SERVICE,
     one_of("true", "false"),
+    Allowed.ANY_VALUE,
     "whether tasks are replaced while their node is down",
     default="true; false with a volume",
     flag="disconnect-replace",
@@ -128,6 +142,7 @@ UPDATE_DEADLINE: Final = Label(
     "swarmd.update.deadline",
     _SERVICE,
     values.duration_between(min_seconds=1, max_hours=168),
+    Allowed.ANY_VALUE,
     "how long a new task may make no progress before the update or rollback fails",
     default="10m",
     flag="update-deadline",
@@ -137,6 +152,7 @@ UPDATE_MESSAGE: Final = Label(
     "swarmd.update.message",
     _SERVICE,
     values.TEXT,
+    Allowed.ANY_VALUE,
     "describes the next revision in `service history`; used only when it changes",
     flag="message",
     manual="services.md#revisions",
@@ -145,6 +161,7 @@ CANARY: Final = Label(
     "swarmd.update.canary",
     _SERVICE,
     values.INTEGER,
+    Allowed.ANY_VALUE,
     "number of new tasks that run beside the old ones until the update is promoted",
     default="0",
     flag="canary",
@@ -154,6 +171,7 @@ PROMOTE_AFTER: Final = Label(
     "swarmd.update.promote-after",
     _SERVICE,
     values.duration_between(min_seconds=0, max_hours=168),
+    Allowed.ANY_VALUE,
     "promote the update once its canaries have been healthy for this long",
     default="never",
     flag="promote-after",
@@ -163,6 +181,7 @@ UPDATE_ACTION: Final = Label(
     "swarmd.update.action",
     _SERVICE,
     values.ACTION,
+    Allowed.ANY_VALUE,
     "runs the swarmctl command of that name, for other clients; the label is not stored",
     manual="services.md#with-other-clients",
 )
@@ -170,6 +189,7 @@ REBALANCE: Final = Label(
     "swarmd.rebalance",
     _SERVICE,
     one_of("auto", "manual"),
+    Allowed.ANY_VALUE,
     "whether tasks move to nodes that have joined or come back",
     default="manual",
     manual="services.md#rebalancing",
@@ -178,6 +198,7 @@ DRAIN_DEADLINE: Final = Label(
     "swarmd.drain.deadline",
     (Target.NODE,),
     values.duration_between(min_seconds=0, max_hours=168),
+    Allowed.NO_VALUE,
     "how long after the start of a drain the remaining tasks are stopped at once",
     default="5m",
     flag="deadline",
@@ -191,6 +212,7 @@ JOB_TIMEOUT: Final = Label(
     "swarmd.job.timeout",
     _SERVICE,
     values.duration_between(min_seconds=1, max_hours=8760),
+    Allowed.ANY_VALUE,
     "how long a run of a job or a migration may take before it is stopped and fails",
     default="no limit",
     flag="timeout",
@@ -200,6 +222,7 @@ MIGRATION: Final = Label(
     "swarmd.migration",
     _SERVICE,
     values.BOOLEAN,
+    Allowed.ANY_VALUE,
     "run to completion once per revision, and not again for a rollback",
     default="false",
     compose=("depends_on",),
@@ -209,6 +232,7 @@ SCHEDULE: Final = Label(
     "swarmd.schedule",
     _SERVICE,
     structured("cron expression, such as `0 3 * * *` or `@daily`"),
+    Allowed.ANY_VALUE,
     "when a job runs; deploying it does not run it",
     flag="schedule",
     manual="jobs.md#schedules",
@@ -217,6 +241,7 @@ SCHEDULE_TIMEZONE: Final = Label(
     "swarmd.schedule.timezone",
     _SERVICE,
     structured("time zone, such as `Europe/Berlin`"),
+    Allowed.ANY_VALUE,
     "the time zone of the schedule",
     default="UTC",
     flag="schedule-timezone",
@@ -226,6 +251,7 @@ SCHEDULE_OVERLAP: Final = Label(
     "swarmd.schedule.overlap",
     _SERVICE,
     one_of("forbid", "replace"),
+    Allowed.ANY_VALUE,
     "if the previous run has not ended, whether the next one is skipped or replaces it",
     default="forbid",
     flag="schedule-overlap",
@@ -235,6 +261,7 @@ SCHEDULE_SUSPEND: Final = Label(
     "swarmd.schedule.suspend",
     _SERVICE,
     values.BOOLEAN,
+    Allowed.ANY_VALUE,
     "start no scheduled runs; `service trigger` still works",
     default="false",
     flag="schedule-suspend",
@@ -247,6 +274,7 @@ VOLUME_PIN: Final = Label(
     "swarmd.volume.pin",
     (Target.SERVICE, Target.MOUNT),
     values.BOOLEAN,
+    Allowed.ANY_VALUE,
     "run tasks on the node that has their named volumes; set it to false for caches",
     default="true",
     flag="volume-pin",
@@ -256,6 +284,7 @@ VOLUME_KEEP_ANONYMOUS: Final = Label(
     "swarmd.volume.keep-anonymous",
     _SERVICE,
     values.BOOLEAN,
+    Allowed.ANY_VALUE,
     "reuse a task's anonymous volumes for the next task of its slot on the same node",
     default="false; true under `compose up`",
     manual="stacks.md#on-one-host",
@@ -264,6 +293,7 @@ BACKUP: Final = Label(
     "swarmd.backup",
     (Target.SERVICE, Target.MOUNT),
     values.BOOLEAN,
+    Allowed.ANY_VALUE,
     "include the named volumes in backups",
     default="true",
     flag="backup",
@@ -273,6 +303,7 @@ BACKUP_MODE: Final = Label(
     "swarmd.backup.mode",
     _SERVICE,
     one_of("freeze", "stop"),
+    Allowed.ANY_VALUE,
     "how a backup gets a consistent copy of the volumes",
     default="freeze",
     flag="backup-mode",
@@ -282,14 +313,17 @@ BACKUP_DUMP: Final = Label(
     "swarmd.backup.dump",
     _SERVICE,
     values.TEXT,
+    Allowed.ANY_VALUE,
     "shell command that runs in the task during a backup; its output is saved in addition to the files",
     flag="backup-dump",
     manual="backup-consistency.md#dump",
+    conflicts_with=((BACKUP_MODE.name, "stop"),),
 )
 BACKUP_TIMEOUT: Final = Label(
     "swarmd.backup.timeout",
     _SERVICE,
     values.duration_between(1, 24),
+    Allowed.ANY_VALUE,
     "how long a backup may freeze or stop the service before the backup fails",
     default="1m for a freeze, 10m for a stop",
     flag="backup-timeout",
@@ -299,6 +333,7 @@ DRAIN_VOLUMES: Final = Label(
     "swarmd.drain.volumes",
     (Target.NODE,),
     one_of("move", "wait"),
+    Allowed.NO_VALUE,
     "whether a drain moves volumes with their tasks, or stops the tasks and leaves the data",
     default="move",
     flag="volumes",
@@ -312,6 +347,7 @@ HEALTH_HTTP: Final = Label(
     "swarmd.health.http",
     _CONTAINER,
     structured("`PORT[/PATH]`"),
+    Allowed.ANY_VALUE,  # the syntax has no host
     "healthcheck by an HTTP request",
     manual="containers.md#healthchecks-without-a-program-in-the-image",
 )
@@ -319,62 +355,107 @@ HEALTH_TCP: Final = Label(
     "swarmd.health.tcp",
     _CONTAINER,
     structured("`PORT`"),
+    Allowed.ANY_VALUE,  # the syntax has no host
     "healthcheck by a TCP connection",
     manual="containers.md#healthchecks-without-a-program-in-the-image",
 )
 
 
-def _run(option: str, type_: ValueType, description: str, *compose: str) -> Label:
+def _run(
+    option: str, type_: ValueType, ruling: LabelRuling, description: str, *compose: str
+) -> Label:
     """An option of ``docker run`` that Docker's services lack; ``RunOptions`` has a field of that name."""
-    return Label(RUN_PREFIX + option, _CONTAINER, type_, description, compose=compose)
+    return Label(RUN_PREFIX + option, _CONTAINER, type_, ruling, description, compose=compose)
 
 
 RUN_PUBLISH: Final = _run(
     "publish",
     structured("list such as `127.0.0.1:8080:80,[::1]:53:53/udp`"),
+    Allowed.GRANTED_PORTS,
     "ports published on one address of the host",
     "ports",
 )
 RUN_PRIVILEGED: Final = _run(
-    "privileged", one_of("true", "false"), "run a privileged container", "privileged"
+    "privileged",
+    one_of("true", "false"),
+    Needs(Privilege.PRIVILEGED, harmless=("false",)),
+    "run a privileged container",
+    "privileged",
 )
 RUN_DEVICE: Final = _run(
     "device",
     structured("list such as `/dev/fuse,/dev/a:/dev/b:rw`"),
+    Needs(Privilege.DEVICES),
     "devices of the host, by path or CDI name",
     "devices",
 )
 RUN_DEVICE_CGROUP_RULE: Final = _run(
     "device-cgroup-rule",
     values.LIST,
+    Needs(Privilege.DEVICES),
     "device access rules, such as `c 1:3 mr`",
     "device_cgroup_rules",
 )
 RUN_GPUS: Final = _run(
     "gpus",
     values.TEXT,
+    Needs(Privilege.DEVICES),
     "GPUs: `all`, a number, or names",
     "gpus",
     "deploy.resources.reservations.devices",
 )
-RUN_PID: Final = _run("pid", one_of("host"), "PID namespace", "pid")
-RUN_IPC: Final = _run("ipc", one_of("none", "private", "shareable", "host"), "IPC namespace", "ipc")
-RUN_UTS: Final = _run("uts", one_of("host"), "UTS namespace", "uts")
-RUN_USERNS: Final = _run("userns", one_of("host"), "user namespace", "userns_mode")
-RUN_CGROUPNS: Final = _run("cgroupns", one_of("host", "private"), "cgroup namespace", "cgroup")
+RUN_PID: Final = _run(
+    "pid", one_of("host"), Needs(Privilege.HOST_NAMESPACES), "PID namespace", "pid"
+)
+RUN_IPC: Final = _run(
+    "ipc",
+    one_of("none", "private", "shareable", "host"),
+    Needs(Privilege.HOST_NAMESPACES, harmless=("none", "private", "shareable")),
+    "IPC namespace",
+    "ipc",
+)
+RUN_UTS: Final = _run(
+    "uts", one_of("host"), Needs(Privilege.HOST_NAMESPACES), "UTS namespace", "uts"
+)
+RUN_USERNS: Final = _run(
+    "userns", one_of("host"), Needs(Privilege.HOST_NAMESPACES), "user namespace", "userns_mode"
+)
+RUN_CGROUPNS: Final = _run(
+    "cgroupns",
+    one_of("host", "private"),
+    Needs(Privilege.HOST_NAMESPACES, harmless=("private",)),
+    "cgroup namespace",
+    "cgroup",
+)
 RUN_CGROUP_PARENT: Final = _run(
-    "cgroup-parent", values.CGROUP_PATH, "parent cgroup", "cgroup_parent"
+    "cgroup-parent",
+    values.CGROUP_PATH,
+    Needs(Privilege.PRIVILEGED),
+    "parent cgroup",
+    "cgroup_parent",
 )
 RUN_CPU_SHARES: Final = _run(
-    "cpu-shares", values.INTEGER, "relative CPU weight, such as `512`", "cpu_shares"
+    "cpu-shares",
+    values.INTEGER,
+    Allowed.ANY_VALUE,
+    "relative CPU weight, such as `512`",
+    "cpu_shares",
 )
 RUN_CPUSET_CPUS: Final = _run(
-    "cpuset-cpus", values.CPU_SET, "CPUs that the container may use", "cpuset"
+    "cpuset-cpus", values.CPU_SET, Allowed.ANY_VALUE, "CPUs that the container may use", "cpuset"
 )
-RUN_RUNTIME: Final = _run("runtime", values.TEXT, "OCI runtime", "runtime")
-RUN_DOMAINNAME: Final = _run("domainname", values.TEXT, "domain name", "domainname")
+RUN_RUNTIME: Final = _run(
+    "runtime", values.TEXT, Needs(Privilege.PRIVILEGED), "OCI runtime", "runtime"
+)
+RUN_DOMAINNAME: Final = _run(
+    "domainname", values.TEXT, Allowed.ANY_VALUE, "domain name", "domainname"
+)
 RUN_APPARMOR: Final = _run(
-    "apparmor", values.TEXT, "name of an AppArmor profile that the host has loaded", "security_opt"
+    "apparmor",
+    values.TEXT,
+    Needs(Privilege.UNCONFINED),
+    "name of an AppArmor profile that the host has loaded",
+    "security_opt",
 )
 
 # ------------------------------------------------------------------------------------------ networks
@@ -383,6 +464,7 @@ CHECKSUM_OFFLOAD: Final = Label(
     "swarmd.checksum-offload",
     (Target.NETWORK,),
     values.ON_OR_OFF,
+    Allowed.ANY_VALUE,
     "`off` for network cards that corrupt checksums inside VXLAN packets",
     default="on",
 )

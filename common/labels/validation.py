@@ -5,7 +5,7 @@ from collections.abc import Mapping
 from typing import Any, Final
 
 from common.errors import InvalidInputError
-from common.labels.table import BACKUP_DUMP, BACKUP_MODE, LABELS, PORT, PREFIX, Label, Target
+from common.labels.table import LABELS, PORT, PREFIX, Label, Target
 
 _BY_TARGET: Final = {
     target: {row.name: row for row in LABELS if target in row.targets} for target in Target
@@ -51,15 +51,23 @@ def parse_values(labels: Mapping[str, str], target: Target, prefix: str = PREFIX
     """The parsed values of the known labels with the prefix; other labels are ignored.
 
     Raises:
-        InvalidInputError: names the label whose value is invalid.
+        InvalidInputError: names the label whose value is invalid, or conflicts with another label.
     """
+    rows = {
+        name: row
+        for name in labels
+        if name.startswith(prefix) and (row := find_label(name, target)) is not None
+    }
     parsed = {}
-    for name, text in labels.items():
-        if name.startswith(prefix) and (row := find_label(name, target)) is not None:
-            try:
-                parsed[name] = row.type.parse(text)
-            except ValueError as error:
-                raise InvalidInputError(f"{name}: {error}") from None
+    for name, row in rows.items():
+        try:
+            parsed[name] = row.type.parse(labels[name])
+        except ValueError as error:
+            raise InvalidInputError(f"{name}: {error}") from None
+    for name, row in rows.items():
+        for other, value in row.conflicts_with:
+            if labels[name].strip() and labels.get(other) == value:
+                raise InvalidInputError(f"{name} cannot be combined with {other}={value}")
     return parsed
 
 
@@ -67,10 +75,6 @@ def check_service_labels(labels: Mapping[str, str]) -> None:
     """Refuses unknown ``swarmd.*`` labels of a service, and invalid values."""
     check_names(labels, Target.SERVICE)
     parse_values(labels, Target.SERVICE)
-    if labels.get(BACKUP_DUMP.name, "").strip() and labels.get(BACKUP_MODE.name) == "stop":
-        raise InvalidInputError(
-            f"{BACKUP_DUMP.name} cannot be combined with {BACKUP_MODE.name}=stop"
-        )
 
 
 def check_node_labels(labels: Mapping[str, str]) -> None:

@@ -6,6 +6,7 @@ from typing import Any, Final, NamedTuple
 
 from common.text.numbers import digits, seconds
 
+_BOOLEANS: Final = {"true": True, "1": True, "false": False, "0": False}
 _INTEGER: Final = r"\d{1,9}"
 _CPU_SET: Final = r"\d+(-\d+)?(,\d+(-\d+)?)*"
 _HOUR_SECONDS: Final = 3600
@@ -16,7 +17,7 @@ class ValueType(NamedTuple):
 
     name: str
     """As the reference page shows it."""
-    parse: Callable[[str], Any] = str
+    parse: Callable[[str], Any]
     """Raises ``ValueError`` with a message for the user."""
     choices: tuple[str, ...] = ()
     """The values that its flag offers."""
@@ -75,13 +76,18 @@ def duration_between(min_seconds: int, max_hours: int) -> ValueType:
 
 def structured(syntax: str) -> ValueType:
     """A value that is parsed into model objects, and validated by the module that does so."""
-    return ValueType(syntax)
+    return ValueType(syntax, str)
+
+
+def boolean_or(text: str, *, default: bool) -> bool:
+    """The value of a stored boolean label, which may be absent or invalid: release 0.1.0 did not validate labels."""
+    return _BOOLEANS.get(text.lower(), default)
 
 
 def _boolean(text: str) -> bool:
-    if text.lower() not in ("true", "false", "1", "0"):
+    if text.lower() not in _BOOLEANS:
         raise ValueError(f'invalid value "{text}": use true or false')
-    return text.lower() in ("true", "1")
+    return _BOOLEANS[text.lower()]
 
 
 def _on_or_off(text: str) -> bool:
@@ -112,7 +118,7 @@ def _cgroup_path(text: str) -> str:
     return text
 
 
-TEXT: Final = ValueType("text")
+TEXT: Final = ValueType("text", str)
 LIST: Final = ValueType("list", _list)
 BOOLEAN: Final = ValueType("boolean", _boolean, ("true", "false"))
 ON_OR_OFF: Final = ValueType("`on` or `off`", _on_or_off, ("on", "off"))

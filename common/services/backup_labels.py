@@ -4,6 +4,7 @@ from collections.abc import Mapping
 from typing import Final
 
 from common.labels import table
+from common.labels.values import boolean_or
 from common.model.backup import Consistency
 
 FREEZE_SECONDS: Final = 60.0
@@ -14,7 +15,7 @@ STOP_SECONDS: Final = 600.0
 def is_backed_up(service_labels: Mapping[str, str], mount_labels: Mapping[str, str]) -> bool:
     """Whether backups include the volume of a mount. The mount's label overrides the service's."""
     name = table.BACKUP.name
-    return mount_labels.get(name, service_labels.get(name, "true")).lower() not in ("false", "0")
+    return boolean_or(mount_labels.get(name, service_labels.get(name, "")), default=True)
 
 
 def consistency_of(labels: Mapping[str, str]) -> Consistency:

@@ -5,6 +5,7 @@ from enum import StrEnum
 from typing import Final
 
 from common.labels import table
+from common.labels.values import boolean_or
 from common.model.endpoint import ClientAddress, PortConfig
 from common.text.numbers import seconds
 
@@ -44,7 +45,7 @@ def pull_policy(labels: Mapping[str, str]) -> PullPolicy | None:
 
 def is_sticky(labels: Mapping[str, str]) -> bool:
     """Whether connections of one client are to go to one task."""
-    return labels.get(table.STICKY.name, "").lower() in ("true", "1")
+    return boolean_or(labels.get(table.STICKY.name, ""), default=False)
 
 
 def client_address_of(port: PortConfig, labels: Mapping[str, str]) -> ClientAddress:

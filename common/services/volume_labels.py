@@ -4,6 +4,7 @@ from collections.abc import Mapping
 from typing import Final
 
 from common.labels import table
+from common.labels.values import boolean_or
 
 PIN: Final = table.VOLUME_PIN.name
 """On a service or a volume mount: "false" lets tasks run on any node, with a separate volume on each."""
@@ -16,12 +17,12 @@ WAIT: Final = "wait"
 
 def is_pinned(labels: Mapping[str, str]) -> bool:
     """Whether tasks follow the volume, by the labels of a service or a mount."""
-    return labels.get(PIN, "true").lower() not in ("false", "0")
+    return boolean_or(labels.get(PIN, ""), default=True)
 
 
 def keeps_anonymous_volumes(labels: Mapping[str, str]) -> bool:
     """Whether anonymous volumes outlive the tasks of a service with these labels."""
-    return labels.get(KEEP_ANONYMOUS, "").lower() in ("true", "1")
+    return boolean_or(labels.get(KEEP_ANONYMOUS, ""), default=False)
 
 
 def leaves_volumes(node_labels: Mapping[str, str]) -> bool:

@@ -6,8 +6,9 @@ from typing import Any, Final
 
 from cli.swarmctl.flags import arguments
 from cli.swarmctl.flags.declaration import option, repeatable
-from common.access.grants import Grant, Privilege, flag_of
+from common.access.grants import Grant, flag_of
 from common.model.access import AccessRole
+from common.privileges import Privilege
 
 _GRANTS: Final = {
     Grant.PRIVILEGE: ("PRIVILEGE", f"Grant a privilege: {', '.join(Privilege)}"),

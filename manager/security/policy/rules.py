@@ -7,7 +7,7 @@ from typing import Any, Final
 from typing_extensions import override
 
 from common.access.caller import needs_admin, needs_grant
-from common.access.grants import SAFE_ULIMITS, Grant, Privilege, is_bind_granted, is_port_granted
+from common.access.grants import SAFE_ULIMITS, Grant, is_bind_granted, is_port_granted
 from common.errors import ForbiddenError, InvalidInputError
 from common.labels.table import RUN_PUBLISH
 from common.model.container_spec import (
@@ -24,6 +24,7 @@ from common.model.service import Service
 from common.model.stack import STACK_LABEL
 from common.network.driver_options import IFNAME_OPTION, IPV4_OPTION, IPV6_OPTION, SYSCTLS_OPTION
 from common.network.host_ports import ports_at
+from common.privileges import Privilege
 from common.services import depends_on
 from common.services.generic_resources import is_device_kind
 from common.services.template import Facts, expand

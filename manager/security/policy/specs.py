@@ -1,6 +1,6 @@
-"""The allow-list of specs: a rule for every field and every ``swarmd.*`` label. Pure.
+"""The allow-list of specs: a rule for every field. A ``swarmd.*`` label has its ruling in its own row. Pure.
 
-A field or label without a rule is refused as soon as it is set, and fails a test.
+A field without a rule is refused as soon as it is set, and fails a test. An unknown label is refused too.
 """
 
 import re
@@ -12,19 +12,20 @@ from itertools import compress, islice
 from typing import Any, Final, get_args, get_type_hints
 
 from common.access.caller import GRANT_HINT
-from common.access.grants import Privilege
 from common.errors import ForbiddenError, InvalidInputError
 from common.labels import table
+from common.labels.rulings import Allowed, LabelRuling, Needs
 from common.model import container_spec as container
 from common.model import endpoint, network, placement, policies, resources, service, task
 from common.model.config import ConfigSpec
 from common.model.secret import SecretSpec
+from common.privileges import Privilege
 from manager.security.policy import rules
 from manager.security.policy.rules import Rule, Subject, allowed, only, privilege
 
 REFUSALS_MAX: Final = 32
 """How many further refusals of a spec are searched for missing grants."""
-_PORT_IN_LABEL: Final = re.compile(r"(?<=^swarmd\.publish\.)[0-9]+(?=\.)")
+_PORT_IN_LABEL: Final = re.compile(r"(?<=\.)[0-9]+(?=\.)")
 _NETWORK_OPTIONS: Final = privilege(Privilege.NETWORK_OPTIONS)
 
 
@@ -40,40 +41,21 @@ def _labels(subject: Subject, labels: Mapping[str, str], field: str) -> None:
             rule(subject, value, f"the label {key}")
 
 
-LABELS: Final[Mapping[str, Rule]] = {
-    table.DEPENDS_ON.name: rules.dependencies,
-    table.PULL.name: allowed,  # ``images`` decides on it together with the image
-    table.RUN_PUBLISH.name: rules.ports_of_label,
-    table.RUN_PRIVILEGED.name: privilege(Privilege.PRIVILEGED, "false"),
-    table.RUN_RUNTIME.name: privilege(Privilege.PRIVILEGED),
-    table.RUN_CGROUP_PARENT.name: privilege(Privilege.PRIVILEGED),
-    table.RUN_DEVICE.name: privilege(Privilege.DEVICES),
-    table.RUN_DEVICE_CGROUP_RULE.name: privilege(Privilege.DEVICES),
-    table.RUN_GPUS.name: privilege(Privilege.DEVICES),
-    table.RUN_PID.name: privilege(Privilege.HOST_NAMESPACES),
-    table.RUN_IPC.name: privilege(Privilege.HOST_NAMESPACES, "none", "private", "shareable"),
-    table.RUN_UTS.name: privilege(Privilege.HOST_NAMESPACES),
-    table.RUN_USERNS.name: privilege(Privilege.HOST_NAMESPACES),
-    table.RUN_CGROUPNS.name: privilege(Privilege.HOST_NAMESPACES, "private"),
-    table.RUN_APPARMOR.name: privilege(Privilege.UNCONFINED),
-    table.DRAIN_DEADLINE.name: only(),
-    table.DRAIN_VOLUMES.name: only(),
-    **{
-        label.name: allowed
-        for label in (
-            *(table.RUN_CPU_SHARES, table.RUN_CPUSET_CPUS, table.RUN_DOMAINNAME),
-            *(table.HEALTH_HTTP, table.HEALTH_TCP),  # their syntax has no host
-            *(table.DRAIN, table.STICKY, table.CLIENT_ADDRESS, table.CLIENT_ADDRESS_OF_PORT),
-            *(table.DISCONNECT_STOP_AFTER, table.DISCONNECT_REPLACE, table.REBALANCE),
-            *(table.UPDATE_DEADLINE, table.UPDATE_MESSAGE, table.UPDATE_ACTION),
-            *(table.CANARY, table.PROMOTE_AFTER, table.JOB_TIMEOUT, table.MIGRATION),
-            *(table.SCHEDULE, table.SCHEDULE_TIMEZONE),
-            *(table.SCHEDULE_OVERLAP, table.SCHEDULE_SUSPEND),
-            *(table.VOLUME_PIN, table.VOLUME_KEEP_ANONYMOUS, table.CHECKSUM_OFFLOAD),
-            *(table.BACKUP, table.BACKUP_MODE, table.BACKUP_DUMP, table.BACKUP_TIMEOUT),
-        )
-    },
-}
+def _label_rule(ruling: LabelRuling) -> Rule:
+    match ruling:
+        case Allowed.ANY_VALUE:
+            return allowed
+        case Allowed.NO_VALUE:
+            return only()
+        case Allowed.OWN_SERVICES:
+            return rules.dependencies
+        case Allowed.GRANTED_PORTS:
+            return rules.ports_of_label
+        case Needs():
+            return privilege(ruling.privilege, *ruling.harmless)
+
+
+LABELS: Final[Mapping[str, Rule]] = {row.name: _label_rule(row.ruling) for row in table.LABELS}
 
 FIELDS: Final[Mapping[type, Mapping[str, Rule]]] = {
     service.ServiceSpec: {

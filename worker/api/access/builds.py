@@ -7,7 +7,8 @@ from dataclasses import fields, replace
 from typing import Final
 
 from common.access.caller import Caller, needs_admin, needs_grant
-from common.access.grants import SAFE_ULIMITS, Grant, Privilege, is_granted
+from common.access.grants import SAFE_ULIMITS, Grant, is_granted
+from common.privileges import Privilege
 from worker.api.policy import BuildHandlers
 from worker.build.cache import key_of
 from worker.build.context.contexts import Contexts

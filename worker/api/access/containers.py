@@ -6,9 +6,10 @@ from typing import Final
 from aiohttp import web
 
 from common.access.caller import Caller, needs_admin, needs_grant
-from common.access.grants import Grant, Privilege, is_granted
+from common.access.grants import Grant, is_granted
 from common.engine_api.http import flag
 from common.errors import InvalidInputError, NotFoundError
+from common.privileges import Privilege
 from worker.containers.engine import LocalEngine
 from worker.containers.record import Container
 

@@ -8,7 +8,8 @@ from aiohttp import web
 from typing_extensions import override
 
 from common.access.caller import Caller
-from common.access.grants import Grant, Privilege, is_granted
+from common.access.grants import Grant, is_granted
+from common.privileges import Privilege
 from worker.api.access.builds import CredentialBuilds, check_build
 from worker.api.access.containers import is_own_container
 from worker.api.access.volumes import check_name, check_options, is_own_volume

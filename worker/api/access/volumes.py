@@ -5,10 +5,11 @@ from collections.abc import Mapping
 from aiohttp import web
 
 from common.access.caller import Caller, needs_admin, needs_grant
-from common.access.grants import Grant, Privilege, is_bind_granted, is_granted
+from common.access.grants import Grant, is_bind_granted, is_granted
 from common.access.ownership import own_stack_of
 from common.errors import NotFoundError
 from common.model.stack import STACK_LABEL
+from common.privileges import Privilege
 from worker.volumes.local import LocalVolumes
 from worker.volumes.volume import Volume
 
