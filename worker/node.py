@@ -17,13 +17,12 @@ from worker.images.sharing.interfaces import NodeBlobs
 from worker.kernel.nft.nftables import Netfilter
 from worker.parts.agent import AgentParts
 from worker.parts.api import WorkerApi
-from worker.parts.description import Description, host_addresses
+from worker.parts.description import Description
 from worker.parts.engine import EngineParts
 from worker.parts.networks import NetworkParts
-from worker.parts.options import WorkerOptions as WorkerOptions  # noqa: PLC0414
+from worker.parts.options import WorkerOptions
 
 if TYPE_CHECKING:
-    from common.metrics.reports import NodeMonitor
     from worker.volumes.moves.target import SourceLinks
 
 log = logging.getLogger("swarmd.worker")
@@ -47,20 +46,6 @@ class WorkerNode:
         self.description = Description(options, self._networks, clock)
         self.agent = AgentParts(self._engine, self._networks, self.description, clock, rng)
         self.api = WorkerApi(self._engine, self._networks, self.description, events, clock)
-        # What the daemon and its applications call on the worker itself.
-        api, description = self.api, self.description
-        self.routes, self.rulings, self.facts = api.routes, api.rulings, api.facts
-        self.find_container, self.own_networks = api.find_container, api.own_networks
-        self.cluster_networks, self.network_report = api.cluster_networks, api.network_report
-        self.resolve_image, self.image_manifest = api.resolve_image, api.image_manifest
-        self.load_images, self.addresses = api.load_images, host_addresses
-        self.redescribe = description.redescribe
-        self.show_audit_fault = description.show_audit_fault
-
-    @property
-    def monitor(self) -> "NodeMonitor":
-        """As ``WorkerApi.monitor``."""
-        return self.api.monitor
 
     @cached_property
     def volume_sync(self) -> VolumeSync:

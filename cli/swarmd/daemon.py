@@ -18,6 +18,7 @@ from cli.swarmd.node.swarm_node import SwarmNode
 from cli.swarmd.options import RELOADABLE, Options, parse_arguments
 from cli.swarmd.pidfile import PidFile
 from cli.swarmd.service_manager import READY, STOPPING, ServiceManager, unix_sockets
+from common.engine_api.routes import lazily
 from common.errors import SwarmdError
 from common.events import EventLog
 from common.ids import system_random
@@ -26,10 +27,12 @@ from common.system.heap import trimmed_heap
 from common.system.log import set_up_logging
 from common.text.numbers import seconds
 from common.version import VERSION
-from manager.api.monitoring import Monitoring, lazily
+from manager.api.monitoring import Monitoring
 from manager.security.audit.log import AuditLog
 from worker.images.sharing.rate import bytes_per_second
-from worker.node import WorkerNode, WorkerOptions
+from worker.node import WorkerNode
+from worker.parts.description import host_addresses
+from worker.parts.options import WorkerOptions
 from worker.runtime.userns_remap import remap_of
 
 STOP_SECONDS_MAX = 30.0
@@ -87,7 +90,7 @@ class Daemon:
         if self._stop.is_set():
             return False
         audit = AuditLog(options.data_root / "audit", self._clock)
-        audit.on_fault = worker.show_audit_fault
+        audit.on_fault = worker.description.show_audit_fault
         await stack.enter_async_context(audit.running())
         api = LocalApi()
         node = SwarmNode(
@@ -100,7 +103,7 @@ class Daemon:
                     interval_seconds=seconds(options.snapshot_interval),
                     kept=options.snapshot_retention,
                 ),
-                addresses=worker.addresses,
+                addresses=host_addresses,
                 events=self._events,
                 clock=self._clock,
                 rng=self._rng,
@@ -109,7 +112,7 @@ class Daemon:
         await stack.enter_async_context(node)
         if self._stop.is_set():
             return False
-        applications = Applications(node, worker, self._events, audit, self._clock, self._rng)
+        applications = Applications(node, worker.api, self._events, audit, self._clock, self._rng)
         api.applications.set_result(applications)
         application = applications.unrestricted(has_tls=bool(options.tlscacert))
         listeners = Listeners(application, options, api, unix_sockets())
@@ -117,8 +120,8 @@ class Daemon:
         if options.metrics_addr:
             from cli.swarmd.metrics_listener import metrics_listener  # noqa: PLC0415 - only if it is set
 
-            monitoring = Monitoring(node, worker, self._clock, self._rng)
-            handler = lazily(lambda: monitoring.metrics.of_this_node)
+            monitoring = Monitoring(node, worker.api, self._clock)
+            handler = lazily(lambda: monitoring.metrics).of_this_node
             await stack.enter_async_context(metrics_listener(options.metrics_addr, handler))
         self._events.on_event = await stack.enter_async_context(trimmed_heap(self._clock))
         return True
@@ -149,7 +152,7 @@ class Daemon:
                 )
         set_up_logging(fresh.log_level)
         if self._worker is not None:
-            self._worker.redescribe(fresh.labels, fresh.generic_resources)
+            self._worker.description.redescribe(fresh.labels, fresh.generic_resources)
             self._worker.images.collector.policy = fresh.image_gc
         self._options = replace(
             self._options, **{name: getattr(fresh, name) for name in RELOADABLE}

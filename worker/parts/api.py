@@ -7,15 +7,14 @@ from functools import cached_property
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from aiohttp import web
-
 from common.engine_api.facts import EngineFacts
 from common.engine_api.network_report import NetworkReport
+from common.engine_api.routes import Route
 from common.events import EventLog
 from common.system.clock import Clock
 from worker.api import NodeParts, routes
 from worker.api.interfaces import ApiDependencies
-from worker.api.networks import OwnNetworks, report_route
+from worker.api.networks import OwnNetworks
 from worker.containers.record import ContainerState
 from worker.facts import machine_facts
 from worker.parts.description import Description
@@ -23,7 +22,6 @@ from worker.parts.engine import EngineParts
 from worker.parts.networks import NetworkParts
 
 if TYPE_CHECKING:
-    from common.access.rulings import Rulings
     from common.metrics.reports import NodeMonitor
 
 
@@ -48,32 +46,21 @@ class WorkerApi:
         self.resolve_image = engine.images.named.resolve_image
         self.image_manifest = engine.images.manifest
 
-    def routes(self) -> list[web.RouteDef]:
+    def routes(self) -> list[Route]:
         """The routes of the Engine API that concern this node alone."""
-        return [
-            *routes(self._parts(), self._clock, self._events, self._images.transfers),
-            report_route(self.network_report),
-        ]
-
-    def rulings(self) -> "Rulings":
-        """Which roles may call each of ``routes``. Only credentials need these modules."""
-        from worker.api.rulings import rulings  # noqa: PLC0415
-
-        images = self._images
-        return rulings(
-            self._parts(), images.sources(), images.address_filter, self._clock, self._events
-        )
-
-    def _parts(self) -> NodeParts:
-        engine = self._engine
-        return NodeParts(
-            images=engine.images.store,
+        engine, images = self._engine, self._images
+        parts = NodeParts(
+            images=images.store,
             engine=engine.containers,
             network=self._networks.local,
             volumes=engine.volumes,
             builder=engine.builder,
             build_contexts=engine.builder.kept_contexts,
+            network_report=self.network_report,
+            image_sources=images.sources,
+            address_filter=lambda: images.address_filter,
         )
+        return routes(parts, self._clock, self._events, images.transfers)
 
     @cached_property
     def monitor(self) -> "NodeMonitor":
