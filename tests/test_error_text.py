@@ -50,7 +50,6 @@ ALLOWED = {
         "cli/swarmctl/output/convergence.py:_verdict",
         "cli/swarmctl/output/progress.py:_reason",
         "manager/orchestrator/transitions.py:_reason",
-        "manager/security/audit/trail.py:end",
         "worker/api/build_progress.py:warned",
         "worker/api/buildkit/status.py:warned",
         "worker/build/base_images.py:find",

@@ -49,16 +49,18 @@ ROOT: Final = Caller(rights=Rights(role=AccessRole.ADMIN))
 """The client of the socket or of a listener of ``--host``."""
 
 
-GRANT_HINT: Final = "it needs the grant "
-"""Precedes the flag in the hint of ``needs_grant``."""
+class MissingGrantError(ForbiddenError):
+    """A refusal that a grant would lift; ``flag`` gives that grant, as ``--allow-port 80``."""
+
+    def __init__(self, message: str, flag: str) -> None:
+        super().__init__(message, hint=f"it needs the grant {flag}")
+        self.flag = flag
 
 
 def needs_grant(caller: Caller, what: str, grant: Grant, value: str) -> ForbiddenError:
     """The refusal of a field or an object, with the flag that would allow it."""
-    return ForbiddenError(
-        f"credential {caller.name} is not allowed to use {what}",
-        hint=GRANT_HINT + flag_of(grant, value),
-    )
+    message = f"credential {caller.name} is not allowed to use {what}"
+    return MissingGrantError(message, flag_of(grant, value))
 
 
 def needs_admin(caller: Caller, what: str) -> ForbiddenError:

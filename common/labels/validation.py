@@ -4,6 +4,7 @@ import re
 from collections.abc import Mapping
 from typing import Any, Final
 
+from common.error_codes import ErrorCode
 from common.errors import InvalidInputError
 from common.labels.table import LABELS, PORT, PREFIX, Label, Target
 
@@ -30,7 +31,10 @@ def check_names(labels: Mapping[str, str], target: Target, prefix: str = PREFIX)
     """
     for name in labels:
         if name.startswith(prefix) and find_label(name, target) is None:
-            raise InvalidInputError(f"unknown label {name}", hint=_hint(name, target, prefix))
+            hint = _hint(name, target, prefix)
+            raise InvalidInputError(
+                f"unknown label {name}", hint=hint, code=ErrorCode.UNKNOWN_LABEL
+            )
 
 
 def _hint(name: str, target: Target, prefix: str) -> str:

@@ -14,6 +14,7 @@ from dataclasses import dataclass, replace
 from typing import Final
 
 from common.aio.backoff import backoff_seconds
+from common.model import task_errors
 from common.model.task import (
     ContainerStatus,
     NetworkAttachment,
@@ -284,8 +285,7 @@ def _ended(view: TaskView, container: Container) -> Decision:
         if view.last_line is None:
             return ReadLastLine(container_id=container.id)
         cause = view.last_line
-    text = f"task: non-zero exit ({container.exit_code})"
-    return _fail(view, f"{text}: {cause}" if cause else text)
+    return _fail(view, task_errors.exited(container.exit_code, cause))
 
 
 def _cut_off(view: TaskView) -> Decision:

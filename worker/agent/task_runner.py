@@ -9,6 +9,7 @@ from typing import Final, Never
 
 from common.aio.backoff import doubling
 from common.errors import ConflictError, SwarmdError, UnavailableError
+from common.model import task_errors
 from common.model.container_spec import ContainerSpec
 from common.model.endpoint import HostPort, PortConfig, PublishMode
 from common.model.node import NodeDescription
@@ -483,7 +484,7 @@ class TaskRunner:
             _log.warning("task %s: %s: %s", self.task_id, type(step).__name__, error)
         self._fault = Fault(
             step=step,
-            error=f"starting container failed: {error}" if isinstance(step, Start) else error,
+            error=task_errors.start_failed(error) if isinstance(step, Start) else error,
             temporary=temporary,
             at=self._deps.clock.now(),
             attempts=attempts,

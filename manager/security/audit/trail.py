@@ -1,6 +1,5 @@
 """The audit trail of one request: collects its object and outcome, and adds its records to the log."""
 
-import re
 from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import dataclass
@@ -9,7 +8,7 @@ from typing import Final
 from aiohttp import web
 
 from common.access.audit import AUDIT, Action, Kind
-from common.access.caller import GRANT_HINT
+from common.access.caller import MissingGrantError
 from common.access.rulings import CALLER, caller_of
 from common.engine_api.application import status_of
 from common.engine_api.streaming import is_connected
@@ -29,7 +28,6 @@ UNKNOWN_ROUTE: Final = Action("unknown request", Kind.QUIET)
 _IMPORT: Final = Action("image import", Kind.TRANSFER, "repo", ("tag",))
 """``POST /images/create`` without ``fromImage``."""
 _EXEC: Final = "container exec"
-_GRANT: Final = re.compile(rf"{GRANT_HINT}(--[a-z-]+)")
 _STORED_AS: Final = {"swarm": "cluster", "api-port": "cluster", "stack": "release"}
 _NOT_RECORDED: Final = (Kind.QUIET, Kind.CHANNEL)
 
@@ -149,8 +147,8 @@ class Trail:
                 return
             if self._kind is Kind.SESSION and self._has_started and result is not Result.FAILED:
                 return
-        elif grant := _GRANT.match(getattr(_cause(error or self._error), "hint", None) or ""):
-            self._detail = f"needs {grant[1]}"
+        elif isinstance(refusal := _cause(error or self._error), MissingGrantError):
+            self._detail = f"needs {refusal.flag.split()[0]}"
         self._resolve()
         if self._name == _EXEC:
             self._detail = " ".join(filter(None, (names.program_in(self.body), self._detail)))

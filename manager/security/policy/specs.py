@@ -11,7 +11,7 @@ from functools import cache
 from itertools import compress, islice
 from typing import Any, Final, get_args, get_type_hints
 
-from common.access.caller import GRANT_HINT
+from common.access.caller import MissingGrantError
 from common.errors import ForbiddenError, InvalidInputError
 from common.labels import table
 from common.labels.rulings import Allowed, LabelRuling, Needs
@@ -171,15 +171,16 @@ def check_spec(subject: Subject, spec: object) -> None:
     first = next(refusals, None)
     if first is None:
         return
-    hints = [first.hint or ""]
+    flags: dict[str, None] = {}
     with suppress(InvalidInputError):  # it is reported once the spec is allowed
         for one in islice(refusals, REFUSALS_MAX):
-            hints.append(one.hint or "")  # noqa: PERF401 - keeps those before an error
-    _, *others = dict.fromkeys(hints)
-    flags = [one.removeprefix(GRANT_HINT) for one in others if one.startswith(GRANT_HINT)]
-    if not flags:
-        raise first
-    raise ForbiddenError(first.message, hint=f"{first.hint}; other fields need {' '.join(flags)}")
+            if isinstance(one, MissingGrantError):
+                flags[one.flag] = None
+    if isinstance(first, MissingGrantError):
+        flags.pop(first.flag, None)
+    if flags:
+        first.hint = f"{first.hint}; other fields need {' '.join(flags)}"
+    raise first
 
 
 def _refusals(subject: Subject, spec: object) -> Iterator[ForbiddenError]:

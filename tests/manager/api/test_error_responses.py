@@ -17,6 +17,7 @@ REQUESTS: list[tuple[ErrorCode, str, Any]] = [
     (ErrorCode.NAME_TAKEN, "POST /secrets/create", SECRET),
     (ErrorCode.NAME_INVALID, "POST /services/create", service_body("a.b")),
     (ErrorCode.NAME_TOO_LONG, "POST /services/create", service_body("a" * 64)),
+    (ErrorCode.UNKNOWN_LABEL, "POST /services/create", service_body(Labels={"swarmd.new": "1"})),
     (ErrorCode.PORT_IN_USE, "POST /services/create", service_body("other", port=80)),
     (ErrorCode.OUT_OF_SEQUENCE, "POST /services/web/update?version=1", service_body()),
     (ErrorCode.OUT_OF_SEQUENCE, "POST /secrets/key/update?version=0", SECRET),
