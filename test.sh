@@ -198,7 +198,7 @@ unit() {
     need_python
     say "unit tests"
     # Starting the workers takes longer than a few files do.
-    if [ $# -eq 0 ] || [ $# -gt 10 ]; then set -- --numprocesses 2 "$@"; fi
+    if [ $# -eq 0 ] || [ $# -gt 10 ]; then set -- --numprocesses 2 --durations 5 "$@"; fi
     # With a fixed order of sets, a seed gives the same examples and simulations in every run.
     PYTHONHASHSEED=0 "$venv/bin/pytest" -q "$@"
 }
@@ -215,7 +215,7 @@ integration() {
     # Hosts of their own wait most of the time: six files at once, the longest first (integration/conftest.py). What
     # acts on this host itself then has it alone.
     "$venv/bin/pytest" -q integration --ignore integration/hosts/test_quickstart.py --numprocesses 6 --dist loadfile \
-        --no-loadscope-reorder
+        --no-loadscope-reorder --durations 15
     "$venv/bin/pytest" -q integration/hosts/test_quickstart.py
 }
 

@@ -56,7 +56,7 @@ log = logging.getLogger("swarmd.api")
 
 
 def engine_application(
-    routes: Iterable[web.RouteDef], *, server: str, middlewares: Iterable[Middleware] = ()
+    routes: Iterable[web.AbstractRouteDef], *, server: str, middlewares: Iterable[Middleware] = ()
 ) -> web.Application:
     """Creates the application from the routes of manager and worker.
 

@@ -297,7 +297,7 @@ BACKUP: Final = Label(
     "include the named volumes in backups",
     default="true",
     flag="backup",
-    manual="backup-consistency.md#excluding-volumes",
+    manual="backup.md#excluding-volumes",
 )
 BACKUP_MODE: Final = Label(
     "swarmd.backup.mode",
@@ -307,7 +307,7 @@ BACKUP_MODE: Final = Label(
     "how a backup gets a consistent copy of the volumes",
     default="freeze",
     flag="backup-mode",
-    manual="backup-consistency.md",
+    manual="backup.md#consistent-copies",
 )
 BACKUP_DUMP: Final = Label(
     "swarmd.backup.dump",
@@ -316,7 +316,7 @@ BACKUP_DUMP: Final = Label(
     Allowed.ANY_VALUE,
     "shell command that runs in the task during a backup; its output is saved in addition to the files",
     flag="backup-dump",
-    manual="backup-consistency.md#dump",
+    manual="backup.md#dump",
     conflicts_with=((BACKUP_MODE.name, "stop"),),
 )
 BACKUP_TIMEOUT: Final = Label(
@@ -327,7 +327,7 @@ BACKUP_TIMEOUT: Final = Label(
     "how long a backup may freeze or stop the service before the backup fails",
     default="1m for a freeze, 10m for a stop",
     flag="backup-timeout",
-    manual="backup-consistency.md#when-a-backup-fails",
+    manual="backup.md#timeouts",
 )
 DRAIN_VOLUMES: Final = Label(
     "swarmd.drain.volumes",

@@ -1,14 +1,10 @@
 """Networks that exist on this node only, as the Engine API shows them; the managers' half answers ``/networks``."""
 
-from collections.abc import Awaitable, Callable
 from dataclasses import replace
 from typing import Any
 
-from aiohttp import web
-
 from common.engine_api.filters import Filters
-from common.engine_api.http import json_response, moment_of
-from common.engine_api.network_report import REPORT_PATH, NetworkReport, to_json
+from common.engine_api.http import moment_of
 from common.engine_api.network_request import WireIpam, WireNetwork
 from common.error_codes import ErrorCode
 from common.errors import (
@@ -203,12 +199,3 @@ def render_network(network: Network) -> Json:
         "Options": dict(spec.driver.options),
         "Labels": dict(spec.labels),
     }
-
-
-def report_route(report: Callable[[], Awaitable[NetworkReport]]) -> web.RouteDef:
-    """The route of ``GET /swarmd/networks/report``, which ``network verify`` asks each node for."""
-
-    async def handle(_: web.Request) -> web.Response:
-        return json_response(to_json(await report()))
-
-    return web.get(REPORT_PATH, handle)

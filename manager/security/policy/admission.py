@@ -5,7 +5,7 @@ from dataclasses import dataclass, replace
 from typing import Final
 
 from common.access.caller import Caller, needs_admin, needs_grant
-from common.access.grants import Grant, Privilege
+from common.access.grants import Grant
 from common.errors import ForbiddenError, InvalidInputError, NotFoundError
 from common.model.config import Config
 from common.model.network import NODE_NETWORKS, Network
@@ -14,6 +14,7 @@ from common.model.service import Outcome, PinnedImage, Service, ServiceSpec
 from common.model.stack import STACK_LABEL, Release, Stack
 from common.model.task import Task
 from common.model.volume import VolumeCopy, VolumeGuard, VolumeMove
+from common.privileges import Privilege
 from common.services.depends_on import known_dependencies
 from common.services.revisions import current_revision, last_good_revision, spec_of
 from common.services.service_volumes import mounts_volumes
