@@ -28,7 +28,7 @@ CACHE = Path(tempfile.gettempdir()) / "swarmd-releases"
 @functools.cache
 def checkout(commit: str) -> Release:
     """A release, unpacked and compiled once for all test processes. Tests must not write to its directory."""
-    _require(commit)
+    require(commit)
     directory = CACHE / f"{commit[:7]}-{hashlib.sha256(bytes(LIBRARIES)).hexdigest()[:8]}"
     release = Release(
         python=str(directory / "python/bin/python"),
@@ -54,7 +54,7 @@ def switch(host: Host, release: Release) -> None:
     host.start()
 
 
-def _require(commit: str) -> None:
+def require(commit: str) -> None:
     """Skips the test if git does not have the release, as in a shallow clone. In CI that skip is a failure."""
     try:
         looked = _git("cat-file", "-e", f"{commit}^{{commit}}")

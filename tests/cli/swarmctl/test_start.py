@@ -41,6 +41,7 @@ COMMANDS = {
     },
     "images": {
         *LISTS, "cli.swarmctl.all_nodes", "cli.swarmctl.images", "cli.swarmctl.images.lists", "common.system.stopwatch",
+        "common.text.wording",
     },
     "service ls": {
         *LISTS, "cli.swarmctl.commands", "cli.swarmctl.commands.service", "cli.swarmctl.flags.log_flags",
