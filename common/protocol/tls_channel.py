@@ -2,7 +2,7 @@
 
 import asyncio
 from collections import deque
-from typing import Any, Final, TypeVar, cast
+from typing import Any, Final, cast
 
 from common.encoding.codec import CodecError, decode, encode
 from common.errors import TooLargeError
@@ -31,7 +31,6 @@ MANAGER_END: Final = StreamBounds(
     buffer_bytes_max=SENT_BYTES_MAX,
     silence_seconds=SILENCE_SECONDS,
 )
-M = TypeVar("M", bound=Message)
 
 
 class BadMessageError(ChannelClosedError):

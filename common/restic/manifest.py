@@ -24,7 +24,6 @@ IMAGE_FILE: Final = "image.tar"
 """One image as an OCI archive, which ``swarmctl load`` reads."""
 MANIFEST_TAG: Final = "manifest"
 """The restic tag of the snapshots of manifests."""
-MANIFEST_BYTES_MAX: Final = 64 * 1024 * 1024
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -2,7 +2,6 @@
 
 import asyncio
 import ipaddress
-import logging
 import socket
 from collections import OrderedDict
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
@@ -47,7 +46,6 @@ SETTINGS: Final = {
 Without the liberal mode of connection tracking, a packet outside of the window would arrive from the task's own
 address, and the client would reset the connection."""
 _SETTINGS_DIRECTORY = Path("/proc/sys/net")
-log = logging.getLogger(__name__)
 
 
 class _OpenNamespace:

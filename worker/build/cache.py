@@ -5,7 +5,6 @@ written without being flushed: after the machine's crash those count that were w
 """
 
 import hashlib
-import logging
 import os
 import re
 import threading
@@ -22,8 +21,6 @@ from common.images.oci import DOCKER_LAYER_GZIP, Descriptor
 from common.system.clock import Clock
 from common.text import numbers
 from worker.build.interfaces import BuildOptions, CacheRecord
-
-log = logging.getLogger("swarmd.build")
 
 DEFAULT_SIZE: Final = "10%"
 _PERCENT: Final = re.compile(r"(\d{1,2}|100)%")

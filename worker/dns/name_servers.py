@@ -107,7 +107,6 @@ class NameServers:
         """Containers that the standby still serves, with their scope and namespace once these are known."""
         self._background = BackgroundTasks()
         self._records_changed = asyncio.Event()
-        self._rng = rng
         hosts = host_servers or HostServers()
         self._deps = ServerDependencies(
             names=self.names,

@@ -1,7 +1,6 @@
 """The lifecycle of a node's membership: starts and stops the one ``Member`` that runs, and knows the node's state."""
 
 import asyncio
-import logging
 import math
 from collections.abc import Callable, Coroutine
 from dataclasses import dataclass
@@ -26,8 +25,6 @@ SWARM_EXISTS = (
 PROMOTE_RETRY_SECONDS: Final = 1.0
 PROMOTE_RETRY_SECONDS_MAX: Final = 60.0
 """Delay after a failed promotion: the port is taken, the disk is full, or the managers refuse."""
-
-log = logging.getLogger("swarmd.node")
 
 
 @dataclass(slots=True, kw_only=True)

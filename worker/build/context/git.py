@@ -42,7 +42,6 @@ _PINS_ADDRESSES_SINCE: Final = (2, 37)
 """The version of git that has ``http.curloptResolve``."""
 _HOST: Final = re.compile(r"[a-z0-9._:-]+")
 _GITLINK: Final = "160000"
-_COMMIT: Final = re.compile(r"[0-9a-f]{40,64}")
 _REPOSITORY: Final = re.compile(
     r"(git://|ssh://|git@|github\.com/).+|[\w.-]+@[\w.-]+:.+|https?://.+\.git/?", re.DOTALL
 )

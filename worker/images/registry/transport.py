@@ -104,7 +104,7 @@ class Transport:
     ) -> None:
         """With ``address_filter`` it acts for a confined client: registries get none of the node's credentials."""
         self._filter = address_filter
-        self._settings, self._clock, self._timing = settings, clock, timing
+        self._settings, self._timing = settings, timing
         self.files = HostFiles(settings, clock)
         self._dead = ExpiringCache[Hashable, str](DEAD_HOSTS_MAX, clock.monotonic)
         self._settled = ExpiringCache[Host, Host](DEAD_HOSTS_MAX, clock.monotonic)

@@ -23,7 +23,6 @@ from worker.kernel.net.netlink_socket import (
     text,
 )
 
-IpAddress = ipaddress.IPv4Address | ipaddress.IPv6Address
 IpNetwork = ipaddress.IPv4Network | ipaddress.IPv6Network
 
 ELEMENTS_MAX = 500
