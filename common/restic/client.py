@@ -212,19 +212,13 @@ class Restic:
         return await self._finish(output)
 
     async def restore(
-        self,
-        snapshot_id: str,
-        target: Path,
-        *,
-        include: Iterable[str] = (),
-        on_progress: OnProgress | None = None,
+        self, snapshot_id: str, target: Path, *, on_progress: OnProgress | None = None
     ) -> None:
         """Restores a snapshot into ``target``, then reads the files back to verify them. Takes no lock.
 
-        ``include`` selects paths such as ``/images``. Progress counts written bytes, and has no total.
+        Progress counts written bytes, and has no total.
         """
         arguments = ["restore", "--no-lock", "--verify", f"--target={Path.cwd() / target}"]
-        arguments += [f"--include={path}" for path in include]
         if await self.version() >= _VERSION_OF_SPARSE:
             arguments.append("--sparse")
 
