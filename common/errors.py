@@ -22,6 +22,9 @@ SwarmdError                     a message, a code, and an optional hint
 The number is the Engine API's status code; ``common.engine_api.application`` holds the table.
 """
 
+from collections.abc import Iterator
+from contextlib import contextmanager
+
 from common.error_codes import ErrorCode
 
 
@@ -121,3 +124,21 @@ class OutcomeUnknownError(UnavailableError):
 
 class SystemFailureError(SwarmdError):
     """An error of the operating system: a full disk, a failed system call or program."""
+
+
+@contextmanager
+def os_errors(context: str) -> Iterator[None]:
+    """Turns an ``OSError`` into a ``SystemFailureError``: ``context``, then the error's number, text and path."""
+    try:
+        yield
+    except OSError as error:
+        raise SystemFailureError(f"{context}: {error}") from error
+
+
+@contextmanager
+def brief_os_errors(context: str) -> Iterator[None]:
+    """As ``os_errors``, with the error's text only: for a ``context`` that names the file or address."""
+    try:
+        yield
+    except OSError as error:
+        raise SystemFailureError(f"{context}: {error.strerror or error}") from error

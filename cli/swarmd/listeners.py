@@ -16,7 +16,7 @@ from aiohttp import web
 from cli.swarmd.local_api import LocalApi, api_runner
 from cli.swarmd.options import Options
 from common.aio.background import BackgroundTasks
-from common.errors import SystemFailureError
+from common.errors import brief_os_errors
 from common.protocol.acceptor import (
     AcceptBounds,
     Acceptor,
@@ -96,7 +96,7 @@ class Listeners:
     def _listen(self, address: str) -> None:
         scheme, _, rest = address.partition("://")
         context: Callable[[], ssl.SSLContext] | None = None
-        try:
+        with brief_os_errors(f"cannot listen on {address}"):
             if scheme == "unix":
                 path = Path(rest)
                 bound = self._given[path] if path in self._given else _bound_unix(path)
@@ -106,10 +106,6 @@ class Listeners:
                 bound = bound_tcp(rest)
             self._bound.append((address, bound))
             start_listening(bound)
-        except OSError as error:
-            raise SystemFailureError(
-                f"cannot listen on {address}: {error.strerror or error}"
-            ) from error
         connections = _Connections(self._runner.running_server)
         bounds = AcceptBounds(
             connections_max=CONNECTIONS_MAX,

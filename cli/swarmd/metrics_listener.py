@@ -10,7 +10,7 @@ from aiohttp.typedefs import Handler
 
 from common.aio.background import BackgroundTasks
 from common.engine_api.application import engine_application
-from common.errors import SystemFailureError
+from common.errors import brief_os_errors
 from common.protocol.acceptor import AcceptBounds, Acceptor, bound_tcp, start_listening
 from common.protocol.http_server import HttpServer
 
@@ -33,12 +33,8 @@ async def metrics_listener(address: str, handler: Handler) -> AsyncIterator[None
     Raises:
         SystemFailureError: the address is in use or unavailable.
     """
-    try:
+    with brief_os_errors(f"cannot listen on metrics-addr {address}"):
         bound = bound_tcp(address)
-    except OSError as error:
-        raise SystemFailureError(
-            f"cannot listen on metrics-addr {address}: {error.strerror or error}"
-        ) from error
     runner = HttpServer(
         engine_application([web.get("/metrics", handler)], server="swarmd"),
         keepalive_seconds=KEEPALIVE_SECONDS,

@@ -6,7 +6,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final
 
-from common.errors import SystemFailureError
+from common.errors import SystemFailureError, brief_os_errors
 from common.pki.lock import Lock
 from common.pki.tls_contexts import client_context, server_context
 from common.system.files import NEW_SUFFIX, replace_durably, sync_directory
@@ -89,12 +89,8 @@ class NodeFiles:
             self.lock = lock
 
     def _rewrite(self, key: bytes, lock: Lock | None) -> None:
-        try:
+        with brief_os_errors("cannot write the node's key"):
             replace_durably(self.key, _encrypted(key, lock), mode=FILE_MODE)
-        except OSError as error:
-            raise SystemFailureError(
-                f"cannot write the node's key: {error.strerror or error}"
-            ) from error
 
     def open(self) -> Credentials | None:
         """Reads the credentials; None if there are none.
@@ -102,13 +98,9 @@ class NodeFiles:
         Raises:
             SystemFailureError: the files cannot be read, or do not belong together.
         """
-        try:
+        with brief_os_errors("cannot read the node's certificate"):
             with self._mutex:
                 return self._open()
-        except OSError as error:
-            raise SystemFailureError(
-                f"cannot read the node's certificate: {error.strerror or error}"
-            ) from error
 
     def _open(self) -> Credentials | None:
         if not self.certificate.exists():
@@ -239,9 +231,5 @@ class Tls:
 
 
 def _contexts(files: NodeFiles) -> tuple[ssl.SSLContext, ssl.SSLContext]:
-    try:
+    with brief_os_errors("cannot read this node's certificate"):
         return files.client_context(), files.server_context()
-    except OSError as error:
-        raise SystemFailureError(
-            f"cannot read this node's certificate: {error.strerror or error}"
-        ) from error

@@ -22,7 +22,7 @@ from types import TracebackType
 from typing import Self, TypeVar
 
 from common.aio.backoff import backoff_seconds, doubling
-from common.errors import SwarmdError, SystemFailureError
+from common.errors import SwarmdError, os_errors
 from common.model.endpoint import Protocol
 from common.network.host_ports import port_text
 from common.system.clock import Clock
@@ -391,10 +391,8 @@ class PublishedPorts:
 
     async def _in_thread(self, job: Callable[[], T], thread: ThreadPoolExecutor | None = None) -> T:
         loop = asyncio.get_running_loop()
-        try:
+        with os_errors("cannot configure the host network"):
             return await loop.run_in_executor(thread or self._thread, job)
-        except OSError as error:
-            raise SystemFailureError(f"cannot configure the host network: {error}") from error
 
 
 async def _computed(

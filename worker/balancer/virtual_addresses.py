@@ -10,7 +10,7 @@ from functools import partial
 from pathlib import Path
 from typing import Final, Never, TypeVar
 
-from common.errors import SwarmdError, SystemFailureError
+from common.errors import SwarmdError, SystemFailureError, os_errors
 from common.model.network import Network
 from common.protocol.network_records import NetworkRecord, Record
 from worker.balancer.stale_connections import StaleConnections, best_effort
@@ -290,10 +290,8 @@ class VirtualAddresses:
 
     async def _in_thread(self, job: Callable[[], T], thread: ThreadPoolExecutor | None = None) -> T:
         loop = asyncio.get_running_loop()
-        try:
+        with os_errors("the kernel rejected the change"):
             return await loop.run_in_executor(thread or self._thread, job)
-        except OSError as error:
-            raise SystemFailureError(f"the kernel rejected the change: {error}") from error
 
 
 def _make(opened: _OpenNamespace, rows: Rows) -> None:

@@ -10,7 +10,7 @@ from types import TracebackType
 from typing import Final, Self
 
 from common.aio.isolated_task import run_isolated
-from common.errors import InvalidInputError, SystemFailureError
+from common.errors import InvalidInputError, os_errors
 from common.ids import IdSource
 from common.model.network import Network
 from common.system.clock import Clock
@@ -127,14 +127,12 @@ class ImageBuilder:
         """Nothing: a build ends with the request that asked for it."""
 
     def _open(self) -> None:
-        try:
+        with os_errors(f"cannot use {self._root}"):
             remove_tree(str(self._root / "containers"))  # steps of builds that a crash has ended
             remove_tree(str(self._root / "contexts"))  # release 0.1.0 kept synced contexts there
             for place in (self._root / "containers", self._place):
                 place.mkdir(parents=True, exist_ok=True, mode=0o710)
             self._mounts.open()
-        except OSError as error:
-            raise SystemFailureError(f"cannot use {self._root}: {error}") from error
 
     async def build(
         self, options: BuildOptions, context: Context, secrets: ClientSecrets, progress: Progress

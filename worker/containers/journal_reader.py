@@ -6,7 +6,7 @@ from asyncio.subprocess import DEVNULL, PIPE
 from collections.abc import AsyncGenerator, Callable
 from typing import Final
 
-from common.errors import SystemFailureError
+from common.errors import os_errors
 from worker.containers.logs import LogQuery, LogRecord
 
 LINE_BYTES_MAX: Final = 1024 * 1024
@@ -70,12 +70,10 @@ async def read_journal(
         SystemFailureError: the program is not there.
     """
     command = journal_command(container_id, query, program)
-    try:
+    with os_errors(f"cannot read the journal: {command[0]}"):
         process = await asyncio.create_subprocess_exec(
             *command, stdin=DEVNULL, stdout=PIPE, stderr=DEVNULL, limit=LINE_BYTES_MAX
         )
-    except OSError as error:
-        raise SystemFailureError(f"cannot read the journal: {command[0]}: {error}") from error
     assert process.stdout is not None, "stdout is a pipe"  # noqa: S101 - our own mistake
     try:
         async for line in _lines(process.stdout, has_ended):

@@ -16,7 +16,7 @@ from functools import cache
 from pathlib import Path
 from typing import Final
 
-from common.errors import SystemFailureError
+from common.errors import SystemFailureError, os_errors
 from common.model.endpoint import ClientAddress, PortConfig, PublishMode
 from common.model.task import Task
 from common.network.data_path import NODE_NUMBER_MAX, mesh_address
@@ -94,11 +94,9 @@ def has_egress_hook() -> bool:
         finally:
             netfilter.close()
 
-    try:
+    with os_errors("cannot probe for the nftables egress hook"):
         with ThreadPoolExecutor(1) as thread:
             return thread.submit(probe).result()
-    except OSError as error:
-        raise SystemFailureError(f"cannot probe for the nftables egress hook: {error}") from error
 
 
 def check_client_addresses(task: Task) -> None:
@@ -134,7 +132,7 @@ def ensure_return_path(namespace: Path, interface: str) -> None:
     Raises:
         SystemFailureError: the kernel refused.
     """
-    try:
+    with os_errors("cannot set up the return path of the routing mesh"):
         if not has_egress_hook():
             return
         with NetworkNamespace(namespace) as inside:
@@ -152,10 +150,6 @@ def ensure_return_path(namespace: Path, interface: str) -> None:
                 for name in ("all", interface):
                     (_FILTERS / name / "rp_filter").write_text("0")
                 _ensure_rules(interface)
-    except OSError as error:
-        raise SystemFailureError(
-            f"cannot set up the return path of the routing mesh: {error}"
-        ) from error
 
 
 def _ensure_rules(interface: str) -> None:

@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from typing import Any, Protocol, Self
 
 from common.aio.background import BackgroundTasks
-from common.errors import SwarmdError, SystemFailureError
+from common.errors import SwarmdError, SystemFailureError, os_errors
 from common.protocol.network_records import Record
 from common.system.clock import Clock
 from worker.dns.answers import Links
@@ -343,13 +343,9 @@ def _logged(consequence: str) -> Iterator[None]:
 
 
 def _open_sockets(container_id: str, namespace: str) -> Sockets:
-    try:
+    with os_errors(f"cannot start a DNS server for container {container_id[:12]}"):
         with in_network_namespace_at(namespace):
             return _bind_and_rewrite(container_id)
-    except OSError as error:
-        raise SystemFailureError(
-            f"cannot start a DNS server for container {container_id[:12]}: {error}"
-        ) from error
 
 
 def _bind_and_rewrite(container_id: str) -> Sockets:

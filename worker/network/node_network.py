@@ -3,13 +3,13 @@
 import asyncio
 import logging
 import shutil
-from collections.abc import AsyncIterator, Callable, Iterator, Mapping, Sequence
-from contextlib import asynccontextmanager, contextmanager
+from collections.abc import AsyncIterator, Callable, Mapping, Sequence
+from contextlib import asynccontextmanager
 from dataclasses import dataclass, replace
 from functools import partial
-from typing import Never, TypeVar
+from typing import Final, Never, TypeVar
 
-from common.errors import SwarmdError, SystemFailureError, UnavailableError
+from common.errors import SwarmdError, UnavailableError, os_errors
 from common.model.network import Network, NetworkSpec
 from common.system.clock import Clock
 from worker.kernel.net import links
@@ -36,6 +36,7 @@ from worker.network.options import NetworkOptions
 from worker.network.resolv_conf import read_resolver
 from worker.network.sandboxes import Sandboxes, remove_all_namespaces
 
+_CANNOT_CONFIGURE: Final = "cannot configure the host network"
 T = TypeVar("T")
 log = logging.getLogger("swarmd.network")
 
@@ -229,7 +230,7 @@ class NodeNetwork:
         }
         async with self._lock:
             opened = self._started()
-            with _kernel_errors():
+            with os_errors(_CANNOT_CONFIGURE):
                 for container_id in opened.sandboxes.all() - keep.keys():
                     await self._release(container_id)
                     opened.sandboxes.remove(container_id)
@@ -282,7 +283,7 @@ class NodeNetwork:
         name: str,
         present: Sequence[Attachment] | None,
     ) -> Sandbox:
-        with _kernel_errors():
+        with os_errors(_CANNOT_CONFIGURE):
             attachments = await self._started().connector.attach(container_id, joins, present)
         named = [
             replace(found, names=names_of(container_id, name, found.aliases))
@@ -354,7 +355,7 @@ class NodeNetwork:
 
     async def _take_away(self, container_id: str) -> None:
         await self._release(container_id)
-        with _kernel_errors():
+        with os_errors(_CANNOT_CONFIGURE):
             await self._started().connector.take_away(container_id)
 
     async def _prepare(self, container_id: str, sandbox: Sandbox) -> None:
@@ -364,7 +365,7 @@ class NodeNetwork:
     async def _restore_sandbox(self, container_id: str, places: Sequence[Attachment]) -> None:
         """Repairs a running container. A failure is logged and does not affect others."""
         try:
-            with _kernel_errors():
+            with os_errors(_CANNOT_CONFIGURE):
                 await self._started().connector.repair(container_id, places)
             await self._prepare(container_id, self._sandbox(container_id, places))
         except SwarmdError:
@@ -422,18 +423,10 @@ async def _in_thread(job: Callable[[], T]) -> T:
 
     If cancelled it still waits for the end, so that no other call runs at the same time.
     """
-    with _kernel_errors():
+    with os_errors(_CANNOT_CONFIGURE):
         working = asyncio.get_running_loop().run_in_executor(None, job)
         try:
             return await asyncio.shield(working)
         except asyncio.CancelledError:
             await asyncio.wait([working])
             raise
-
-
-@contextmanager
-def _kernel_errors() -> Iterator[None]:
-    try:
-        yield
-    except OSError as error:
-        raise SystemFailureError(f"cannot configure the host network: {error}") from error

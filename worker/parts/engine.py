@@ -6,7 +6,7 @@ from collections.abc import Callable
 from functools import partial
 from typing import TYPE_CHECKING
 
-from common.errors import SystemFailureError
+from common.errors import SystemFailureError, brief_os_errors
 from common.events import EventLog
 from common.ids import container_id_source
 from common.metrics.activity import Activity
@@ -133,12 +133,10 @@ class EngineParts:
 
     def _make_directories(self) -> None:
         root = self.options.data_root
-        try:
+        with brief_os_errors(f"cannot use {root}"):
             root.mkdir(mode=DATA_ROOT_MODE, parents=True, exist_ok=True)
             for name in PRIVATE_DIRECTORIES:
                 (root / name).mkdir(mode=DATA_ROOT_MODE, exist_ok=True)
-        except OSError as error:
-            raise SystemFailureError(f"cannot use {root}: {error.strerror or error}") from error
 
     def _load_engine_id(self) -> str:
         """The engine's id, created by its first start."""

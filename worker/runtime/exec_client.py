@@ -6,7 +6,7 @@ import socket
 
 from typing_extensions import override
 
-from common.errors import SystemFailureError
+from common.errors import SystemFailureError, os_errors
 from worker.runtime import wire
 from worker.runtime.init import terminal
 from worker.runtime.order_types import SpawnOrder
@@ -67,10 +67,8 @@ class Ends:
             self._stdin, self._outputs = -1, {}
             return made
         os.set_blocking(self._console, False)
-        try:
+        with os_errors("no terminal received for the exec"):
             master = terminal.receive(self._console)
-        except OSError as error:
-            raise SystemFailureError(f"no terminal received for the exec: {error}") from error
         if master < 0:
             raise SystemFailureError("no terminal received for the exec")
         return ProcessStreams(master, {master: wire.STDOUT}, is_terminal=True)

@@ -12,7 +12,13 @@ from collections.abc import Iterable
 from pathlib import Path
 from typing import ClassVar
 
-from common.errors import ConflictError, SwarmdError, SystemFailureError, UnavailableError
+from common.errors import (
+    ConflictError,
+    SwarmdError,
+    SystemFailureError,
+    UnavailableError,
+    os_errors,
+)
 from common.system.clock import Clock
 from worker.shim import frames
 from worker.shim.client import Link, ProcessLostError, check_root
@@ -130,10 +136,8 @@ class ShimProcess(ABC):
         async with self._lock:
             if self._link is not None and not self._link.lost.is_set():
                 return self._link
-            try:
+            with os_errors(f"cannot reach the {self.title}"):
                 self._link = await self._connect(starts=starts)
-            except OSError as error:
-                raise SystemFailureError(f"cannot reach the {self.title}: {error}") from error
             await self._leave_service(self._link)
             return self._link
 

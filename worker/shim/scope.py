@@ -12,7 +12,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final
 
-from common.errors import SystemFailureError
+from common.errors import SystemFailureError, os_errors
 from worker.kernel.cgroup.interface import find_hierarchies, read_text
 
 STOP_SECONDS_MAX: Final = 11 * 60
@@ -97,11 +97,9 @@ async def leave_service(name: str, pid: int, *, stops_after: str = "") -> None:
     """
     if not is_started_by_systemd():
         return
-    try:
+    with os_errors("cannot determine its control group"):
         shim_cgroups, own_cgroups = read_text(f"/proc/{pid}/cgroup"), read_text("/proc/self/cgroup")
         unified = find_hierarchies(read_text("/proc/self/mountinfo")).unified
-    except OSError as error:
-        raise SystemFailureError(f"cannot determine its control group: {error}") from error
     scope = scope_of(
         name, shim_cgroups=shim_cgroups, own_cgroups=own_cgroups, stops_after=stops_after
     )

@@ -11,7 +11,7 @@ from cli.swarmd.node.member import Member, MemberDependencies, Start
 from cli.swarmd.node.state_directory import Membership, NodePaths
 from common.aio.background import BackgroundTasks
 from common.aio.backoff import delays
-from common.errors import SystemFailureError, UnavailableError
+from common.errors import UnavailableError, brief_os_errors
 from common.model.node import NodeAddresses, NodeDescription
 from common.pki.files import Credentials
 from manager.api.interfaces import LocalState
@@ -175,13 +175,9 @@ class Lifecycle:
         Raises:
             SystemFailureError: the disk refused.
         """
-        try:
+        with brief_os_errors("cannot write this node's certificate"):
             self.paths.make()
             self.paths.certificates.write(credentials)
-        except OSError as error:
-            raise SystemFailureError(
-                f"cannot write this node's certificate: {error.strerror or error}"
-            ) from error
 
     async def forget(self) -> None:
         """Removes what a former swarm has left: containers of its tasks, the Raft log, the certificate."""

@@ -9,7 +9,7 @@ from cli.swarmd.node.addresses import with_port
 from cli.swarmd.node.autolock import NodeKeys
 from cli.swarmd.node.snapshot_directory import SnapshotDirectory
 from common.encoding.codec import CodecError, decode, encode
-from common.errors import SystemFailureError, UnavailableError
+from common.errors import SystemFailureError, UnavailableError, brief_os_errors
 from common.pki.files import NodeFiles
 from common.system.files import replace_durably, sync_directory
 from manager.raft.storage.key_file import KEY_NAME, KeyFile
@@ -232,10 +232,8 @@ class NodePaths:
 
 
 def _write(path: Path, data: bytes) -> None:
-    try:
+    with brief_os_errors(f"cannot write {path}"):
         replace_durably(path, data)
-    except OSError as error:
-        raise SystemFailureError(f"cannot write {path}: {error.strerror or error}") from error
 
 
 def _remove(directory: Path) -> None:

@@ -15,7 +15,7 @@ from typing import Any, Final, Self
 
 from common.aio.gather import run_alongside
 from common.encoding.error_lines import error_of, error_of_text
-from common.errors import SystemFailureError
+from common.errors import SystemFailureError, os_errors
 from worker.images.limits import Limits
 
 RESULT_BYTES_MAX: Final = 16 * 1024 * 1024
@@ -120,11 +120,9 @@ class Unpacker:
             return await self._result(progress)
 
     def _order(self, order: dict[str, Any], path: Path) -> None:
-        try:
+        with os_errors("cannot send a layer to the unpacker"):
             with path.open("rb", buffering=0) as file:
                 socket.send_fds(self._orders, [json.dumps(order).encode()], [file.fileno()])
-        except OSError as error:
-            raise SystemFailureError(f"cannot send a layer to the unpacker: {error}") from error
 
     async def _feed(self, growth: DownloadProgress, known: int) -> None:
         loop = asyncio.get_running_loop()

@@ -6,12 +6,11 @@ import ipaddress
 import logging
 import shutil
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
-from contextlib import contextmanager
 from dataclasses import replace
 from pathlib import Path
 from typing import Final, Never
 
-from common.errors import SwarmdError, SystemFailureError
+from common.errors import SwarmdError, SystemFailureError, os_errors
 from common.network.data_path import WIREGUARD_OVERHEAD, WIREGUARD_PORTS, mesh_address, mesh_network
 from common.protocol.network_records import NodeRecord, Record
 from common.system.clock import Clock
@@ -179,7 +178,7 @@ class Encryption:
         async with self._lock:
             self._records = None
             self._know_devices()
-            with _as_failure():
+            with os_errors("WireGuard"):
                 await self._take_away()
 
     async def replace_keys(self) -> None:
@@ -208,7 +207,7 @@ class Encryption:
             return
         records = self._records or {}
         self._settle(own)
-        with _as_failure():
+        with os_errors("WireGuard"):
             if not peers.needs_encryption(records):
                 await self._take_away()
                 return
@@ -327,10 +326,8 @@ class Encryption:
                 self._keep_or_fail(settled)
 
     def _keep_or_fail(self, slots: tuple[SlotKey, ...]) -> None:
-        try:
+        with os_errors(f"cannot save {self._key_file}"):
             self._keep(slots)
-        except OSError as error:
-            raise SystemFailureError(f"cannot save {self._key_file}: {error}") from error
 
     def _keep(self, slots: tuple[SlotKey, ...]) -> None:
         replace_durably(self._key_file, keys.packed(slots))
@@ -360,11 +357,3 @@ def device_names(exec_root: Path) -> Sequence[str]:
     """What this node's devices are called, unique on a machine with several swarmd."""
     digest = hashlib.sha256(str(exec_root).encode()).hexdigest()[:8]
     return [f"swg{digest}{slot}" for slot in range(SLOTS)]
-
-
-@contextmanager
-def _as_failure() -> Iterator[None]:
-    try:
-        yield
-    except OSError as error:
-        raise SystemFailureError(f"WireGuard: {error}") from error

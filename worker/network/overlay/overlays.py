@@ -4,10 +4,11 @@ import asyncio
 import contextlib
 import errno
 import ipaddress
-from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from pathlib import Path
+from typing import Final
 
-from common.errors import SwarmdError, SystemFailureError, UnavailableError
+from common.errors import SwarmdError, SystemFailureError, UnavailableError, os_errors
 from common.model.network import Network
 from common.protocol.network_records import Record
 from worker.kernel.modules import load_bridge_filter
@@ -24,6 +25,7 @@ from worker.network.overlay.plan import Plan, Underlay, plan_of
 from worker.network.overlay.reachability import probed_peers
 from worker.network.overlay.segment import Segment
 
+_CANNOT_CONFIGURE: Final = "cannot configure the host network"
 _IPV6 = 6
 DIFFERENCES_MAX = 100
 """Reported for each network; more are counted."""
@@ -92,7 +94,7 @@ class Overlays:
         """
         async with self._lock:
             self._underlay = None
-            with _kernel_errors():
+            with os_errors(_CANNOT_CONFIGURE):
                 await asyncio.to_thread(self._firewall.renew)
             for segment in self._segments.values():
                 segment.require_check()
@@ -173,7 +175,7 @@ class Overlays:
         async with self._lock:
             self._desired = DesiredEntries("")
             self._find()
-            with _kernel_errors():
+            with os_errors(_CANNOT_CONFIGURE):
                 self._firewall.remove()
                 for network_id in list(self._segments):
                     self._segments.pop(network_id).remove()
@@ -193,7 +195,7 @@ class Overlays:
     async def _reconcile(self) -> None:
         if self._desired.own is None:  # Without records everything stays as it is.
             return
-        with _kernel_errors():
+        with os_errors(_CANNOT_CONFIGURE):
             self._find()
             plans = self._plans()
             self._set_firewall()
@@ -370,11 +372,3 @@ def _problem(slot: EntryKey, wanted: bytes | None) -> str:
     if wanted is None:
         return f"{what} {name} should not exist"
     return f"{what} {name} is missing or wrong"
-
-
-@contextlib.contextmanager
-def _kernel_errors() -> Iterator[None]:
-    try:
-        yield
-    except OSError as error:
-        raise SystemFailureError(f"cannot configure the host network: {error}") from error
