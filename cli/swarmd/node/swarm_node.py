@@ -2,9 +2,9 @@
 
 import asyncio
 import logging
-from collections.abc import Coroutine
+from collections.abc import Awaitable, Callable, Coroutine
 from types import TracebackType
-from typing import Any, Self
+from typing import Any, Self, TypeVar
 
 from cli.swarmd.node import init as init_swarm
 from cli.swarmd.node import join as join_swarm
@@ -35,6 +35,7 @@ NOT_LOCKED = "swarm is not locked"
 WRONG_KEY = "swarm could not be unlocked: invalid key provided"
 
 log = logging.getLogger("swarmd.node")
+T = TypeVar("T")
 
 
 class SwarmNode:
@@ -126,12 +127,7 @@ class SwarmNode:
             UnavailableError: the node is already part of a swarm.
             SystemFailureError: the disk failed, or an address is in use; nothing of the swarm is left.
         """
-
-        async def work() -> str:
-            async with self._lifecycle.change_lock:
-                return await init_swarm.init(self._lifecycle, request)
-
-        return await self._lifecycle.background.finish(work())
+        return await self._change(lambda: init_swarm.init(self._lifecycle, request))
 
     async def restore(self, request: InitRequest, saved: SavedState) -> str:
         """Restores a backup of a swarm with this node as its only manager; returns the node ID.
@@ -142,12 +138,7 @@ class SwarmNode:
             UnavailableError: the node is already part of a swarm.
             SystemFailureError: the disk failed, or an address is in use; nothing of the swarm is left.
         """
-
-        async def work() -> str:
-            async with self._lifecycle.change_lock:
-                return await init_swarm.restore(self._lifecycle, request, saved)
-
-        return await self._lifecycle.background.finish(work())
+        return await self._change(lambda: init_swarm.restore(self._lifecycle, request, saved))
 
     async def join(self, request: JoinRequest) -> None:
         """Joins a swarm, as a manager or a worker according to the join token.
@@ -158,12 +149,7 @@ class SwarmNode:
             UnavailableError: already part of a swarm, no manager can be reached, or the join continues in background.
             SystemFailureError: the disk failed, or an address is in use; nothing of the swarm is left.
         """
-
-        async def work() -> None:
-            async with self._lifecycle.change_lock:
-                await join_swarm.join(self._lifecycle, request)
-
-        await self._lifecycle.background.finish(work())
+        await self._change(lambda: join_swarm.join(self._lifecycle, request))
 
     async def unlock(self, key: str) -> None:
         """Unlocks this manager's keys and starts it.
@@ -173,12 +159,7 @@ class SwarmNode:
             InvalidInputError: the key is wrong or malformed; nothing was changed.
             SystemFailureError: the disk failed, or an address is in use; the manager stays locked.
         """
-
-        async def work() -> None:
-            async with self._lifecycle.change_lock:
-                await unlock(self._lifecycle, key)
-
-        await self._lifecycle.background.finish(work())
+        await self._change(lambda: unlock(self._lifecycle, key))
 
     async def set_addresses(self, request: AddressRequest) -> None:
         """Restarts this member with other addresses; containers keep running.
@@ -188,12 +169,7 @@ class SwarmNode:
             UnavailableError: the node is not an active member, or no manager answers at a given address.
             SystemFailureError: the disk failed, or the listen address is in use; nothing was changed.
         """
-
-        async def work() -> None:
-            async with self._lifecycle.change_lock:
-                await set_addresses(self._lifecycle, request)
-
-        await self._lifecycle.background.finish(work())
+        await self._change(lambda: set_addresses(self._lifecycle, request))
 
     # ------------------------------------------------------------------------ local snapshots
 
@@ -212,11 +188,7 @@ class SwarmNode:
         """As ``manager.api.interfaces.SwarmNode.roll_back``."""
         from cli.swarmd.node.snapshot_rollback import roll_back  # noqa: PLC0415 - rarely needed
 
-        async def work() -> str:
-            async with self._lifecycle.change_lock:
-                return await roll_back(self._lifecycle, snapshot_id, key, force=force)
-
-        return await self._lifecycle.background.finish(work())
+        return await self._change(lambda: roll_back(self._lifecycle, snapshot_id, key, force=force))
 
     # ------------------------------------------------------------------------ leave
 
@@ -227,27 +199,35 @@ class SwarmNode:
             UnavailableError: not part of a swarm, or the other managers cannot be reached and ``force`` is false.
             SystemFailureError: it has left, but some files could not be removed; the next start tries again.
         """
-        await self._lifecycle.background.finish(self._leave(force=force))
+        await self._change(lambda: self._leave(force=force))
 
     async def _leave(self, *, force: bool) -> None:
         lifecycle = self._lifecycle
-        async with lifecycle.change_lock:
-            if self.local_state() is LocalState.INACTIVE:
-                raise UnavailableError(NOT_IN_SWARM)
-            node_id, member = self.node_id, lifecycle.running.member if lifecycle.running else None
-            if member is not None and member.membership.is_joining:
-                # A worker that is being promoted has tasks: the managers see it go down, as any other worker.
-                if not member.membership.is_promoted:
-                    await cancel_join(lifecycle.paths.certificates, member.membership)
-            elif member is not None and member.manager is not None:
-                await leave_managers(
-                    member.manager, member.membership, lifecycle.deps.clock, force=force
-                )
-            await lifecycle.stop()
-            lifecycle.paths.membership.remove()
-            lifecycle.failure, lifecycle.locked = "", None
-            log.info("left the swarm", extra={"node": node_id})
-            await lifecycle.forget()
+        if self.local_state() is LocalState.INACTIVE:
+            raise UnavailableError(NOT_IN_SWARM)
+        node_id, member = self.node_id, lifecycle.running.member if lifecycle.running else None
+        if member is not None and member.membership.is_joining:
+            # A worker that is being promoted has tasks: the managers see it go down, as any other worker.
+            if not member.membership.is_promoted:
+                await cancel_join(lifecycle.paths.certificates, member.membership)
+        elif member is not None and member.manager is not None:
+            await leave_managers(
+                member.manager, member.membership, lifecycle.deps.clock, force=force
+            )
+        await lifecycle.stop()
+        lifecycle.paths.membership.remove()
+        lifecycle.failure, lifecycle.locked = "", None
+        log.info("left the swarm", extra={"node": node_id})
+        await lifecycle.forget()
+
+    async def _change(self, change: Callable[[], Awaitable[T]]) -> T:
+        """Runs one change at a time, and to its end even if the client disconnects."""
+
+        async def work() -> T:
+            async with self._lifecycle.change_lock:
+                return await change()
+
+        return await self._lifecycle.background.finish(work())
 
 
 async def _resume(lifecycle: Lifecycle) -> None:
