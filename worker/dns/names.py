@@ -12,6 +12,7 @@ from common.protocol.network_records import (
     Record,
     ServiceRecord,
     changed_keys,
+    network_of,
 )
 from worker.dns.messages import lowered
 from worker.dns.zone import TASKS_PREFIX, Endpoint, Target, Zone, packed
@@ -163,7 +164,7 @@ class Names:
         """Differences from these records: network id and description."""
         return [
             (
-                _network_of(self._known.get(key) or records[key]),
+                network_of(self._known.get(key) or records[key]),
                 f"{key} differs from the managers' record",
             )
             for key in sorted(changed_keys(self._known, records))
@@ -218,16 +219,6 @@ class Names:
     def _zones_of(self, networks: Sequence[str]) -> Sequence[Zone]:
         zones = [self._zones[network] for network in networks if network in self._zones]
         return [zone for zone in zones if not zone.is_hidden]
-
-
-def _network_of(record: Record) -> str:
-    match record:
-        case NodeRecord():
-            return ""
-        case NetworkRecord(network=network):
-            return network.id
-        case ServiceRecord(network_id=network_id) | EndpointRecord(network_id=network_id):
-            return network_id
 
 
 def _port(ports: Sequence[PortConfig], wanted: str, protocol: str) -> int:
