@@ -161,3 +161,11 @@ def _split_domain(name: str) -> tuple[str, str]:
     if domain == DEFAULT_DOMAIN and "/" not in path:
         path = f"library/{path}"
     return domain, path
+
+
+def reference_or_none(text: str) -> Reference | None:
+    """An image's name; None: it is none."""
+    try:
+        return parse_reference(text)
+    except InvalidInputError:
+        return None

@@ -5,8 +5,7 @@ from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Final
 
-from common.errors import InvalidInputError
-from common.images.reference import Reference, parse_reference
+from common.images.reference import Reference, reference_or_none
 from common.model.node import Node, NodeState
 from common.protocol.image_messages import HeldImage
 from manager.images.catalog import Catalog
@@ -38,14 +37,7 @@ class Listed:
     def names(self) -> Sequence[Reference]:
         """All of its names, sorted."""
         names = {name for image in self.held for name in image.names}
-        return list(filter(None, map(_reference, sorted(names))))
-
-
-def _reference(text: str) -> Reference | None:
-    try:
-        return parse_reference(text)
-    except InvalidInputError:  # a node may say anything
-        return None
+        return list(filter(None, map(reference_or_none, sorted(names))))
 
 
 async def images_of(catalog: Catalog) -> Sequence[Listed]:

@@ -12,7 +12,7 @@ from common.access.rulings import caller_of
 from common.engine_api.http import filters, flag, json_list_response, json_response, moment_of
 from common.errors import ForbiddenError, InvalidInputError, NotImplementedHereError, SwarmdError
 from common.images.oci import parse_platform
-from common.images.reference import Reference, parse_reference
+from common.images.reference import Reference, parse_reference, reference_or_none
 from common.system.clock import Clock
 from worker.api.image_list import boolean_filter, manifests_of
 from worker.api.policy import policy_of
@@ -24,7 +24,6 @@ from worker.build.changes import settings_after
 from worker.build.threads import in_dockerfile_thread
 from worker.containers.engine import LocalEngine
 from worker.containers.record import ContainerState
-from worker.images.lookup import reference_or_none
 from worker.images.manifest import own_platform
 from worker.images.platforms import check_provides
 from worker.images.removal import Removed

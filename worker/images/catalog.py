@@ -7,10 +7,10 @@ from dataclasses import dataclass
 
 from common.errors import ConflictError, SystemFailureError
 from common.images.oci import ImageManifest
-from common.images.reference import Reference
+from common.images.reference import Reference, reference_or_none
 from worker.images.config import ImageConfig, ResolvedImage
 from worker.images.content_store import ContentStore, Index, StoredImage
-from worker.images.lookup import Lookup, reference_or_none
+from worker.images.lookup import Lookup
 from worker.images.platforms import platform_of
 from worker.images.spool import in_thread
 

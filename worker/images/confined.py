@@ -19,10 +19,15 @@ from common.access.ownership import is_own_repository
 from common.error_codes import ErrorCode
 from common.errors import ForbiddenError, InvalidInputError, NotFoundError, SwarmdError
 from common.images.oci import Platform
-from common.images.reference import DEFAULT_DOMAIN, Reference, id_prefix, parse_reference
+from common.images.reference import (
+    DEFAULT_DOMAIN,
+    Reference,
+    id_prefix,
+    parse_reference,
+    reference_or_none,
+)
 from common.images.registry_auth import ANONYMOUS, Credentials
 from worker.images.catalog import Image
-from worker.images.lookup import reference_or_none
 from worker.images.manifest import Blob, own_platform
 from worker.images.named_images import Distribution, NamedImages
 from worker.images.progress import ProgressCallback, no_progress

@@ -5,7 +5,13 @@ from collections.abc import Sequence
 
 from common.error_codes import ErrorCode
 from common.errors import InvalidInputError, NotFoundError
-from common.images.reference import Reference, id_prefix, is_digest, parse_reference
+from common.images.reference import (
+    Reference,
+    id_prefix,
+    is_digest,
+    parse_reference,
+    reference_or_none,
+)
 from worker.images.content_store import Index, StoredImage
 
 
@@ -87,12 +93,4 @@ class Lookup:
             same = self.references_of(image_id)
             if not same or any(known.familiar_name == name.familiar_name for known in same):
                 return image_id
-        return None
-
-
-def reference_or_none(text: str) -> Reference | None:
-    """An image's name; None: it is none."""
-    try:
-        return parse_reference(text)
-    except InvalidInputError:
         return None

@@ -6,12 +6,11 @@ from dataclasses import dataclass, replace
 
 from common.errors import ConflictError
 from common.events import EventLog
-from common.images.reference import id_prefix, parse_reference
+from common.images.reference import id_prefix, parse_reference, reference_or_none
 from common.system.clock import Clock
 from worker.images.catalog import Image, ImageCatalog
 from worker.images.content_store import Index, StoredImage
 from worker.images.index_writer import IndexWriter
-from worker.images.lookup import reference_or_none
 from worker.images.pending_tags import with_removals
 from worker.images.removal import Removed, Usage, removal_of, spare_names
 from worker.images.staging import Staging
