@@ -256,3 +256,8 @@ def slot_name(task: Task) -> str:
 def task_name(task: Task) -> str:
     """``service.slot.id``, as its container, logs and lists name it; a global service's slot is the node."""
     return f"{task.service_name}.{slot_name(task)}.{task.id}"
+
+
+def may_run(task: Task) -> bool:
+    """Whether the task is assigned and has not ended."""
+    return TaskState.ASSIGNED <= task.status.state <= TaskState.RUNNING

@@ -21,7 +21,7 @@ from common.labels.validation import check_node_labels
 from common.model.cluster import Cluster
 from common.model.engine_json import parse
 from common.model.node import Availability, ManagerStatus, Node, NodeSpec, NodeState, Role
-from common.model.task import Task, TaskState
+from common.model.task import Task, may_run
 from common.services.disconnect import STOP_AFTER_LABEL, is_leased
 from common.system.clock import Clock
 from manager.api.client_store import ClientStore, state_of
@@ -180,7 +180,7 @@ def removal(
     cluster: Cluster | None, node: Node, tasks: Iterable[Task], now: float
 ) -> list[list[Change]]:
     """The entries that remove a node; its certificate is refused from then on. Pure."""
-    changes: list[Change] = [orphaned(task, now, NODE_REMOVED) for task in tasks if _may_run(task)]
+    changes: list[Change] = [orphaned(task, now, NODE_REMOVED) for task in tasks if may_run(task)]
     last = max(0, len(changes) - TASKS_WITH_NODE_MAX)
     before = [
         changes[start : min(start + TASKS_WITH_NODE_MAX, last)]
@@ -198,16 +198,12 @@ def check_may_go(node: Node, tasks: Iterable[Task]) -> None:
     """
     if node.status.state is NodeState.READY:
         raise InvalidInputError(f"node {node.id} is not down and can't be removed")
-    held = sorted({task.service_name for task in tasks if is_leased(task) and _may_run(task)})
+    held = sorted({task.service_name for task in tasks if is_leased(task) and may_run(task)})
     if held:
         raise InvalidInputError(
             f"node {node.id} may still run tasks of {', '.join(held)}, which have {STOP_AFTER_LABEL}",
             hint="wait until they are orphaned, or make sure that the node is off and use --force",
         )
-
-
-def _may_run(task: Task) -> bool:
-    return TaskState.ASSIGNED <= task.status.state <= TaskState.RUNNING
 
 
 def parse_node_spec(raw: Any) -> NodeSpec:  # noqa: ANN401

@@ -6,7 +6,7 @@ from typing import Final
 from common.encoding.codec import encode
 from common.model.copy import changed
 from common.model.node import Node, NodeDescription, NodeState, NodeStatus
-from common.model.task import NetworkAttachment, Task, TaskState, TaskStatus
+from common.model.task import NetworkAttachment, Task, TaskState, TaskStatus, may_run
 from common.network.addresses import ip_address, ip_interface
 from common.protocol.messages import TaskReport
 from manager.dispatcher.network_attachments import ATTACH_REQUEST_BYTES_MAX
@@ -114,7 +114,7 @@ def orphans(node_id: str, tasks: Iterable[Task], now: float) -> list[StatusUpdat
             key=task.id, change=_observation(node_id, task.id, _orphaned(task.status, now))
         )
         for task in tasks
-        if TaskState.ASSIGNED <= task.status.state <= TaskState.RUNNING
+        if may_run(task)
     ]
 
 

@@ -6,6 +6,7 @@ from typing import Final
 
 from common.model.copy import changed
 from common.model.node import node_name
+from common.model.task import may_run
 from common.model.volume import (
     MovePhase,
     MoveProgress,
@@ -18,7 +19,7 @@ from common.model.volume import (
 )
 from common.protocol.volume_messages import MoveReports, VolumeInventory
 from common.services.service_volumes import is_volume_name
-from manager.data.volumes.claims import live_users, may_run, tasks_mounting, tracks_volumes
+from manager.data.volumes.claims import live_users, tasks_mounting, tracks_volumes
 from manager.dispatcher.status_reports import TEXT_CHARS_MAX
 from manager.dispatcher.status_writer import StatusUpdate
 from manager.store.changes import Change, Create, Delete, Update

@@ -3,7 +3,7 @@
 from collections.abc import Callable
 from dataclasses import dataclass
 
-from common.model.task import TaskState
+from common.model.task import TaskState, may_run
 from manager.data.volumes.assignments import is_moving_to
 from manager.store.state import State
 
@@ -24,7 +24,7 @@ def needs_image(state: State, node_id: str, task_id: str) -> bool:
         task is not None
         and (task.node_id == node_id or is_moving_to(state, task, node_id))
         and node_id in state.nodes
-        and TaskState.ASSIGNED <= task.status.state <= TaskState.RUNNING
+        and may_run(task)
         and task.desired_state <= TaskState.RUNNING
     )
 

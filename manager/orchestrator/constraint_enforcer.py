@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from common.model.node import Availability, Node
 from common.model.resources import GenericResource, Resources
 from common.model.service import Outcome, Service
-from common.model.task import Task, TaskState
+from common.model.task import Task, TaskState, may_run
 from common.services.revisions import current_revision
 from manager.data.volumes.claims import suits
 from manager.orchestrator.node_loss import UNSUITABLE
@@ -90,10 +90,7 @@ class _Units:
 
 
 def _is_placed(task: Task) -> bool:
-    return (
-        TaskState.ASSIGNED <= task.status.state <= TaskState.RUNNING
-        and task.desired_state <= TaskState.COMPLETE
-    )
+    return may_run(task) and task.desired_state <= TaskState.COMPLETE
 
 
 def _reservation(task: Task) -> Resources:

@@ -8,6 +8,7 @@ from common.model.backup import VolumeBackup
 from common.model.container_spec import Mount, MountType
 from common.model.node import NodeState
 from common.model.service import Service
+from common.model.task import may_run
 from common.model.volume import VolumeCopy
 from common.restic.layout import series_name
 from common.services.backup_labels import is_backed_up
@@ -25,7 +26,6 @@ from manager.data.volumes.claims import (
     has_options,
     host_of,
     live_users,
-    may_run,
     name_of_node,
 )
 from manager.data.volumes.node_volumes import node_volumes

@@ -5,12 +5,9 @@ from dataclasses import replace
 
 from common.model.node import Node, NodeState
 from common.model.service import Service
-from common.model.task import TaskState
+from common.model.task import TaskState, may_run
 from common.network.host_ports import ports_at_of
 from common.services.jobs import slot_count
-from manager.data.volumes.claims import (
-    may_run,
-)
 from manager.data.volumes.groups import VolumeGroup, group_of, suits_all
 from manager.data.volumes.obstacles import unsuitable_target
 from manager.scheduler.filters import all_filters

@@ -6,7 +6,7 @@ from dataclasses import dataclass, replace
 from common.aio.backoff import backoff_seconds
 from common.model.node import Node, NodeState, node_name
 from common.model.service import Service
-from common.model.task import TaskState
+from common.model.task import TaskState, may_run
 from common.model.volume import MoveCause, MovePhase, VolumeMove
 from manager.data.moves import transitions
 from manager.data.moves.checks import target_obstacle, why_not_ready
@@ -14,7 +14,6 @@ from manager.data.volumes.claims import (
     has_data,
     is_evacuated,
     is_missing,
-    may_run,
     name_of_node,
     single_writers,
     suits,

@@ -5,6 +5,7 @@ from dataclasses import replace
 
 from common.errors import ConflictError, InvalidInputError, NotFoundError
 from common.model.node import Node, node_name
+from common.model.task import may_run
 from common.model.volume import MoveCause, Staleness, StaleReason, VolumeCopy, VolumeUser, copy_id
 from common.services.service_volumes import slot_of_volume, volumes_of_service
 from common.text.wording import and_more
@@ -18,7 +19,6 @@ from manager.data.volumes.claims import (
     is_outdated,
     is_single,
     live_users,
-    may_run,
     mounted_volume,
     suits,
     tasks_mounting,

@@ -10,6 +10,7 @@ from collections.abc import Iterator
 from dataclasses import replace
 
 from common.model.node import NodeState, node_name
+from common.model.task import may_run
 from common.model.volume import (
     MoveCause,
     MovePhase,
@@ -22,7 +23,7 @@ from common.model.volume import (
 )
 from common.services.disconnect import stop_grace_seconds
 from manager.data.moves.checks import target_obstacle
-from manager.data.volumes.claims import is_evacuated, may_run, name_of_node, tasks_mounting
+from manager.data.volumes.claims import is_evacuated, name_of_node, tasks_mounting
 from manager.data.volumes.groups import VolumeGroup, group_of, suits_all
 from manager.data.volumes.obstacles import copy_obstacle, source_obstacle
 from manager.store.changes import Change, Create, Delete, Update

@@ -6,7 +6,7 @@ from typing import Final
 
 from common.model.restore import VolumeRestore
 from common.model.service import Service
-from common.model.task import TaskState
+from common.model.task import TaskState, may_run
 from common.model.volume import VolumeCopy, VolumeUser
 from common.restic.manifest import Manifest
 from common.services.jobs import is_of_run, last_run
@@ -18,7 +18,6 @@ from manager.data.volumes.claims import (
     has_options,
     is_missing,
     live_users,
-    may_run,
     suits,
     tasks_mounting,
 )

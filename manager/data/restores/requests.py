@@ -18,6 +18,7 @@ from common.model.restore import (
     VolumeRestore,
 )
 from common.model.stack import STACK_LABEL
+from common.model.task import may_run
 from common.model.volume import VolumeCopy
 from common.services.service_volumes import is_volume_name
 from common.text.wording import and_more
@@ -28,7 +29,6 @@ from manager.data.volumes.claims import (
     has_options,
     host_of,
     is_abandoned,
-    may_run,
     name_of_node,
     tasks_mounting,
 )

@@ -22,7 +22,7 @@ from common.model.restore import (
     RestoreStage,
     VolumeRestore,
 )
-from common.model.task import Task
+from common.model.task import Task, may_run
 from common.services.service_volumes import name_on_node
 from manager.data.restores.placement import (
     Placed,
@@ -31,7 +31,7 @@ from manager.data.restores.placement import (
     recognize_successors,
 )
 from manager.data.restores.resumed_tasks import resumed_tasks
-from manager.data.volumes.claims import is_missing, may_run, tasks_mounting
+from manager.data.volumes.claims import is_missing, tasks_mounting
 from manager.store.changes import Change, Delete, Update
 from manager.store.state import State
 from manager.store.verdict import Verdict, soonest

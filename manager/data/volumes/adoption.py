@@ -5,14 +5,13 @@ from collections.abc import Iterator
 from common.model.copy import changed
 from common.model.node import Availability
 from common.model.service import Service
-from common.model.task import Task, TaskState
+from common.model.task import Task, TaskState, may_run
 from common.model.volume import VolumeUser
 from common.services.service_volumes import mounts_volumes, volumes_of_service
 from manager.data.volumes.claims import (
     active_move,
     follows_volumes,
     has_options,
-    may_run,
     pinned_volumes,
     suits,
     user_of,

@@ -6,7 +6,7 @@ from enum import Enum, auto
 
 from common.model.endpoint import PortConfig, PublishMode
 from common.model.service import Service
-from common.model.task import Task, TaskSpec, TaskState
+from common.model.task import Task, TaskSpec, TaskState, may_run
 from common.model.volume import VolumeCopy
 from common.network.host_ports import ports_at_of
 from common.services.service_volumes import NamedVolume
@@ -23,7 +23,6 @@ from manager.data.volumes.claims import (
     is_single,
     is_void,
     live_users,
-    may_run,
     mounted_volume,
     single_writers,
     suits,

@@ -6,7 +6,7 @@ from dataclasses import dataclass, replace
 from common.features import VOLUMES, is_enabled
 from common.model.node import Availability, Node, NodeState, node_name
 from common.model.service import ReplicatedJob, Service
-from common.model.task import Task, TaskSpec, TaskState
+from common.model.task import Task, TaskSpec, TaskState, may_run
 from common.model.volume import VolumeCopy, VolumeMove, VolumeUser
 from common.services.constraints import node_satisfies, parse_constraints, runs_on
 from common.services.disconnect import REPLACE_LABEL, STOP_AFTER_LABEL
@@ -154,11 +154,6 @@ def tasks_mounting(state: State, node_id: str, names: Collection[str]) -> Iterat
     for task in state.tasks_of_node(node_id):
         if any(volume.name in names for volume in volumes_on_node(task, node)):
             yield task
-
-
-def may_run(task: Task) -> bool:
-    """Whether the task is assigned and has not ended."""
-    return TaskState.ASSIGNED <= task.status.state <= TaskState.RUNNING
 
 
 def has_had_container(task: Task) -> bool:

@@ -5,13 +5,14 @@ from dataclasses import dataclass
 
 from common.model.node import NodeState
 from common.model.service import Service
+from common.model.task import may_run
 from common.services.service_volumes import (
     NamedVolume,
     name_on_node,
     node_volumes_of_service,
     node_volumes_of_task,
 )
-from manager.data.volumes.claims import has_had_container, may_run
+from manager.data.volumes.claims import has_had_container
 from manager.store.state import State
 
 

@@ -2,14 +2,13 @@
 
 from common.features import VOLUMES, supports
 from common.model.node import Availability, Node, node_name
-from common.model.task import TaskState
+from common.model.task import TaskState, may_run
 from common.model.volume import StaleReason, VolumeMove
 from manager.data.volumes.claims import (
     CLAIMS_PER_TASK_MAX,
     has_data,
     has_options,
     is_missing,
-    may_run,
     pinned_volumes,
     tasks_mounting,
 )

@@ -4,6 +4,7 @@ from collections.abc import Iterable, Iterator
 
 from common.model.node import Node, node_name
 from common.model.service import Replicated, Service
+from common.model.task import may_run
 from common.model.volume import VolumeCopy
 from common.services.constraints import parse_constraints
 from common.services.jobs import Kind, kind_of
@@ -18,7 +19,6 @@ from manager.data.volumes.claims import (
     is_abandoned,
     is_single,
     live_users,
-    may_run,
     pinned_volume,
     same_directory,
     single_writers,

@@ -5,11 +5,12 @@ from dataclasses import dataclass
 
 from common.errors import InvalidInputError
 from common.model.backup import BackupPart
+from common.model.task import may_run
 from common.protocol.volume_messages import AssignedPart
 from common.restic.layout import derive_root_key, parse_password, volume_key, volume_repository
 from common.restic.storage import parse_environment
 from common.services.backup_labels import FREEZE_SECONDS, freeze_seconds
-from manager.data.volumes.claims import may_run, tasks_mounting
+from manager.data.volumes.claims import tasks_mounting
 from manager.store.state import State
 
 

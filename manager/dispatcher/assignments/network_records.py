@@ -16,7 +16,14 @@ from common.model.endpoint import ClientAddress, PortConfig, PublishMode
 from common.model.network import Network
 from common.model.node import Node, NodeState
 from common.model.service import Service
-from common.model.task import SHORT_ID_LENGTH, NetworkAttachment, Task, TaskState, task_name
+from common.model.task import (
+    SHORT_ID_LENGTH,
+    NetworkAttachment,
+    Task,
+    TaskState,
+    may_run,
+    task_name,
+)
 from common.network.addresses import ip_address
 from common.protocol.network_records import (
     EndpointRecord,
@@ -251,13 +258,9 @@ class RecordTable:
 
 def networks_of_task(task: Task | None, node_id: str) -> frozenset[str]:
     """The networks that a node needs because of a task, until the task has ended."""
-    if task is None or task.node_id != node_id or not _has_place(task):
+    if task is None or task.node_id != node_id or not may_run(task):
         return frozenset()
     return frozenset(attachment.network_id for attachment in task.networks)
-
-
-def _has_place(task: Task) -> bool:
-    return TaskState.ASSIGNED <= task.status.state <= TaskState.RUNNING
 
 
 def _is_down(node: Node | None) -> bool:
@@ -367,7 +370,7 @@ def _client_address(port: PortConfig, labels: Mapping[str, str]) -> ClientAddres
 
 
 def _of_task(task: Task | None, state: State) -> Iterator[Record]:
-    if task is None or not task.node_id or not _has_place(task):
+    if task is None or not task.node_id or not may_run(task):
         return
     for attachment in task.places:
         network = state.networks.get(attachment.network_id)
