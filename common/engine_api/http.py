@@ -3,7 +3,7 @@
 import asyncio
 import json
 import re
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import AsyncGenerator, Callable, Mapping, Sequence
 from typing import Any, TypeVar
 
 from aiohttp import web
@@ -274,3 +274,9 @@ def moment_of(text: str, *, now: float) -> float:
 def filters(request: web.Request, *allowed: str) -> Filters:
     """The ``filters`` parameter, restricted to the names that this list knows."""
     return parse_filters(request.query.get("filters"), frozenset(allowed))
+
+
+async def body_chunks(request: web.Request) -> AsyncGenerator[bytes, None]:
+    """The body of a request, as it arrives."""
+    async for chunk in request.content.iter_any():
+        yield chunk

@@ -3,13 +3,12 @@
 import asyncio
 import base64
 import json
-from collections.abc import AsyncIterator
 from typing import Any
 
 from aiohttp import web
 
 from common.access.audit import audit_outcome
-from common.engine_api.http import flag
+from common.engine_api.http import body_chunks, flag
 from common.errors import InvalidInputError
 from worker.containers.engine import LocalEngine
 from worker.containers.files_access import Reading
@@ -42,7 +41,7 @@ class Archive:
         await self._engine.files.put(
             self._id(request),
             _path(request),
-            _body(request),
+            body_chunks(request),
             is_strict=flag(request, "noOverwriteDirNonDir"),
             as_user=flag(request, "copyUIDGID"),
         )
@@ -88,8 +87,3 @@ async def send_archive(
     await response.write_eof()
     audit_outcome(request, None)
     return response
-
-
-async def _body(request: web.Request) -> AsyncIterator[bytes]:
-    async for chunk in request.content.iter_any():
-        yield chunk

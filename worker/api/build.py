@@ -10,7 +10,7 @@ from functools import partial
 from aiohttp import web
 
 from common.engine_api.filters import Filters
-from common.engine_api.http import filters, flag, integer, json_response, moment_of
+from common.engine_api.http import body_chunks, filters, flag, integer, json_response, moment_of
 from common.errors import ConflictError, InvalidInputError, SwarmdError
 from common.events import EventLog
 from common.model.engine_json import rfc3339
@@ -109,7 +109,7 @@ class Builds:
         preparing = (
             self._contexts.remote(wanted.remote, name)
             if wanted.remote
-            else self._contexts.sent(_body(request), name)
+            else self._contexts.sent(body_chunks(request), name)
         )
         async with preparing as found:
             options = replace(
@@ -270,8 +270,3 @@ def _result(
     yield {"stream": f"Successfully built {built.id.removeprefix('sha256:')[:SHORT]}\n"}
     for name in options.names:
         yield {"stream": f"Successfully tagged {name.familiar}\n"}
-
-
-async def _body(request: web.Request) -> AsyncIterator[bytes]:
-    async for chunk in request.content.iter_any():
-        yield chunk

@@ -1,7 +1,7 @@
 """Handlers of ``/images``."""
 
 import json
-from collections.abc import AsyncGenerator, Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import aclosing
 
 from aiohttp import web
@@ -9,7 +9,14 @@ from aiohttp import web
 from common.access.audit import audit_object, audit_outcome
 from common.access.caller import needs_admin
 from common.access.rulings import caller_of
-from common.engine_api.http import filters, flag, json_list_response, json_response, moment_of
+from common.engine_api.http import (
+    body_chunks,
+    filters,
+    flag,
+    json_list_response,
+    json_response,
+    moment_of,
+)
 from common.errors import ForbiddenError, InvalidInputError, NotImplementedHereError, SwarmdError
 from common.images.oci import parse_platform
 from common.images.reference import Reference, parse_reference, reference_or_none
@@ -88,7 +95,7 @@ class Images:
                 raise needs_admin(caller_of(request), "an image without a tag")
             confined.check_write(name)
         image_id = await self._images.import_(
-            _body(request),
+            body_chunks(request),
             name=name,
             platform=parse_platform(platform, own_platform()) if platform else None,
             settings=await in_dockerfile_thread(lambda: settings_after(changes)),
@@ -103,7 +110,11 @@ class Images:
         """
         platforms = requested_platforms(request)
         confined = policy_of(request).images
-        chunks = confined.checked_archive(_body(request), platforms) if confined else _body(request)
+        chunks = (
+            confined.checked_archive(body_chunks(request), platforms)
+            if confined
+            else body_chunks(request)
+        )
         try:
             async with aclosing(chunks):
                 loaded = await self._images.load(chunks, platforms)
@@ -176,11 +187,6 @@ def _named(repository: str, tag: str) -> Reference | None:
         return None
     name = parse_reference(repository)
     return parse_reference(f"{name.name}:{tag}") if tag and not name.digest else name
-
-
-async def _body(request: web.Request) -> AsyncGenerator[bytes, None]:
-    async for chunk in request.content.iter_any():
-        yield chunk
 
 
 def _messages(*messages: Mapping[str, str]) -> web.Response:
