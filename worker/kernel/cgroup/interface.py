@@ -93,6 +93,7 @@ RT_PERIOD_US = 1_000_000
 """The kernel's own."""
 RT_PERIOD, RT_RUNTIME = "cpu.rt_period_us", "cpu.rt_runtime_us"
 """Files of groups, where the kernel has limits for real-time processes."""
+_SIGKILL = 9
 KILL_ROUNDS_MAX = 50
 _KILL_PAUSE_SECONDS = 0.002
 _READ_BYTES_MAX = 1 << 20
@@ -290,3 +291,11 @@ def remove_directory(directory: str) -> bool:
 def pause() -> None:
     """A moment between two rounds of killing."""
     time.sleep(_KILL_PAUSE_SECONDS)
+
+
+def kill_process(pid: int) -> None:
+    """Sends SIGKILL to a process, unless it has exited."""
+    try:
+        os.kill(pid, _SIGKILL)
+    except ProcessLookupError:
+        return

@@ -12,6 +12,7 @@ from worker.kernel.cgroup.interface import (
     Hierarchies,
     Limits,
     keyed_numbers,
+    kill_process,
     pause,
     read_processes,
     read_text,
@@ -36,7 +37,6 @@ _CPUSET_FILES = ("cpuset.cpus", "cpuset.mems")
 _UNLIMITED = 1 << 63
 MOVE_ROUNDS_MAX = 50
 """Of moving processes into a new group while they fork."""
-_SIGKILL = 9
 
 
 _OWN_THREAD = "tasks"
@@ -240,7 +240,7 @@ class CgroupsV1:
             self.freeze(name)
             pids = self.processes(name)
             for pid in pids:
-                _kill(pid)
+                kill_process(pid)
             self.thaw(name)
             if not pids:
                 return
@@ -332,12 +332,5 @@ def _weight_file(directory: str) -> str:
 def _move(pid: int, directory: str) -> None:
     try:
         write_text(f"{directory}/cgroup.procs", str(pid))
-    except ProcessLookupError:
-        return
-
-
-def _kill(pid: int) -> None:
-    try:
-        os.kill(pid, _SIGKILL)
     except ProcessLookupError:
         return

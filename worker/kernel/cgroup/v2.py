@@ -14,6 +14,7 @@ from worker.kernel.cgroup.interface import (
     Entrance,
     Limits,
     keyed_numbers,
+    kill_process,
     pause,
     read_processes,
     read_text,
@@ -36,7 +37,6 @@ _CPU_WEIGHT = 100
 """The kernel's own."""
 _CPU_WEIGHT_MAX = 10_000
 _IO_WEIGHT_DEFAULT = 100
-_SIGKILL = 9
 _BPF_PROG_TYPE_CGROUP_DEVICE = 15
 _BPF_CGROUP_DEVICE = 6
 _BPF_F_ALLOW_MULTI = 2
@@ -253,7 +253,7 @@ class CgroupsV2:
             if not pids:
                 return
             for pid in pids:
-                _kill(pid)
+                kill_process(pid)
             pause()
 
     def oom_kills(self, name: str) -> int:
@@ -362,10 +362,3 @@ def _weight(directory: str, value: str) -> tuple[str, str]:
             number = convert(int(value)) if value else _IO_WEIGHT_DEFAULT
             return f"{directory}/{file}", str(number)
     raise OSError(2, "the kernel's I/O scheduler does not support weights")
-
-
-def _kill(pid: int) -> None:
-    try:
-        os.kill(pid, _SIGKILL)
-    except ProcessLookupError:
-        return
