@@ -11,7 +11,7 @@ from typing import Final
 
 from common.model.backup import BackupPart, PartPhase, PartProgress, PartStage, SavedVolume
 from common.model.copy import changed
-from manager.dispatcher.status_reports import TEXT_CHARS_MAX
+from manager.dispatcher.status_reports import TEXT_CHARS_MAX, effective_updates
 from manager.dispatcher.status_writer import StatusUpdate
 from manager.store.changes import Change, Update
 from manager.store.state import State
@@ -32,11 +32,7 @@ def part_updates(
         for part in state.backup.assigned_to(node_id)
         if part.id in reports
     }
-    return [
-        StatusUpdate(key=key, change=change)
-        for key, change in changes.items()
-        if change(state) is not None
-    ]
+    return effective_updates(state, changes)
 
 
 def _progress(part_id: str, reported: PartProgress, state: State) -> Change | None:

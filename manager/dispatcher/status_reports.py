@@ -1,6 +1,6 @@
 """Turns the reports of agents into updates of the store. Pure."""
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Mapping
 from typing import Final
 
 from common.encoding.codec import encode
@@ -115,6 +115,17 @@ def orphans(node_id: str, tasks: Iterable[Task], now: float) -> list[StatusUpdat
         )
         for task in tasks
         if may_run(task)
+    ]
+
+
+def effective_updates(
+    state: State, changes: Mapping[str, Callable[[State], Change | None]]
+) -> list[StatusUpdate]:
+    """The updates for those changes, by key, that have an effect on ``state``."""
+    return [
+        StatusUpdate(key=key, change=change)
+        for key, change in changes.items()
+        if change(state) is not None
     ]
 
 

@@ -1,11 +1,13 @@
 """Turns the volume reports of agents into updates of the store. Pure."""
 
 import math
+from collections.abc import Mapping
 from functools import partial
 from typing import Final
 
 from common.model.copy import changed
 from common.model.node import node_name
+from common.model.restore import RestoreProgress
 from common.model.task import may_run
 from common.model.volume import (
     MovePhase,
@@ -20,7 +22,7 @@ from common.model.volume import (
 from common.protocol.volume_messages import MoveReports, VolumeInventory
 from common.services.service_volumes import is_volume_name
 from manager.data.volumes.claims import live_users, tasks_mounting, tracks_volumes
-from manager.dispatcher.status_reports import TEXT_CHARS_MAX
+from manager.dispatcher.status_reports import TEXT_CHARS_MAX, effective_updates
 from manager.dispatcher.status_writer import StatusUpdate
 from manager.store.changes import Change, Create, Delete, Update
 from manager.store.state import State
@@ -34,19 +36,17 @@ def inventory_updates(state: State, node_id: str, inventory: VolumeInventory) ->
     if not tracks_volumes(state):
         return []
     listed = {facts.name: facts for facts in inventory.volumes if _is_valid(facts)}
-    changes = {name: partial(_record, node_id, facts) for name, facts in listed.items()}
+    changes = {
+        copy_id(name, node_id): partial(_record, node_id, facts) for name, facts in listed.items()
+    }
     for copy in state.volumes.on_node(node_id):
         # Only records that managers have made important outlast a truncated inventory: that bounds their number.
         is_kept = inventory.is_truncated and (
             bool(copy.users) or copy.stale not in (None, _INHERITED)
         )
         if copy.name not in listed and not is_kept:
-            changes[copy.name] = partial(_forget, copy.id)
-    return [
-        StatusUpdate(key=copy_id(name, node_id), change=change)
-        for name, change in changes.items()
-        if change(state) is not None
-    ]
+            changes[copy_id(copy.name, node_id)] = partial(_forget, copy.id)
+    return effective_updates(state, changes)
 
 
 def progress_updates(state: State, node_id: str, reports: MoveReports) -> list[StatusUpdate]:
@@ -56,6 +56,18 @@ def progress_updates(state: State, node_id: str, reports: MoveReports) -> list[S
         for move_id, progress in reports.moves.items()
         if _progress(node_id, move_id, progress, state) is not None
     ]
+
+
+def restore_updates(
+    state: State, node_id: str, reports: Mapping[str, RestoreProgress]
+) -> list[StatusUpdate]:
+    """Records the progress of the attempts that are assigned to the node, and ignores all others."""
+    changes = {
+        volume.id: partial(_restore_progress, volume.id, volume.attempt, reports[volume.attempt_id])
+        for volume in state.restore.assigned_to(node_id)
+        if volume.attempt_id in reports
+    }
+    return effective_updates(state, changes)
 
 
 def _is_valid(facts: VolumeFacts) -> bool:
@@ -105,3 +117,17 @@ def _progress(node_id: str, move_id: str, progress: MoveProgress, state: State) 
     if node_id != move.target_id or is_early or progress == move.progress:
         return None
     return Update(object=changed(move, progress=progress))
+
+
+def _restore_progress(
+    key: str, attempt: int, progress: RestoreProgress, state: State
+) -> Change | None:
+    volume = state.volume_restores.get(key)
+    if volume is None or not volume.is_assigned or volume.attempt != attempt:
+        return None
+    progress = changed(
+        progress, bytes_done=max(progress.bytes_done, 0), error=progress.error[:TEXT_CHARS_MAX]
+    )
+    if volume.progress.error or progress == volume.progress:
+        return None
+    return Update(object=changed(volume, progress=progress))

@@ -17,9 +17,8 @@ from manager.data.volumes.assignments import affected_nodes, volume_assignments
 from manager.data.volumes.claims import tracks_volumes
 from manager.dispatcher.assignments.exchange import AssignmentKind, ReportKind
 from manager.dispatcher.backup_reports import part_updates
-from manager.dispatcher.restore_reports import restore_updates
 from manager.dispatcher.status_writer import StatusUpdate
-from manager.dispatcher.volume_reports import inventory_updates, progress_updates
+from manager.dispatcher.volume_reports import inventory_updates, progress_updates, restore_updates
 from manager.store.state import State
 
 if TYPE_CHECKING:
