@@ -98,9 +98,8 @@ class NodeFiles:
         Raises:
             SystemFailureError: the files cannot be read, or do not belong together.
         """
-        with brief_os_errors("cannot read the node's certificate"):
-            with self._mutex:
-                return self._open()
+        with brief_os_errors("cannot read the node's certificate"), self._mutex:
+            return self._open()
 
     def _open(self) -> Credentials | None:
         if not self.certificate.exists():

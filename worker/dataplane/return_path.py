@@ -94,9 +94,8 @@ def has_egress_hook() -> bool:
         finally:
             netfilter.close()
 
-    with os_errors("cannot probe for the nftables egress hook"):
-        with ThreadPoolExecutor(1) as thread:
-            return thread.submit(probe).result()
+    with os_errors("cannot probe for the nftables egress hook"), ThreadPoolExecutor(1) as thread:
+        return thread.submit(probe).result()
 
 
 def check_client_addresses(task: Task) -> None:

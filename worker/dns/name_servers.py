@@ -343,9 +343,11 @@ def _logged(consequence: str) -> Iterator[None]:
 
 
 def _open_sockets(container_id: str, namespace: str) -> Sockets:
-    with os_errors(f"cannot start a DNS server for container {container_id[:12]}"):
-        with in_network_namespace_at(namespace):
-            return _bind_and_rewrite(container_id)
+    with (
+        os_errors(f"cannot start a DNS server for container {container_id[:12]}"),
+        in_network_namespace_at(namespace),
+    ):
+        return _bind_and_rewrite(container_id)
 
 
 def _bind_and_rewrite(container_id: str) -> Sockets:

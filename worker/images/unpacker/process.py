@@ -120,9 +120,8 @@ class Unpacker:
             return await self._result(progress)
 
     def _order(self, order: dict[str, Any], path: Path) -> None:
-        with os_errors("cannot send a layer to the unpacker"):
-            with path.open("rb", buffering=0) as file:
-                socket.send_fds(self._orders, [json.dumps(order).encode()], [file.fileno()])
+        with os_errors("cannot send a layer to the unpacker"), path.open("rb", buffering=0) as file:
+            socket.send_fds(self._orders, [json.dumps(order).encode()], [file.fileno()])
 
     async def _feed(self, growth: DownloadProgress, known: int) -> None:
         loop = asyncio.get_running_loop()
