@@ -6,7 +6,6 @@ import os
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
-from types import TracebackType
 from typing import Final, Self
 
 from common.aio.isolated_task import run_isolated
@@ -118,12 +117,7 @@ class ImageBuilder:
         await asyncio.to_thread(self._open)
         return self
 
-    async def __aexit__(
-        self,
-        _kind: type[BaseException] | None,
-        _error: BaseException | None,
-        _trace: TracebackType | None,
-    ) -> None:
+    async def __aexit__(self, *_: object) -> None:
         """Nothing: a build ends with the request that asked for it."""
 
     def _open(self) -> None:

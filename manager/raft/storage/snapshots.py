@@ -8,7 +8,6 @@ and the part of the log that it covers (``Journal.compact``), or all of the log 
 
 import logging
 import re
-from types import TracebackType
 from typing import Final, Self
 
 from common.errors import SystemFailureError, TooLargeError
@@ -161,9 +160,7 @@ class SnapshotWriter:
     def __enter__(self) -> Self:
         return self
 
-    def __exit__(
-        self, _k: type[BaseException] | None, _e: BaseException | None, _t: TracebackType | None
-    ) -> None:
+    def __exit__(self, *_: object) -> None:
         self.abort()
 
     @property
