@@ -23,7 +23,7 @@ from cli.swarmd.registry_options import (
 )
 from common.errors import InvalidInputError
 from common.model.resources import GenericResource
-from common.network.addresses import ip_network
+from common.network.addresses import AddressPool, ip_network
 from common.services.generic_resources import generic_resources
 from common.system.log import LEVELS
 from common.text.numbers import digits, seconds, whole
@@ -60,14 +60,6 @@ _PLURALS = {
     "insecure-registries": "insecure_registry",
 }
 """Keys that are named as in Docker's ``daemon.json``."""
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class AddressPool:
-    """An address pool for local networks: ``base`` is split into subnets of prefix length ``size``."""
-
-    base: str
-    size: int
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -5,6 +5,7 @@ Python's own functions take any text at all behind ``%`` for an IPv6 zone, and g
 
 import ipaddress
 import re
+from dataclasses import dataclass
 from typing import Final
 
 Address = ipaddress.IPv4Address | ipaddress.IPv6Address
@@ -13,6 +14,14 @@ Interface = ipaddress.IPv4Interface | ipaddress.IPv6Interface
 
 _ZONE: Final = re.compile(r"[\w.@+-]{1,15}")
 """The name or number of an interface."""
+
+
+@dataclass(frozen=True, slots=True)
+class AddressPool:
+    """An address pool for local networks: ``base`` is split into subnets of prefix length ``size``."""
+
+    base: str
+    size: int
 
 
 def ip_address(text: str, *, may_have_zone: bool = False) -> Address:

@@ -8,13 +8,14 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 
 from common.errors import ConflictError
+from common.network.addresses import AddressPool
 from common.network.data_path import mac_of
 from common.system.files import replace_durably
 from worker.kernel.net import links, netlink
 from worker.kernel.net.interface_name import check_interface_name
 from worker.kernel.net.links import has_ipv6, ignore_router_advertisements, require_ipv6
 from worker.kernel.net.netlink_socket import NetlinkSocket
-from worker.network.ipam import AddressPool, IpNetwork, Subnet, choose_subnet, overlapped_by
+from worker.network.ipam import IpNetwork, Subnet, choose_subnet, overlapped_by
 
 ALIAS = "swarmd bridge"
 """The kernel alias of the default bridge, and the prefix of the aliases of all other links of swarmd."""

@@ -6,9 +6,9 @@ from collections import deque
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Protocol
 
 from common.errors import ForbiddenError, InvalidInputError, SwarmdError, SystemFailureError
+from common.network.addresses import AddressPool
 
 IpAddress = ipaddress.IPv4Address | ipaddress.IPv6Address
 IpNetwork = ipaddress.IPv4Network | ipaddress.IPv6Network
@@ -263,31 +263,9 @@ LEAST_TELLING_PREFIX = 2
 """Shorter prefixes are default routes (/0, or /1 as VPNs set them), and say nothing about used addresses."""
 
 
-class AddressPool(Protocol):
-    """A range of addresses that subnets are taken from."""
-
-    @property
-    def base(self) -> str:
-        """For instance 172.17.0.0/16."""
-        ...
-
-    @property
-    def size(self) -> int:
-        """Prefix length of each subnet."""
-        ...
-
-
-@dataclass(frozen=True, slots=True)
-class Pool:
-    """An address pool."""
-
-    base: str
-    size: int
-
-
 DEFAULT_POOLS: Sequence[AddressPool] = (
-    *(Pool(f"172.{second}.0.0/16", 16) for second in range(17, 32)),
-    Pool("192.168.0.0/16", 20),
+    *(AddressPool(f"172.{second}.0.0/16", 16) for second in range(17, 32)),
+    AddressPool("192.168.0.0/16", 20),
 )
 """Docker's."""
 

@@ -13,7 +13,7 @@ from common.errors import (
     NotImplementedHereError,
 )
 from common.model.network import MTU_OPTION, IpamConfig, Network, NetworkSpec
-from common.network.addresses import ip_address, ip_interface, ip_network
+from common.network.addresses import AddressPool, ip_address, ip_interface, ip_network
 from common.network.driver_options import (
     BRIDGE_DRIVER,
     ICC_OPTION,
@@ -27,7 +27,7 @@ from common.network.driver_options import (
     is_on,
 )
 from worker.kernel.net.interface_name import check_interface_name
-from worker.network.ipam import AddressPool, IpNetwork, Subnet, choose_subnet, own_subnet6
+from worker.network.ipam import IpNetwork, Subnet, choose_subnet, own_subnet6
 from worker.network.network_table import NetworkTable, bridge_name
 
 MODES = ("bridge", "private", "vepa", "passthru")

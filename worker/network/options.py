@@ -4,7 +4,8 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
-from worker.network.ipam import DEFAULT_POOLS, AddressPool
+from common.network.addresses import AddressPool
+from worker.network.ipam import DEFAULT_POOLS
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

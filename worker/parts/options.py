@@ -5,10 +5,10 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from common.model.resources import GenericResource
+from common.network.addresses import AddressPool
 from worker.build.cache import DEFAULT_SIZE
 from worker.images.gc_policy import GcPolicy
 from worker.images.registry.settings import RegistrySettings
-from worker.network.ipam import AddressPool
 from worker.runtime.cdi_files import DIRECTORIES as CDI_DIRECTORIES
 from worker.runtime.userns_remap import Remap
 

@@ -2,8 +2,9 @@ from pathlib import Path
 
 import pytest
 
-from cli.swarmd.options import AddressPool, Options, parse_arguments
+from cli.swarmd.options import Options, parse_arguments
 from common.errors import InvalidInputError
+from common.network.addresses import AddressPool
 from worker.images.gc_policy import GcPolicy
 from worker.images.registry.settings import RegistrySettings
 

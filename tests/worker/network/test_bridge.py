@@ -1,10 +1,10 @@
 import pytest
 
+from common.network.addresses import AddressPool
 from worker.kernel.net.netlink import Address, HostAddress, Interface, Network, Route
 from worker.network.bridge import DEFAULT_MTU, Host, decide_subnet
-from worker.network.ipam import Pool
 
-POOLS = [Pool("10.1.0.0/16", 16), Pool("10.2.0.0/16", 16)]
+POOLS = [AddressPool("10.1.0.0/16", 16), AddressPool("10.2.0.0/16", 16)]
 FIRST, SECOND = Network("10.1.0.0/16"), Network("10.2.0.0/16")
 IN_THE_WAY = [Network("10.1.2.0/24")]
 

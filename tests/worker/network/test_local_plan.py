@@ -13,7 +13,8 @@ from common.errors import (
 )
 from common.model.container_spec import Driver
 from common.model.network import IpamConfig, IpamOptions, Network, NetworkSpec
-from worker.network.ipam import Pool, own_subnet6
+from common.network.addresses import AddressPool
+from worker.network.ipam import own_subnet6
 from worker.network.local_plan import (
     NETWORKS_MAX,
     UsedOnHost,
@@ -25,7 +26,7 @@ from worker.network.local_plan import (
 from worker.network.network_table import NetworkTable, bridge_name
 
 ID = "c" * 64
-POOLS = [Pool("10.1.0.0/16", 24)]
+POOLS = [AddressPool("10.1.0.0/16", 24)]
 
 
 def network(

@@ -8,8 +8,8 @@ import pytest
 from common.errors import InvalidInputError
 from common.model.container_spec import Driver
 from common.model.network import IpamConfig, Network, NetworkSpec
+from common.network.addresses import AddressPool
 from tests.support.steps import steps
-from worker.network.ipam import Pool
 from worker.network.local_plan import UsedOnHost, plan
 from worker.network.network_table import NetworkTable
 
@@ -60,7 +60,7 @@ def test_knows_nothing_of_one_that_has_gone() -> None:
 def test_one_more_is_planned_without_a_look_at_all_others() -> None:
     def cost_beside(others: int) -> int:
         table = NetworkTable()
-        host = UsedOnHost(others=table, taken=(), pools=[Pool("10.0.0.0/8", 24)])
+        host = UsedOnHost(others=table, taken=(), pools=[AddressPool("10.0.0.0/8", 24)])
         for number in range(others):
             table.put(plan(network(f"n{number}"), host))
         table.drop("n1-id")  # Its subnet is the first that is free.

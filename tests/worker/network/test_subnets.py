@@ -5,7 +5,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from common.errors import SystemFailureError
-from worker.network.ipam import DEFAULT_POOLS, Pool, choose_subnet
+from common.network.addresses import AddressPool
+from worker.network.ipam import DEFAULT_POOLS, choose_subnet
 
 Network = ipaddress.IPv4Network
 
@@ -28,11 +29,11 @@ def test_the_first_subnet_in_nobodys_way(taken: list[str], expected: str) -> Non
 
 def test_no_subnet_is_left() -> None:
     with pytest.raises(SystemFailureError, match="--default-address-pool"):
-        choose_subnet([Pool("10.0.0.0/24", 25)], [Network("10.0.0.0/8")])
+        choose_subnet([AddressPool("10.0.0.0/24", 25)], [Network("10.0.0.0/8")])
 
 
 def test_an_ipv6_pool_is_passed_over() -> None:
-    pools = [Pool("fd00::/64", 96), Pool("10.0.0.0/16", 24)]
+    pools = [AddressPool("fd00::/64", 96), AddressPool("10.0.0.0/16", 24)]
     assert choose_subnet(pools, []) == Network("10.0.0.0/24")
 
 
