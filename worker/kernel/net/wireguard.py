@@ -52,7 +52,7 @@ class WireguardDevice:
     public_key: bytes = b""
     port: int = 0
     peers: Mapping[bytes, frozenset[str]] = field(default_factory=dict)
-    """Public key to the networks allowed."""
+    """Public key to the networks allowed, with prefix lengths."""
 
 
 def create(host: NetlinkSocket, name: str, *, namespace: int) -> None:

@@ -24,10 +24,11 @@ from worker.kernel.namespaces import (
 from worker.kernel.net import vxlan
 from worker.kernel.net.links import LOOPBACK_INDEX, add_addresses
 from worker.kernel.net.netlink_socket import NetlinkSocket
+from worker.kernel.net.wireguard import WireguardDevice
 from worker.network.encryption import keys, peers
 from worker.network.encryption.in_kernel import KernelDevice, kernel_has_wireguard
 from worker.network.encryption.keys import SLOTS, SlotKey
-from worker.network.encryption.peers import Device, Peer, Present
+from worker.network.encryption.peers import Device, Peer
 from worker.network.encryption.userspace import PROGRAM, UserspaceDevice
 from worker.network.overlay.overlays import find_underlay
 
@@ -65,7 +66,7 @@ class Encryption:
         self._configured: list[dict[bytes, Peer]] = [{} for _ in range(SLOTS)]
         self._sources = [""] * SLOTS
         """This node's address when the peers of each device were configured."""
-        self._has: list[Present | None] = [None] * SLOTS
+        self._has: list[WireguardDevice | None] = [None] * SLOTS
         """The state of each device; None if it must be read."""
         self._in_use = -1
         self._is_open = False
@@ -246,7 +247,7 @@ class Encryption:
                 self._configured[slot].pop(peer.key, None)
             await device.configure(change)
         self._configured[slot] = dict(wanted)
-        self._has[slot] = Present(
+        self._has[slot] = WireguardDevice(
             public_key=keys.public_of(private),
             port=port,
             peers={key: frozenset((f"{peer.inside}/32",)) for key, peer in wanted.items()},
@@ -294,7 +295,7 @@ class Encryption:
         remove_network_namespace(self._path)
 
     def _device_faults(
-        self, slot: int, name: str, own: NodeRecord, present: Present
+        self, slot: int, name: str, own: NodeRecord, present: WireguardDevice
     ) -> Iterator[str]:
         wanted = peers.peers_of(self._records or {}, own, slot, WIREGUARD_PORTS[slot])
         change = peers.change_of(wanted, present, wanted)

@@ -7,7 +7,8 @@ import os
 from worker.kernel.namespaces import in_network_namespace
 from worker.kernel.net import links, wireguard
 from worker.kernel.net.netlink_socket import NetlinkSocket
-from worker.network.encryption.peers import KEEPALIVE_SECONDS, Change, Present
+from worker.kernel.net.wireguard import WireguardDevice
+from worker.network.encryption.peers import KEEPALIVE_SECONDS, Change
 
 
 class KernelDevice:
@@ -40,14 +41,13 @@ class KernelDevice:
             with NetlinkSocket() as host:
                 wireguard.create(host, self._name, namespace=namespace)
 
-    async def look(self) -> Present:
+    async def look(self) -> WireguardDevice:
         """Reads the state of the device.
 
         Raises:
             OSError: there is no such device.
         """
-        found = wireguard.look(self._socket(), self._name)
-        return Present(public_key=found.public_key, port=found.port, peers=found.peers)
+        return wireguard.look(self._socket(), self._name)
 
     async def configure(self, change: Change) -> None:
         """Sets it.

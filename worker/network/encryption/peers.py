@@ -2,11 +2,12 @@
 
 import ipaddress
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from typing import Final, Protocol
 
 from common.network.data_path import mesh_address
 from common.protocol.network_records import NetworkRecord, NodeRecord, Record
+from worker.kernel.net.wireguard import WireguardDevice
 from worker.network.encryption.keys import slot_of
 
 KEEPALIVE_SECONDS: Final = 600
@@ -25,16 +26,6 @@ class Peer:
     port: int
     inside: ipaddress.IPv4Address
     """The only allowed IP address."""
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Present:
-    """The state of a device."""
-
-    public_key: bytes = b""
-    port: int = 0
-    peers: Mapping[bytes, frozenset[str]] = field(default_factory=dict)
-    """Public key to the addresses allowed, with prefix lengths."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -79,7 +70,7 @@ def peers_of(
 
 
 def change_of(
-    wanted: Mapping[bytes, Peer], present: Present, configured: Mapping[bytes, Peer]
+    wanted: Mapping[bytes, Peer], present: WireguardDevice, configured: Mapping[bytes, Peer]
 ) -> Change:
     """The peers to add or update, and those to remove.
 
@@ -127,7 +118,7 @@ class Device(Protocol):
         """
         ...
 
-    async def look(self) -> Present:
+    async def look(self) -> WireguardDevice:
         """What it has.
 
         Raises:

@@ -17,8 +17,9 @@ from common.system.clock import Clock
 from common.system.pidfd import pidfd_open, pidfd_send_signal
 from worker.kernel.net import links
 from worker.kernel.net.netlink_socket import Message, NetlinkSocket, u32
+from worker.kernel.net.wireguard import WireguardDevice
 from worker.network.encryption.keys import public_of
-from worker.network.encryption.peers import KEEPALIVE_SECONDS, Change, Present
+from worker.network.encryption.peers import KEEPALIVE_SECONDS, Change
 
 PROGRAM: Final = "wireguard-go"
 SOCKETS: Final = Path("/var/run/wireguard")
@@ -73,7 +74,7 @@ class UserspaceDevice:
                 body = links.IFINFO.pack(0, 0, index, 0, 0) + u32(links.IFLA_NET_NS_FD, namespace)
                 host.run([Message(links.RTM_NEWLINK, body)])
 
-    async def look(self) -> Present:
+    async def look(self) -> WireguardDevice:
         """Reads the state of the device.
 
         Raises:
@@ -188,7 +189,7 @@ class UserspaceDevice:
                 return False
             return True
 
-    async def _ask(self, question: bytes) -> Present:
+    async def _ask(self, question: bytes) -> WireguardDevice:
         try:
             async with asyncio.timeout(ANSWER_SECONDS_MAX):
                 reader, writer = await asyncio.open_unix_connection(str(self._socket))
@@ -262,7 +263,7 @@ def encode_uapi(change: Change) -> bytes:
     return "\n".join(lines).encode() + UAPI_END
 
 
-def decode_uapi(answer: bytes) -> Present:
+def decode_uapi(answer: bytes) -> WireguardDevice:
     """Decodes the reply to a ``get`` request (www.wireguard.com/xplatform).
 
     Raises:
@@ -288,7 +289,7 @@ def decode_uapi(answer: bytes) -> Present:
             case _:
                 pass
     frozen = {key: frozenset(allowed) for key, allowed in peers.items()}
-    return Present(public_key=public_key, port=port, peers=frozen)
+    return WireguardDevice(public_key=public_key, port=port, peers=frozen)
 
 
 def _meaning(code: int) -> str:

@@ -11,10 +11,11 @@ from common.model.container_spec import Driver
 from common.model.network import Network, NetworkSpec
 from common.protocol.network_records import NetworkRecord, NodeRecord, Record, record_key
 from tests.support.fake_clock import FakeClock
+from worker.kernel.net.wireguard import WireguardDevice
 from worker.network.encryption import keys
 from worker.network.encryption.encryption import LACKING, Encryption
 from worker.network.encryption.keys import PERIOD_SECONDS
-from worker.network.encryption.peers import Change, Peer, Present
+from worker.network.encryption.peers import Change, Peer
 
 DAY = PERIOD_SECONDS
 NETWORK = NetworkRecord(
@@ -33,8 +34,8 @@ class SilentDevice:
     async def open(self, namespace: int) -> None:
         raise AssertionError(namespace)
 
-    async def look(self) -> Present:
-        return Present()
+    async def look(self) -> WireguardDevice:
+        return WireguardDevice()
 
     async def configure(self, change: Change) -> None:
         raise AssertionError(change)
@@ -57,9 +58,9 @@ class FailingDevice(SilentDevice):
         self.fails = False
 
     @override
-    async def look(self) -> Present:
+    async def look(self) -> WireguardDevice:
         allowed = {key: frozenset((f"{peer.inside}/32",)) for key, peer in self.peers.items()}
-        return Present(peers=allowed)
+        return WireguardDevice(peers=allowed)
 
     @override
     async def configure(self, change: Change) -> None:

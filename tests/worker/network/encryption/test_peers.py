@@ -8,8 +8,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from common.protocol.network_records import NodeRecord, Record, record_key
+from worker.kernel.net.wireguard import WireguardDevice
 from worker.network.encryption.keys import new_private, public_of
-from worker.network.encryption.peers import Change, Peer, Present, change_of, peers_of
+from worker.network.encryption.peers import Change, Peer, change_of, peers_of
 from worker.network.encryption.userspace import decode_uapi, encode_uapi
 
 KEYS = [bytes([number]) * 64 for number in range(10)]
@@ -49,7 +50,7 @@ def test_a_device_knows(nodes: list[NodeRecord], expected: list[Peer]) -> None:
 
 def test_an_address_that_the_device_has_learnt_itself_stays() -> None:
     wanted = {peer(2).key: peer(2)}
-    present = Present(peers={peer(2).key: frozenset({"169.254.0.2/32"})})
+    present = WireguardDevice(peers={peer(2).key: frozenset({"169.254.0.2/32"})})
     assert not change_of(wanted, present, wanted)
     assert change_of(wanted, present, {}) == Change(upserts=(peer(2),))
     moved = {peer(2).key: peer(2, "192.0.2.7")}
@@ -60,12 +61,12 @@ def test_an_address_that_the_device_has_learnt_itself_stays() -> None:
 def test_after_a_change_there_is_nothing_to_say(wanted: set[int], present: set[int]) -> None:
     target = {peer(number).key: peer(number) for number in wanted}
     has = {peer(number).key: frozenset({f"{peer(number).inside}/32"}) for number in present}
-    change = change_of(target, Present(peers=has), {})
+    change = change_of(target, WireguardDevice(peers=has), {})
     for configured in change.upserts:
         has[configured.key] = frozenset({f"{configured.inside}/32"})
     for key in change.removals:
         del has[key]
-    assert not change_of(target, Present(peers=has), target)
+    assert not change_of(target, WireguardDevice(peers=has), target)
 
 
 def test_a_program_is_told_in_its_words() -> None:
@@ -95,7 +96,7 @@ def test_what_a_program_says_is_understood() -> None:
         f"endpoint=192.0.2.2:7\nrx_bytes=0\nallowed_ip=169.254.0.2/32\npublic_key={'03' * 32}\n"
         "errno=0\n\n"
     )
-    assert decode_uapi(answer.encode()) == Present(
+    assert decode_uapi(answer.encode()) == WireguardDevice(
         public_key=public_of(private),
         port=7,
         peers={b"\2" * 32: frozenset({"169.254.0.2/32"}), b"\3" * 32: frozenset()},
