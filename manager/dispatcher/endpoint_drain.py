@@ -3,28 +3,16 @@
 import asyncio
 import logging
 from collections.abc import Callable, Iterable, Mapping
-from typing import Never, Protocol
+from typing import Never
 
 from common.model.node import NodeState
 from common.model.task import Task, TaskState
 from common.system.clock import Clock
 from manager.dispatcher.drain_rounds import DrainRounds
+from manager.dispatcher.session import Session
 from manager.store.state import State
 
 _log = logging.getLogger(__name__)
-
-
-class DrainSession(Protocol):
-    """The part of a session that draining needs."""
-
-    @property
-    def node_id(self) -> str:
-        """The id of the session's node."""
-        ...
-
-    def has_sent_stop(self, task_id: str) -> bool:
-        """Whether the agent was told to stop this task."""
-        ...
 
 
 class EndpointDrain:
@@ -32,8 +20,8 @@ class EndpointDrain:
 
     def __init__(
         self,
-        sessions: Mapping[str, DrainSession],
-        followers: Callable[[Iterable[str]], Iterable[DrainSession]],
+        sessions: Mapping[str, Session],
+        followers: Callable[[Iterable[str]], Iterable[Session]],
         clock: Clock,
         free: Callable[[str], None],
     ) -> None:
