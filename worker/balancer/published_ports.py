@@ -9,7 +9,6 @@ from collections.abc import (
     Awaitable,
     Callable,
     Collection,
-    Coroutine,
     Iterable,
     Iterator,
     Sequence,
@@ -21,6 +20,7 @@ from functools import partial
 from types import TracebackType
 from typing import Self, TypeVar
 
+from common.aio.background import BackgroundTasks
 from common.aio.backoff import backoff_seconds, doubling
 from common.errors import SwarmdError, os_errors
 from common.model.endpoint import Protocol
@@ -106,17 +106,16 @@ class PublishedPorts:
         self._in_kernel: Table | None = None
         """None: unknown, so that all rules are written again."""
         self._lock = asyncio.Lock()
-        self._group = asyncio.TaskGroup()
-        self._tasks: set[asyncio.Task[None]] = set()
+        self._background = BackgroundTasks()
         self._thread = ThreadPoolExecutor(max_workers=1, thread_name_prefix="balancer")
         self._conntrack_thread = ThreadPoolExecutor(max_workers=1, thread_name_prefix="connections")
         """Walks through tracked connections, so that rules never wait for that."""
 
     async def __aenter__(self) -> Self:
-        await self._group.__aenter__()
-        self._start(self._watch_rule_losses())
-        self._start(self._restart_proxy())
-        self._start(self._clean_up_connections())
+        await self._background.open()
+        self._background.spawn(self._watch_rule_losses())
+        self._background.spawn(self._restart_proxy())
+        self._background.spawn(self._clean_up_connections())
         return self
 
     async def __aexit__(
@@ -125,15 +124,9 @@ class PublishedPorts:
         error: BaseException | None,
         trace: TracebackType | None,
     ) -> None:
-        for task in self._tasks:
-            task.cancel()
         try:
-            if (
-                kind is asyncio.CancelledError
-            ):  # It may be the group's own, when one of its tasks failed.
-                await self._group.__aexit__(kind, error, trace)
-            else:
-                await self._group.__aexit__(None, None, None)
+            # The cancellation may be the group's own, when one of its tasks failed.
+            await self._background.close(error if kind is asyncio.CancelledError else None)
         finally:
             self._thread.shutdown()
             self._conntrack_thread.shutdown()
@@ -314,12 +307,6 @@ class PublishedPorts:
         self._stale_connections.add(_forwardings(former), _lost(wanted))
         self._cleanup_due.set()
         return [_fault(key, error) for key, error in refused.items()]
-
-    def _start(self, work: Coroutine[None, None, None]) -> asyncio.Task[None]:
-        task = self._group.create_task(work)
-        self._tasks.add(task)
-        task.add_done_callback(self._tasks.discard)
-        return task
 
     async def _write(self, table: Table) -> None:
         present = self._in_kernel
