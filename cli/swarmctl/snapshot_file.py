@@ -1,8 +1,6 @@
 """Writes a swarm snapshot to a file atomically, readable by its owner only, and checks such files."""
 
-import os
 import sys
-import tempfile
 from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import IO
@@ -13,7 +11,7 @@ from cli.swarmctl.output import formatting
 from cli.swarmctl.output.live import LiveLines
 from common.encoding.saved_cluster import SavedCluster, SavedHead
 from common.errors import SwarmdError
-from common.system.files import sync_directory
+from common.system.files import replacing
 
 NEW_SUFFIX = ".new"
 """Suffix of a file that is not complete yet."""
@@ -27,21 +25,10 @@ def save(path: Path, pieces: Iterable[bytes]) -> tuple[SavedHead, int]:
         click.ClickException: the data is damaged or incomplete; an existing file is unchanged.
         OSError: the disk refused.
     """
-    descriptor, name = tempfile.mkstemp(NEW_SUFFIX, f".{path.name}.", path.parent)  # mode 0600
-    fresh = Path(name)
-    try:
-        with open(descriptor, "w+b") as file:  # noqa: PTH123 - of a descriptor, for its mode
-            file.writelines(_shown(pieces))
-            file.flush()
-            os.fsync(descriptor)
-            file.seek(0)
-            head, size = check(file)
-        fresh.replace(path)
-    except BaseException:
-        fresh.unlink()
-        raise
-    sync_directory(path.parent)
-    return head, size
+    with replacing(path) as file:
+        file.writelines(_shown(pieces))
+        file.seek(0)
+        return check(file)
 
 
 def check(file: IO[bytes]) -> tuple[SavedHead, int]:

@@ -39,7 +39,7 @@ def replacing(path: Path) -> Iterator[IO[bytes]]:
     descriptor, name = tempfile.mkstemp(NEW_SUFFIX, f".{path.name}.", path.parent)  # mode 0600
     fresh = Path(name)
     try:
-        with open(descriptor, "wb") as file:  # noqa: PTH123 - of a descriptor, for its mode
+        with open(descriptor, "w+b") as file:  # noqa: PTH123 - of a descriptor, for its mode
             yield file
             file.flush()
             os.fsync(descriptor)
