@@ -11,7 +11,7 @@ from common.model.cluster import DEFAULT_DATA_PATH_PORT, Cluster
 from common.model.node import OVERLAY_PEERS_MAX, Node, NodeState, Role, node_name
 from common.network.addresses import ip_address
 from manager.health.nodes import Managers
-from manager.health.problem import ObjectType, Problem, listed, natural
+from manager.health.problem import ObjectType, Problem, listed, natural, node_problem
 
 SET_ADDRESS: Final = "swarmctl swarm set-address"
 WITNESSES_MIN: Final = 2
@@ -47,7 +47,7 @@ class AddressCheck:
                 "the managers' addresses have changed: if the node is running, "
                 f"run `{SET_ADDRESS} --manager {address}` on it"
             )
-            yield _problem(node, "address", "manager moved", reason)
+            yield node_problem(node, "address", "manager moved", reason)
 
     def swarm_problems(self) -> Iterator[Problem]:
         """Broken paths between nodes that reach others."""
@@ -70,7 +70,7 @@ class AddressCheck:
                 f"its address is now {manager.addr}. If all managers have new addresses, run "
                 f"`{SET_ADDRESS} --manager ADDRESS` on each, with one --manager for every other manager"
             )
-            yield _problem(node, "address", "address changed", reason)
+            yield node_problem(node, "address", "address changed", reason)
 
     def _lost_address(self, node: Node) -> Iterator[Problem]:
         addresses = node.description.addresses
@@ -82,7 +82,7 @@ class AddressCheck:
                 f"the host no longer has the address {lost}: restore it, "
                 f"or run `{SET_ADDRESS} --{flag}-addr ADDRESS` on that node"
             )
-            yield _problem(node, "address", "address lost", reason)
+            yield node_problem(node, "address", "address lost", reason)
 
     def _overlay(self, node: Node) -> Iterator[Problem]:
         peers = self._cut_off_peers(node)
@@ -92,7 +92,7 @@ class AddressCheck:
                 f"{listed(names, len(names))} cannot reach it at {_data_path(node)}",
                 self._advice("that node", _suggestion(node)),
             )
-            yield _problem(node, "overlay-unreachable", "overlay unreachable", *reasons)
+            yield node_problem(node, "overlay-unreachable", "overlay unreachable", *reasons)
             return
         self._paths += [
             " and ".join(sorted((_with_address(node), _with_address(peer)), key=natural))
@@ -146,14 +146,3 @@ def _suggestion(node: Node) -> str:
     """The address from which the node connects, if it advertises another."""
     source = _valid(node.status.addr)
     return source if source not in {"", node.description.addresses.advertised} else "ADDRESS"
-
-
-def _problem(node: Node, kind: str, state: str, *reasons: str) -> Problem:
-    return Problem(
-        type=ObjectType.NODE,
-        id=node.id,
-        name=node_name(node),
-        kind=kind,
-        state=state,
-        reasons=reasons,
-    )

@@ -6,7 +6,7 @@ from common.model.cluster import Cluster
 from common.model.node import Availability, ManagerStatus, Node, NodeState, Reachability, node_name
 from common.model.task import Task, TaskState
 from manager.features import outdated_nodes
-from manager.health.problem import ObjectType, Problem, listed, natural
+from manager.health.problem import ObjectType, Problem, listed, natural, node_problem
 
 Managers = Mapping[str, ManagerStatus]
 
@@ -18,17 +18,19 @@ def node_problems(node: Node, tasks: Iterable[Task], managers: Managers) -> Iter
     """
     state, message = node.status.state, node.status.message
     if state in (NodeState.DOWN, NodeState.DISCONNECTED):
-        yield _problem(node, "down", state.value, message)
+        yield node_problem(node, "down", state.value, message)
     elif state is NodeState.READY and (fault := node.description.disk_fault or message):
-        yield _problem(node, "fault", state.value, fault)
+        yield node_problem(node, "fault", state.value, fault)
     manager = managers.get(node.id)
     if manager is not None and manager.reachability is not Reachability.REACHABLE:
-        yield _problem(node, "unreachable", "manager unreachable", "")
+        yield node_problem(node, "unreachable", "manager unreachable", "")
     if manager is not None and state is NodeState.READY and node.description.snapshot_fault:
-        yield _problem(node, "snapshot-failed", "snapshot failed", node.description.snapshot_fault)
+        yield node_problem(
+            node, "snapshot-failed", "snapshot failed", node.description.snapshot_fault
+        )
     if manager is not None and state is NodeState.READY and node.description.audit_fault:
         reason = f"{node.description.audit_fault}: credentials cannot make changes on this manager"
-        yield _problem(node, "audit-failed", "audit log not writable", reason)
+        yield node_problem(node, "audit-failed", "audit log not writable", reason)
     if node.spec.availability is Availability.DRAIN and state is not NodeState.DOWN:
         names = sorted(
             f"{task.service_name}.{task.slot or node_name(node)}"
@@ -36,7 +38,9 @@ def node_problems(node: Node, tasks: Iterable[Task], managers: Managers) -> Iter
             if task.service_id and task.status.state is TaskState.RUNNING
         )
         if names:
-            yield _problem(node, "draining", "draining", f"still runs {listed(names, len(names))}")
+            yield node_problem(
+                node, "draining", "draining", f"still runs {listed(names, len(names))}"
+            )
 
 
 def newest_version(nodes: Iterable[Node]) -> str:
@@ -58,7 +62,7 @@ def upgrade_problems(
     elif outdated is not None:
         reasons.append(f"upgrade this node, which lacks {_features(outdated.missing)}")
     if reasons:
-        yield _problem(node, "outdated", f"version {version}", "; ".join(reasons))
+        yield node_problem(node, "outdated", f"version {version}", "; ".join(reasons))
 
 
 def quorum_problems(
@@ -80,17 +84,6 @@ def quorum_problems(
         kind=kind,
         state=f"{reachable}/{len(managers)} managers",
         reasons=(reason,),
-    )
-
-
-def _problem(node: Node, kind: str, state: str, reason: str) -> Problem:
-    return Problem(
-        type=ObjectType.NODE,
-        id=node.id,
-        name=node_name(node),
-        kind=kind,
-        state=state,
-        reasons=(reason,) if reason else (),
     )
 
 

@@ -6,6 +6,7 @@ from dataclasses import dataclass
 from enum import StrEnum
 from typing import Final
 
+from common.model.node import Node, node_name
 from common.text.wording import abridged
 
 NAMED_MAX: Final = 3
@@ -44,3 +45,15 @@ def listed(first: Sequence[str], count: int) -> str:
 def natural(text: str) -> list[tuple[int, str]]:
     """A key that sorts w2 before w10, and 1.9 before 1.10."""
     return [(len(part) if part.isdecimal() else 0, part) for part in re.split(r"(\d+)", text)]
+
+
+def node_problem(node: Node, kind: str, state: str, *reasons: str) -> Problem:
+    """A problem of a node; empty reasons are left out."""
+    return Problem(
+        type=ObjectType.NODE,
+        id=node.id,
+        name=node_name(node),
+        kind=kind,
+        state=state,
+        reasons=tuple(filter(None, reasons)),
+    )
