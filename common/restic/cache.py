@@ -11,6 +11,8 @@ from contextlib import asynccontextmanager, contextmanager, suppress
 from pathlib import Path
 from typing import Final
 
+from common.system.descriptors import closing_fd
+
 CACHE_DIRECTORY: Final = "restic-cache"
 """In the data root."""
 CACHE_BYTES_MAX: Final = 1024**3
@@ -66,12 +68,9 @@ def trim_cache(directory: Path, bytes_max: int = CACHE_BYTES_MAX) -> None:
 
 @contextmanager
 def _try_lock(directory: Path, kind: int) -> Iterator[bool]:
-    descriptor = os.open(directory, os.O_RDONLY | os.O_DIRECTORY)
-    try:
+    with closing_fd(os.open(directory, os.O_RDONLY | os.O_DIRECTORY)) as descriptor:
         is_locked = False
         with suppress(BlockingIOError):
             fcntl.flock(descriptor, kind | fcntl.LOCK_NB)
             is_locked = True
         yield is_locked
-    finally:
-        os.close(descriptor)

@@ -6,6 +6,8 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import IO
 
+from common.system.descriptors import closing_fd
+
 NEW_SUFFIX = ".new"
 """Suffix of a replacement until it is complete; leftover ones can be ignored."""
 
@@ -54,8 +56,5 @@ def sync_directory(directory: Path) -> None:
     """Calls fsync on a directory, which makes created, renamed and removed entries durable."""
     if not hasattr(os, "O_DIRECTORY"):  # swarmctl on Windows
         return
-    descriptor = os.open(directory, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
-    try:
+    with closing_fd(os.open(directory, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)) as descriptor:
         os.fsync(descriptor)
-    finally:
-        os.close(descriptor)

@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import Final
 
 from common.errors import InvalidInputError
+from common.system.descriptors import closing_fd
 from worker.build.selection import (
     Excluded,
     Item,
@@ -135,11 +136,8 @@ def resolve(root: int, path: bytes) -> bytes:
 
 def _link_target(root: int, above: bytes, name: bytes) -> bytes | None:
     try:
-        parent = open_in_root(root, above, _DIRECTORY, refuse=NO_LINKS)
-        try:
+        with closing_fd(open_in_root(root, above, _DIRECTORY, refuse=NO_LINKS)) as parent:
             return os.readlink(name, dir_fd=parent)
-        finally:
-            os.close(parent)
     except OSError as error:
         if error.errno not in (errno.ENOENT, errno.ENOTDIR, errno.EINVAL):
             raise
@@ -230,12 +228,9 @@ class Copier:
         parts, names = source.path.split(b"/"), source.name.split(b"/")
         for count in range(1, len(names)):
             path = b"/".join(parts[: len(parts) - len(names) + count])
-            held = open_in_root(source_root, path, _DIRECTORY)
-            try:
+            with closing_fd(open_in_root(source_root, path, _DIRECTORY)) as held:
                 item = Item(path=b"", directory=held, name=b"", status=os.fstat(held))
                 self._make_directory(_join(self._target, b"/".join(names[:count])), item)
-            finally:
-                os.close(held)
 
     def _is_directory(self, path: bytes) -> bool:
         try:
@@ -279,14 +274,11 @@ class Copier:
                     os.unlink(name, dir_fd=parent)
             finally:
                 os.close(parent)
-        made = self.directory(path)
-        try:
+        with closing_fd(self.directory(path)) as made:
             held, found = Path(f"/proc/self/fd/{made}"), item.status
             os.chown(held, *(self._rules.owner or (found.st_uid, found.st_gid)))
             held.chmod(self._mode(found.st_mode, is_directory=True))
             _copy_attributes(f"/proc/self/fd/{item.directory}", str(held))
-        finally:
-            os.close(made)
         self._directories[path] = item.status.st_mtime_ns
 
     def _mode(self, mode: int, *, is_directory: bool) -> int:
@@ -336,22 +328,17 @@ class Copier:
                 self._links[key] = path
             return False
         above, _, first_name = first.rpartition(b"/")
-        parent = open_in_root(self._root, above, _DIRECTORY)
-        try:
+        with closing_fd(open_in_root(self._root, above, _DIRECTORY)) as parent:
             os.link(
                 first_name, name, src_dir_fd=parent, dst_dir_fd=directory, follow_symlinks=False
             )
-        finally:
-            os.close(parent)
         return True
 
     def _copy_file(self, directory: int, name: bytes, item: Item) -> None:
         found = item.status
         mode = self._mode(found.st_mode, is_directory=False)
-        source = open_item(item)
-        try:
-            new = os.open(name, _NEW, mode & _PERMISSIONS, dir_fd=directory)
-            try:
+        with closing_fd(open_item(item)) as source:
+            with closing_fd(os.open(name, _NEW, mode & _PERMISSIONS, dir_fd=directory)) as new:
                 _copy_content(source, new, found.st_size)
                 uid, gid = self._rules.owner or (found.st_uid, found.st_gid)
                 if uid or gid:
@@ -360,10 +347,6 @@ class Copier:
                     os.fchmod(new, mode)
                 _copy_attributes(source, new)
                 os.utime(new, ns=(found.st_mtime_ns, found.st_mtime_ns))
-            finally:
-                os.close(new)
-        finally:
-            os.close(source)
 
     def write(self, name: str, data: bytes) -> None:
         """A file whose text stands in the Dockerfile."""
@@ -371,22 +354,16 @@ class Copier:
         if self._is_into():
             target = _join(target, os.fsencode(name))
         above, _, last = target.rpartition(b"/")
-        directory = self.directory(above)
-        try:
+        with closing_fd(self.directory(above)) as directory:
             with suppress(FileNotFoundError):
                 os.unlink(last, dir_fd=directory)
             mode = self._mode(0o644, is_directory=False)
-            new = os.open(last, _NEW, mode & _PERMISSIONS, dir_fd=directory)
-            try:
+            with closing_fd(os.open(last, _NEW, mode & _PERMISSIONS, dir_fd=directory)) as new:
                 left = memoryview(data)
                 while left:
                     left = left[os.write(new, left) :]
                 os.fchown(new, *(self._rules.owner or (0, 0)))
                 os.fchmod(new, mode)
-            finally:
-                os.close(new)
-        finally:
-            os.close(directory)
 
 
 def _copy_content(source: int, new: int, size: int) -> None:

@@ -10,6 +10,7 @@ from common.aio.key_locks import KeyLocks
 from common.errors import InvalidInputError
 from common.ids import IdSource
 from common.system.clock import Clock
+from common.system.descriptors import closing_fd
 from worker.build.cache import BuildCache, Record, key_of
 from worker.build.layer_archive import LayerArchive, make_archive
 from worker.build.mount_points import LowerLayers, remove_mount_points
@@ -127,13 +128,10 @@ class Layers:
         lower, upper, blob = LowerLayers(self.paths(tree)), place / "upper", place / "blob"
 
         def pack(check: Check) -> LayerArchive | None:
-            root = os.open(upper, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
-            try:
+            with closing_fd(os.open(upper, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)) as root:
                 remove_mount_points(root, lower, map(os.fsencode, targets))
                 if not _has_entries(root):
                     return None
-            finally:
-                os.close(root)
             return make_archive(upper, blob, lower, epoch=work.epoch, check=check)
 
         archive = await in_build_thread(pack)

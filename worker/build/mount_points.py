@@ -8,6 +8,7 @@ import os
 import stat
 from collections.abc import Iterable, Sequence
 
+from common.system.descriptors import closing_fd
 from worker.kernel.fs.directory_trees import GONE, open_beneath
 
 _HELD = os.O_PATH | os.O_NOFOLLOW | os.O_CLOEXEC
@@ -24,11 +25,8 @@ class LowerLayers:
     def find(self, path: bytes) -> os.stat_result | None:
         """What they have at a path; None where they have nothing, or a link on the way."""
         for layer in self._layers:
-            root = os.open(layer, os.O_PATH | os.O_DIRECTORY | os.O_CLOEXEC)
-            try:
+            with closing_fd(os.open(layer, os.O_PATH | os.O_DIRECTORY | os.O_CLOEXEC)) as root:
                 found, is_last = _look(root, path)
-            finally:
-                os.close(root)
             if found is not None or is_last:
                 return found
         return None

@@ -17,6 +17,7 @@ from typing import Final
 
 from common.cache import BoundedCache
 from common.errors import InvalidInputError, NotFoundError
+from common.system.descriptors import closing_fd
 from worker.build.dockerfile.wildcards import STAR, Wildcards
 from worker.kernel.fs.directory_trees import GONE, walk
 from worker.kernel.fs.paths import open_in_root
@@ -223,8 +224,7 @@ def items_of(root: int, source: Source, excluded: Excluded) -> Iterator[Item]:
         return excluded(os.fsdecode(whole)) or (whole != path and excluded(os.fsdecode(path)))
 
     has_rules = excluded is not exclude_nothing
-    top = open_in_root(root, source.path, _PATH | os.O_DIRECTORY)
-    try:
+    with closing_fd(open_in_root(root, source.path, _PATH | os.O_DIRECTORY)) as top:
         for path, directory, names in walk(top):
             if path and is_excluded(path):
                 names.clear()
@@ -236,8 +236,6 @@ def items_of(root: int, source: Source, excluded: Excluded) -> Iterator[Item]:
                 if stat.S_ISDIR(status.st_mode) or (has_rules and is_excluded(_join(path, name))):
                     continue
                 yield Item(path=_join(at, name), directory=directory, name=name, status=status)
-    finally:
-        os.close(top)
 
 
 def open_item(item: Item) -> int:
@@ -286,8 +284,7 @@ class FileDigests:
 
 
 def _digest(item: Item) -> bytes:
-    file = open_item(item)
-    try:
+    with closing_fd(open_item(item)) as file:
         data = os.read(file, _READ_BYTES)
         result = hashlib.sha256(data)
         while len(data) == _READ_BYTES:
@@ -295,8 +292,6 @@ def _digest(item: Item) -> bytes:
             result.update(data)
         attributes = attributes_of(file)
         return result.digest() + (repr(attributes).encode() if attributes else b"")
-    finally:
-        os.close(file)
 
 
 def digest_of_sources(

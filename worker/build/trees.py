@@ -7,6 +7,7 @@ from pathlib import Path
 from typing import TypeVar
 
 from common.images.oci import Descriptor
+from common.system.descriptors import closing_fd
 from worker.build.cache import key_of
 from worker.kernel.fs.overlay import mount_overlay
 from worker.kernel.fs.private_mounts import in_private_mounts
@@ -70,8 +71,5 @@ def _mounted(
 
 
 def _opened(path: str, work: Callable[[int], T]) -> T:
-    root = os.open(path, os.O_PATH | os.O_DIRECTORY | os.O_CLOEXEC)
-    try:
+    with closing_fd(os.open(path, os.O_PATH | os.O_DIRECTORY | os.O_CLOEXEC)) as root:
         return work(root)
-    finally:
-        os.close(root)

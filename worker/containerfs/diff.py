@@ -14,6 +14,7 @@ from dataclasses import dataclass
 from enum import IntEnum
 
 from common.errors import SystemFailureError
+from common.system.descriptors import closing_fd
 from worker.containerfs.layer import OLD_LAYER_HINT, LayerRules, pack_layer
 from worker.containerfs.pack import Write
 from worker.kernel.fs.directory_trees import open_beneath, walk
@@ -80,15 +81,12 @@ def _change(
     if before is None and _is_ours(directory, name, path, found):
         return None
     if stat.S_ISDIR(found.st_mode):
-        held = open_beneath(directory, name, _DIRECTORY)
-        try:
+        with closing_fd(open_beneath(directory, name, _DIRECTORY)) as held:
             if _has(held, _REDIRECTED):
                 raise SystemFailureError(
                     f"{os.fsdecode(path)!r} was renamed with an overlayfs redirect, which is not supported",
                     hint=OLD_LAYER_HINT,
                 )
-        finally:
-            os.close(held)
     kind = Kind.ADDED if before is None else Kind.MODIFIED
     return Change(kind=kind, path=path)
 

@@ -15,6 +15,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 
 from common.errors import ForbiddenError, InvalidInputError, NotImplementedHereError
+from common.system.descriptors import closing_fd
 from worker.containerfs.idmap import EVERY_ID, IdRun, to_outside
 from worker.images.archive import Meter, content_of
 from worker.images.limits import DEFAULT_LIMITS
@@ -74,8 +75,7 @@ class Extractor:
             return
         _check_kind(entry)
         above, name = posixpath.split(path)
-        parent = self._parent(above)
-        try:
+        with closing_fd(self._parent(above)) as parent:
             is_there = self._make_room(entry, parent, name)
             if entry.isdir():
                 self._make_directory(entry, parent, name, is_there=is_there)
@@ -84,8 +84,6 @@ class Extractor:
                 self._make_file(entry, parent, name, data)
             else:
                 self._make_other(entry, parent, name)
-        finally:
-            os.close(parent)
 
     def _parent(self, path: bytes) -> int:
         """Opens the parent directory of an entry; creates it if it is missing."""
@@ -127,22 +125,16 @@ class Extractor:
     ) -> None:
         if not is_there:
             os.mkdir(name, 0o700, dir_fd=parent)
-        made = os.open(name, _OWN_DIRECTORY, dir_fd=parent)
-        try:
+        with closing_fd(os.open(name, _OWN_DIRECTORY, dir_fd=parent)) as made:
             self._finish(entry, made)
-        finally:
-            os.close(made)
 
     def _make_file(self, entry: tarfile.TarInfo, parent: int, name: bytes, data: Meter) -> None:
         content = content_of(entry, sparse_bytes_max=DEFAULT_LIMITS.sparse_file_bytes)
-        file = os.open(name, _NEW_FILE, 0o600, dir_fd=parent)
-        try:
+        with closing_fd(os.open(name, _NEW_FILE, 0o600, dir_fd=parent)) as file:
             data.copy_to(file, content)
             self._finish(entry, file)
             modified = _modified_ns(entry)
             os.utime(file, ns=(modified, modified))
-        finally:
-            os.close(file)
 
     def _make_other(self, entry: tarfile.TarInfo, parent: int, name: bytes) -> None:
         if entry.islnk():

@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from common.errors import InvalidInputError, NotFoundError
+from common.system.descriptors import closing_fd
 from worker.containerfs.path import PathStat, TreePath
 from worker.kernel.fs.filesystems import is_kernels_own
 from worker.kernel.fs.paths import open_in_root
@@ -41,11 +42,8 @@ def find(root: int, path: TreePath, container: str) -> Found:
         InvalidInputError: it leads in circles, or over something that is no directory.
     """
     try:
-        directory = open_in_root(root, os.fsencode(path.directory), _DIRECTORY)
-        try:
+        with closing_fd(open_in_root(root, os.fsencode(path.directory), _DIRECTORY)) as directory:
             descriptor = os.open(path.name, _HELD, dir_fd=directory)
-        finally:
-            os.close(directory)
     except OSError as error:
         raise _said(error, path, container) from error
     if is_kernels_own(descriptor):

@@ -11,6 +11,7 @@ from contextlib import ExitStack
 from typing import Final
 
 from common.errors import ConflictError, TooLargeError
+from common.system.descriptors import closing_fd
 from common.text.wording import abridged
 from worker.containerfs import pax
 from worker.kernel.fs.directory_trees import DEPTH_MAX
@@ -99,8 +100,7 @@ class VolumeExport:
             link = os.readlink(b"", dir_fd=held) if stat.S_ISLNK(status.st_mode) else b""
             yield pax.header(path, _TYPES[stat.S_IFMT(status.st_mode)], metadata, link=link)
             return
-        file = inodes.reopen(held)
-        try:
+        with closing_fd(inodes.reopen(held)) as file:
             extents = pax.bounded_extents(data_extents(file, status.st_size))
             stored = sum(end - start for start, end in extents)
             sparse = extents if stored < status.st_size else None
@@ -108,8 +108,6 @@ class VolumeExport:
             for start, end in extents:
                 yield from _read(file, start, end, path)
             yield bytes(-stored % pax.BLOCK)
-        finally:
-            os.close(file)
 
 
 def _read(file: int, start: int, end: int, path: bytes) -> Iterator[bytes]:

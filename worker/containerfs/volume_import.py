@@ -13,6 +13,7 @@ from typing import IO, Final
 
 from common.encoding.codec import decode, encode
 from common.errors import InvalidInputError, SystemFailureError
+from common.system.descriptors import closing_fd
 from worker.containerfs.extract import entry_path
 from worker.containerfs.pax import metadata_of
 from worker.images.archive import Meter, bad_archive, content_of, entries
@@ -102,18 +103,14 @@ class _Extractor:
         with suppress(FileNotFoundError):
             return open_beneath(self._root, path, _PARENT)
         above, _, name = path.rpartition(b"/")
-        parent = self._open_directory(above)
-        try:
+        with closing_fd(self._open_directory(above)) as parent:
             self._space.spend(0)
             os.mkdir(name, 0o755, dir_fd=parent)
             return inodes.open_entry(parent, name, _PARENT)
-        finally:
-            os.close(parent)
 
     def _add_file(self, entry: tarfile.TarInfo, path: bytes) -> None:
         above, _, name = path.rpartition(b"/")
-        parent = self._open_directory(above)
-        try:
+        with closing_fd(self._open_directory(above)) as parent:
             with suppress(FileNotFoundError):  # a later entry replaces an earlier one
                 os.unlink(name, dir_fd=parent)
             self._space.spend(0)
@@ -124,26 +121,18 @@ class _Extractor:
             else:
                 metadata = metadata_of(entry, _special_type(entry))
                 inodes.create_special(parent, name, metadata, os.fsencode(entry.linkname))
-        finally:
-            os.close(parent)
 
     def _add_regular(self, entry: tarfile.TarInfo, parent: int, name: bytes) -> None:
         content = content_of(entry, sparse_bytes_max=sys.maxsize)
         self._space.spend(content.stored_bytes + FILE_BYTES * len(content.extents or ()))
-        file = os.open(name, _NEW_FILE, 0o600, dir_fd=parent)
-        try:
+        with closing_fd(os.open(name, _NEW_FILE, 0o600, dir_fd=parent)) as file:
             self._meter.copy_to(file, content)
             inodes.set_metadata(file, metadata_of(entry, stat.S_IFREG))
-        finally:
-            os.close(file)
 
     def _add_hard_link(self, entry: tarfile.TarInfo, parent: int, name: bytes) -> None:
         above, _, last = entry_path(entry.linkname).rpartition(b"/")
-        holder = open_beneath(self._root, above, _PARENT)
-        try:
+        with closing_fd(open_beneath(self._root, above, _PARENT)) as holder:
             os.link(last, name, src_dir_fd=holder, dst_dir_fd=parent, follow_symlinks=False)
-        finally:
-            os.close(holder)
 
 
 def _special_type(entry: tarfile.TarInfo) -> int:

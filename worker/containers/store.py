@@ -12,6 +12,7 @@ from typing import Final
 
 from common.encoding.codec import CodecError, decode, encode
 from common.errors import SystemFailureError
+from common.system.descriptors import closing_fd
 from common.system.files import sync_directory
 from worker.containers.record import Container
 from worker.kernel.fs.directory_trees import remove_tree
@@ -101,11 +102,8 @@ class ContainerStore:
         """
         path = self.directory(container_id)
         with disk_errors():
-            descriptor = os.open(path / _RECORD, os.O_RDONLY | os.O_CLOEXEC)
-            try:
+            with closing_fd(os.open(path / _RECORD, os.O_RDONLY | os.O_CLOEXEC)) as descriptor:
                 os.fsync(descriptor)
-            finally:
-                os.close(descriptor)
             sync_directory(path)
             sync_directory(self._root)
 

@@ -14,6 +14,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
+from common.system.descriptors import closing_fd
 from worker.images.archive import BadArchiveError
 from worker.images.entry import is_kept_xattr
 from worker.images.unpack import OPAQUE_XATTR
@@ -148,11 +149,8 @@ def _with_parents(paths: Iterable[bytes]) -> list[bytes]:
 
 @contextmanager
 def _opened(root: int, path: bytes) -> Iterator[int]:
-    directory = open_in_root(root, path, _DIRECTORY, refuse=NO_LINKS)
-    try:
+    with closing_fd(open_in_root(root, path, _DIRECTORY, refuse=NO_LINKS)) as directory:
         yield directory
-    finally:
-        os.close(directory)
 
 
 def _xattr_names(directory: int) -> list[str]:

@@ -11,6 +11,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import IO
 
+from common.system.descriptors import closing_fd
 from worker.images.archive import BadArchiveError, Meter, bad_archive, entries
 from worker.images.compression import plain
 from worker.images.entry import PATH_BYTES_MAX, Entry, Kind, entry_of
@@ -95,16 +96,13 @@ def mark_opaque(directory: str, paths: Iterable[bytes]) -> None:
     Raises:
         OSError: the file system has no such attributes.
     """
-    root = os.open(directory, _DIRECTORY | os.O_CLOEXEC)
-    try:
+    with closing_fd(os.open(directory, _DIRECTORY | os.O_CLOEXEC)) as root:
         for path in paths:
             if (held := _still_directory(root, path)) is not None:
                 try:
                     os.setxattr(held, OPAQUE_XATTR, b"y")
                 finally:
                     os.close(held)
-    finally:
-        os.close(root)
 
 
 def _still_directory(root: int, path: bytes) -> int | None:
@@ -421,8 +419,7 @@ def _update_linked(parent: int, name: bytes, entry: Entry) -> None:
 
 def _write_file(parent: int, name: bytes, entry: Entry, data: Meter, *, sets_owner: bool) -> None:
     """A new file is root's and has the mode that it is opened with: most need no more calls."""
-    file = os.open(name, _NEW_FILE, entry.mode & _PERMISSIONS, dir_fd=parent)
-    try:
+    with closing_fd(os.open(name, _NEW_FILE, entry.mode & _PERMISSIONS, dir_fd=parent)) as file:
         data.copy_to(file, entry.content)
         if entry.uid or entry.gid or sets_owner:
             os.fchown(file, entry.uid, entry.gid)
@@ -430,5 +427,3 @@ def _write_file(parent: int, name: bytes, entry: Entry, data: Meter, *, sets_own
             os.fchmod(file, entry.mode)
         _set_xattrs(file, entry)
         os.utime(file, ns=(entry.modified_ns, entry.modified_ns))
-    finally:
-        os.close(file)

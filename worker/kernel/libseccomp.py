@@ -13,6 +13,7 @@ from dataclasses import dataclass
 from enum import IntEnum
 
 from common.errors import InvalidInputError
+from common.system.descriptors import closing_fd
 from worker.kernel.libraries import load_library
 from worker.kernel.syscalls import memfd_create
 
@@ -196,12 +197,9 @@ def _comparison(condition: Condition) -> _Comparison:
 
 
 def _export(library: ctypes.CDLL, context: int) -> bytes:
-    file = memfd_create("seccomp")
-    try:
+    with closing_fd(memfd_create("seccomp")) as file:
         _check(library.seccomp_export_bpf(context, file), "export")
         return os.pread(file, os.fstat(file).st_size, 0)
-    finally:
-        os.close(file)
 
 
 def _check(code: int, what: str) -> None:

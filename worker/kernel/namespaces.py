@@ -12,6 +12,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
+from common.system.descriptors import closing_fd
 from worker.kernel.syscalls import CLONE_NEWNET, MNT_DETACH, MS_BIND, mount, setns, umount, unshare
 
 _SIOCGSKNS = 0x894C
@@ -74,11 +75,8 @@ def is_within(opened: socket.socket, path: Path | str) -> bool:
     Raises:
         OSError: it stands for none, or the kernel refused.
     """
-    descriptor = fcntl.ioctl(opened.fileno(), _SIOCGSKNS)
-    try:
+    with closing_fd(fcntl.ioctl(opened.fileno(), _SIOCGSKNS)) as descriptor:
         return os.path.samestat(os.fstat(descriptor), os.stat(path))
-    finally:
-        os.close(descriptor)
 
 
 @contextmanager

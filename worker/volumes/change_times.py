@@ -12,6 +12,7 @@ import stat
 import time
 from typing import Final
 
+from common.system.descriptors import closing_fd
 from worker.kernel.fs.directory_trees import walk
 from worker.kernel.fs.filesystems import tracks_mapped_writes
 from worker.kernel.fs.paths import sync_filesystem
@@ -49,15 +50,12 @@ def touch_suspects(directory: str, settled_ns: int) -> bool:
     if time.time_ns() < settled_ns:  # the clock was set back
         return False
     try:
-        root = os.open(directory, os.O_RDONLY | os.O_DIRECTORY)
-        try:
+        with closing_fd(os.open(directory, os.O_RDONLY | os.O_DIRECTORY)) as root:
             return tracks_mapped_writes(root) and all(
                 _touch_if_suspect(parent, name, settled_ns)
                 for _, parent, names in walk(root, cross_mounts=True)
                 for name in names
             )
-        finally:
-            os.close(root)
     except OSError as error:
         _log.warning("a backup reads all files of %s again: %s", directory, error)
         return False

@@ -5,6 +5,8 @@ import re
 from pathlib import Path
 from typing import Final
 
+from common.system.descriptors import closing_fd
+
 SEGMENT_BYTES: Final = 2 * 1024 * 1024
 """A file of this size takes no further write."""
 _NAME: Final = re.compile(r"([a-z-]+)\.(\d{8,})\.jsonl")
@@ -34,14 +36,11 @@ class Partition:
             OSError: it cannot be written.
         """
         path, self._current = self._current or self._rotate(), None
-        descriptor = os.open(path, os.O_RDWR | os.O_APPEND | os.O_CREAT, 0o600)
-        try:
+        with closing_fd(os.open(path, os.O_RDWR | os.O_APPEND | os.O_CREAT, 0o600)) as descriptor:
             size = os.fstat(descriptor).st_size
             if size and os.pread(descriptor, 1, size - 1) != b"\n":
                 data = b"\n" + data  # a crash has torn the last line
             _write_all(descriptor, data, size)
-        finally:
-            os.close(descriptor)
         self._unsynced.add(path)
         if size + len(data) < SEGMENT_BYTES:
             self._current = path

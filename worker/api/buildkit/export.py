@@ -13,6 +13,7 @@ from typing import Final
 from grpclib.client import Stream as Call
 
 from common.errors import InvalidInputError, TooLargeError, UnavailableError
+from common.system.descriptors import closing_fd
 from worker.api.build_progress import internal_step
 from worker.api.buildkit import messages_pb2 as pb
 from worker.api.buildkit.session import Session
@@ -137,8 +138,5 @@ async def _send_directory(
 
 
 def _read(root: int, path: bytes, offset: int) -> bytes:
-    file = open_in_root(root, path, os.O_RDONLY | os.O_CLOEXEC, refuse=NO_LINKS)
-    try:
+    with closing_fd(open_in_root(root, path, os.O_RDONLY | os.O_CLOEXEC, refuse=NO_LINKS)) as file:
         return os.pread(file, PIECE_BYTES, offset)
-    finally:
-        os.close(file)

@@ -11,6 +11,7 @@ from typing import Final
 
 from common.errors import InvalidInputError, TooLargeError
 from common.images.dockerignore import IGNORE_FILE, IgnoreRules, parse_dockerignore
+from common.system.descriptors import closing_fd
 from worker.images.spool import in_thread
 from worker.kernel.fs.directory_trees import walk
 from worker.kernel.fs.paths import open_in_root
@@ -132,8 +133,7 @@ def _remove(root: Path, name: str, rules: IgnoreRules) -> None:
 def _remove_ignored(root: Path, rules: IgnoreRules) -> None:
     """An ignored directory stays if it holds an exception."""
     directories = []
-    top = os.open(root, os.O_PATH | os.O_DIRECTORY | os.O_CLOEXEC)
-    try:
+    with closing_fd(os.open(root, os.O_PATH | os.O_DIRECTORY | os.O_CLOEXEC)) as top:
         for above, directory, names in walk(top):
             for name in names:
                 path = os.fsdecode(posixpath.join(above, name))
@@ -143,8 +143,6 @@ def _remove_ignored(root: Path, rules: IgnoreRules) -> None:
                     os.unlink(name, dir_fd=directory)
                 except IsADirectoryError:
                     directories.append(path)
-    finally:
-        os.close(top)
     for path in reversed(directories):
         _unlink(root, path, is_directory=True)
 

@@ -22,6 +22,7 @@ from pathlib import Path
 from typing import Final
 
 from common.errors import InvalidInputError
+from common.system.descriptors import closing_fd
 from worker.kernel.fs.paths import NO_LINKS, open_in_root
 
 FILES_MAX: Final = 1_000_000
@@ -119,11 +120,8 @@ class SyncedFiles:
     def _parent(self, path: str) -> tuple[int, str]:
         """The directory above a path, open, and the path's last name."""
         above, _, name = path.rpartition("/")
-        top = os.open(self.root, _DIRECTORY)
-        try:
+        with closing_fd(os.open(self.root, _DIRECTORY)) as top:
             return open_in_root(top, os.fsencode(above), _DIRECTORY, refuse=NO_LINKS), name
-        finally:
-            os.close(top)
 
     def _make(self, path: str, entry: FileEntry) -> None:
         parent, name = self._parent(path)

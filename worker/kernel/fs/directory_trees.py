@@ -13,6 +13,7 @@ from contextlib import suppress
 from itertools import count, islice
 from pathlib import Path
 
+from common.system.descriptors import closing_fd
 from worker.kernel.fs.paths import NO_LINKS, NO_MOUNTS, open_in_root
 
 DEPTH_MAX = 1024
@@ -122,8 +123,7 @@ def remove_tree_beneath(parent: int, name: bytes) -> None:
     Raises:
         OSError: something was created or mounted there meanwhile, or the disk failed; a part may be gone.
     """
-    top = os.open(name, _DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC, dir_fd=parent)
-    try:
+    with closing_fd(os.open(name, _DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC, dir_fd=parent)) as top:
         found = []
         for path, directory, names in walk(top):
             found.append(path)
@@ -132,13 +132,8 @@ def remove_tree_beneath(parent: int, name: bytes) -> None:
                     os.unlink(one, dir_fd=directory)
         for path in reversed(found[1:]):
             above, _, last = path.rpartition(b"/")
-            holder = open_beneath(top, above, _DIRECTORY)
-            try:
+            with closing_fd(open_beneath(top, above, _DIRECTORY)) as holder:
                 os.rmdir(last, dir_fd=holder)
-            finally:
-                os.close(holder)
-    finally:
-        os.close(top)
     os.rmdir(name, dir_fd=parent)
 
 

@@ -3,6 +3,7 @@
 import ctypes
 import os
 
+from common.system.descriptors import closing_fd
 from worker.kernel import syscalls
 
 _RESOLVE_BENEATH = 0x08
@@ -45,10 +46,7 @@ def sync_filesystem(path: str) -> None:
     Raises:
         OSError: the disk failed.
     """
-    held = os.open(path, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
-    try:
+    with closing_fd(os.open(path, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)) as held:
         if _libc.syncfs(ctypes.c_int(held)) != 0:
             number = ctypes.get_errno()
             raise OSError(number, os.strerror(number), path)
-    finally:
-        os.close(held)

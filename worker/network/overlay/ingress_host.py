@@ -11,6 +11,7 @@ from pathlib import Path
 
 from common.errors import ConflictError
 from common.network.data_path import mesh_network, stand_in, stand_ins
+from common.system.descriptors import closing_fd
 from worker.kernel.namespaces import in_network_namespace
 from worker.kernel.net import links, neighbours, vxlan
 from worker.kernel.net.neighbours import Entry, Table
@@ -100,13 +101,10 @@ def _ensure_pair(segment: Segment, plan: Plan, mac: bytes, host: NetlinkSocket) 
         if outer is not None:
             links.delete(host, outer.index)
         links.delete(segment.inside, MESH_PORT)
-        here = os.open(_HERE, os.O_RDONLY | os.O_CLOEXEC)
-        try:
+        with closing_fd(os.open(_HERE, os.O_RDONLY | os.O_CLOEXEC)) as here:
             vxlan.create_pair(
                 segment.inside, MESH_PORT, MESH_LINK, mac=mac, mtu=plan.mtu, namespace=here
             )
-        finally:
-            os.close(here)
     vxlan.set_link(segment.inside, MESH_PORT, mtu=plan.mtu, master=segment.bridge)
     links.ignore_router_advertisements(MESH_LINK)
     vxlan.set_link(host, MESH_LINK, mtu=plan.mtu)

@@ -10,6 +10,7 @@ from typing import Final
 from xxhash import xxh3_128_digest
 
 from common.errors import ConflictError, TooLargeError
+from common.system.descriptors import closing_fd
 from worker.kernel import syscalls
 from worker.kernel.fs.paths import NO_LINKS, NO_MOUNTS
 from worker.volumes.transfer.messages import Metadata
@@ -138,11 +139,8 @@ def create_special(directory: int, name: bytes, metadata: Metadata, target: byte
         os.symlink(target, name, dir_fd=directory)
     else:
         os.mknod(name, stat.S_IFMT(metadata.mode), 0, dir_fd=directory)
-    held = open_entry(directory, name, HELD)
-    try:
+    with closing_fd(open_entry(directory, name, HELD)) as held:
         set_metadata(f"/proc/self/fd/{held}", metadata)
-    finally:
-        os.close(held)
 
 
 def summarize(metadata: Metadata, content: bytes) -> bytes:

@@ -14,6 +14,7 @@ from typing import Final, NamedTuple
 from xxhash import xxh3_128_digest
 
 from common.errors import SystemFailureError
+from common.system.descriptors import closing_fd
 from worker.kernel.fs.directory_trees import DEPTH_MAX, open_beneath
 from worker.kernel.fs.file_ranges import punch_hole, start_writeback
 from worker.kernel.fs.paths import sync_filesystem
@@ -211,8 +212,7 @@ class Receiver:
         above, _, last = operation.path.rpartition(b"/")
         for part in operation.path.removeprefix(wire.ROOT + b"/").split(b"/"):
             _check_name(part)
-        holder = open_beneath(self._root, above, os.O_PATH | os.O_DIRECTORY)
-        try:
+        with closing_fd(open_beneath(self._root, above, os.O_PATH | os.O_DIRECTORY)) as holder:
             os.link(
                 last,
                 operation.name,
@@ -220,8 +220,6 @@ class Receiver:
                 dst_dir_fd=parent.descriptor,
                 follow_symlinks=False,
             )
-        finally:
-            os.close(holder)
         self._expect(operation.name, inodes.summarize_link(operation.path))
 
     def _open_file(self, parent: _Directory, operation: wire.Open) -> None:
@@ -274,11 +272,8 @@ def _remove(parent: int, name: bytes) -> None:
     try:
         os.unlink(name, dir_fd=parent)
     except IsADirectoryError:
-        directory = inodes.open_entry(parent, name, inodes.DIRECTORY)
-        try:
+        with closing_fd(inodes.open_entry(parent, name, inodes.DIRECTORY)) as directory:
             _empty(directory)
-        finally:
-            os.close(directory)
         os.rmdir(name, dir_fd=parent)
 
 

@@ -12,6 +12,7 @@ from typing import Final
 from xxhash import xxh3_128, xxh3_128_digest
 
 from common.errors import ConflictError, TooLargeError
+from common.system.descriptors import closing_fd
 from common.system.stopwatch import Stopwatch, now
 from worker.kernel.fs.directory_trees import DEPTH_MAX, GONE
 from worker.kernel.fs.filesystems import tracks_mapped_writes
@@ -234,12 +235,9 @@ class Sender:
                 inodes.check_not_device(status, parent.path + name)
                 number, summary = self._special(parent, name, held, status, old)
             else:
-                file = inodes.reopen(held)
-                try:
+                with closing_fd(inodes.reopen(held)) as file:
                     send = self._small if status.st_size <= BLOCK_BYTES else self._large
                     number, summary = send(parent, name, file, status, old)
-                finally:
-                    os.close(file)
         finally:
             os.close(held)
         return Entry(name, number, stamp, status.st_ctime_ns < self._settled_before_ns, summary)

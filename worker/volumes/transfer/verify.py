@@ -6,6 +6,7 @@ import stat
 from xxhash import xxh3_128, xxh3_128_digest
 
 from common.errors import SystemFailureError
+from common.system.descriptors import closing_fd
 from worker.volumes.transfer import inodes
 from worker.volumes.transfer.content import BLOCK_BYTES, ContentDigest, segments
 from worker.volumes.transfer.index import TOP, Entry, Index
@@ -63,15 +64,12 @@ class Verifier:
         self._tree.update(b"%b/%b" % (name, summary))
 
     def _directory(self, parent: int, above: bytes, entry: Entry, status: os.stat_result) -> bytes:
-        directory = inodes.open_entry(parent, entry.name, inodes.DIRECTORY)
-        try:
+        with closing_fd(inodes.open_entry(parent, entry.name, inodes.DIRECTORY)) as directory:
             self._tree.update(b"/")
             path = above + entry.name + b"/"
             for name, below in self._index.listing(entry.id, directory):
                 self._visit(directory, entry.id, path, name, below)
             return inodes.summarize(inodes.read_metadata(directory, status), b"")
-        finally:
-            os.close(directory)
 
     def _read(self, directory: int, name: bytes, status: os.stat_result) -> bytes:
         if not stat.S_ISREG(status.st_mode):
@@ -90,8 +88,7 @@ class Verifier:
             os.close(file)
 
     def _read_special(self, directory: int, name: bytes, status: os.stat_result) -> bytes:
-        held = inodes.open_entry(directory, name, inodes.HELD)
-        try:
+        with closing_fd(inodes.open_entry(directory, name, inodes.HELD)) as held:
             path, target = f"/proc/self/fd/{held}", b""
             if stat.S_ISLNK(status.st_mode):
                 target = os.readlink(b"", dir_fd=held)
@@ -99,8 +96,6 @@ class Verifier:
                     os.utime(path, ns=(status.st_atime_ns, status.st_mtime_ns))
                     self.has_restored_times = True
             return inodes.summarize(inodes.read_metadata(path, status), xxh3_128_digest(target))
-        finally:
-            os.close(held)
 
 
 def _mismatch(path: bytes, what: str) -> SystemFailureError:
