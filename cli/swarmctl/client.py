@@ -1,8 +1,10 @@
 """Chooses the swarmd that a command talks to; the client itself is ``common.engine_client.client``."""
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import contextmanager
 from contextvars import ContextVar
 
+from cli.swarmctl.errors import failure
 from common.engine_client.client import ApiError, CannotConnectError, Client, LostConnectionError
 from common.error_codes import ErrorCode
 
@@ -34,6 +36,17 @@ def use_client(client: Client | Callable[[], Client]) -> None:
 def is_unknown_route(error: ApiError) -> bool:
     """Whether the daemon's release lacks the route, as opposed to an object that does not exist."""
     return error.code is ErrorCode.UNKNOWN_ROUTE
+
+
+@contextmanager
+def on_unknown_route(message: str) -> Iterator[None]:
+    """Fails with this message if the daemon's release lacks a route that the block requests."""
+    try:
+        yield
+    except ApiError as error:
+        if is_unknown_route(error):
+            raise failure(message) from None
+        raise
 
 
 def error_line(error: ApiError) -> str:

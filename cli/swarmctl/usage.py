@@ -3,8 +3,8 @@
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Final
 
-from cli.swarmctl.client import ApiError, Client, is_unknown_route
-from cli.swarmctl.errors import CommandError, failure
+from cli.swarmctl.client import Client, on_unknown_route
+from cli.swarmctl.errors import CommandError
 from cli.swarmctl.flags.arguments import duration
 from cli.swarmctl.flags.declaration import option
 from cli.swarmctl.output import formatting
@@ -36,14 +36,10 @@ SINCE: Final = option(
 
 def history(client: Client, path: str, seconds: int | None) -> Json:
     """The usage of a service or a node, without series."""
-    try:
+    with on_unknown_route("this manager does not record usage: upgrade all managers"):
         found: Json = client.get(
             f"/swarmd/usage/{path}", seconds=str(seconds or SECONDS_MAX), points="0"
         )
-    except ApiError as error:
-        if is_unknown_route(error):
-            raise failure("this manager does not record usage: upgrade all managers") from None
-        raise
     return found
 
 

@@ -4,8 +4,8 @@ import json
 from collections.abc import Iterator
 from typing import Any, Final
 
-from cli.swarmctl.client import ApiError, current_client, is_unknown_route
-from cli.swarmctl.errors import exit_with, failure
+from cli.swarmctl.client import current_client, on_unknown_route
+from cli.swarmctl.errors import exit_with
 from cli.swarmctl.flags.declaration import command, option, switch
 from cli.swarmctl.flags.list_flags import FILTER, FORMAT, NO_TRUNC, query
 from cli.swarmctl.flags.moments import moment
@@ -68,16 +68,12 @@ def audit(  # noqa: PLR0913 - one for each flag
 
 
 def _records(wanted: dict[str, str], notices: list[dict[str, Any]]) -> Iterator[dict[str, Any]]:
-    try:
+    with on_unknown_route("this daemon keeps no audit log: upgrade swarmd"):
         for item in messages(current_client().stream("/swarmd/audit", **wanted)):
             if "Time" in item:
                 yield item
             else:
                 notices.append(item)
-    except ApiError as error:
-        if is_unknown_route(error):
-            raise failure("this daemon keeps no audit log: upgrade swarmd") from error
-        raise
 
 
 def _row(record: dict[str, Any]) -> Row:

@@ -10,7 +10,7 @@ from cli.swarmctl.client import (
     CannotConnectError,
     Client,
     current_client,
-    is_unknown_route,
+    on_unknown_route,
 )
 from cli.swarmctl.errors import failure
 from cli.swarmctl.failover import Failover
@@ -37,14 +37,8 @@ Json = dict[str, Any]
 
 @contextmanager
 def _manager() -> Iterator[Client]:
-    try:
+    with on_unknown_route("this manager has no backups: upgrade it to swarmd 0.2.0 or later"):
         yield current_client()
-    except ApiError as error:
-        if is_unknown_route(error):
-            raise failure(
-                "this manager has no backups: upgrade it to swarmd 0.2.0 or later"
-            ) from None
-        raise
 
 
 @command(

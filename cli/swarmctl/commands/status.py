@@ -3,8 +3,8 @@
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
-from cli.swarmctl.client import ApiError, current_client, is_unknown_route
-from cli.swarmctl.errors import CommandError, failure
+from cli.swarmctl.client import current_client, on_unknown_route
+from cli.swarmctl.errors import CommandError
 from cli.swarmctl.flags.declaration import argument, command
 from cli.swarmctl.flags.list_flags import FORMAT, query
 from cli.swarmctl.output.display import echo
@@ -36,17 +36,13 @@ def status(services: tuple[str, ...], format_: str | None) -> None:
 
 
 def _problems(services: Sequence[str]) -> dict[str, Any]:
-    try:
+    with on_unknown_route(
+        "this node runs a release that cannot report problems: upgrade it to swarmd 0.2.0 or later, "
+        "or use an upgraded manager (-H)"
+    ):
         answer: dict[str, Any] = current_client().get(
             "/swarmd/problems", **query((), service=services)
         )
-    except ApiError as error:
-        if is_unknown_route(error):
-            raise failure(
-                "this node runs a release that cannot report problems: upgrade it to swarmd 0.2.0 or later, "
-                "or use an upgraded manager (-H)"
-            ) from None
-        raise
     return answer
 
 

@@ -2,7 +2,7 @@
 
 from typing import Any
 
-from cli.swarmctl.client import ApiError, current_client, is_unknown_route
+from cli.swarmctl.client import current_client, on_unknown_route
 from cli.swarmctl.commands.swarm_keys import (
     ROLES,
     is_locking,
@@ -276,12 +276,8 @@ def _api_settings(
     """The request that changes the API port; empty if none of its flags is given."""
     if port is None and not added and not removed:
         return {}
-    try:
+    with on_unknown_route("this daemon has no API port: upgrade all managers"):
         names = current_client().get(_API_PORT)["Names"]
-    except ApiError as error:
-        if is_unknown_route(error):
-            raise failure("this daemon has no API port: upgrade all managers") from None
-        raise
     for name in dict.fromkeys(one.lower().removesuffix(".").strip("[]") for one in removed):
         if name not in names:
             raise failure(f"{name} is not a name of the API port: see `swarmctl access port`")

@@ -10,7 +10,7 @@ from cli.swarmctl.client import (
     CannotConnectError,
     Client,
     current_client,
-    is_unknown_route,
+    on_unknown_route,
 )
 from cli.swarmctl.commands.node import node_id
 from cli.swarmctl.errors import failure
@@ -64,14 +64,10 @@ def use(volume: str, node: str, *, empty: bool) -> None:
 
 
 def _post(client: Client, path: str, body: object) -> dict[str, Any]:
-    try:
+    with on_unknown_route(
+        "this manager does not track volumes: upgrade it to swarmd 0.2.0 or later"
+    ):
         answer: dict[str, Any] = client.post(path, body)
-    except ApiError as error:
-        if is_unknown_route(error):
-            raise failure(
-                "this manager does not track volumes: upgrade it to swarmd 0.2.0 or later"
-            ) from None
-        raise
     return answer
 
 

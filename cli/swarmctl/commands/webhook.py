@@ -5,8 +5,8 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Any, Final
 
-from cli.swarmctl.client import ApiError, current_client, is_unknown_route
-from cli.swarmctl.errors import failure, wrong_usage
+from cli.swarmctl.client import current_client, on_unknown_route
+from cli.swarmctl.errors import wrong_usage
 from cli.swarmctl.flags.arguments import duration
 from cli.swarmctl.flags.declaration import argument, command, option, switch
 from cli.swarmctl.flags.list_flags import INSPECT_FORMAT
@@ -86,9 +86,5 @@ def _pretty(webhook: dict[str, Any]) -> str:
 
 @contextmanager
 def _supported() -> Iterator[None]:
-    try:
+    with on_unknown_route("this manager does not support webhooks: upgrade all managers"):
         yield
-    except ApiError as error:
-        if is_unknown_route(error):
-            raise failure("this manager does not support webhooks: upgrade all managers") from None
-        raise
