@@ -337,16 +337,18 @@ class Copier:
     def _copy_file(self, directory: int, name: bytes, item: Item) -> None:
         found = item.status
         mode = self._mode(found.st_mode, is_directory=False)
-        with closing_fd(open_item(item)) as source:
-            with closing_fd(os.open(name, _NEW, mode & _PERMISSIONS, dir_fd=directory)) as new:
-                _copy_content(source, new, found.st_size)
-                uid, gid = self._rules.owner or (found.st_uid, found.st_gid)
-                if uid or gid:
-                    os.fchown(new, uid, gid)
-                if mode & ~_PERMISSIONS:  # after the owner, whose change takes them away
-                    os.fchmod(new, mode)
-                _copy_attributes(source, new)
-                os.utime(new, ns=(found.st_mtime_ns, found.st_mtime_ns))
+        with (
+            closing_fd(open_item(item)) as source,
+            closing_fd(os.open(name, _NEW, mode & _PERMISSIONS, dir_fd=directory)) as new,
+        ):
+            _copy_content(source, new, found.st_size)
+            uid, gid = self._rules.owner or (found.st_uid, found.st_gid)
+            if uid or gid:
+                os.fchown(new, uid, gid)
+            if mode & ~_PERMISSIONS:  # after the owner, whose change takes them away
+                os.fchmod(new, mode)
+            _copy_attributes(source, new)
+            os.utime(new, ns=(found.st_mtime_ns, found.st_mtime_ns))
 
     def write(self, name: str, data: bytes) -> None:
         """A file whose text stands in the Dockerfile."""
