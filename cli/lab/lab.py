@@ -24,6 +24,7 @@ from common.errors import (
     SystemFailureError,
     UnavailableError,
 )
+from common.system.descriptors import closing_fd
 
 CGROUP_PREFIX = "swarmd-lab-"
 NODES_SECONDS_MAX = 3.0
@@ -338,10 +339,8 @@ def _enter_namespaces(host: Host) -> None:
         raise UnavailableError(
             f"{host.hostname} is off", hint=f"swarmctl lab start {host.hostname}"
         ) from None
-    try:
+    with closing_fd(descriptor):
         _check(libc.setns(descriptor, CLONE_NEWNET), "setns")
-    finally:
-        os.close(descriptor)
     _check(libc.unshare(CLONE_NEWUTS), "unshare")
     name = host.hostname.encode()
     _check(libc.sethostname(name, ctypes.c_size_t(len(name))), "sethostname")

@@ -12,6 +12,7 @@ import signal
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from pathlib import Path
 
+from common.system.descriptors import closing_fd
 from common.system.pidfd import pidfd_open, pidfd_send_signal
 
 DETACHED_PROGRAMS = (
@@ -122,10 +123,8 @@ def opened(pid: int, is_it: Callable[[int], bool]) -> Iterator[Handle | None]:
     except ProcessLookupError:
         yield None
         return
-    try:
+    with closing_fd(descriptor):
         yield Handle(pid, descriptor) if is_it(pid) else None
-    finally:
-        os.close(descriptor)
 
 
 def kill(pid: int, is_it: Callable[[int], bool]) -> None:

@@ -4,7 +4,7 @@ import json
 import os
 import socket
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from contextlib import contextmanager, suppress
+from contextlib import closing, contextmanager, suppress
 from typing import Any, Protocol, TypeVar
 
 from common.engine_client import http1
@@ -242,10 +242,8 @@ class Client:
         connection, response = self._with_failover(
             "GET", path, lambda one: self._accepted(one, "GET", target, None, self._headers)
         )
-        try:
+        with closing(connection):
             yield response.headers, self._chunks(response), connection.interrupt
-        finally:
-            connection.close()
 
     @contextmanager
     def post_deferred(self, path: str, /, **query: str) -> Iterator[Callable[[], Any]]:
@@ -331,10 +329,8 @@ class Client:
             lambda connection: self._accepted(connection, method, target, body, every),
             is_repeatable=not isinstance(body, Iterator),
         )
-        try:
+        with closing(connection):
             yield response
-        finally:
-            connection.close()
 
     def _with_failover(
         self,

@@ -13,7 +13,7 @@ import asyncio
 import re
 from collections import Counter, defaultdict
 from collections.abc import Awaitable, Callable
-from contextlib import suppress
+from contextlib import closing, suppress
 from typing import Final, Never
 
 from aiohttp import web
@@ -117,7 +117,7 @@ async def proxied(request: web.Request, stream: ByteStream) -> web.StreamRespons
     trail, seen = trail_of(request), ForwardedResponse()
     if trail is not None:
         trail.forwarded = seen
-    try:
+    with closing(stream):
         await stream.write(preamble(caller_of(request)) + request_head(request))
         try:
             await _send_body(request, stream, trail)
@@ -126,8 +126,6 @@ async def proxied(request: web.Request, stream: ByteStream) -> web.StreamRespons
                 raise
             return await _copy_early_response(take_over(request), stream, seen)
         return await _relay(take_over(request), stream, seen)
-    finally:
-        stream.close()
 
 
 async def _copy_early_response(

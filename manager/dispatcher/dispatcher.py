@@ -4,6 +4,7 @@ import asyncio
 import logging
 import random  # noqa: TID251 - only named as a type
 from collections.abc import AsyncGenerator, Callable, Iterable, Sequence
+from contextlib import closing
 from typing import Final, Never
 
 from common.aio.isolated_task import run_isolated
@@ -253,10 +254,8 @@ class Dispatcher:
 
         ``node_id`` is the node of the client certificate; "" for the agent in this process, which needs none.
         """
-        try:
+        with closing(channel):
             await self._serve(channel, address, node_id)
-        finally:
-            channel.close()
 
     async def _serve(self, channel: Channel, address: str, node_id: str) -> None:
         register = await self._first_message(channel)

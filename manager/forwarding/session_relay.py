@@ -12,6 +12,7 @@ what its two streams hold.
 
 from collections import deque
 from collections.abc import Awaitable, Callable, Mapping
+from contextlib import closing
 from dataclasses import dataclass, field
 from typing import Final
 
@@ -74,10 +75,8 @@ class SessionRelay:
                 outbound.abort("the agent disconnected")
                 raise
             join(inbound, outbound)
-            try:
+            with closing(outbound):
                 return await self._serve(inbound, caller)
-            finally:
-                outbound.close()
         finally:
             self._count -= 1
 

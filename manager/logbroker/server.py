@@ -8,7 +8,7 @@ At most ``LOG_WINDOW`` ``LogLines`` of a request are in flight: a slow reader de
 
 import asyncio
 from collections.abc import AsyncGenerator, Sequence
-from contextlib import aclosing
+from contextlib import aclosing, closing
 from typing import Final, Never, Protocol
 
 from common.errors import NotLeaderError, SwarmdError, UnavailableError
@@ -71,7 +71,7 @@ async def answer(channel: Channel, logs: BatchReader) -> Never:
     Raises:
         ExceptionGroup: of what ended it.
     """
-    try:
+    with closing(channel):
         async with asyncio.TaskGroup() as group:
             answers = _Answers(channel, logs, group)
             while True:
@@ -86,8 +86,6 @@ async def answer(channel: Channel, logs: BatchReader) -> Never:
                         raise UnavailableError(
                             f"a log reader sent an unexpected {type(message).__name__}"
                         )
-    finally:
-        channel.close()
     raise AssertionError("a channel ends with an error")
 
 

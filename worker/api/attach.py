@@ -2,7 +2,7 @@
 
 import asyncio
 from collections.abc import AsyncIterator
-from contextlib import aclosing, asynccontextmanager
+from contextlib import aclosing, asynccontextmanager, closing
 from dataclasses import dataclass
 from typing import Final
 
@@ -98,10 +98,8 @@ class Attach:
             with_input=options.stdin,
             with_output=options.stdout or options.stderr,
         )
-        try:
+        with closing(streams):
             yield streams
-        finally:
-            streams.close()
 
     async def _serve(
         self,

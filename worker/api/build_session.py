@@ -18,7 +18,7 @@ import binascii
 import json
 import re
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, closing
 from pathlib import Path
 from typing import Any, Final
 
@@ -165,7 +165,5 @@ class BuildSessions:
         session = self._open.get(session_id)
         if session is None:
             raise InvalidInputError("no such session", hint="open the session first")
-        try:
+        with closing(session):
             yield session
-        finally:
-            session.close()

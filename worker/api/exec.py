@@ -3,7 +3,7 @@
 import asyncio
 import base64
 from collections.abc import Mapping
-from contextlib import suppress
+from contextlib import closing, suppress
 from dataclasses import replace
 from typing import Any, Final
 
@@ -94,10 +94,8 @@ class Execs:
             await _tell(client, str(error), framed=framed)
             return
         if streams is not None:
-            try:
+            with closing(streams):
                 await self._serve(client, found, streams, framed=framed)
-            finally:
-                streams.close()
 
     async def _serve(
         self, client: Hijacked, found: Exec, streams: Streams, *, framed: bool

@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Final
 from urllib.parse import unquote, urlsplit
 
 from common.errors import InvalidInputError
+from common.system.descriptors import closing_fd
 from worker.build.context.download import download, without_password
 from worker.build.context.git import git_archive, git_source
 from worker.build.selection import Source, find_sources
@@ -149,16 +150,12 @@ class Additions:
                 parts.append(source)
                 continue
             root = os.open(part.lower[0], os.O_PATH | os.O_DIRECTORY | os.O_CLOEXEC)
-            try:
+            with closing_fd(root):
                 held = open_in_root(root, source.path, os.O_RDONLY | os.O_CLOEXEC)
-            finally:
-                os.close(root)
             target = place / f"archive{number}"
             await in_build_thread(lambda _, made=target: made.mkdir())  # type: ignore[misc]
-            try:
+            with closing_fd(held):
                 files = await self._unpacked(Path(f"/proc/self/fd/{held}"), target)
-            finally:
-                os.close(held)
             parts.append(Part(lower=(str(files),), paths=("",), keeps_owners=True, is_archive=True))
         return parts
 

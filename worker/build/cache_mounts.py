@@ -9,6 +9,7 @@ from typing import Final
 
 from common.aio.key_locks import KeyLocks
 from common.system.clock import Clock
+from common.system.descriptors import closing_fd
 from common.system.files import replace_durably
 from worker.build.cache import ID_LENGTH, key_of
 from worker.build.copy_files import Copier, CopyRules
@@ -162,7 +163,5 @@ def _fill(files: Path, source: str, first: Sequence[str], check: Check, place: P
         rules = CopyRules(target="/", is_directory=True)
         Copier(target, rules, check).copy(root, find_sources(root, [source], parents=False))
 
-    try:
+    with closing_fd(target):
         with_tree(first, work, place=place)
-    finally:
-        os.close(target)

@@ -192,10 +192,8 @@ class Copier:
             self._copy(items, is_into=source.is_directory or self._is_into())
         for path, modified in self._directories.items():
             directory = open_in_root(self._root, path, os.O_RDONLY | os.O_DIRECTORY)
-            try:
+            with closing_fd(directory):
                 os.utime(directory, ns=(modified, modified))
-            finally:
-                os.close(directory)
 
     def _is_into(self) -> bool:
         """Whether the target is a directory that files go into by their names."""

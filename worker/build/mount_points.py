@@ -45,7 +45,7 @@ def _look(root: int, path: bytes) -> tuple[os.stat_result | None, bool]:
             if error.errno not in GONE:
                 raise
             return None, True
-        try:
+        with closing_fd(held):
             found = os.fstat(held)
             if stat.S_ISCHR(found.st_mode) and found.st_rdev == 0:
                 return None, True
@@ -54,8 +54,6 @@ def _look(root: int, path: bytes) -> tuple[os.stat_result | None, bool]:
             if not stat.S_ISDIR(found.st_mode):
                 return None, True
             hides = hides or _is_opaque(held)
-        finally:
-            os.close(held)
     return None, hides
 
 

@@ -2,7 +2,7 @@
 
 import os
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, closing
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Final
@@ -107,15 +107,13 @@ class CommandRunner:
     async def _run(self, bundle: Bundle, output: Output) -> Exit:
         runtime = self._backends.runtime
         streams = await runtime.attach(bundle.id, before_start=True, with_input=False)
-        try:
+        with closing(streams):
             try:
                 await run_whole(runtime.start(bundle))  # one that is half started cannot be ended
             except InvalidInputError as error:
                 raise BuildFailedError(error.message, exit_code=127) from error
             while (piece := await streams.read()) is not None:
                 output(*piece)
-        finally:
-            streams.close()
         return await runtime.wait(bundle.id)
 
     @asynccontextmanager

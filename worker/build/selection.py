@@ -108,10 +108,8 @@ def _source(root: int, path: str, cut: int) -> Source | None:
         if error.errno not in GONE:
             raise
         return None
-    try:
+    with closing_fd(held):
         is_directory = stat.S_ISDIR(os.fstat(held).st_mode)
-    finally:
-        os.close(held)
     parts = [part for part in path.split("/") if part]
     name = "/".join(parts[cut:]) if cut >= 0 else "".join(parts[-1:]) * (not is_directory)
     return Source(path=os.fsencode(path), name=os.fsencode(name), is_directory=is_directory)
@@ -162,14 +160,12 @@ def _all_below(root: int, directory: str) -> Iterator[str]:
         if error.errno not in GONE:
             raise
         return
-    try:
+    with closing_fd(held):
         for count, (path, _, _) in enumerate(walk(held)):
             if count > MATCHES_MAX:
                 raise InvalidInputError(f"'**' matches more than {MATCHES_MAX} directories")
             if path:
                 yield posixpath.join(directory, os.fsdecode(path))
-    finally:
-        os.close(held)
 
 
 @lru_cache(maxsize=256)
@@ -212,11 +208,9 @@ def items_of(root: int, source: Source, excluded: Excluded) -> Iterator[Item]:
     """A file, or all that a directory holds; directories before their content."""
     if not source.is_directory:
         link = open_in_root(root, source.path, _PATH)  # its end may be a link: that counts
-        try:
+        with closing_fd(link):
             if not excluded(os.fsdecode(source.path)):
                 yield Item(path=source.name, directory=link, name=b"", status=os.fstat(link))
-        finally:
-            os.close(link)
         return
 
     def is_excluded(path: bytes) -> bool:

@@ -15,6 +15,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from common.errors import InvalidInputError, SystemFailureError
+from common.system.descriptors import closing_fd
 from worker.images.limits import DEFAULT_LIMITS, Limits
 from worker.kernel.fs.directory_trees import walk
 
@@ -111,10 +112,8 @@ class _Packer:
             held = os.open(name, _HELD, dir_fd=directory)
         except FileNotFoundError:
             return False
-        try:
+        with closing_fd(held):
             return self._found(directory, name, path, os.fstat(held), held)
-        finally:
-            os.close(held)
 
     def _found(
         self, directory: int, name: bytes, path: bytes, found: os.stat_result, held: int | None
@@ -160,7 +159,7 @@ class _Packer:
             file = os.open(name, _READ | os.O_NOFOLLOW, dir_fd=directory)
         else:
             file = os.open(f"/proc/self/fd/{held}", _READ)
-        try:
+        with closing_fd(file):
             attributes = _attributes(file)
             if _METACOPY in attributes:
                 raise SystemFailureError(
@@ -175,8 +174,6 @@ class _Packer:
                     raise SystemFailureError(f"{os.fsdecode(path)!r} shrank while being read")
                 left -= len(data)
                 self._write(data)
-        finally:
-            os.close(file)
         self._write(bytes(-found.st_size % _BLOCK))
         self._size += found.st_size
 

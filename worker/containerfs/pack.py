@@ -12,6 +12,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 
 from common.errors import SystemFailureError
+from common.system.descriptors import closing_fd
 from worker.containerfs.idmap import EVERY_ID, IdRun, to_inside
 from worker.kernel.fs.directory_trees import walk
 from worker.kernel.fs.filesystems import is_kernels_own
@@ -74,12 +75,10 @@ class Packer:
             held = os.open(name, _HELD, dir_fd=directory)
         except FileNotFoundError:
             return
-        try:
+        with closing_fd(held):
             found = os.fstat(held)
             if not stat.S_ISDIR(found.st_mode):
                 self.held(held, found, shown)
-        finally:
-            os.close(held)
 
     def held(self, held: int, found: os.stat_result, shown: bytes) -> None:
         """Packs the file of a descriptor, which is no directory; skips sockets."""
@@ -125,13 +124,11 @@ class Packer:
         if found.st_nlink > 1 and len(self._names) < HARDLINKS_MAX:
             self._names[key] = entry.name
         file = os.open(f"/proc/self/fd/{held}", _READ)  # the very file that was looked at
-        try:
+        with closing_fd(file):
             entry.size = os.fstat(file).st_size
             _add_xattrs(entry, file)
             self.entry(entry)
             self._content(file, entry.size, entry.name)
-        finally:
-            os.close(file)
 
     def _content(self, file: int, size: int, name: str) -> None:
         left = size

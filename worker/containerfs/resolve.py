@@ -87,13 +87,11 @@ def read_text(root: int, path: str) -> str:
         held = open_in_root(root, os.fsencode(path), os.O_PATH)
     except OSError:
         return ""
-    try:
+    with closing_fd(held):
         if not stat.S_ISREG(os.fstat(held).st_mode):
             return ""
         with open(f"/proc/self/fd/{held}", "rb") as file:  # noqa: PTH123 - the very file that was looked at
             return file.read(FILE_BYTES_MAX).decode(errors="surrogateescape")
-    finally:
-        os.close(held)
 
 
 def _target(root: int, path: TreePath, link: int) -> str:
@@ -103,11 +101,9 @@ def _target(root: int, path: TreePath, link: int) -> str:
     except OSError:
         written = os.readlink("", dir_fd=link)
         return posixpath.normpath(posixpath.join(path.directory, written))
-    try:
+    with closing_fd(followed):
         place = str(Path(f"/proc/self/fd/{followed}").readlink())
         above = str(Path(f"/proc/self/fd/{root}").readlink())
-    finally:
-        os.close(followed)
     return posixpath.join("/", place.removeprefix(above).lstrip("/"))
 
 

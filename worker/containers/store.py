@@ -143,14 +143,12 @@ def _latest(data: bytes) -> tuple[Container | None, int]:
 def _append(path: Path, data: bytes) -> int:
     """Appends all of the data or nothing; returns the file's size."""
     descriptor = os.open(path, os.O_WRONLY | os.O_APPEND | os.O_CREAT | os.O_CLOEXEC, 0o600)
-    try:
+    with closing_fd(descriptor):
         size = os.fstat(descriptor).st_size
         if os.write(descriptor, data) != len(data):
             os.ftruncate(descriptor, size)
             raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
         return size + len(data)
-    finally:
-        os.close(descriptor)
 
 
 @contextmanager

@@ -12,6 +12,7 @@ import ipaddress
 import sys
 from collections.abc import Callable, Mapping
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
 from functools import cache
 from pathlib import Path
 from typing import Final
@@ -83,16 +84,13 @@ def has_egress_hook() -> bool:
 
     def probe() -> bool:
         unshare(CLONE_NEWNET)
-        netfilter = Netfilter()
-        try:
+        with closing(Netfilter()) as netfilter:
             netfilter.run(f"add table inet {TABLE}")
             try:
                 netfilter.run(f"add table netdev {TABLE}\n{_egress_chain('lo')}")
             except NetfilterError:
                 return False
             return True
-        finally:
-            netfilter.close()
 
     with os_errors("cannot probe for the nftables egress hook"), ThreadPoolExecutor(1) as thread:
         return thread.submit(probe).result()
@@ -152,13 +150,10 @@ def ensure_return_path(namespace: Path, interface: str) -> None:
 
 
 def _ensure_rules(interface: str) -> None:
-    netfilter = Netfilter()
-    try:
+    with closing(Netfilter()) as netfilter:
         if not _is_complete(netfilter, interface):
             netfilter.run(return_rules(interface))
             append_rule(TABLE, OUT, GATEWAY_MAC)
-    finally:
-        netfilter.close()
 
 
 def _is_complete(netfilter: Netfilter, interface: str) -> bool:

@@ -3,7 +3,7 @@
 import asyncio
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager, suppress
+from contextlib import closing, contextmanager, suppress
 from pathlib import Path
 from typing import IO, TypeVar
 
@@ -43,12 +43,9 @@ async def pieces_of(path: Path, offset: int = 0) -> AsyncGenerator[bytes, None]:
     Raises:
         SystemFailureError: the disk failed.
     """
-    file = _opened(path, offset)
-    try:
+    with closing(_opened(path, offset)) as file:
         while piece := await in_thread(file.read, BATCH_BYTES):
             yield piece
-    finally:
-        file.close()
 
 
 # Files are opened in the event loop, which takes no time: a thread would open one for a caller that was cancelled.

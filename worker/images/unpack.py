@@ -7,7 +7,7 @@ import stat
 import tarfile
 from collections import OrderedDict
 from collections.abc import Iterable, Iterator
-from contextlib import suppress
+from contextlib import closing, suppress
 from dataclasses import dataclass
 from typing import IO
 
@@ -67,8 +67,7 @@ def _unpack(
     source: IO[bytes], directory: str, limits: Limits, *, marked_end: bool, is_layer: bool
 ) -> Unpacked:
     meter = Meter(source, bytes_max=limits.layer_bytes, hashed=True)
-    layer = _Layer(directory, directories_max=limits.layer_entries)
-    try:
+    with closing(_Layer(directory, directories_max=limits.layer_entries)) as layer:
         size = 0
         for member in entries(meter, entries_max=limits.layer_entries):
             entry = entry_of(member, is_layer=is_layer, stops_at_root=not marked_end)
@@ -77,8 +76,6 @@ def _unpack(
                 raise BadArchiveError(f"the layer contains more than {limits.layer_bytes} bytes")
             layer.make(entry, meter)
         layer.finish()
-    finally:
-        layer.close()
     meter.check_end(marked=marked_end and meter.tell() > 0)
     if not is_layer and 0 < len(meter.read(tarfile.BLOCKSIZE)) < tarfile.BLOCKSIZE:
         raise BadArchiveError("invalid archive: unexpected end of data")  # within its end marker
@@ -99,10 +96,8 @@ def mark_opaque(directory: str, paths: Iterable[bytes]) -> None:
     with closing_fd(os.open(directory, _DIRECTORY | os.O_CLOEXEC)) as root:
         for path in paths:
             if (held := _still_directory(root, path)) is not None:
-                try:
+                with closing_fd(held):
                     os.setxattr(held, OPAQUE_XATTR, b"y")
-                finally:
-                    os.close(held)
 
 
 def _still_directory(root: int, path: bytes) -> int | None:
@@ -230,12 +225,10 @@ class _Layer:
             self._add_directory(real_parent, name)
         parent = self._directory(real_parent)
         made = os.open(name or b".", os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW, dir_fd=parent)
-        try:
+        with closing_fd(made):
             os.fchown(made, entry.uid, entry.gid)
             os.fchmod(made, entry.mode)
             _set_xattrs(made, entry)
-        finally:
-            os.close(made)
         path = _joined(real_parent, name)
         self._has_setgid |= bool(entry.mode & stat.S_ISGID)
         self._modified[path] = entry.modified_ns
@@ -351,11 +344,9 @@ class _Layer:
                 missing.append(name)
         for name in reversed(missing):
             path = _joined(path, name)
-            try:
+            with closing_fd(directory):
                 self._add_implicit(path)
                 os.mkdir(name, 0o755, dir_fd=directory)
-            finally:
-                os.close(directory)
             directory = self._open_real(path)
         return directory
 
@@ -371,10 +362,8 @@ class _Layer:
         """Gives directories their times, now that nothing more is made in them."""
         for path, modified_ns in self._modified.items():
             if (held := _still_directory(self._root, path)) is not None:
-                try:
+                with closing_fd(held):
                     os.utime(held, ns=(modified_ns, modified_ns))
-                finally:
-                    os.close(held)
 
     def _forget(self) -> None:
         while self._open:
@@ -408,13 +397,11 @@ def _update_linked(parent: int, name: bytes, entry: Entry) -> None:
     ):
         return
     file = os.open(name, os.O_RDONLY | os.O_NOFOLLOW | os.O_CLOEXEC, dir_fd=parent)
-    try:
+    with closing_fd(file):
         if not is_same_owner:
             os.fchown(file, entry.uid, entry.gid)
         os.fchmod(file, entry.mode)
         _set_xattrs(file, entry)
-    finally:
-        os.close(file)
 
 
 def _write_file(parent: int, name: bytes, entry: Entry, data: Meter, *, sets_owner: bool) -> None:

@@ -10,6 +10,7 @@ import stat
 from pathlib import Path
 
 from common.errors import InvalidInputError
+from common.system.descriptors import closing_fd
 from worker.kernel.fs.paths import NO_MOUNTS, open_in_root
 from worker.runtime.init.users import resolve_user
 from worker.shim.errors import Refusal
@@ -46,12 +47,10 @@ def _read(root: Path, path: bytes) -> str:
         return ""
     finally:
         os.close(directory)
-    try:
+    with closing_fd(held):
         status = os.fstat(held)
         if not stat.S_ISREG(status.st_mode) or status.st_size > FILE_BYTES_MAX:
             raise OSError(errno.EINVAL, "not a small regular file")
         descriptor = os.open(f"/proc/self/fd/{held}", os.O_RDONLY | os.O_NONBLOCK | os.O_CLOEXEC)
-    finally:
-        os.close(held)
     with os.fdopen(descriptor, "rb") as file:
         return file.read(FILE_BYTES_MAX).decode(errors="surrogateescape")

@@ -7,6 +7,7 @@ from contextlib import suppress
 from pathlib import Path
 from tempfile import mkdtemp
 
+from common.system.descriptors import closing_fd
 from worker.kernel.fs.overlay import mount_overlay
 from worker.kernel.fs.paths import open_in_root
 from worker.kernel.fs.private_mounts import in_private_mounts
@@ -60,7 +61,7 @@ def _copy(layers: Sequence[str], path: bytes, directory: str, workspace: Path) -
         return False
     finally:
         os.close(root)
-    try:
+    with closing_fd(source):
         done = subprocess.run(
             ["cp", "-a", f"/proc/self/fd/{source}/.", directory],
             pass_fds=(source,),
@@ -68,8 +69,6 @@ def _copy(layers: Sequence[str], path: bytes, directory: str, workspace: Path) -
             capture_output=True,
             check=False,
         )
-    finally:
-        os.close(source)
     if done.returncode != 0:
         raise OSError(5, f"cannot fill a volume: {done.stderr.decode(errors='replace').strip()}")
     return True

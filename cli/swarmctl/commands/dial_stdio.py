@@ -4,6 +4,7 @@ import os
 import select
 import sys
 from collections.abc import Collection, Mapping
+from contextlib import closing
 
 from cli.swarmctl.client import current_client
 from cli.swarmctl.flags.declaration import command
@@ -17,11 +18,8 @@ WRITE_BYTES = getattr(select, "PIPE_BUF", 512)
 @command(hidden=True)
 def dial_stdio() -> None:
     """Proxy the stdio stream to the daemon connection. Should not be invoked manually."""
-    duplex = current_client().dial()
-    try:
+    with closing(current_client().dial()) as duplex:
         relay(duplex, sys.stdin.fileno(), sys.stdout.fileno())
-    finally:
-        duplex.close()
 
 
 def relay(duplex: Duplex, source: int, sink: int) -> None:

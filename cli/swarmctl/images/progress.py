@@ -4,6 +4,7 @@ import os
 import stat
 import sys
 from collections.abc import Iterable, Mapping
+from contextlib import closing
 from pathlib import Path
 from typing import IO, Any, Final, TextIO
 
@@ -139,12 +140,9 @@ def show_progress(
         FailedError: one of them is an error.
     """
     out, stopwatch = out or sys.stdout, stopwatch or Stopwatch()
-    display = _Screen(out, stopwatch) if can_redraw(out) else _Lines(out)
-    try:
+    with closing(_Screen(out, stopwatch) if can_redraw(out) else _Lines(out)) as display:
         for message in checked(messages):
             display.show(message)
-    finally:
-        display.close()
 
 
 def checked(messages: Iterable[Mapping[str, Any]]) -> Iterable[Mapping[str, Any]]:

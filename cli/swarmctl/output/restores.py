@@ -2,6 +2,7 @@
 
 from collections import Counter
 from collections.abc import Collection, Iterator
+from contextlib import closing
 from typing import Any, Final
 
 from cli.swarmctl.client import Client
@@ -47,7 +48,7 @@ def follow(
         f"/swarmd/restores/{restore['ID']}",
     )
     moving_at = stopwatch.read()
-    try:
+    with closing(screen):
         while True:
             if not quiet:
                 _show(screen, restore)
@@ -59,8 +60,6 @@ def follow(
                 return restore
             stopwatch.sleep(POLL_SECONDS)
             restore = failover.call(lambda: client.get(path))
-    finally:
-        screen.close()
 
 
 def labelled(restore: Restore) -> Iterator[tuple[str, dict[str, Any]]]:

@@ -8,6 +8,7 @@ counts. So a segment that is seen under its name is never half there.
 import logging
 import re
 from collections.abc import Iterator, Sequence
+from contextlib import closing
 from dataclasses import dataclass
 
 from manager.raft.storage.disk import NEW_SUFFIX, Directory, File
@@ -148,8 +149,7 @@ class Segments:
         Raises:
             JournalDamagedError: it is not what was written.
         """
-        file = self._directory.open(found.name)
-        try:
+        with closing(self._directory.open(found.name)) as file:
             size = file.size() if found.bytes_after is None else found.bytes_after
             data = file.read(0, size)
             reader = SegmentReader(data, file.name, found.cipher)
@@ -159,8 +159,6 @@ class Segments:
             else:
                 self._last = _Last(found.name, reader.end, size, reader.torn_bytes())
                 self._go_on_behind(found.header, reader)
-        finally:
-            file.close()
 
     def starts_at(self, number: int, position: Position, *, anew: bool) -> None:
         """Records where a replayed segment begins, and whether the log restarts with it."""
@@ -168,11 +166,8 @@ class Segments:
         self._last_begins_anew = anew
 
     def _header(self, number: int) -> tuple[Header, Cipher]:
-        file = self._directory.open(segment_name(number))
-        try:
+        with closing(self._directory.open(segment_name(number))) as file:
             header, cipher = unpack_header(file.read(0, HEADER_BYTES), file.name, self._seal)
-        finally:
-            file.close()
         if header.number != number:
             raise JournalDamagedError(
                 f"{file.name} contains segment {header.number}, which does not match its name"
@@ -198,8 +193,7 @@ class Segments:
 
     def _repair(self, last: "_Last") -> None:
         """Cuts off an interrupted write and preallocated space."""
-        file = self._directory.open(last.name)
-        try:
+        with closing(self._directory.open(last.name)) as file:
             if last.torn:
                 _log.warning(
                     "dropping an interrupted write at the end of the log",
@@ -208,8 +202,6 @@ class Segments:
             if last.size > last.end:
                 file.truncate(last.end)
             file.sync()  # the data may not be durable yet
-        finally:
-            file.close()
 
     def write(self, batch: Batch) -> None:
         """Writes a batch durably, in a new segment if necessary.

@@ -56,10 +56,8 @@ class Partition:
                 descriptor = os.open(self._unsynced.pop(), os.O_WRONLY)
             except FileNotFoundError:
                 continue  # rotated out
-            try:
+            with closing_fd(descriptor):
                 os.fdatasync(descriptor)
-            finally:
-                os.close(descriptor)
 
     def _rotate(self) -> Path:
         """The file to write to; deletes the oldest files to leave room for all of it."""

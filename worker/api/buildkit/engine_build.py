@@ -7,7 +7,7 @@ JSON lines. An archive from standard input arrives in a second request.
 import asyncio
 import base64
 from collections.abc import AsyncIterator, Callable
-from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager
+from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager, closing
 from dataclasses import dataclass, field, replace
 from typing import Final
 
@@ -61,7 +61,7 @@ class EngineBuilds:
         # The client hangs if it gets an error before its session is up, and until that session is closed.
         session_id = request.query.get("session", "")
         session = await self._sessions.get(session_id) if session_id else Session.absent()
-        try:
+        with closing(session):
             wanted = parse()
             lines = ProgressLines(self._clock)
 
@@ -70,8 +70,6 @@ class EngineBuilds:
                     await self._run(request, wanted, session, lines, tell)
 
             return await respond_with_lines(request, lines, work)
-        finally:
-            session.close()
 
     async def _run(
         self,

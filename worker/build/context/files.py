@@ -153,10 +153,8 @@ def _unlink(root: Path, name: str, *, is_directory: bool = False) -> None:
     top = os.open(root, os.O_PATH | os.O_DIRECTORY | os.O_CLOEXEC)
     try:
         held = open_in_root(top, os.fsencode(above), os.O_PATH | os.O_DIRECTORY | os.O_CLOEXEC)
-        try:
+        with closing_fd(held):
             (os.rmdir if is_directory else os.unlink)(last, dir_fd=held)
-        finally:
-            os.close(held)
     except OSError as error:
         if error.errno not in (errno.ENOENT, errno.ENOTDIR, errno.ENOTEMPTY):
             raise

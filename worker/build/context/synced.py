@@ -87,7 +87,7 @@ class SyncedFiles:
         """Adds to the contents of files."""
         for path, contents in pieces:
             parent, name = self._parent(path)
-            try:
+            with closing_fd(parent):
                 is_new = path not in self._here
                 flags = (
                     _NEW_FILE
@@ -96,8 +96,6 @@ class SyncedFiles:
                 )
                 with open(os.open(name, flags, 0o600, dir_fd=parent), "wb") as file:  # noqa: PTH123 - below a descriptor
                     file.writelines(contents)
-            finally:
-                os.close(parent)
             self._here[path] = self._wanted[path].mode
 
     def finish(self) -> None:
@@ -108,13 +106,11 @@ class SyncedFiles:
                 self._here[path] = entry.mode
         for path, entry in self._wanted.items():
             parent, name = self._parent(path)
-            try:
+            with closing_fd(parent):
                 if not stat.S_ISLNK(entry.mode):
                     os.chmod(name, stat.S_IMODE(entry.mode), dir_fd=parent)
                 times = (entry.modified_ns, entry.modified_ns)
                 os.utime(name, ns=times, dir_fd=parent, follow_symlinks=False)
-            finally:
-                os.close(parent)
         self._wanted = {}
 
     def _parent(self, path: str) -> tuple[int, str]:
@@ -125,14 +121,12 @@ class SyncedFiles:
 
     def _make(self, path: str, entry: FileEntry) -> None:
         parent, name = self._parent(path)
-        try:
+        with closing_fd(parent):
             if stat.S_ISDIR(entry.mode):
                 os.mkdir(name, 0o700, dir_fd=parent)
                 self._directory_times[path] = entry.modified_ns
             else:
                 os.symlink(entry.target, name, dir_fd=parent)
-        finally:
-            os.close(parent)
         self._here[path] = entry.mode
 
     def _link(self, path: str, target: str) -> None:

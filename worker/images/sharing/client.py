@@ -3,6 +3,7 @@
 import socket
 import ssl
 from collections.abc import AsyncGenerator, Awaitable, Callable, Sequence
+from contextlib import closing
 from http import HTTPStatus
 from typing import Final, Self
 
@@ -149,11 +150,9 @@ class NodeBlobsClient:
             stream = await self._relay(source.node_id, digest, offset)
         except (SwarmdError, OSError) as error:
             raise UnavailableError(f"node {source.name}: {error}") from error
-        try:
+        with closing(stream):
             while piece := await stream.read():
                 yield piece
-        finally:
-            stream.close()
 
 
 def _number(text: str) -> int:

@@ -4,6 +4,7 @@ import asyncio
 import re
 import socket
 from collections.abc import Awaitable, Callable
+from contextlib import closing
 from http import HTTPStatus
 from typing import Final
 
@@ -133,7 +134,7 @@ class BlobServer:
 
     async def send(self, stream: ByteStream, digest: str, offset: int) -> None:
         """Sends a blob from ``offset`` on through a manager, which has allowed it."""
-        try:
+        with closing(stream):
             found = await self._blobs.open(digest)
             if found is not None:
                 with found:
@@ -144,8 +145,6 @@ class BlobServer:
                         await self._copy(found, offset, stop, stream.write)
                         offset = stop
                 await stream.end()
-        finally:
-            stream.close()
 
 
 def _go_last(request: web.Request) -> None:

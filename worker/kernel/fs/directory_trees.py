@@ -86,7 +86,7 @@ def walk(root: int, *, cross_mounts: bool = False) -> Iterator[tuple[bytes, int,
             if error.errno not in GONE:
                 raise
             continue
-        try:
+        with closing_fd(directory):
             names, directories = _entries(directory)
             if len(names) > NAMES_MAX:
                 message = f"more than {NAMES_MAX} entries in a directory"
@@ -94,8 +94,6 @@ def walk(root: int, *, cross_mounts: bool = False) -> Iterator[tuple[bytes, int,
             yield path, directory, names
             kept = [name for name in names if name in directories]
             waiting += [path + b"/" + name if path else name for name in reversed(kept)]
-        finally:
-            os.close(directory)
 
 
 def _entries(directory: int) -> tuple[list[bytes], set[bytes]]:
@@ -153,10 +151,8 @@ def tree_size(path: str) -> int:
         root = os.open(path, os.O_PATH | os.O_DIRECTORY | os.O_CLOEXEC)
     except FileNotFoundError:
         return 0
-    try:
+    with closing_fd(root):
         return _size_below(root)
-    finally:
-        os.close(root)
 
 
 def _size_below(root: int) -> int:

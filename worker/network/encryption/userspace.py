@@ -9,6 +9,7 @@ import shutil
 import signal
 import socket
 import struct
+from contextlib import closing
 from pathlib import Path
 from typing import Final
 
@@ -193,7 +194,7 @@ class UserspaceDevice:
         try:
             async with asyncio.timeout(ANSWER_SECONDS_MAX):
                 reader, writer = await asyncio.open_unix_connection(str(self._socket))
-                try:
+                with closing(writer):
                     writer.write(question)
                     answer = bytearray()
                     while not answer.endswith(UAPI_END):
@@ -201,8 +202,6 @@ class UserspaceDevice:
                         if not chunk or len(answer) > ANSWER_BYTES_MAX:
                             raise OSError(errno.EPROTO, f"{PROGRAM} is not responding")
                         answer += chunk
-                finally:
-                    writer.close()
         except TimeoutError:
             raise OSError(errno.ETIMEDOUT, f"{PROGRAM} is not responding") from None
         try:

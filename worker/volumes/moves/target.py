@@ -2,7 +2,7 @@
 
 import logging
 from collections.abc import AsyncIterator, Callable, Coroutine, Mapping
-from contextlib import AsyncExitStack, asynccontextmanager, suppress
+from contextlib import AsyncExitStack, asynccontextmanager, closing, suppress
 from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import Any, Final, Protocol
@@ -234,12 +234,9 @@ class MoveTarget:
 
     @asynccontextmanager
     async def _open(self, volume: str) -> AsyncIterator[tuple[ByteStream, SourceStatus]]:
-        stream = await self._dial()
-        try:
+        with closing(await self._dial()) as stream:
             await send(stream, Request(move_id=self.move.id, volume=volume))
             yield stream, await self._receive_status(stream)
-        finally:
-            stream.close()
 
     async def _receive_status(self, stream: ByteStream) -> SourceStatus:
         status = await receive(stream, SourceStatus)

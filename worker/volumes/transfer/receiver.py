@@ -194,11 +194,9 @@ class Receiver:
 
     def _small_file(self, parent: _Directory, operation: wire.SmallFile) -> None:
         file = os.open(operation.name, _NEW_FILE, 0o600, dir_fd=parent.descriptor)
-        try:
+        with closing_fd(file):
             self._write(file, operation.name, 0, operation.data, operation.checksum)
             inodes.set_metadata(file, operation.metadata)
-        finally:
-            os.close(file)
         self._expect(operation.name, inodes.summarize(operation.metadata, operation.checksum))
 
     def _special(self, parent: _Directory, operation: wire.Special) -> None:

@@ -168,7 +168,7 @@ class Sender:
         descriptor = _open_directory(parent.descriptor, name, len(self._open))
         if descriptor is None:
             return None
-        try:
+        with closing_fd(descriptor):
             if old is not None and not old.stamp.startswith(_DIRECTORY_STAMP):
                 self._remove(parent, old)
                 old = None
@@ -185,8 +185,6 @@ class Sender:
                 self._send(wire.Leave(metadata), metadata.xattr_bytes)
                 self._entered -= 1
             self._open.pop()
-        finally:
-            os.close(descriptor)
         stamp = _DIRECTORY_STAMP + inodes.stamp_of(status)
         return Entry(name, number, stamp, is_settled=False, summary=summary)
 
@@ -223,7 +221,7 @@ class Sender:
             held = inodes.open_entry(parent.descriptor, name, inodes.HELD)
         except FileNotFoundError:
             return None
-        try:
+        with closing_fd(held):
             status = os.fstat(held)
             if stat.S_ISDIR(status.st_mode):  # it was replaced just now: the next pass copies it
                 return None
@@ -238,8 +236,6 @@ class Sender:
                 with closing_fd(inodes.reopen(held)) as file:
                     send = self._small if status.st_size <= BLOCK_BYTES else self._large
                     number, summary = send(parent, name, file, status, old)
-        finally:
-            os.close(held)
         return Entry(name, number, stamp, status.st_ctime_ns < self._settled_before_ns, summary)
 
     def _special(
@@ -337,12 +333,10 @@ class Sender:
             )
         if stat.S_ISDIR(status.st_mode):
             descriptor = inodes.open_entry(parent.descriptor, name, inodes.DIRECTORY)
-            try:
+            with closing_fd(descriptor):
                 directory = _Directory(descriptor, entry.id, name, parent.path + name + b"/")
                 for child, below in self._index.listing(entry.id, descriptor):
                     self._check_unchanged(directory, child, below)
-            finally:
-                os.close(descriptor)
 
     def _is_unchanged(self, entry: Entry, status: os.stat_result) -> bool:
         if entry.stamp == _LINK_STAMP:

@@ -9,7 +9,7 @@ import socket
 import sys
 from asyncio.subprocess import DEVNULL, PIPE, Process
 from collections.abc import AsyncIterator, Callable
-from contextlib import AsyncExitStack, asynccontextmanager, suppress
+from contextlib import AsyncExitStack, asynccontextmanager, closing, suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final, Protocol, Self
@@ -135,13 +135,11 @@ async def send_tree(stream: Stream, directory: str) -> None:
             except UnavailableError:  # the target is gone, which the next read reports too
                 return
 
-    try:
+    with closing(stream):
         async with _start_helper("send", directory) as helper, run_alongside(relay_output(helper)):
             with suppress(UnavailableError):  # only the target can tell whether it is complete
                 while requests := await stream.read():
                     await helper.write(requests)
-    finally:
-        stream.close()
 
 
 class TreeReceiver:

@@ -75,7 +75,7 @@ class Verifier:
         if not stat.S_ISREG(status.st_mode):
             return self._read_special(directory, name, status)
         file = os.open(name, os.O_RDONLY | os.O_NOFOLLOW | os.O_NOATIME, dir_fd=directory)
-        try:
+        with closing_fd(file):
             if status.st_size <= BLOCK_BYTES:
                 digest = xxh3_128_digest(os.read(file, status.st_size))
             else:
@@ -84,8 +84,6 @@ class Verifier:
                     content.add(segment)
                 digest = content.digest()
             return inodes.summarize(inodes.read_metadata(file, status), digest)
-        finally:
-            os.close(file)
 
     def _read_special(self, directory: int, name: bytes, status: os.stat_result) -> bytes:
         with closing_fd(inodes.open_entry(directory, name, inodes.HELD)) as held:
