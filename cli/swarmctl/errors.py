@@ -1,5 +1,8 @@
 """Errors that end a command, for modules that are loaded without click, which takes long."""
 
+from collections.abc import Iterator
+from contextlib import contextmanager
+
 
 class CommandError(Exception):
     """Ends the command with this exit code, after the message, if there is one."""
@@ -23,6 +26,15 @@ def wrong_usage(message: str, flag: str | None = None, *, exit_code: int = 2) ->
     error = click.BadParameter(message, param_hint=flag) if flag else click.UsageError(message)
     error.exit_code = exit_code  # type: ignore[misc]  # of this error only
     return error
+
+
+@contextmanager
+def usage_errors() -> Iterator[None]:
+    """Turns a ``ValueError`` into wrong usage with its message."""
+    try:
+        yield
+    except ValueError as error:
+        raise wrong_usage(str(error)) from None
 
 
 def exit_with(code: int) -> Exception:

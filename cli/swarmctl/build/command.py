@@ -14,7 +14,7 @@ from cli.swarmctl.build.outputs import STDOUT, parse_output
 from cli.swarmctl.build.secrets import build_secrets
 from cli.swarmctl.client import current_client
 from cli.swarmctl.credentials.store import authorized_if_possible
-from cli.swarmctl.errors import wrong_usage
+from cli.swarmctl.errors import usage_errors, wrong_usage
 from cli.swarmctl.flags import arguments
 from cli.swarmctl.flags.container_arguments import extra_host
 from cli.swarmctl.flags.declaration import (
@@ -248,10 +248,8 @@ def _args(given: Sequence[str], environment: Mapping[str, str]) -> dict[str, str
 
 
 def _secrets(secrets: Sequence[str], agents: Sequence[str]) -> Any:  # noqa: ANN401
-    try:
+    with usage_errors():
         return build_secrets(secrets, agents, os.environ)
-    except ValueError as error:
-        raise wrong_usage(str(error)) from None
 
 
 def _display(progress: str) -> Display:

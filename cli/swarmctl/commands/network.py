@@ -5,7 +5,7 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 from cli.swarmctl.client import ApiError, current_client
-from cli.swarmctl.errors import CommandError, wrong_usage
+from cli.swarmctl.errors import CommandError, usage_errors
 from cli.swarmctl.flags import arguments
 from cli.swarmctl.flags.declaration import (
     NODE,
@@ -94,10 +94,8 @@ def _row(item: dict[str, Any], *, full: bool) -> dict[str, str]:
 )
 def create(name: str, **given: Any) -> None:  # noqa: ANN401 - the flags
     """Create a network."""
-    try:
+    with usage_errors():
         body = network_body(name, given)
-    except ValueError as error:
-        raise wrong_usage(str(error)) from None
     answer = current_client().post("/networks/create", body)
     if answer.get("Warning"):
         echo(f"WARNING: {answer['Warning']}", err=True)

@@ -8,7 +8,7 @@ import click
 
 from cli.swarmctl.client import Client, current_client
 from cli.swarmctl.commands import service_rollouts
-from cli.swarmctl.errors import CommandError, failure, wrong_usage
+from cli.swarmctl.errors import CommandError, failure, usage_errors, wrong_usage
 from cli.swarmctl.flags import service_flags
 from cli.swarmctl.flags.declaration import (
     argument,
@@ -59,10 +59,8 @@ _SPEC_FLAGS = (
 
 
 def _spec(make: Callable[[], Spec]) -> Spec:
-    try:
+    with usage_errors():
         return make()
-    except ValueError as error:
-        raise wrong_usage(str(error)) from None
 
 
 def _with_ids(spec: Spec) -> Spec:
@@ -80,10 +78,8 @@ def _with_network_ids(given: dict[str, Any]) -> dict[str, Any]:
     def id_of(name: str) -> str:
         return str(current_client().get(f"/networks/{name}", scope="swarm")["Id"])
 
-    try:
+    with usage_errors():
         return with_network_ids(given, id_of)
-    except ValueError as error:
-        raise wrong_usage(str(error)) from None
 
 
 class _RegistryFlags(NamedTuple):

@@ -5,7 +5,7 @@ from collections.abc import Mapping, Sequence
 from typing import Any, Final
 
 from cli.swarmctl.client import current_client
-from cli.swarmctl.errors import CommandError, wrong_usage
+from cli.swarmctl.errors import CommandError, usage_errors
 from cli.swarmctl.flags import arguments
 from cli.swarmctl.flags.declaration import argument, command, integer, option, switch
 from cli.swarmctl.flags.shared_flags import PROCESS
@@ -26,7 +26,7 @@ def request_body(words: Sequence[str], given: Mapping[str, Any]) -> dict[str, An
         click.UsageError: a value is invalid.
     """
     entrypoint = given["entrypoint"]
-    try:
+    with usage_errors():
         return {
             "Args": [arguments.sendable(word) for word in command_words(words)],
             "Entrypoint": None if entrypoint is None else shlex.split(entrypoint),
@@ -37,8 +37,6 @@ def request_body(words: Sequence[str], given: Mapping[str, Any]) -> dict[str, An
             "OpenStdin": given["interactive"],
             "Slot": given.get("slot"),
         }
-    except ValueError as error:
-        raise wrong_usage(str(error)) from None
 
 
 @command(

@@ -15,7 +15,7 @@ from cli.swarmctl.containers.foreground import (
     console_size,
     exit_code_of_error,
 )
-from cli.swarmctl.errors import CommandError, wrong_usage
+from cli.swarmctl.errors import CommandError, usage_errors
 from cli.swarmctl.flags import arguments
 from cli.swarmctl.flags.declaration import NODE, argument, command, repeatable, switch
 from cli.swarmctl.flags.flag_tables import read
@@ -75,10 +75,8 @@ def execute(name: str, command: tuple[str, ...], given: dict[str, Any]) -> None:
 
 
 def _body(command: tuple[str, ...], given: dict[str, Any]) -> dict[str, Any]:
-    try:
+    with usage_errors():
         variables = [read("env", arguments.environment, item) for item in given["env"]]
-    except ValueError as error:
-        raise wrong_usage(str(error)) from None
     if given["env_file"]:
         from cli.swarmctl.flags.key_value_files import read_env_files  # noqa: PLC0415 - slow to load
 

@@ -3,7 +3,7 @@
 from typing import Any
 
 from cli.swarmctl.client import current_client
-from cli.swarmctl.errors import wrong_usage
+from cli.swarmctl.errors import usage_errors, wrong_usage
 from cli.swarmctl.flags import container_flags
 from cli.swarmctl.flags.declaration import NODE, argument, command
 from cli.swarmctl.flags.flag_tables import given_flags, option_of
@@ -15,10 +15,8 @@ from cli.swarmctl.prune import PRUNE_FLAGS, prune_one
 @command(argument("names", "CONTAINER..."), *map(option_of, container_flags.LIMITS), NODE)
 def update(names: tuple[str, ...], **options: Any) -> None:  # noqa: ANN401 - flags of the table
     """Update configuration of one or more containers."""
-    try:
+    with usage_errors():
         body = container_flags.updated(given_flags(options))
-    except ValueError as error:
-        raise wrong_usage(str(error)) from None
     if not body:
         raise wrong_usage("you must provide one or more flags when using this command")
 
