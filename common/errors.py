@@ -142,3 +142,12 @@ def brief_os_errors(context: str) -> Iterator[None]:
         yield
     except OSError as error:
         raise SystemFailureError(f"{context}: {error.strerror or error}") from error
+
+
+@contextmanager
+def value_errors(context: str) -> Iterator[None]:
+    """Turns a ``ValueError`` into an ``InvalidInputError``: ``context``, then the error's text."""
+    try:
+        yield
+    except ValueError as error:
+        raise InvalidInputError(f"{context}: {error}") from None

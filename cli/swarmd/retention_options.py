@@ -4,7 +4,7 @@ import argparse
 from typing import Any, Final
 
 from cli.swarmd.registry_options import check_count
-from common.errors import InvalidInputError
+from common.errors import InvalidInputError, value_errors
 from common.text import numbers
 from worker.images.gc_policy import HIGH_PERCENT, LOW_PERCENT
 
@@ -67,9 +67,7 @@ def checked(raw: object) -> dict[str, Any]:
 
 
 def _check_duration(name: str, value: str) -> None:
-    try:
+    with value_errors(f"{name}"):
         seconds = numbers.seconds(value)
-    except ValueError as error:
-        raise InvalidInputError(f"{name}: {error}") from None
     if 0 < seconds < 1:
         raise InvalidInputError(f"{name} must be 0 or at least 1s, not {value}")

@@ -9,7 +9,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from typing import Any, Final
 
-from common.errors import InvalidInputError
+from common.errors import value_errors
 from common.labels import table
 from common.labels.validation import check_names, parse_values
 from common.model.endpoint import HostPort
@@ -68,10 +68,8 @@ def run_options(labels: Mapping[str, str]) -> RunOptions:
     given: dict[str, Any] = {}
     for label, value in parse_values(labels, table.Target.CONTAINER, table.RUN_PREFIX).items():
         option = label.removeprefix(table.RUN_PREFIX).replace("-", "_")
-        try:
+        with value_errors(f"{label}"):
             given[option] = _CONVERTERS[label](value) if label in _CONVERTERS else value
-        except ValueError as error:
-            raise InvalidInputError(f"{label}: {error}") from None
     return RunOptions(**given) if given else _AS_USUAL
 
 

@@ -5,7 +5,7 @@ from typing import Any, Final
 from aiohttp import web
 
 from common.engine_api.http import integer, json_response, read_json
-from common.errors import InvalidInputError
+from common.errors import InvalidInputError, value_errors
 from common.features import JOBS
 from common.model.service import ServiceSpec
 from common.services import depends_on
@@ -64,13 +64,11 @@ class Jobs:
             raise InvalidInputError(
                 f"expected an object with up to {QUERIES_MAX} values of {depends_on.LABEL}"
             )
-        try:
+        with value_errors(f"{depends_on.LABEL}"):
             found = {
                 name: depends_on.dependencies({depends_on.LABEL: text})
                 for name, text in body.items()
             }
-        except ValueError as error:
-            raise InvalidInputError(f"{depends_on.LABEL}: {error}") from None
         await store.up_to_date()  # the deploy may have written through another manager
         return json_response(
             {name: unmet(each, store.state, is_deploy=True) for name, each in found.items()}

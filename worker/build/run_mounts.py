@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final, Protocol
 
-from common.errors import InvalidInputError
+from common.errors import InvalidInputError, value_errors
 from common.text.numbers import size_bytes
 from worker.build.cache import key_of, namespaced
 from worker.build.cache_mounts import CacheMounts
@@ -303,14 +303,12 @@ def _check(kind: str, options: Mapping[str, str], directory: str) -> None:
 
 def _rights(options: Mapping[str, str], mode: int) -> dict[str, int]:
     """Owner and mode of a file that is made for the command."""
-    try:
+    with value_errors("--mount: invalid uid, gid or mode"):
         return {
             "uid": int(options.get("uid", "0")),
             "gid": int(options.get("gid", "0")),
             "mode": int(options["mode"], 8) if options.get("mode") else mode,
         }
-    except ValueError as error:
-        raise InvalidInputError(f"--mount: invalid uid, gid or mode: {error}") from None
 
 
 def _size(text: str) -> int:

@@ -11,6 +11,7 @@ from common.errors import (
     InvalidInputError,
     NotFoundError,
     NotImplementedHereError,
+    value_errors,
 )
 from common.model.network import MTU_OPTION, IpamConfig, Network, NetworkSpec
 from common.network.addresses import AddressPool, ip_address, ip_interface, ip_network
@@ -262,12 +263,8 @@ def _settled(config: IpamConfig) -> IpamConfig:
 
 
 def _network(text: str, what: str) -> IpNetwork:
-    try:
+    with value_errors(f"invalid network config: invalid {what} {text}"):
         found = ip_network(text, strict=False)
-    except ValueError as error:
-        raise InvalidInputError(
-            f"invalid network config: invalid {what} {text}: {error}"
-        ) from error
     if str(found) != text and str(ip_interface(text).ip) != str(found.network_address):
         raise InvalidInputError(
             f"invalid network config: invalid {what} {text}: it should be {found}"
@@ -278,12 +275,8 @@ def _network(text: str, what: str) -> IpNetwork:
 def _check_address(what: str, text: str, subnet: IpNetwork) -> None:
     if what == "gateway" and not text:
         return
-    try:
+    with value_errors(f"invalid network config: invalid {what} {text}"):
         address = ip_address(text)
-    except ValueError as error:
-        raise InvalidInputError(
-            f"invalid network config: invalid {what} {text}: {error}"
-        ) from error
     if address not in subnet:
         raise InvalidInputError(
             f"invalid network config: invalid {what} {text}: it is not within the subnet {subnet}"

@@ -4,7 +4,7 @@ from cli.swarmctl.access.credential_file import CredentialFile, load
 from cli.swarmctl.client import Client
 from common.engine_client.endpoints import Endpoints
 from common.engine_client.tls import context_from_memory
-from common.errors import InvalidInputError
+from common.errors import InvalidInputError, value_errors
 
 
 def client_for(file: CredentialFile, *, stale: bool = False) -> Client:
@@ -28,7 +28,5 @@ def credential_client(value: str, source: str, *, stale: bool) -> Client:
         raise InvalidInputError(
             f"{source} is empty", hint="give a credential file or its base64 text, or unset it"
         )
-    try:
+    with value_errors(f"{source}: invalid credential file"):
         return client_for(load(value, source), stale=stale)
-    except ValueError as error:
-        raise InvalidInputError(f"{source}: invalid credential file: {error}") from None

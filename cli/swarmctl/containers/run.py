@@ -31,7 +31,7 @@ from cli.swarmctl.flags.flag_tables import Spec, given_flags, option_of
 from cli.swarmctl.flags.shared_flags import CONTENT_TRUST, DETACH_KEYS, PLATFORM, SIG_PROXY
 from cli.swarmctl.output.display import echo
 from common.error_codes import ErrorCode
-from common.errors import InvalidInputError
+from common.errors import InvalidInputError, value_errors
 
 if TYPE_CHECKING:
     from common.images.reference import Reference
@@ -250,12 +250,8 @@ def _security_option(text: str) -> str:
         ) from None
     if len(profile) > MAX_PROFILE_BYTES:
         raise InvalidInputError(f"{value} is larger than {MAX_PROFILE_BYTES} bytes")
-    try:
+    with value_errors(f"compacting json for seccomp profile ({value}) failed"):
         return f"seccomp={json.dumps(json.loads(profile), separators=(',', ':'))}"
-    except ValueError as error:
-        raise InvalidInputError(
-            f"compacting json for seccomp profile ({value}) failed: {error}"
-        ) from None
 
 
 def _body(image: str, command: Sequence[str], given: dict[str, Any]) -> Spec:

@@ -7,7 +7,7 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Final
 
-from common.errors import InvalidInputError
+from common.errors import value_errors
 
 FILE_BYTES_MAX: Final = 4 * 1024 * 1024
 _BYTE_ORDER_MARK: Final = b"\xef\xbb\xbf"
@@ -42,10 +42,8 @@ def read_label_files(files: Sequence[str]) -> list[str]:
 def _pairs(kind: str, files: Sequence[str]) -> list[tuple[str, str | None]]:
     found = []
     for file in files:
-        try:
+        with value_errors(f"invalid {kind} file ({file})"):
             found += [_pair(line) for line in _lines(_content(file))]
-        except ValueError as error:
-            raise InvalidInputError(f"invalid {kind} file ({file}): {error}") from None
     return found
 
 

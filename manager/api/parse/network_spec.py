@@ -3,7 +3,13 @@
 import ipaddress
 
 from common.engine_api.network_request import SUBNETS_MAX, WireIpam, WireNetwork
-from common.errors import ForbiddenError, InvalidInputError, NotFoundError, NotImplementedHereError
+from common.errors import (
+    ForbiddenError,
+    InvalidInputError,
+    NotFoundError,
+    NotImplementedHereError,
+    value_errors,
+)
 from common.labels.table import Target
 from common.labels.validation import parse_values
 from common.model.container_spec import Driver
@@ -142,7 +148,5 @@ def _check_within(
 
 
 def _network(what: str, text: str) -> ipaddress.IPv4Network | ipaddress.IPv6Network:
-    try:
+    with value_errors(f"invalid {what} {text!r}"):
         return ip_network(text)
-    except ValueError as error:
-        raise InvalidInputError(f"invalid {what} {text!r}: {error}") from None
