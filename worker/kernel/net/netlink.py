@@ -46,6 +46,8 @@ from worker.kernel.net.netlink_socket import (
 if TYPE_CHECKING:
     from pyroute2.iproute.linux import IPRoute
 
+Address = ipaddress.IPv4Interface
+Network = ipaddress.IPv4Network
 AnyAddress = ipaddress.IPv4Interface | ipaddress.IPv6Interface
 AnyNetwork = ipaddress.IPv4Network | ipaddress.IPv6Network
 
