@@ -67,7 +67,7 @@ def checked(raw: object) -> dict[str, Any]:
 
 
 def _check_duration(name: str, value: str) -> None:
-    with value_errors(f"{name}"):
+    with value_errors(name):
         seconds = numbers.seconds(value)
     if 0 < seconds < 1:
         raise InvalidInputError(f"{name} must be 0 or at least 1s, not {value}")

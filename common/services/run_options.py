@@ -68,7 +68,7 @@ def run_options(labels: Mapping[str, str]) -> RunOptions:
     given: dict[str, Any] = {}
     for label, value in parse_values(labels, table.Target.CONTAINER, table.RUN_PREFIX).items():
         option = label.removeprefix(table.RUN_PREFIX).replace("-", "_")
-        with value_errors(f"{label}"):
+        with value_errors(label):
             given[option] = _CONVERTERS[label](value) if label in _CONVERTERS else value
     return RunOptions(**given) if given else _AS_USUAL
 

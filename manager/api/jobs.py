@@ -64,7 +64,7 @@ class Jobs:
             raise InvalidInputError(
                 f"expected an object with up to {QUERIES_MAX} values of {depends_on.LABEL}"
             )
-        with value_errors(f"{depends_on.LABEL}"):
+        with value_errors(depends_on.LABEL):
             found = {
                 name: depends_on.dependencies({depends_on.LABEL: text})
                 for name, text in body.items()
