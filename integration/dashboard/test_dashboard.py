@@ -367,6 +367,11 @@ def test_hostile_text_stays_text_in_every_view(
     wait_for(
         "the job", lambda: m1.engine.get("/swarmd/services/crash/runs")[0]["Outcome"] == "failed"
     )
+    # During the update the service's task may have no node yet.
+    wait_for(
+        "the update",
+        lambda: m1.engine.get("/services/evil")["UpdateStatus"]["State"] == "completed",
+    )
     overview = poisoned(m1.engine.get("/swarmd/overview"))
     ids = {one["Name"].removesuffix(HOSTILE): key for key, one in overview["Services"].items()}
     task = next(one for one in overview["Tasks"].values() if one["Service"] == ids["evil"])
