@@ -198,6 +198,7 @@ def test_dockers_stacks_are_taken_over_and_the_other_way_round(
     ]
     assert change == "    Labels.x: y -> z"
     (shop / "compose.yaml").write_text(DOCKERS)
+    host.wait_running("shop_web")
     (task,) = host.running("shop_web")
     stack(host, shop, "deploy")
     docker(*with_docker)
