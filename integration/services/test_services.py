@@ -1,5 +1,6 @@
 """A user's day with a service: deploy, ask, scale, update, break, repair."""
 
+import functools
 import json
 import os
 import signal
@@ -170,7 +171,11 @@ def test_a_restart_of_swarmd_loses_nothing(host: Host, number: signal.Signals) -
     before = {
         task["ID"]: task["Status"]["ContainerStatus"]["PID"] for task in host.running("hello")
     }
+    host.wait_running("count")
     counting = [task["ID"] for task in host.running("count")]
+    for task_id in counting:
+        logs = functools.partial(host.ctl, "service", "logs", "--raw", task_id)
+        wait_for("some lines", lambda logs=logs: "line 21\n" in logs().stdout)
     host.stop(number)
     for pid in before.values():
         os.kill(pid, 0)
