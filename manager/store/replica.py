@@ -5,6 +5,7 @@ from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
 
 from common.encoding.codec import decode, encode
+from common.error_codes import received_code
 from common.errors import (
     ConflictError,
     InvalidInputError,
@@ -38,7 +39,7 @@ REFUSALS: dict[str, type[SwarmdError]] = {
         ReignOverError,
     )
 }
-"""The errors with which an entry can be refused."""
+"""The errors with which an entry can be refused. Snapshots store the names of these classes."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -138,4 +139,5 @@ def raise_if_refused(answer: bytes) -> None:
     """Raises what an answer of ``Replica.apply`` says, when it says that the entry was refused."""
     if answer != ACCEPTED:
         refusal = decode(Refusal, answer)
-        raise REFUSALS[refusal.kind](refusal.message, hint=refusal.hint)
+        code = received_code(None, refusal.message)  # answers keep the format of release 0.2.0
+        raise REFUSALS[refusal.kind](refusal.message, hint=refusal.hint, code=code)

@@ -1,11 +1,17 @@
 """The API sends the code of each error that swarmctl acts on."""
 
+import asyncio
 import base64
+from collections.abc import Sequence
+from dataclasses import replace
 from typing import Any
 
 import pytest
 
 from common.error_codes import CODE_HEADER, ErrorCode, received_code
+from common.features import ROLLOUTS
+from common.model.stack import STACK_LABEL
+from manager.store.changes import Change, Update
 from tests.support.api_swarm import ApiSwarm, service_body
 
 SECRET = {"Name": "key", "Data": base64.b64encode(b"one").decode()}
@@ -47,6 +53,30 @@ async def test_an_error_has_its_code(
     await swarm.create(port=80)
     assert (await swarm.call("POST", "/secrets/create", json=SECRET))[0] == 201
     assert await code_of(swarm, request_line.format(version=swarm.service().version), body) == code
+
+
+async def test_a_name_that_the_store_refuses_is_taken(
+    swarm: ApiSwarm, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """A deploy repeats a request whose first attempt is still in progress: both pass the handler's check."""
+    release, cluster = "a" * 16, swarm.store.state.cluster()
+    await swarm.store.propose([Update(object=replace(cluster, features=(ROLLOUTS,)))])
+    assert (await swarm.call("POST", f"/swarmd/stacks/shop/deploy?id={release}"))[0] == 201
+    both, propose = asyncio.Barrier(2), swarm.store.propose
+
+    async def together(changes: Sequence[Change], *, only_this_epoch: bool) -> int:
+        await both.wait()
+        return await propose(changes, only_this_epoch=only_this_epoch)
+
+    async def create() -> tuple[int, str]:
+        body = service_body("shop_web", Labels={STACK_LABEL: "shop"})
+        headers = {"X-Swarmd-Release": release}
+        async with swarm.client.post("/services/create", json=body, headers=headers) as response:
+            return response.status, response.headers.get(CODE_HEADER, "")
+
+    monkeypatch.setattr(swarm.store, "propose", together)
+    answers = await asyncio.gather(create(), create())
+    assert sorted(answers) == [(201, ""), (409, ErrorCode.NAME_TAKEN)]
 
 
 async def test_a_node_outside_a_swarm_is_not_a_manager(outside: ApiSwarm) -> None:
