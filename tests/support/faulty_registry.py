@@ -225,7 +225,7 @@ class FaultyRegistry:
         """What a refused request is told."""
         if self.auth == "basic":
             return {"WWW-Authenticate": 'Basic realm="registry"'}
-        repository = re.match(r"/v2/(.+?)/(?:manifests|blobs|tags|referrers)/", request.path)
+        repository = re.match(r"/v2/(.+?)/(?:manifests|blobs|tags)/", request.path)
         actions = "pull" if request.method in ("GET", "HEAD") else "pull,push"
         parameters = {"realm": f"{self.url}/token", "service": "registry"}
         if repository:

@@ -1,4 +1,4 @@
-"""Lists a repository's tags, and the referrers of an image."""
+"""Lists a repository's tags."""
 
 import json
 from collections.abc import AsyncGenerator, Sequence
@@ -6,13 +6,11 @@ from contextlib import aclosing
 from http import HTTPStatus
 from typing import Final
 
-from common.errors import NotFoundError
-from common.images.oci import Descriptor, ImageIndex, parse_manifest
 from common.images.reference import Reference
 from worker.images.registry.authorization import Access
 from worker.images.registry.errors import InvalidAnswerError
 from worker.images.registry.hosts import Host
-from worker.images.registry.requests import Requests, api_url, manifest_url
+from worker.images.registry.requests import Requests, api_url
 from worker.images.registry.response_body import read_answer
 from worker.images.registry.responses import next_page, pull_error
 from worker.images.registry.transport import Request
@@ -43,27 +41,6 @@ class Catalog:
                     )
         return tuple(found)
 
-    async def referrers(self, digest: str) -> Sequence[Descriptor]:
-        """Signatures, attestations and the like; registries that do not list them have an index under a tag."""
-        found: list[Descriptor] = []
-        try:
-            request = Request(url=api_url(self._host, self._name, "referrers", digest))
-            async with aclosing(self._pages(request)) as pages:
-                async for page in pages:
-                    found += _listed(page)
-        except NotFoundError:
-            tagged = Reference(
-                domain=self._name.domain, path=self._name.path, tag=digest.replace(":", "-")
-            )
-            try:
-                async with aclosing(
-                    self._pages(Request(url=manifest_url(self._host, tagged)))
-                ) as pages:
-                    return [item async for page in pages for item in _listed(page)]
-            except NotFoundError:
-                return []
-        return found
-
     async def _pages(self, request: Request) -> AsyncGenerator[bytes, None]:
         for _ in range(PAGES_MAX):
             async with await self._requests.ask(self._host, self._access, request) as response:
@@ -87,10 +64,3 @@ def _tags(page: bytes) -> Sequence[str]:
     if not isinstance(listed, list) or not all(isinstance(tag, str) for tag in listed):
         raise InvalidAnswerError("invalid list of tags")
     return listed
-
-
-def _listed(page: bytes) -> Sequence[Descriptor]:
-    index = parse_manifest(page)
-    if not isinstance(index, ImageIndex):
-        raise InvalidAnswerError("invalid list of referrers")
-    return index.manifests

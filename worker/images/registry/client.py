@@ -291,21 +291,6 @@ class Registries:
             name, RESOLVE, lambda host: Catalog(self._requests, host, name, access).tags()
         )
 
-    async def referrers(
-        self, name: Reference, digest: str, credentials: Credentials = ANONYMOUS
-    ) -> Sequence[Descriptor]:
-        """Manifests that refer to one: signatures, attestations.
-
-        Raises:
-            RegistryError: as ``resolve``.
-        """
-        access = _pulling(name, credentials)
-        return await self._requests.at_hosts(
-            name,
-            RESOLVE,
-            lambda host: Catalog(self._requests, host, name, access).referrers(digest),
-        )
-
     async def log_in(self, credentials: Credentials) -> str:
         """Whether a registry takes credentials; gives the identity token that stands for them, or nothing.
 

@@ -1,13 +1,11 @@
-"""Logins, the hub's search, tags and referrers."""
+"""Logins, the hub's search and tags."""
 
-import json
 from pathlib import Path
 
 import pytest
 from aiohttp import web
 
 from common.errors import InvalidInputError, NotImplementedHereError, UnauthorizedError
-from common.images.oci import OCI_INDEX, OCI_MANIFEST
 from common.images.registry_auth import Credentials
 from tests.support.faulty_registry import (
     PASSWORD,
@@ -15,7 +13,6 @@ from tests.support.faulty_registry import (
     FaultyRegistry,
     basic,
     client,
-    digest_of,
 )
 from worker.images.registry.accounts import credentials_for, registry_of
 
@@ -122,27 +119,6 @@ async def test_a_repository_may_have_no_tags(registry: FaultyRegistry) -> None:
     registry.instead("GET", "/tags/list", none)
     async with client() as registries:
         assert await registries.tags(registry.name()) == ()
-
-
-@pytest.mark.parametrize("has_api", [True, False])
-async def test_referrers_are_listed_or_stand_under_a_tag(registry, has_api: bool) -> None:
-    signature = {"mediaType": OCI_MANIFEST, "digest": digest_of(b"signature"), "size": 9}
-    index = {"schemaVersion": 2, "mediaType": OCI_INDEX, "manifests": [signature]}
-    subject = digest_of(b"image")
-
-    async def listed(_: web.Request) -> web.Response:
-        return web.json_response(index, content_type=OCI_INDEX)
-
-    if has_api:
-        registry.instead("GET", f"/referrers/{subject}", listed)
-    else:
-        registry.instead("GET", "/referrers/", 404)
-        registry.add(subject.replace(":", "-"), json.dumps(index).encode(), OCI_INDEX)
-    async with client() as registries:
-        (found,) = await registries.referrers(registry.name(), subject)
-        assert found.digest == signature["digest"]
-        if not has_api:
-            assert await registries.referrers(registry.name(), digest_of(b"unsigned")) == []
 
 
 MEANT = {
