@@ -2,7 +2,7 @@ from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field
 from types import MappingProxyType
-from typing import Any
+from typing import Any, get_args
 
 import msgpack
 import pytest
@@ -15,6 +15,7 @@ from common.encoding.codec import (
     CodecError,
     _packed,
     _shared,
+    _tagged,
     decode,
     encode,
     tagged,
@@ -109,6 +110,10 @@ def test_a_reader_takes_defaults_for_what_is_not_there_yet() -> None:
 
 def test_a_reader_ignores_what_it_does_not_know() -> None:
     assert decode(Older, msgpack.packb(["Older", "n", "later", 1])) == Older(name="n")
+
+
+def test_every_message_is_tagged() -> None:
+    assert set(get_args(Message)) - _tagged == set()
 
 
 def test_every_kind_of_field() -> None:

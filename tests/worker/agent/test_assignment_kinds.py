@@ -197,12 +197,25 @@ def test_the_manager_declares_each_report_once():
     assert names(declared) == names(get_args(KindReport))
 
 
-async def test_the_worker_has_one_handler_for_each_assignment(tmp_path):
+def test_the_protocol_version_covers_every_kind():
+    assert max(kind.protocol for kind in KINDS) <= PROTOCOL_VERSION
+
+
+@pytest.fixture
+async def handlers(tmp_path):
     clock = FakeClock()
     options = WorkerOptions(
         data_root=tmp_path, exec_root=tmp_path, cgroup_parent="/none", bridge="none0", version="0"
     )
     worker = WorkerNode(options, EventLog(clock), clock, random.Random(0))
     worker._netfilter.close()
-    handled = [kind for one in worker._assignment_handlers(NODE, None) for kind in one.messages]
+    return worker._assignment_handlers(NODE, None)
+
+
+async def test_the_worker_has_one_handler_for_each_assignment(handlers):
+    handled = [kind for one in handlers for kind in one.messages]
     assert names(handled) == names(get_args(KindAssignment))
+
+
+async def test_the_manager_declares_one_kind_for_each_handler(handlers):
+    assert len(KINDS) == len(handlers)
