@@ -10,6 +10,7 @@ from common.errors import ForbiddenError
 from common.features import SUPPORTED
 from common.model.cluster import Cluster
 from common.model.node import Engine, Node, NodeDescription, NodeSpec, NodeState, NodeStatus, Role
+from common.version import VERSION
 from manager.features import (
     CHECK_SECONDS,
     FeatureGate,
@@ -31,7 +32,7 @@ CLOSED, OPEN = Cluster(id="c"), Cluster(id="c", features=SUPPORTED)
 
 def node(name, *, old=False, role=Role.MANAGER, state=NodeState.READY, version=EPOCH + 1) -> Node:
     description = NodeDescription(
-        engine=Engine(engine_version="0.1.0" if old else "0.2.0"), features=() if old else SUPPORTED
+        engine=Engine(engine_version="0.1.0" if old else VERSION), features=() if old else SUPPORTED
     )
     return Node(
         id=name,
