@@ -285,6 +285,7 @@ quick() {
     need python3 git
     need_python
     selected=$("$venv/bin/python" scripts/affected_tests.py "$@" 2>"$venv/selection") || die "$(cat "$venv/selection")"
+    say "$(cat "$venv/selection")"
     lint_beside main_jobs
     # shellcheck disable=SC2086 # a list of words
     [ -z "$selected" ] || unit $selected
