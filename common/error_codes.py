@@ -30,12 +30,14 @@ class ErrorCode(StrEnum):
     DOCKERFILE_INVALID = "dockerfile-invalid"
     NO_CREDENTIAL = "no-credential"
     BACKUP_RUNNING = "backup-running"
+    RELEASE_ENDED = "release-ended"
 
 
 _LEGACY_MESSAGES: Final = {
     ErrorCode.UNKNOWN_ROUTE: r"^page not found$",
     ErrorCode.NOT_A_MANAGER: r"^This node is not a swarm manager\.",
     ErrorCode.NO_LEADER: r"^The swarm does not have a leader\.",
+    ErrorCode.RELEASE_ENDED: r"^(the release|release \d+ of stack \S+) is no longer active: ",
     ErrorCode.NO_SUCH_IMAGE: r"(?i)^no such image",
     ErrorCode.DOCKERFILE_INVALID: r"(?i)dockerfile parse error (on )?line \d",
     ErrorCode.OUT_OF_SEQUENCE: r"update out of sequence",

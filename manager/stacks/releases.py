@@ -4,6 +4,7 @@ from collections.abc import Collection, Sequence
 from dataclasses import replace
 from typing import Final
 
+from common.error_codes import ErrorCode
 from common.errors import ConflictError, InvalidInputError, NotFoundError
 from common.model.service import Outcome, Service
 from common.model.stack import STACK_LABEL, Member, Release, Stack
@@ -33,6 +34,8 @@ BASELINE: Final = "found running: not deployed by swarmctl stack deploy"
 
 class ReleaseEndedError(ConflictError):
     """A write belongs to a release that is no longer active."""
+
+    code = ErrorCode.RELEASE_ENDED
 
 
 def started(

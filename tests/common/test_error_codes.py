@@ -46,6 +46,8 @@ MESSAGES = [
     (ErrorCode.DOCKERFILE_INVALID, SECOND, "dockerfile parse error on line {}: {}", "3"),
     (ErrorCode.NO_CREDENTIAL, THIRD, "this connection uses no credential, and has all rights", ""),
     (ErrorCode.BACKUP_RUNNING, THIRD, "backup {} is still running", "b1"),
+    (ErrorCode.RELEASE_ENDED, THIRD, "release {} of stack {} is no longer active: {}", "3"),
+    (ErrorCode.RELEASE_ENDED, THIRD, "the release is no longer active: its stack was removed or deployed again", ""),
     (ErrorCode.OTHER, THIRD, "a restore is still running", ""),
     (ErrorCode.OTHER, THIRD, "This node is not a swarm manager: only managers store the swarm state", ""),
 ]  # fmt: skip

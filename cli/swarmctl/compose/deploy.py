@@ -42,6 +42,10 @@ _VERBS: Final = {
 }
 
 
+class _ReleaseEndedError(click.ClickException):
+    """A write was refused because the release has ended since it was last read."""
+
+
 @dataclass(slots=True, kw_only=True)
 class _Progress:
     """How far a deployment has come."""
@@ -154,6 +158,8 @@ class Deployment:
         except ApiError as error:
             verb = "update" if step.action is Action.KEEP else step.action.value
             reason = f"failed to {verb} {step.noun} {step.name}: {error}"
+            if error.code is ErrorCode.RELEASE_ENDED:
+                raise _ReleaseEndedError(reason) from None
             if error.code is ErrorCode.UNKNOWN_LABEL:
                 reason += _TALK_TO_ANOTHER
             raise click.ClickException(reason) from None
@@ -199,7 +205,10 @@ class Deployment:
         )
         while True:
             left = len(progress.todo)
-            self._advance(progress)
+            try:
+                self._advance(progress)
+            except _ReleaseEndedError:
+                self._advance(progress)  # reads why it has ended, with the failed service's log
             if self._is_over(progress) or not (waits or progress.todo):
                 break
             if len(progress.todo) == left:
@@ -285,11 +294,13 @@ class Deployment:
         """
         moving, deployed = progress.moving, list(ready)
         for name in ready:
-            self._apply_service(progress.todo.pop(name), moving)
+            self._apply_service(progress.todo[name], moving)
+            del progress.todo[name]
         for name in [name for name in moving if not moving.keys() >= set(moving[name])]:
             step = progress.todo[name]
             if shared_volumes.changes_only_placement(step):
-                self._apply_service(progress.todo.pop(name), moving)
+                self._apply_service(step, moving)
+                del progress.todo[name]
                 deployed.append(name)
             else:
                 self.screen.say(f"Updating the constraints of service {name}")

@@ -55,6 +55,12 @@ async def test_an_error_has_its_code(
     assert await code_of(swarm, request_line.format(version=swarm.service().version), body) == code
 
 
+async def test_a_write_of_an_ended_release_has_its_code(swarm: ApiSwarm) -> None:
+    headers = {"X-Swarmd-Release": "a" * 25}
+    async with swarm.client.post("/secrets/create", json=SECRET, headers=headers) as response:
+        assert response.headers[CODE_HEADER] == ErrorCode.RELEASE_ENDED
+
+
 async def test_a_name_that_the_store_refuses_is_taken(
     swarm: ApiSwarm, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -152,6 +152,22 @@ def test_only_the_success_of_its_own_release_exits_with_0(api, shop, end, messag
     assert (code, err) == (1, message)
 
 
+def test_a_failure_between_two_writes_is_reported_like_any_other(api, shop, tmp_path):
+    migration = "{migrate: {image: 'registry.test/web:1', network_mode: host}, web:"
+    (tmp_path / "compose.yaml").write_text(FILE.replace("{web:", migration))
+    member = {
+        "Name": "shop_migrate",
+        "ID": "s2",
+        "Revision": 1,
+        "Outcome": "failed",
+        "Reason": "exit 3",
+    }
+    api.answer(READ, STARTED, release("failed", Submitted=False, Services=[member]))
+    api.answer(UPDATE, error(409, "release 2 of stack shop is no longer active: it failed"))
+    code, _, err = shop.deploy()
+    assert (code, err) == (1, "Error: service shop_migrate: exit 3\n")
+
+
 @pytest.mark.parametrize(
     ("outcome", "result"),
     [
