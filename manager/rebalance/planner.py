@@ -169,8 +169,10 @@ class _Spread:
             self._movable, key=lambda path: (self._weight(path), path), reverse=True
         ):
             candidates = (targets.get(source[:depth]) for depth in range(len(source)))
-            target = next((one for one in candidates if one and self._improves(source, one)), None)
-            if target is not None:
+            # The best one, not the first: a task that has arrived cannot move again in this plan.
+            gains = {one: self._gains(source, one) for one in candidates if one}
+            target = max(gains, key=gains.__getitem__, default=None)
+            if target is not None and gains[target] > (0,) * len(source):
                 return self._move(source, target)
         return None
 
@@ -190,11 +192,11 @@ class _Spread:
         is_full = bool(limit) and self._counts[path] >= limit
         return not is_full and all(one.room(self._loads[path]) for one in self._filters)
 
-    def _improves(self, source: Path, target: Path) -> bool:
-        """At the first level that changes, the target must have had at least two tasks fewer."""
+    def _gains(self, source: Path, target: Path) -> tuple[int, ...]:
+        """How much a move improves each level: the target must have at least two tasks fewer for a gain."""
         levels = zip(_beginnings(source), _beginnings(target), strict=True)
-        gains = (self._counts[old] - self._counts[new] - 1 for old, new in levels if old != new)
-        return next(filter(None, gains), 0) > 0
+        counts = self._counts
+        return tuple(0 if old == new else counts[old] - counts[new] - 1 for old, new in levels)
 
     def _move(self, source: Path, target: Path) -> Move:
         task = self._movable[source].pop()

@@ -4,7 +4,7 @@ from collections import Counter
 from dataclasses import replace
 
 import pytest
-from hypothesis import given
+from hypothesis import example, given
 from hypothesis import strategies as st
 
 from common.model.container_spec import Mount, MountType
@@ -109,6 +109,7 @@ def test_a_plan_is_bounded_and_says_so():
         st.sampled_from(["a1", "a2", "a3", "b1", "b2", "c1"]), st.integers(0, 6), min_size=1
     )
 )
+@example({"a1": 0, "a2": 0, "a3": 4, "b1": 0, "b2": 0, "c1": 3})
 def test_each_move_improves_the_spread_and_a_second_plan_is_empty(counts):
     moves = plan(*swarm(counts, placement=BY_ZONE)).moves
     steps = [unevenness(after(counts, moves[:length])) for length in range(len(moves) + 1)]
