@@ -88,6 +88,8 @@ def test_locked_managers_live_through_restarts_and_a_rotation_that_one_of_them_m
 ) -> None:
     m1, m3 = three["m1"], three["m3"]
     wait_for("all to be locked", lambda: all(map(is_sealed, three.hosts.values())))
+    # The files change before the line is logged that ``until_locked_again`` counts.
+    wait_for("m3 to say so", lambda: "keys are locked" in m3.log.read_text())
     old = key_of(m1)
     three.kill("m3")
     expect_nothing_in(shutil.copytree(swarm_directory(m3), tmp_path / "stolen"), old)
