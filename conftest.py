@@ -2,6 +2,7 @@
 
 import os
 import signal
+import sys
 from collections.abc import Generator
 from typing import TypeVar
 
@@ -14,6 +15,11 @@ Report = TypeVar("Report", pytest.TestReport, pytest.CollectReport)
 # A shell has its background jobs ignore SIGINT, and so does all that they start: a program that a test interrupts
 # would go on for ever.
 signal.signal(signal.SIGINT, signal.default_int_handler)
+
+
+def pytest_configure() -> None:
+    """A failure reaches a CI log at once, although that is no terminal."""
+    sys.stdout.reconfigure(line_buffering=True)
 
 
 def _fail_unexpected_skip(report: Report) -> Report:

@@ -9,6 +9,7 @@ venv=$here/.venv
 export PIP_RETRIES="${PIP_RETRIES:-10}" PIP_DEFAULT_TIMEOUT="${PIP_DEFAULT_TIMEOUT:-60}"
 # The tests start thousands of Python processes; without cached bytecode each would compile swarmd again.
 unset PYTHONDONTWRITEBYTECODE
+unset PYTHONUNBUFFERED # it would hide a missing flush
 
 usage() {
     cat <<END

@@ -1,10 +1,11 @@
 """A run that is cut off has already named its failures."""
 
+import shutil
 import subprocess
 import sys
 from pathlib import Path
 
-SETTINGS = Path(__file__).parents[1] / "pyproject.toml"
+ROOT = Path(__file__).parents[1]
 TESTS = """
 import os
 
@@ -18,9 +19,12 @@ def test_that_ends_the_run():
 
 def test_a_failure_is_printed_before_the_next_test_starts(tmp_path):
     (tmp_path / "test_cut_off.py").write_text(TESTS)
-    options = ["-q", "--config-file", SETTINGS, "--rootdir", tmp_path, "--confcutdir", tmp_path]
+    for name in ("conftest.py", "pyproject.toml"):
+        shutil.copy(ROOT / name, tmp_path)
     done = subprocess.run(
-        [sys.executable, "-m", "pytest", *options, tmp_path],
+        [sys.executable, "-m", "pytest", "-q", "test_cut_off.py"],
+        cwd=tmp_path,
+        env={"PYTHONPATH": str(ROOT)},
         capture_output=True,
         text=True,
         check=False,
