@@ -2,6 +2,7 @@
 
 import sys
 from collections.abc import Sequence
+from contextlib import suppress
 from contextvars import copy_context
 
 from cli.swarmctl.client import ApiError, CannotConnectError, error_line
@@ -15,7 +16,9 @@ def main(arguments: list[str] | None = None) -> None:
     protect_terminal()
     words = sys.argv[1:] if arguments is None else arguments
     try:
-        sys.exit(copy_context().run(_run, words))  # context variables last for one command
+        code = copy_context().run(_run, words)  # context variables last for one command
+        sys.stdout.flush()
+        sys.exit(code)
     except ApiError as error:
         echo(error_line(error), err=True)
         sys.exit(1)
@@ -31,7 +34,7 @@ def main(arguments: list[str] | None = None) -> None:
             echo(err=True)  # ends the line with the terminal's "^C"
         sys.exit(130)
     except BrokenPipeError:
-        sys.stderr.close()
+        _close_output()
         sys.exit(141)
     except OSError as error:  # a file that cannot be read or written
         reason = f"{error.filename}: {error.strerror}" if error.filename else error
@@ -39,6 +42,13 @@ def main(arguments: list[str] | None = None) -> None:
         sys.exit(1)
     except Exception as error:  # noqa: BLE001 - unexpected errors are raised again
         sys.exit(_exit_code(error, words))
+
+
+def _close_output() -> None:
+    """Otherwise Python flushes a broken pipe again when it exits, and changes the exit code to 120."""
+    for stream in (sys.stdout, sys.stderr):
+        with suppress(BrokenPipeError):
+            stream.close()
 
 
 def _run(words: Sequence[str]) -> int:
