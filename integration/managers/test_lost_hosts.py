@@ -38,7 +38,21 @@ def cluster() -> Iterator[Cluster]:
         )  # fmt: skip
         manager.wait_running("web")
         verify(made)
+        wait_until_probed(made, "m1", "w1")
         yield made
+
+
+def wait_until_probed(cluster: Cluster, asking: str, asked: str) -> None:
+    """A node that has never answered a probe is never suspected."""
+    host = cluster[asking]
+    host.inside(
+        "nft",
+        "add table ip test; add chain ip test in { type filter hook input priority -10; }; "
+        f"add rule ip test in ip saddr {cluster[asked].address} icmp type echo-reply counter",
+    )
+    listing = ("nft", "list", "table", "ip", "test")
+    wait_for("an answered probe", lambda: "packets 0 " not in host.inside(*listing).stdout)
+    host.inside("nft", "delete", "table", "ip", "test")
 
 
 def failed_seconds(load: Load, since: float) -> float:
