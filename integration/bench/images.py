@@ -61,7 +61,8 @@ NOISE_SHARE = 0.2
 FILE_BYTES_MAX = 8 * MIB
 SAMPLES, QUICK_SAMPLES = 3, 1
 MEMORY = Path("/dev/shm")
-LOOK_SECONDS = 0.1
+LOOK_SECONDS, QUICK_LOOK_SECONDS = 0.1, 0.002
+"""Between two samples of memory. A quick pull can be over in a tenth of a second."""
 KEPT = Path(tempfile.gettempdir()) / "swarmd-bench-images"
 """Where the image stays for the next run."""
 IMAGE = "bench/image:1"
@@ -189,9 +190,10 @@ def _watched_memory(side: Side) -> Iterator[list[int]]:
     """What the side's processes take, now and then; first when idle."""
     taken = [processes.memory_bytes(side.family())]
     is_over = threading.Event()
+    pause = QUICK_LOOK_SECONDS if os.environ.get(QUICK_VARIABLE) else LOOK_SECONDS
 
     def watch() -> None:
-        while not is_over.wait(LOOK_SECONDS):
+        while not is_over.wait(pause):
             taken.append(processes.memory_bytes(side.family()))
 
     watcher = threading.Thread(target=watch, name="memory")
