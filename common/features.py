@@ -23,6 +23,8 @@ METRICS: Final = "metrics"
 """Managers store the webhook and what it has announced; nodes report their resource usage."""
 OUTCOMES: Final = "outcomes"
 """Managers store the failure history of services; agents report the last output of failed tasks."""
+RECOVERY: Final = "recovery"
+"""Managers store the histories of volumes, and recoveries; agents remember histories and set replaced data aside."""
 
 _SINCE: Final = {
     VOLUMES: (0, 2, 0),
@@ -32,6 +34,7 @@ _SINCE: Final = {
     BACKUPS: (0, 2, 0),
     METRICS: (0, 2, 0),
     OUTCOMES: (0, 3, 0),
+    RECOVERY: (0, 3, 0),
 }
 """The first release with each feature. No release removes one, so this also describes releases after this one."""
 SUPPORTED: Final = tuple(_SINCE)

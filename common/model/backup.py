@@ -6,6 +6,7 @@ from enum import StrEnum
 from typing import Final
 
 from common.model.fields import Seconds, Timestamp
+from common.model.history import History
 from common.model.meta import Stored
 from common.model.volume import VolumeUser
 
@@ -77,6 +78,9 @@ class PartVolume:
     name: str
     series: str
     """Names its restic repository."""
+    history: History | None = None
+    data_at: Timestamp = 0.0
+    """As in ``VolumeBackup``; both are set when the part begins."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -209,6 +213,12 @@ class VolumeBackup:
     """How long its services were frozen or stopped."""
     error: str = ""
     """Why it is not in the backup. It then has no snapshots."""
+    history: History | None = None
+    """None in backups of release 0.2.0, until the leader has adopted them."""
+    data_at: Timestamp = 0.0
+    """It has every write that was acknowledged before this time; 0.0: before the start of the backup."""
+    is_given_up: bool = False
+    """The user has given up its history, so only the retention policy keeps it."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -285,6 +295,8 @@ class Backup(Stored):
     """Why expired backups could not be removed afterwards."""
     is_expired: bool = False
     """Its snapshots are being removed; then the record is deleted."""
+    removed: tuple[str, ...] = ()
+    """The ids of the restorable backups that expired after this one."""
 
     @property
     def is_active(self) -> bool:

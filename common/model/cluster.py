@@ -146,3 +146,5 @@ class Cluster(Stored):
     """By node id; each manager writes its own."""
     removed_node_names: Mapping[str, str] = field(default_factory=dict, metadata=NOT_IN_JSON)
     """By id, for the latest of ``removed_nodes``: their tasks outlive them."""
+    rolled_back_at: Timestamp = field(default=0.0, metadata=NOT_IN_JSON)
+    """When the state was last replaced by one that may lack changes. Nodes may know more about the time before."""

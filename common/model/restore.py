@@ -6,6 +6,7 @@ from enum import StrEnum
 
 from common.model.backup import ImageBackup
 from common.model.fields import Seconds, Timestamp
+from common.model.history import History
 from common.model.meta import Stored
 from common.model.node import Role
 from common.model.volume import VolumeUser
@@ -45,6 +46,8 @@ class Restore(Stored):
     """Why it failed."""
     missing_images: tuple[ImageBackup, ...] = ()
     """Those that a swarm restore could not load."""
+    recovery_id: str = ""
+    """The recovery that it is part of."""
 
     @property
     def is_active(self) -> bool:
@@ -98,6 +101,8 @@ class RestoreSource:
     """The password of the series' repository; cleared when the restore has ended."""
     size_bytes: int = 0
     labels: Mapping[str, str] = field(default_factory=dict)
+    history_id: str = ""
+    data_at: Timestamp = 0.0
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -143,6 +148,10 @@ class VolumeRestore(Stored):
     """It is unlikely to proceed until the user acts."""
     progress: RestoreProgress = field(default_factory=RestoreProgress)
     """Written by the dispatcher."""
+    keeps_as: str = ""
+    """The name under which the node keeps the data that it replaces; "": that data is deleted."""
+    kept_history: History | None = None
+    """The history of that data."""
 
     @property
     def is_finished(self) -> bool:
@@ -175,3 +184,5 @@ class AssignedRestore:
     environment: Mapping[str, str] = field(default_factory=dict, repr=False)
     replaces: bool = False
     may_install: bool = False
+    keeps_as: str = ""
+    """``VolumeRestore.keeps_as``. An empty volume is not kept."""

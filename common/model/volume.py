@@ -7,6 +7,7 @@ from dataclasses import dataclass, field
 from enum import StrEnum
 
 from common.model.fields import Timestamp
+from common.model.history import History, Lineage
 from common.model.meta import Stored
 
 
@@ -65,6 +66,11 @@ class VolumeFacts:
     """These facts are from a snapshot, and the volume may have been removed since. Agents never set it."""
     stack: str = ""
     """The value of its stack label; "" without one, and from agents of release 0.2.0 and earlier."""
+    restore_id: str = ""
+    """The ``VolumeRestore`` that installed it. This and the next field become its history, and are not stored."""
+    is_imported: bool = False
+    lineage: Lineage | None = None
+    """Stored only if it has something that the swarm's state has lost."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -88,6 +94,10 @@ class VolumeCopy(Stored):
     """Why it cannot move although a drain or a constraint requires it."""
     restated_at: Timestamp = 0.0
     """When its facts last changed, or it became stale or current; written by the store. 0.0: at its creation."""
+    history: History | None = None
+    """Needs the feature ``recovery``; read it through ``history_of``."""
+    chosen_at: Timestamp = 0.0
+    """When a move, a recovery or the user last made it the current copy."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -11,6 +11,7 @@ from typing import Final
 from common.encoding.codec import tagged
 from common.model.backup import PartDump, PartPhase, PartProgress
 from common.model.fields import Seconds, Timestamp
+from common.model.history import Lineage
 from common.model.restore import AssignedRestore, RestoreProgress
 from common.model.volume import MovePhase, MoveProgress, VolumeFacts
 from common.restic.repository import Repository
@@ -64,6 +65,8 @@ class AssignedVolume:
     """``VolumeFacts.is_outdated`` of the record: it stays set until the user chooses a copy."""
     is_unconfirmed: bool = False
     """``VolumeFacts.is_unconfirmed`` of the record: unless the volume exists, it is missing."""
+    lineage: Lineage | None = None
+    """The agent merges it with what it remembers, and reports the result."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
