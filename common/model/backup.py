@@ -3,7 +3,7 @@
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from enum import StrEnum
-from typing import Final
+from typing import Final, Protocol
 
 from common.model.fields import Seconds, Timestamp
 from common.model.history import History
@@ -267,6 +267,25 @@ class BackupOutcome(StrEnum):
     """It can be restored, but it lacks volumes or images."""
     FAILED = "failed"
     """It has no manifest, and cannot be restored."""
+
+
+class BackupTimes(Protocol):
+    """What the record and the manifest of a backup have in common."""
+
+    @property
+    def id(self) -> str:
+        """Its id."""
+        ...
+
+    @property
+    def started_at(self) -> Timestamp:
+        """When it started."""
+        ...
+
+    @property
+    def ended_at(self) -> Timestamp:
+        """When its outcome became final."""
+        ...
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

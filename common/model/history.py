@@ -30,6 +30,7 @@ class History:
     id: str
     origin: Origin = Origin.ADOPTED
     began_at: Timestamp = 0.0
+    """The store replaces 0.0 with the time of the entry."""
     node_name: str = ""
     """Where it began."""
     parent_id: str = ""

@@ -213,8 +213,8 @@ class JobStatus:
     """It has a job mode, and another service waits for its completion: that makes it a migration."""
     earlier_success_at: Timestamp = 0.0
     """The end of the last successful run that is no longer in ``runs``."""
-    undone_by: str = ""
-    """Of a migration: a volume whose data went back to a time before its last success. Cleared when a run succeeds."""
+    undone_by: tuple[str, ...] = ()
+    """Of a migration: the volumes whose data has gone back to a time before it. Cleared when a run succeeds."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

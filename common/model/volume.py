@@ -30,6 +30,8 @@ class StaleReason(StrEnum):
     """The user chose another copy."""
     INHERITED = "inherited"
     """It was stale already when its host joined."""
+    RECOVERED = "recovered"
+    """A recovery has replaced it with older data, and the user has not given it up."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -98,6 +100,8 @@ class VolumeCopy(Stored):
     """Needs the feature ``recovery``; read it through ``history_of``."""
     chosen_at: Timestamp = 0.0
     """When a move, a recovery or the user last made it the current copy."""
+    former_users: tuple[VolumeUser, ...] = ()
+    """The slots that continued without it because its node was lost; written by the store. A recovery is for them."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

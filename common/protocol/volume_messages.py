@@ -50,7 +50,7 @@ class AssignedVolume:
 
     name: str
     services: tuple[str, ...] = ()
-    """Some of the existing services that refer to it."""
+    """Some of the services that refer to it, or would after a rollback."""
     is_claimed: bool = False
     """It holds the data of an existing service: if it disappears, no empty one is created in its place."""
     stale: str = ""

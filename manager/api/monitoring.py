@@ -32,17 +32,18 @@ class Monitoring:
         """The endpoints for Prometheus."""
         from manager.api.metrics import Metrics  # noqa: PLC0415
 
-        return Metrics(self._node, self.reports, self._node_reports, self._clock)
+        return Metrics(self._node, self.reports, self.node_reports, self._clock)
 
     @cached_property
     def usage(self) -> "Usage":
         """The usage of nodes, services and stacks."""
         from manager.api.usage import Usage  # noqa: PLC0415
 
-        return Usage(self._node, self._node_reports, self._clock)
+        return Usage(self._node, self.node_reports, self._clock)
 
     @cached_property
-    def _node_reports(self) -> "NodeReports":
+    def node_reports(self) -> "NodeReports":
+        """The reports of all nodes."""
         from manager.metrics.node_reports import NodeReports  # noqa: PLC0415
 
         node = self._node

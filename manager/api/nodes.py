@@ -115,8 +115,9 @@ class Nodes:
             return node
 
         force = flag(request, "force")
-        warnings = abandonment_warnings(manager.store.state, find(manager.store.state))
-        await remove_node(ClientStore(self._node, request), find, self._clock.now(), force=force)
+        state, now = manager.store.state, self._clock.now()
+        warnings = abandonment_warnings(state, find(state), now)
+        await remove_node(ClientStore(self._node, request), find, now, force=force)
         return _response(warnings)
 
 

@@ -3,7 +3,7 @@
 import asyncio
 import math
 import random  # noqa: TID251 - only named as a type
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import partial
 from typing import Final
@@ -99,8 +99,7 @@ class Restores:
         names = ",".join(body.volumes)[:NAME_CHARS_MAX]
         audit_object(request, names)
         audit_detail(request, "replace" if body.replace else "")
-        password, environment = _credentials(store.state)
-        key_of = partial(volume_key, await asyncio.to_thread(derive_root_key, password))
+        key_of, environment = await backup_keys(store.state)
         started = requests.Started(restore_id="")
         open_storage = manager_of(self._node).open_storage
         async for found in later_backups(store.state, body.backup or LATEST, open_storage):
@@ -172,8 +171,12 @@ def _find(state: State, restore_id: str) -> Restore:
     return restore
 
 
-def _credentials(state: State) -> tuple[str, Mapping[str, str]]:
-    """The password of the backups, and the environment of their storage."""
+async def backup_keys(state: State) -> tuple[Callable[[str], str], Mapping[str, str]]:
+    """The key of each series, and the environment of the storage.
+
+    Raises:
+        ConflictError: backups are not configured.
+    """
     config = state.backup.config()
     if config is None:
         raise ConflictError(
@@ -183,4 +186,5 @@ def _credentials(state: State) -> tuple[str, Mapping[str, str]]:
     spec = config.spec
     password = parse_password(state.secrets[spec.password_secret_id].spec.data)
     secret = state.secrets.get(spec.env_secret_id)
-    return password, parse_environment(secret.spec.data) if secret else {}
+    key_of = partial(volume_key, await asyncio.to_thread(derive_root_key, password))
+    return key_of, parse_environment(secret.spec.data) if secret else {}

@@ -49,8 +49,10 @@ from manager.security.audit.log import AuditLog
 if TYPE_CHECKING:
     from manager.api.audit import AuditReader
     from manager.api.backups import Backups
+    from manager.api.histories import Histories
     from manager.api.operations import Operations
     from manager.api.overview.handler import Overview
+    from manager.api.recoveries import Recoveries
     from manager.api.restores import Restores
     from manager.api.swarm_restore import SwarmRestore
     from manager.api.webhook import Webhooks
@@ -134,6 +136,18 @@ def routes(
         return Restores(node, clock, rng)
 
     @lazily
+    def recoveries() -> "Recoveries":
+        from manager.api.recoveries import Recoveries  # noqa: PLC0415
+
+        return Recoveries(node, monitoring.node_reports, clock, rng)
+
+    @lazily
+    def histories() -> "Histories":
+        from manager.api.histories import Histories  # noqa: PLC0415
+
+        return Histories(node)
+
+    @lazily
     def swarm_restore() -> "SwarmRestore":
         from manager.api.swarm_restore import SwarmRestore  # noqa: PLC0415
 
@@ -215,6 +229,9 @@ def routes(
         Route("GET /swarmd/volumes", volumes.list, ANY_ROLE, quiet("volume list"), CURRENT),
         Route("POST /swarmd/volumes/{name}/move", volumes.move, DEPLOY, change("volume move"), CURRENT),
         Route("POST /swarmd/volumes/{name}/use", volumes.use, DEPLOY, change("volume use"), CURRENT),
+        Route("GET /swarmd/volumes/{name}/histories", histories.list, VIEW, quiet("volume history"), CURRENT),
+        Route("POST /swarmd/volumes/{name}/forget", histories.forget, ADMIN_ONLY, change("volume forget"), CURRENT),
+        Route("POST /swarmd/nodes/{id}/recover", recoveries.recover, ADMIN_ONLY, change("node recover"), CURRENT),
         Route("GET /swarmd/volume-moves/{id}", volumes.inspect_move, ANY_ROLE, quiet("volume-move inspect"), CURRENT),
         Route("DELETE /swarmd/volume-moves/{id}", volumes.cancel_move, DEPLOY, change("volume-move cancel"), CURRENT),
         Route("GET /swarmd/services/{id}/warnings", volumes.warnings, ANY_ROLE, quiet("service inspect"), CURRENT),

@@ -12,7 +12,7 @@ from aiohttp import web
 from common.engine_api.http import json_response, read_json
 from common.errors import ConflictError, InvalidInputError, NotFoundError
 from common.ids import id_source
-from common.model.engine_json import parse
+from common.model.engine_json import parse, rfc3339
 from common.model.fields import called
 from common.model.node import node_name
 from common.model.volume import MovePhase, VolumeCopy, VolumeMove
@@ -29,6 +29,7 @@ from manager.data.volumes.claims import (
     name_of_node,
     tracks_volumes,
 )
+from manager.data.volumes.histories import history_id
 from manager.data.volumes.problems import copy_state, services_of
 from manager.data.volumes.warnings import service_warnings
 from manager.store.changes import Change, Delete
@@ -203,6 +204,8 @@ def _render_copy(state: State, copy: VolumeCopy) -> Json:
         "Note": note,
         "Blocked": copy.blocked,
         "Move": None if move is None else _render_move(state, move),
+        "History": history_id(copy),
+        "DataAt": rfc3339(copy.stale.since) if copy.stale and copy.stale.since else "",
     }
 
 

@@ -14,6 +14,7 @@ from manager.control.loop import Loop, run_together
 from manager.control.success_gate import SuccessGate
 from manager.data.backups.loops import BackupPartLoop, BackupScheduleLoop
 from manager.data.moves.loops import EvacuationLoop, GatheringLoop, MoveLoop
+from manager.data.recovery.loop import RecoveryLoop
 from manager.data.restores.loop import RestoreLoop
 from manager.data.volumes.loops import AdoptionLoop, CopyLoop
 from manager.one_off.loop import OneOffLoop
@@ -61,6 +62,7 @@ async def run_loops(
         BackupScheduleLoop(),
         BackupPartLoop(),
         RestoreLoop(),
+        RecoveryLoop(),
         ReleaseLoop(),
         RebalanceLoop(),
         OneOffLoop(),

@@ -12,23 +12,20 @@ from common.model.task import may_run
 from common.model.volume import (
     MovePhase,
     MoveProgress,
-    Staleness,
-    StaleReason,
     TransferStage,
-    VolumeCopy,
     VolumeFacts,
     copy_id,
 )
 from common.protocol.volume_messages import MoveReports, VolumeInventory
 from common.services.service_volumes import is_volume_name
 from manager.data.volumes.claims import live_users, tasks_mounting, tracks_volumes
+from manager.data.volumes.reported import INHERITED, reported_copy
 from manager.dispatcher.status_reports import TEXT_CHARS_MAX, effective_updates
 from manager.dispatcher.status_writer import StatusUpdate
 from manager.store.changes import Change, Create, Delete, Update
 from manager.store.state import State
 
 _TOKEN_CHARS_MAX: Final = 64
-_INHERITED: Final = Staleness(reason=StaleReason.INHERITED, since=0.0, successor="")
 
 
 def inventory_updates(state: State, node_id: str, inventory: VolumeInventory) -> list[StatusUpdate]:
@@ -42,7 +39,7 @@ def inventory_updates(state: State, node_id: str, inventory: VolumeInventory) ->
     for copy in state.volumes.on_node(node_id):
         # Only records that managers have made important outlast a truncated inventory: that bounds their number.
         is_kept = inventory.is_truncated and (
-            bool(copy.users) or copy.stale not in (None, _INHERITED)
+            bool(copy.users) or copy.stale not in (None, INHERITED)
         )
         if copy.name not in listed and not is_kept:
             changes[copy_id(copy.name, node_id)] = partial(_forget, copy.id)
@@ -79,22 +76,11 @@ def _record(node_id: str, facts: VolumeFacts, state: State) -> Change | None:
     node, move = state.nodes.get(node_id), state.moves.get(facts.move_id)
     if node is None or (move is not None and move.phase is not MovePhase.DONE):
         return None  # only the switch makes an installed volume a copy
-    facts = changed(facts, move_id="") if facts.move_id else facts
-    copy, host = state.volumes.copy(facts.name, node_id), node_name(node)
-    # No stack has a longer name, and the record of a missing volume is gone with its directory.
-    stack = copy.facts.stack if facts.is_missing and copy and copy.facts else facts.stack
-    facts = changed(facts, stack=stack[:_TOKEN_CHARS_MAX])
+    copy = state.volumes.copy(facts.name, node_id)
+    after = reported_copy(state, node, copy, changed(facts, stack=facts.stack[:_TOKEN_CHARS_MAX]))
     if copy is None:
-        new = VolumeCopy(id=copy_id(facts.name, node_id), name=facts.name, node_id=node_id)
-        stale = _INHERITED if facts.was_stale else None
-        return Create(
-            object=changed(new, node_name=host, facts=facts, is_created=True, stale=stale)
-        )
-    if (copy.facts, copy.node_name) == (facts, host):
-        return None
-    is_recreated = copy.facts is not None and copy.facts.created_at != facts.created_at
-    stale = None if is_recreated else copy.stale
-    return Update(object=changed(copy, node_name=host, facts=facts, is_created=True, stale=stale))
+        return Create(object=after)
+    return None if after == copy else Update(object=after)
 
 
 def _forget(key: str, state: State) -> Change | None:
@@ -103,7 +89,7 @@ def _forget(key: str, state: State) -> Change | None:
         return None  # it is claimed, and no task has created it yet
     if any(map(may_run, tasks_mounting(state, copy.node_id, (copy.name,)))):
         # A task is about to create it; what was reported of an earlier volume no longer applies.
-        emptied = changed(copy, facts=None, is_created=False)
+        emptied = changed(copy, facts=None, is_created=False, history=None)
         return None if copy.facts is None else Update(object=emptied)
     return Delete(table="volume", id=copy.id, basis=copy.version)
 

@@ -1,6 +1,7 @@
 """Problems of a job or a migration: its last run has failed, cannot start, or makes the schedule skip."""
 
 from collections.abc import Iterator
+from dataclasses import replace
 from functools import partial
 
 from common.model.node import node_name
@@ -15,6 +16,8 @@ from common.services.jobs import (
     schedules_nothing,
 )
 from common.services.revisions import revisions_of
+from common.text.wording import and_more
+from manager.data.volumes.migrations import is_undone
 from manager.health.problem import ObjectType, Problem, Severity, swarmctl
 from manager.orchestrator.slots import age, has_failed, is_running, is_unschedulable, is_wanted
 from manager.store.state import State
@@ -28,8 +31,8 @@ def failed_run(service: Service, status: JobStatus) -> Run | None:
     last = next(judged, None)
     if last is None or last.outcome is not Outcome.FAILED:
         return None
-    is_undone = any(one.restores and one.number > last.revision for one in revisions_of(service))
-    return None if is_undone else last
+    is_restored = any(one.restores and one.number > last.revision for one in revisions_of(service))
+    return None if is_restored else last
 
 
 def job_problems(service: Service, status: JobStatus, state: State) -> Iterator[Problem]:
@@ -46,6 +49,7 @@ def job_problems(service: Service, status: JobStatus, state: State) -> Iterator[
         yield problem("run-failed", f"run {last.number} failed", last.reason)
     run = pending_run(service)
     if run is None:
+        yield from _undone(service, status, state)
         if task := _failed_on_later_node(service, state):
             yield problem("run-failed", f"failed on node {_host(task, state)}", task.status.err)
         return
@@ -63,6 +67,22 @@ def job_problems(service: Service, status: JobStatus, state: State) -> Iterator[
     stuck = () if any(map(is_running, wanted)) else filter(is_unschedulable, wanted)
     if task := max(failing, key=age, default=None) or next(iter(stuck), None):
         yield problem("run-stalled", f"run {run.number} is stalled", task.status.err)
+
+
+def _undone(service: Service, status: JobStatus, state: State) -> Iterator[Problem]:
+    """While a volume has only started empty after a loss, its own problem has the better advice."""
+    names = [
+        name
+        for name in status.undone_by
+        if not any(copy.stale and copy.former_users for copy in state.volumes.named(name))
+    ]
+    if names and is_undone(service):
+        reason = (
+            f"volume {and_more(names)} went back to a time before this migration: run it with "
+            f"`swarmctl service trigger {service.spec.name}`, or deploy again"
+        )
+        found = _problem(service, "migration-undone", "must run again", reason, "service trigger")
+        yield replace(found, severity=Severity.CRITICAL)
 
 
 def _problem(

@@ -6,9 +6,6 @@ from typing import Final
 
 from common.model.service import Service
 from common.model.stack import STACK_LABEL
-from common.model.volume import copy_id
-from manager.data.restores.problems import restore_problems
-from manager.data.volumes.problems import volume_problems
 from manager.health.access import api_port_problems, credential_problems
 from manager.health.addresses import AddressCheck
 from manager.health.damage import damage_problems
@@ -19,16 +16,15 @@ from manager.health.nodes import (
     quorum_problems,
     upgrade_problems,
 )
-from manager.health.problem import ObjectType, Problem, Severity, natural, swarmctl
+from manager.health.problem import ObjectType, Problem, natural
 from manager.health.services import ServiceCheck
 from manager.health.stacks import stack_problems
+from manager.health.volumes import copy_problems, last_copy_problems
 from manager.health.webhook import webhook_problems
 from manager.store.state import State
 
 LISTED_PER_TYPE_MAX: Final = 500
 """Per type, so that many nodes that are down do not hide the services. All problems are counted."""
-_USABLE_VOLUME: Final = ("volume-abandoned", "volume-blocked")
-"""With these problems the service still runs; with the others it waits for its data."""
 
 
 class Survey:
@@ -122,22 +118,10 @@ class Survey:
         yield
 
     def _check_volumes(self, services: set[str] | None) -> Iterator[None]:
-        for found in [*volume_problems(self._state), *restore_problems(self._state)]:
-            if services is None or not services.isdisjoint(found.services):
-                problem = Problem(
-                    type=ObjectType.VOLUME,
-                    id=copy_id(found.volume, found.node_id),
-                    name=found.volume,
-                    kind=found.kind,
-                    state=found.state,
-                    severity=Severity.WARNING
-                    if found.kind in _USABLE_VOLUME
-                    else Severity.CRITICAL,
-                    command=swarmctl("volume inspect", found.volume),
-                    reasons=(found.reason,),
-                )
-                self._add([problem])
-            yield
+        self._add(copy_problems(self._state, services, self._now))
+        yield
+        if services is None:
+            self._add(last_copy_problems(self._state, self._now))
 
     def _add(self, problems: Iterable[Problem]) -> None:
         for problem in problems:

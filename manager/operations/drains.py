@@ -50,6 +50,8 @@ def drain_status(state: State, query: Query, now: float) -> Status:
     left = sorted({_name(task, node) for task in tasks}) + [f"volume {one.name}" for one in copies]
     if node.status.state is NodeState.DOWN:
         reason = f"node {name} went down before the drain finished; still there: {and_more(left)}"
+        if copies:
+            reason += f". If it is lost for good, run `swarmctl node recover {name}`"
         return status._replace(state=OperationState.FAILED, reason=reason)
     if node.spec.availability is not Availability.DRAIN:
         reason = f"the drain of node {name} was cancelled"

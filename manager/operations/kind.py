@@ -20,6 +20,7 @@ MODULES: Final = {
     "volume-move": "volume_moves",
     "backup": "backups",
     "restore": "restores",
+    "recovery": "recoveries",
     "ca-rotation": "ca_rotations",
     "rebalance": "rebalances",
     "stack-removal": "stack_removals",

@@ -73,6 +73,11 @@ def restore_status(state: State, query: Query, now: float) -> Status:
     return status._replace(state=OperationState.SUCCEEDED, reason="\n".join(lines))
 
 
+def restore_rows(state: State, restore: Restore) -> list[Row]:
+    """One for each of its volumes."""
+    return sorted(_row(state, restore, one) for one in _named(state, restore))
+
+
 def _named(state: State, restore: Restore) -> Iterator[_Named]:
     volumes = state.restore.volumes_of(restore.id)
     counts = Counter(volume.name for volume in volumes)

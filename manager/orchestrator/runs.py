@@ -73,7 +73,9 @@ def _migrated(before: Service, after: Service, now: float, *, retries: bool) -> 
     new, was_scheduled = current_revision(after), kind_of(before) is Kind.SCHEDULED
     is_same = old.image.digest == new.image.digest and does_same_work(before.spec, after.spec)
     if old.outcome is Outcome.SUCCEEDED and not was_scheduled:
-        is_done = _status(after).completions >= _completions(after)
+        is_deploy = retries or new.number != old.number
+        is_undone = bool(_status(after).undone_by) and is_deploy and _completions(after) > 0
+        is_done = _status(after).completions >= _completions(after) and not is_undone
         is_kept = is_done and (is_same or new.number == old.number)
         return _without_run(after) if is_kept else _begun(after, now)
     if is_same and not was_scheduled and pending_run(after) is not None:
@@ -174,6 +176,8 @@ def ended(service: Service, now: float, task: Task | None, failure: str = "") ->
     if kind_of(service) is Kind.SCHEDULED:  # its revision was deployed, whatever its runs do
         return after
     after = _with_status(after, completions=0 if failure else _completions(service))
+    if not failure and _completions(service):
+        after = _with_status(after, undone_by=())
     return _with_outcome(after, outcome, failure)
 
 

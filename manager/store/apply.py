@@ -8,13 +8,14 @@ from collections.abc import Callable, Iterable, Mapping
 from typing import Any, Final, Generic, TypeVar
 
 from common.errors import ConflictError, InvalidInputError, NotFoundError, StaleVersionError
+from common.features import RECOVERY, is_enabled
 from common.model.backup import CONFIG_ID, BackupConfig
 from common.model.config import Config
 from common.model.copy import changed
 from common.model.failure import Failure, FailureHistory, trimmed
 from common.model.meta import Stored
 from common.model.network import Network
-from common.model.node import Node, node_name
+from common.model.node import Node, NodeState, node_name
 from common.model.secret import Secret
 from common.model.service import Revision, Service
 from common.model.task import Task, TaskState, TaskStatus
@@ -202,6 +203,8 @@ def _create(draft: _Draft, change: Create) -> None:
         draft.put(changed(new, **stamp, service_id=shared))
     elif isinstance(new, Node):
         draft.put(changed(new, **stamp, spec_version=draft.index))
+    elif isinstance(new, VolumeCopy):
+        draft.put(changed(_dated(new, draft.at), **stamp))
     else:
         draft.put(changed(new, **stamp))
 
@@ -236,7 +239,15 @@ def _update(draft: _Draft, change: Update) -> None:
         before, after = (one.facts and changed(one.facts, stack="") for one in (old, new))
         is_same = (before, old.stale is None) == (after, new.stale is None)
         stamp["restated_at"] = old.restated_at if is_same else draft.at
+        new = _dated(new, draft.at)
     draft.put(changed(new, **stamp))
+
+
+def _dated(copy: VolumeCopy, at: float) -> VolumeCopy:
+    """A history is compared with times of the managers, so its start is never taken from a node's clock."""
+    if copy.history is None or copy.history.began_at:
+        return copy
+    return changed(copy, history=changed(copy.history, began_at=at))
 
 
 def _delete(draft: _Draft, change: Delete) -> None:
@@ -476,6 +487,7 @@ def _claim(draft: _Draft, change: ClaimVolume) -> None:
         if not copy.is_created:  # refuses a deletion that was decided while no task used it
             draft.put(changed(copy, **stamp))
         return
+    previous = previous and _with_former_users(draft, previous, change)
     if previous is not None and change.abandons:
         left = draft.nodes.get(previous.node_id)
         if left is not None and not left.has_abandoned_volumes:
@@ -488,6 +500,16 @@ def _claim(draft: _Draft, change: ClaimVolume) -> None:
         others = tuple(user for user in previous.users if user != change.user)
         draft.put(changed(previous, **stamp, users=others))
     draft.put(changed(copy, **stamp, users=(*copy.users, change.user)))
+
+
+def _with_former_users(draft: _Draft, copy: VolumeCopy, change: ClaimVolume) -> VolumeCopy:
+    """Notes which slots leave a copy on a lost node."""
+    node = draft.nodes.get(copy.node_id)
+    is_lost = change.abandons or node is None or node.status.state is NodeState.DOWN
+    if not (is_lost and is_enabled(draft.state.cluster(), RECOVERY)):
+        return copy
+    leaving = copy.users if change.abandons else (change.user,)
+    return changed(copy, former_users=tuple(dict.fromkeys((*copy.former_users, *leaving))))
 
 
 def _claimed(draft: _Draft, change: ClaimVolume) -> VolumeCopy | None:

@@ -4,7 +4,7 @@ from collections.abc import Collection, Mapping
 from typing import Final, get_args
 
 from common.encoding.codec import tagged
-from common.features import ACCESS, BACKUPS, METRICS, OUTCOMES, ROLLOUTS, VOLUMES
+from common.features import ACCESS, BACKUPS, METRICS, OUTCOMES, RECOVERY, ROLLOUTS, VOLUMES
 from common.model.access import Credential, TrustRule
 from common.model.backup import Backup, BackupConfig, BackupPart
 from common.model.cluster import Cluster
@@ -13,6 +13,7 @@ from common.model.failure import FailureHistory
 from common.model.image_tag import ImageTag
 from common.model.network import Network
 from common.model.node import Node
+from common.model.recovery import Recovery
 from common.model.restore import Restore, VolumeRestore
 from common.model.secret import Secret
 from common.model.service import Service
@@ -20,6 +21,7 @@ from common.model.stack import Release, Stack
 from common.model.task import Task
 from common.model.volume import VolumeCopy, VolumeMove
 from common.model.webhook import Webhook
+from common.services.kept_volumes import kept_volume_keys, release_volume_keys
 from common.services.service_volumes import volume_keys
 from manager.store import indexes
 from manager.store.tables import ByModel, InRestore, InRollback, Kind, Tables
@@ -50,6 +52,7 @@ StoredObject = (
     | Restore
     | VolumeRestore
     | FailureHistory
+    | Recovery
 )
 """The declared classes, for the type checker and the codec."""
 
@@ -78,6 +81,7 @@ class SwarmTables(Tables):
         self.services_by_network = by_keys(Service, indexes.networks_of)
         self.services_by_dependency = by_keys(Service, indexes.dependencies_of)
         self.services_by_volume = by_keys(Service, volume_keys)
+        self.services_by_kept_volume = by_keys(Service, kept_volume_keys)
 
         self.tasks = declare(Task, "task", None, REBUILD, REVERT)
         self.tasks_by_service = by_key(Task, lambda task: task.service_id)
@@ -114,6 +118,7 @@ class SwarmTables(Tables):
         self.stacks = declare(Stack, "stack", ROLLOUTS, COPY, REVERT)
 
         self.releases = declare(Release, "release", ROLLOUTS, COPY, REVERT)
+        self.releases_by_volume = by_keys(Release, release_volume_keys)
 
         self.image_tags = declare(ImageTag, "image_tag", ROLLOUTS, COPY, REVERT)
 
@@ -136,10 +141,13 @@ class SwarmTables(Tables):
         self.volume_restores = declare(VolumeRestore, "volume_restore", BACKUPS, REBUILD, KEEP)
         self.volume_restores_by_restore = by_key(VolumeRestore, lambda one: one.restore_id)
         self.volume_restores_by_name = by_key(VolumeRestore, lambda one: one.name)
+        self.volume_restores_by_kept_name = by_key(VolumeRestore, lambda one: one.keeps_as)
         self.volume_restores_by_assigned_node = by_key(VolumeRestore, indexes.assigned_node)
         self.volume_restores_by_service = by_keys(VolumeRestore, lambda one: one.services)
 
         self.failure_histories = declare(FailureHistory, "failure_history", OUTCOMES, DROP, REVERT)
+
+        self.recoveries = declare(Recovery, "recovery", RECOVERY, DROP, KEEP)
 
 
 KINDS: Final[Mapping[str, Kind[StoredObject]]] = {one.table: one for one in SwarmTables().kinds()}

@@ -128,11 +128,14 @@ class VolumeCommands:
         """Those of a service, or of giving up a node."""
         state = self._state
         if name in state.nodes:
-            return "\n".join(abandonment_warnings(state, state.nodes[name])) or "no warnings"
+            return (
+                "\n".join(abandonment_warnings(state, state.nodes[name], self._world.clock.now()))
+                or "no warnings"
+            )
         return "\n".join(service_warnings(state, state.services[name])) or "no warnings"
 
     async def problems(self) -> str:
-        found = volume_problems(self._state)
+        found = volume_problems(self._state, self._world.clock.now())
         return (
             "\n".join(f"{one.volume}, {one.state}: {one.reason}" for one in found) or "no problems"
         )

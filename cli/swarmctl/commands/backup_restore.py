@@ -302,7 +302,11 @@ class _RestoreCommand:
             # Read again: the managers add services that start to use a volume during the restore.
             path = f"{_PATH}/{found['ID']}"
             found = self._failover.call(lambda: self._client.get(path))
-            services = {name for volume in found["Volumes"] for name in volume["Services"]}
+            services = {
+                name
+                for volume in found["Volumes"]
+                for name in volume.get("RestartedServices", volume["Services"])
+            }
             wait_for_restart(self._client, services, "the data is restored", quiet=self._quiet)
 
 

@@ -6,17 +6,11 @@ from collections.abc import Iterable, Mapping
 from typing import Any
 
 from common.text.sizes import size as size  # noqa: PLC0414 - part of this module's interface
+from common.text.spans import span as span  # noqa: PLC0414 - as above
 
 SHORT_ID = 12
-_STEPS = (
-    (60, 1, "second"),
-    (3600, 60, "minute"),
-    (48 * 3600, 3600, "hour"),
-    (14 * 86400, 86400, "day"),
-)
 _BINARY_SIZES = ("B", "KiB", "MiB", "GiB", "TiB", "PiB")
 _NANO = 10**9
-_WEEK, _MONTH, _YEAR = 7 * 86400, 30 * 86400, 365 * 86400
 
 
 def ago(moment: str | float, now: float) -> str:
@@ -33,29 +27,6 @@ def seconds_of(moment: str | float) -> float:
     head, _, fraction = moment.rstrip("Z").partition(".")
     whole = datetime.fromisoformat(head).replace(tzinfo=UTC).timestamp()
     return whole + (float(f"0.{fraction}") if fraction.isdigit() else 0.0)
-
-
-def span(seconds: float) -> str:
-    """A length of time in docker's words ("About a minute", "3 hours")."""
-    if seconds < 1:
-        return "Less than a second"
-    for limit, unit, word in _STEPS:
-        if seconds < limit:
-            count = int(seconds / unit)
-            if count == 1:
-                return {
-                    "second": "1 second",
-                    "minute": "About a minute",
-                    "hour": "About an hour",
-                }.get(word, "1 day")
-            return f"{count} {word}s"
-    if seconds < 2 * _MONTH:
-        return f"{int(seconds / _WEEK)} weeks"
-    return (
-        f"{int(seconds / _MONTH)} months"
-        if seconds < 2 * _YEAR
-        else f"{int(seconds / _YEAR)} years"
-    )
 
 
 def binary_size(count: float, digits: int = 4) -> str:

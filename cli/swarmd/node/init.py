@@ -35,6 +35,7 @@ from common.pki.identity import PeerIdentity
 from common.pki.lock import Lock
 from manager.allocator.ingress import ingress_network
 from manager.api.interfaces import InitRequest, SavedState
+from manager.data.volumes.lineage import rolled_back
 from manager.node import Manager
 from manager.raft.replicated_log import ReplicatedLog
 from manager.store.changes import Change, Create, Update
@@ -136,6 +137,12 @@ def only_manager_changes(state: State, own: Node) -> Sequence[Sequence[Change]]:
     ]
 
 
+def _continued_alone(state: State, own: Node, now: float) -> Sequence[Sequence[Change]]:
+    """The first entries after a restore or a forced new cluster, whose state may lack changes."""
+    marks = [[Update(object=rolled_back(cluster, now))] for cluster in state.clusters.values()]
+    return [*marks, *only_manager_changes(state, own)]
+
+
 async def init(lifecycle: Lifecycle, request: InitRequest) -> str:
     """Implements ``SwarmNode.init``; the caller holds ``lifecycle.change_lock``."""
     if request.force_new_cluster and lifecycle.running is not None:
@@ -180,7 +187,7 @@ async def restore(lifecycle: Lifecycle, request: InitRequest, saved: SavedState)
 
     def first_entries(manager: Manager) -> Sequence[Sequence[Change]]:
         node = first_node(membership, request.availability, lifecycle.describe())
-        return only_manager_changes(manager.store.state, node)
+        return _continued_alone(manager.store.state, node, lifecycle.deps.clock.now())
 
     lifetime = DEFAULT_CERT_EXPIRY_SECONDS
     await lifecycle.forget()  # an earlier removal may have failed
@@ -253,7 +260,7 @@ async def _force_new_cluster(lifecycle: Lifecycle, before: Membership, request: 
 
     def first_entries(manager: Manager) -> Sequence[Sequence[Change]]:
         node = first_node(after, request.availability, lifecycle.describe())
-        return only_manager_changes(manager.store.state, node)
+        return _continued_alone(manager.store.state, node, lifecycle.deps.clock.now())
 
     await _write_first_entries(lifecycle, running, first_entries)
     lifecycle.set_running(running)

@@ -16,6 +16,7 @@ from common.model.cluster import DEFAULT_CERT_EXPIRY_SECONDS, Cluster
 from common.model.node import Availability
 from common.pki.lock import Lock
 from manager.data.restores.rolled_back_state import rolled_back_objects
+from manager.data.volumes.lineage import rolled_back
 from manager.features import downgrade_refusal
 from manager.raft.replicated_log import ReplicatedLog
 from manager.store.snapshot import Copies, pack_snapshot, unpack_snapshot
@@ -48,7 +49,7 @@ async def roll_back(lifecycle: Lifecycle, snapshot_id: str, key: str, *, force: 
     lifecycle.failure, lifecycle.locked = INTERRUPTED, None
     paths.membership.write(replace(before, removed=INTERRUPTED))  # the member may have rewritten it
     objects = await asyncio.to_thread(rolled_back_objects, saved, present, deps.clock.now())
-    objects["cluster"] = [cluster]
+    objects["cluster"] = [rolled_back(cluster, deps.clock.now())]
     copies = Copies(index=saved.index, epoch=saved.epoch, objects=objects, requests=(), answers=())
     await asyncio.to_thread(paths.forget_all_but_snapshots)
     if lock is not None:

@@ -6,7 +6,7 @@ from common.model.engine_json import rfc3339
 from common.model.restore import Restore, VolumeRestore
 from common.restic.storage import public_location
 from manager.data.restores.missing_images import missing_images
-from manager.data.restores.queries import may_have_changed, shown_phase
+from manager.data.restores.queries import may_have_changed, restarted_services, shown_phase
 from manager.data.volumes.claims import name_of_node
 from manager.store.state import State
 
@@ -55,6 +55,7 @@ def _volume(state: State, restore: Restore, volume: VolumeRestore, lost: str) ->
         "Node": volume.node_id and name_of_node(state, volume.node_id),
         "LostNode": lost,
         "Services": list(volume.services),
+        "RestartedServices": restarted_services(state, volume),
         "Phase": shown_phase(restore, volume),
         "WaitsFor": volume.waits_for,
         "Blocked": volume.is_blocked,

@@ -9,7 +9,7 @@ from common.restic.errors import Failure, ResticError
 from common.system.clock import Clock
 from manager.data.backups.catalog import for_each
 from manager.data.backups.interfaces import Storage
-from manager.data.backups.retention import Garbage, Snapshot, expiring, series_to_clean
+from manager.data.backups.retention import Garbage, Snapshot, adopted, expiring, series_to_clean
 from manager.data.backups.schedule import require_config
 from manager.data.restores.queries import is_restoring
 from manager.store.changes import Delete, Update
@@ -33,9 +33,7 @@ class Cleanup:
     async def run(self, backup: Backup) -> str:
         """Returns what went wrong; the next backup then tries again."""
         state = self._state
-        for old in expiring(state, require_config(state).spec):
-            if not is_restoring(state):
-                await self._store.propose([Update(object=replace(old, is_expired=True))])
+        await self._expire(backup)
         if is_restoring(state):
             return ""
         garbage = Garbage(state.backups.values(), self._clock.now())
@@ -54,6 +52,19 @@ class Cleanup:
             if not any(errors.get(volume.series) for volume in old.volumes):
                 await self._store.propose([Delete(table="backup", id=old.id)])
         return next(filter(None, errors.values()), "")
+
+    async def _expire(self, backup: Backup) -> None:
+        """The record of the running backup names each one that expires."""
+        state = self._state
+        for old in [*state.backups.values()]:
+            if (after := adopted(state, old)) != old:
+                await self._store.propose([Update(object=after)])
+        for old in expiring(state, require_config(state).spec):
+            changes, own = [Update(object=replace(old, is_expired=True))], state.backups[backup.id]
+            if old.is_restorable:
+                changes.append(Update(object=replace(own, removed=(*own.removed, old.id))))
+            if not is_restoring(state):
+                await self._store.propose(changes)
 
     async def _clean(self, series: str, garbage: Garbage, *, prunes: bool) -> str:
         repository = self._storage.repository(series)

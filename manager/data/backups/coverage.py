@@ -6,28 +6,27 @@ from typing import Final
 
 from common.model.backup import VolumeBackup
 from common.model.container_spec import Mount, MountType
-from common.model.node import NodeState
 from common.model.service import Service
 from common.model.task import may_run
-from common.model.volume import VolumeCopy
 from common.restic.layout import series_name
 from common.services.backup_labels import is_backed_up
 from common.services.service_volumes import (
     NamedVolume,
     depends_on_task,
     mounts_volumes,
-    slot_of_volume,
-    volumes_of_service,
     volumes_of_task,
 )
 from manager.data.volumes.claims import (
     follows_volumes,
+    has_data,
     has_had_container,
     has_options,
     host_of,
-    live_users,
+    is_missing,
+    is_node_lost,
     name_of_node,
 )
+from manager.data.volumes.needs import NeedKind, needs_of_copy
 from manager.data.volumes.node_volumes import node_volumes
 from manager.store.state import State
 
@@ -75,31 +74,15 @@ def _is_included(service: Service, volume: NamedVolume) -> bool:
 
 
 def _from_copies(state: State) -> Iterator[tuple[_Place, Service]]:
-    """Also finds the volumes of services that have no task now."""
+    """Copies that services or rollbacks need. One that is unavailable counts only if a service would wait for it."""
     for copy in state.copies.values():
-        if not copy.is_created:
-            continue
-        place = copy.name, copy.node_id
-        users = [*live_users(state, copy)]
-        for user in users:
-            if _is_included(user.service, user.volume):
-                yield place, user.service
-        node = state.nodes.get(copy.node_id)
-        if node is not None and node.status.state is not NodeState.DOWN:
-            yield from (
-                (place, service)
-                for service in _unpinned_users(state, copy, {one.service.id for one in users})
-            )
-
-
-def _unpinned_users(state: State, copy: VolumeCopy, pinned: set[str]) -> Iterator[Service]:
-    for service in state.volumes.services_mounting(copy.name):
-        if service.id in pinned:
-            continue
-        for volume in volumes_of_service(service, slot_of_volume(service, copy.name) or 1):
-            is_pinned = follows_volumes(service) and volume.is_pinned
-            if volume.name == copy.name and not is_pinned and _is_included(service, volume):
-                yield service
+        is_unavailable = is_node_lost(state, copy.node_id) or is_missing(copy)
+        for need in needs_of_copy(state, copy) if copy.is_created else ():
+            is_current = need.kind is NeedKind.SERVICE
+            is_used = has_data(copy) or bool(copy.users) or (is_current and not need.follows)
+            is_left_out = is_unavailable and not (is_current and need.follows)
+            if is_used and not is_left_out and _is_included(need.service, need.mount):
+                yield (copy.name, copy.node_id), need.service
 
 
 def _from_tasks(state: State) -> Iterator[tuple[_Place, Service]]:

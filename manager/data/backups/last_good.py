@@ -6,6 +6,8 @@ from common.model.backup import BackupOutcome
 from common.model.fields import Timestamp
 from manager.data.backups.coverage import covered_volumes
 from manager.data.backups.records import newest_first
+from manager.data.volumes.histories import history_id
+from manager.data.volumes.inventory import Inventory
 from manager.store.state import State
 
 
@@ -41,29 +43,27 @@ def last_good(state: State) -> LastGood | None:
     if state.backup.config() is None:
         return None
     backups = [backup for backup in newest_first(state) if backup.is_restorable]
-    covered = covered_volumes(state)
-    open_series = {volume.series for volume in covered}
-    saved: dict[str, tuple[str, float, int]] = {}
-    errors: dict[str, str] = {}
-    for backup in backups:
-        for volume in backup.volumes if open_series else ():
-            if volume.series in open_series and volume.error:
-                errors.setdefault(volume.series, volume.error)
-            elif volume.series in open_series:
-                open_series.remove(volume.series)
-                saved[volume.series] = backup.id, backup.started_at, volume.size_bytes
-    volumes = []
-    for volume in covered:
-        backup_id, started_at, size = saved.get(volume.series, ("", 0.0, 0))
+    failures = {
+        volume.series: (backup.started_at, volume.error)
+        for backup in reversed(backups)
+        for volume in backup.volumes
+        if volume.error
+    }
+    volumes, inventory = [], Inventory(state)
+    for volume in covered_volumes(state):
+        copy = state.volumes.copy(volume.name, volume.node_id)
+        saved = inventory.of(volume.name).newest_backup(history_id(copy))
+        started_at = saved.backup.started_at if saved else 0.0
+        failed_at, error = failures.get(volume.series, (0.0, ""))
         age = VolumeAge(
             name=volume.name,
             series=volume.series,
             node_name=volume.node_name,
             services=volume.services,
-            backup_id=backup_id,
+            backup_id=saved.backup.id if saved else "",
             backed_up_at=started_at,
-            size_bytes=size,
-            error=errors.get(volume.series, ""),
+            size_bytes=saved.volume.size_bytes if saved else 0,
+            error=error if failed_at > started_at else "",
         )
         volumes.append(age)
     complete = next((one for one in backups if one.outcome is BackupOutcome.COMPLETE), None)

@@ -28,6 +28,7 @@ from common.services.disconnect import stop_grace_seconds
 from common.services.revisions import revision_of_task
 from common.services.service_volumes import volumes_on_node
 from manager.data.volumes.claims import is_missing, tasks_mounting
+from manager.data.volumes.histories import history_of, records_histories
 from manager.data.volumes.holds import is_held
 from manager.orchestrator.tasks import is_dirty
 from manager.store.changes import Change, Create, Delete, Update
@@ -113,6 +114,7 @@ def begin(state: State, part: BackupPart, now: float, outage: str) -> BackupPart
         part,
         phase=PartPhase.COPYING,
         phase_at=now,
+        volumes=tuple(_dated(state, part, one, now) for one in part.volumes),
         stops=tuple(sorted(stops)),
         dumps=tuple(_dumps(state, part, users)),
     )
@@ -160,8 +162,11 @@ def results(state: State, part: BackupPart, planned: VolumeBackup) -> VolumeBack
         return replace(
             volume, error=f"node {node_name(node) if node else part.node_id} reported no snapshot"
         )
+    begun = next(one for one in part.volumes if one.name == planned.name)
     return replace(
         volume,
+        history=begun.history,
+        data_at=begun.data_at,
         labels=saved.labels,
         snapshot_id=saved.snapshot_id,
         dump_snapshot_id=saved.dump_snapshot_id if dumps else "",
@@ -169,6 +174,14 @@ def results(state: State, part: BackupPart, planned: VolumeBackup) -> VolumeBack
         added_bytes=saved.added_bytes,
         held_seconds=max(part.stopped_seconds, part.progress.frozen_seconds),
     )
+
+
+def _dated(state: State, part: BackupPart, volume: PartVolume, now: float) -> PartVolume:
+    """The volume may have been restored since the backup was planned; from here on a restore waits for the part."""
+    if not records_histories(state):
+        return volume
+    history = history_of(state.volumes.copy(volume.name, part.node_id))
+    return replace(volume, history=history, data_at=now)
 
 
 def _names(part: BackupPart) -> list[str]:

@@ -1,6 +1,7 @@
 """Decides which backups expire, and which restic snapshots are then removed. Pure."""
 
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
+from dataclasses import replace
 from datetime import datetime
 from typing import Final, Protocol
 
@@ -8,6 +9,8 @@ from common.model.backup import Backup, BackupOutcome, BackupSpec, Retention
 from common.restic.manifest import backup_tag
 from common.services.schedule import time_zone
 from manager.data.backups.records import newest_first, snapshots_of
+from manager.data.volumes.histories import history_of_saved, records_histories
+from manager.data.volumes.inventory import Inventory
 from manager.store.state import State
 
 BACKUPS_MAX: Final = 1_000
@@ -46,18 +49,48 @@ class Snapshot(Protocol):
 
 
 def expiring(state: State, spec: BackupSpec) -> list[Backup]:
-    """The backups that expire now. Partial backups never displace complete ones, or the last snapshot of a volume."""
+    """The backups that expire now."""
     backups = newest_first(state)
-    restorable = [backup for backup in backups if backup.is_restorable]
-    complete = [backup for backup in restorable if backup.outcome is BackupOutcome.COMPLETE]
     failed = [backup for backup in backups if backup.outcome is BackupOutcome.FAILED]
     kept = {
-        *_kept_by_policy(restorable, spec),
-        *_kept_by_policy(complete, spec),
-        *_last_of_volumes(state, restorable),
+        *within_policy(state, spec),
+        *last_copies(state),
         *(backup.id for backup in failed[:FAILED_KEPT]),
     }
     return [backup for backup in backups if backup.id not in kept and not backup.is_active]
+
+
+def within_policy(state: State, spec: BackupSpec) -> set[str]:
+    """The ids of the backups that the ``--keep`` options select. Partial backups never displace complete ones."""
+    restorable = [backup for backup in newest_first(state) if backup.is_restorable]
+    complete = [backup for backup in restorable if backup.outcome is BackupOutcome.COMPLETE]
+    return {*_kept_by_policy(restorable, spec), *_kept_by_policy(complete, spec)}
+
+
+def last_copies(state: State) -> set[str]:
+    """The ids of the backups that no policy removes: the last of each history, and those that a recovery would use."""
+    found: set[str] = set()
+    for volume in Inventory(state).backed_up():
+        for key, data in volume.histories.items():
+            is_needed = data.is_current or any(
+                one.copy.users or one.copy.former_users for one in data.copies
+            )
+            if last := volume.newest_backup(key) if is_needed else data.last_backup:
+                found.add(last.backup.id)
+    return found
+
+
+def adopted(state: State, backup: Backup) -> Backup:
+    """The record with a history for each volume, which can be derived only while the volume's own record lasts."""
+    if not (records_histories(state) and backup.is_restorable):
+        return backup
+    volumes = (
+        one
+        if one.error or one.history
+        else replace(one, history=history_of_saved(state, backup, one))
+        for one in backup.volumes
+    )
+    return replace(backup, volumes=tuple(volumes))
 
 
 def series_to_clean(state: State) -> list[str]:
@@ -108,18 +141,3 @@ def _kept_by_policy(backups: Sequence[Backup], spec: BackupSpec) -> Iterator[str
         for backup in backups:
             newest.setdefault(period_of(datetime.fromtimestamp(backup.started_at, zone)), backup.id)
         yield from [*newest.values()][: getattr(policy, name)]
-
-
-def _last_of_volumes(state: State, backups: Sequence[Backup]) -> Iterator[str]:
-    """For the volumes of the newest backup, and for those that outlive their service, as after ``stack rm``."""
-    current = {volume.series for backup in backups[:1] for volume in backup.volumes}
-    seen: set[str] = set()
-    for backup in backups:
-        for volume in backup.volumes:
-            if volume.error or volume.series in seen:
-                continue
-            seen.add(volume.series)
-            copy = state.volumes.copy(volume.name, volume.node_id)
-            is_left = copy is not None and not state.volumes.services_mounting(volume.name)
-            if volume.series in current or is_left:
-                yield backup.id

@@ -43,7 +43,7 @@ from manager.data.backups.coverage import VOLUMES_MAX, covered_volumes
 from manager.data.backups.interfaces import ImageUnavailableError, OpenStorage, Sources, Storage
 from manager.data.backups.parts import plan_parts
 from manager.data.backups.records import failures_of, record_of, snapshots_of
-from manager.data.backups.retention import BACKUPS_MAX
+from manager.data.backups.retention import BACKUPS_MAX, last_copies
 from manager.data.backups.schedule import require_config
 from manager.store.changes import Change, Create, Delete, Update
 from manager.store.store import MAX_CHANGES_PER_ENTRY, Store
@@ -212,6 +212,11 @@ class Runner:
             raise TooLargeError(
                 f"the repository has {count} backups, and all are kept",
                 hint="set a limit with `swarmctl backup configure --keep-daily N`",
+            )
+        if count >= BACKUPS_MAX and len(last_copies(self._state)) >= BACKUPS_MAX:
+            raise TooLargeError(
+                f"{BACKUPS_MAX} backups are kept as the last copy of a volume",
+                hint="give some up with `swarmctl volume forget`; `swarmctl status` lists them",
             )
 
     async def _save_image(

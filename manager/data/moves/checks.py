@@ -37,7 +37,10 @@ def why_not_ready(node: Node) -> str:
 def _lack_of_room(state: State, group: VolumeGroup, target: Node, staying: Collection[str]) -> str:
     load, counts = NodeLoad(target.id), dict[str, int]()
     load.set_node(_as_ready(target))
+    own = {(user.service.id, user.slot) for user in group.users}
     for task in filter(may_run, state.tasks_of_node(target.id)):
+        if (task.service_id, task.slot) in own:
+            continue  # it has started there without its data, and will be replaced
         ports = (*task.ports, *ports_at_of(task.spec))
         load.take(requirement_from(task.spec, ports), task.generic_resources)
         if task.desired_state <= TaskState.RUNNING:

@@ -38,7 +38,7 @@ def with_spec(node: Node, spec: NodeSpec, now: float, *, abandons: bool = False)
 def drain_warnings(state: State, old: Node, new: Node, now: float) -> list[str]:
     """The data that tasks will not take with them."""
     if new.has_abandoned_volumes:
-        return [] if old.has_abandoned_volumes else abandonment_warnings(state, new)
+        return [] if old.has_abandoned_volumes else abandonment_warnings(state, new, now)
     if not is_evacuated(new) or is_evacuated(old):
         return []
     spread = (group for group in groups_on(state, new.id) if can_use_other_copies(group))

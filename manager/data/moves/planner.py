@@ -128,11 +128,14 @@ def plan(state: State, group: VolumeGroup, cause: MoveCause, now: float) -> Plan
         return Plan(blocked=failures[0])
     if has_room and can_use_other_copies(group):
         return Plan(leaves_data=True)
-    shown = (
-        "; ".join(text for _, text in sorted(refusals)[:REASONS_MAX]) or "there is no other node"
-    )
+    return Plan(blocked=obstacle or f"no other node can take it ({refusals_text(refusals)})")
+
+
+def refusals_text(refusals: Sequence[tuple[bool, str]]) -> str:
+    """The reasons of some nodes. Each comes with whether the node is unsuitable for the services; those come last."""
+    shown = "; ".join(text for _, text in sorted(refusals)[:REASONS_MAX])
     more = f"; {len(refusals) - REASONS_MAX} more" if len(refusals) > REASONS_MAX else ""
-    return Plan(blocked=obstacle or f"no other node can take it ({shown}{more})")
+    return shown + more or "there is no other node"
 
 
 def gather(state: State, service: Service, now: float, new_id: NewId) -> Verdict:

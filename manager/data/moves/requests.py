@@ -7,7 +7,7 @@ from common.errors import ConflictError, InvalidInputError, NotFoundError
 from common.model.node import Node, node_name
 from common.model.task import may_run
 from common.model.volume import MoveCause, Staleness, StaleReason, VolumeCopy, VolumeUser, copy_id
-from common.services.service_volumes import slot_of_volume, volumes_of_service
+from common.services.service_volumes import volumes_of_service
 from common.text.wording import and_more
 from manager.data.moves import transitions
 from manager.data.moves.planner import obstacle_to_move
@@ -17,14 +17,14 @@ from manager.data.volumes.claims import (
     has_options,
     host_of,
     is_outdated,
-    is_single,
     live_users,
-    mounted_volume,
+    single_slots,
     suits,
     tasks_mounting,
-    user_of,
 )
 from manager.data.volumes.groups import group_of
+from manager.data.volumes.histories import made_current
+from manager.data.volumes.holds import refuse_during_recovery
 from manager.store.changes import Change, Create, Update
 from manager.store.state import State
 
@@ -69,6 +69,7 @@ def move(state: State, copy: VolumeCopy, target: Node, move_id: str) -> tuple[Ch
     Raises:
         ConflictError: it cannot start, and why.
     """
+    refuse_during_recovery(state, copy.name)
     group = group_of(state, copy)
     if why := obstacle_to_move(state, group, target):
         raise ConflictError(f"cannot move volume {copy.name}: {why}")
@@ -152,8 +153,9 @@ def _choose(state: State, name: str, node: Node, now: float) -> tuple[list[Chang
         id=copy_id(name, node.id), name=name, node_id=node.id, node_name=host
     )
     users = tuple(dict.fromkeys((*new.users, *slots)))
-    facts = new.facts and replace(new.facts, is_outdated=False)
-    new = replace(new, users=users, facts=facts, stale=None, is_created=True)
+    claimed = (state.volumes.claimed(name, slot) for slot in slots)
+    replaced = next((copy for copy in claimed if copy is not None and copy is not chosen), None)
+    new = replace(made_current(state, new, replaced, now), users=users)
     changes.append(Update(object=new) if chosen else Create(object=new))
     return changes, warnings
 
@@ -163,6 +165,7 @@ def _check_usable(state: State, name: str, node: Node, *, may_be_empty: bool) ->
     chosen = state.volumes.copy(name, node.id)
     if not copies:
         raise NotFoundError(f"no node has a volume {name}")
+    refuse_during_recovery(state, name)
     if any(copy.move_id for copy in copies):
         raise ConflictError(f"volume {name} is being moved", hint="wait for the move or cancel it")
     if chosen is None and not may_be_empty:
@@ -181,15 +184,8 @@ def _check_usable(state: State, name: str, node: Node, *, may_be_empty: bool) ->
 
 def _single_slots(state: State, name: str, node: Node) -> Iterator[VolumeUser]:
     """The slots that want one copy of the volume, and may run on the node."""
-    for service in state.volumes.services_mounting(name):
-        own_slot = slot_of_volume(service, name)
-        volume = mounted_volume(service, name)
-        if volume and is_single(service, volume) and suits(service.spec.task_template, node):
-            numbers = {
-                user_of(task, volume).slot for task in state.tasks_of_service(service.id)
-            } or {1}
-            for number in (own_slot,) if own_slot else sorted(numbers):
-                yield VolumeUser(service=service.spec.name, slot=number)
+    slots = single_slots(state, name)
+    return (slot for service, slot in slots if suits(service.spec.task_template, node))
 
 
 def _released(
@@ -198,7 +194,8 @@ def _released(
     """Another copy after the choice: it is stale, unless a service that cannot follow still uses it."""
     if copy.stale is not None:
         is_abandoned = copy.stale.reason is StaleReason.ABANDONED
-        return replace(copy, stale=stale) if is_abandoned else copy
+        decided = replace(stale, since=copy.stale.since)  # the time of its data
+        return replace(copy, stale=decided, former_users=()) if is_abandoned else copy
     staying = {user.service.spec.name for user in live_users(state, copy)}.difference(services)
     users = tuple(user for user in copy.users if user.service in staying)
     tasks = tasks_mounting(state, copy.node_id, (copy.name,))

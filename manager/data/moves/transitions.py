@@ -10,7 +10,6 @@ from collections.abc import Iterator
 from dataclasses import replace
 
 from common.model.node import NodeState, node_name
-from common.model.task import may_run
 from common.model.volume import (
     MoveCause,
     MovePhase,
@@ -25,6 +24,8 @@ from common.services.disconnect import stop_grace_seconds
 from manager.data.moves.checks import target_obstacle
 from manager.data.volumes.claims import is_evacuated, name_of_node, tasks_mounting
 from manager.data.volumes.groups import VolumeGroup, group_of, suits_all
+from manager.data.volumes.histories import branched, history_of, records_histories
+from manager.data.volumes.holds import running_users
 from manager.data.volumes.obstacles import copy_obstacle, source_obstacle
 from manager.store.changes import Change, Create, Delete, Update
 from manager.store.state import State
@@ -93,7 +94,7 @@ def _sources(state: State, move: VolumeMove) -> list[VolumeCopy]:
 
 def _is_ready_for_next_phase(state: State, move: VolumeMove) -> bool:
     if move.phase is MovePhase.STOPPING:
-        return not any(map(may_run, tasks_mounting(state, move.source_id, move.volumes)))
+        return not running_users(state, move.source_id, move.volumes)
     wanted = TransferStage.COPIED if move.phase is MovePhase.COPYING else TransferStage.INSTALLED
     nodes = (state.nodes.get(node_id) for node_id in (move.source_id, move.target_id))
     are_ready = all(node is not None and node.status.state is NodeState.READY for node in nodes)
@@ -197,6 +198,9 @@ def _switch(state: State, move: VolumeMove, source: VolumeCopy, now: float) -> I
         users=tuple(user for user in source.users if user.service not in move.staying),
         is_created=True,
     )
+    if records_histories(state):
+        history = branched(copy, source, now, now) if staying else history_of(source)
+        copy = replace(copy, history=history, chosen_at=now)
     yield Update(object=copy) if replaced else Create(object=copy)
 
 

@@ -12,7 +12,7 @@ from common.restic.manifest import Manifest
 from common.services.jobs import is_of_run, last_run
 from common.services.service_volumes import slot_of_volume, volumes_of_service
 from common.services.volume_labels import is_pinned
-from manager.data.restores.requests import is_same_copy, source_of
+from manager.data.restores.requests import source_of
 from manager.data.volumes.claims import (
     has_data,
     has_options,
@@ -21,6 +21,7 @@ from manager.data.volumes.claims import (
     suits,
     tasks_mounting,
 )
+from manager.data.volumes.histories import is_same_copy
 from manager.data.volumes.node_volumes import NodeVolume, node_volumes
 from manager.store.state import State
 from manager.store.verdict import NewId
@@ -56,7 +57,7 @@ def _of_copies(state: State, manifest: Manifest) -> Iterator[VolumeRestore]:
             error = f"the backup lacks it ({why}); `{earlier}` takes it from an earlier one"
             yield replace(volume, error=error)
         else:
-            yield replace(volume, source=source_of(manifest.id, saved, key))
+            yield replace(volume, source=source_of(state, manifest, saved, key))
     for copy in state.copies.values():
         if copy.id not in covered and _is_missed(state, copy):
             error = (

@@ -1,6 +1,7 @@
 """Questions about restores that other parts of the manager ask."""
 
 from common.model.restore import Restore, RestorePhase, RestoreStage, VolumeRestore
+from manager.data.volumes.needs import needs_of_copy
 from manager.store.state import State
 
 
@@ -30,3 +31,12 @@ def shown_phase(restore: Restore, volume: VolumeRestore) -> str:
 def may_have_changed(volume: VolumeRestore) -> bool:
     """Whether the volume may have the backup's data, also after a failure."""
     return volume.may_be_installed and not volume.progress.error
+
+
+def restarted_services(state: State, volume: VolumeRestore) -> list[str]:
+    """The services that run with the restored copy. Others have their claim on another node, and may wait for it."""
+    copy = state.volumes.copy(volume.name, volume.node_id)
+    if copy is None or volume.name_template:
+        return list(volume.services)
+    served = {need.service.spec.name for need in needs_of_copy(state, copy)}
+    return [name for name in volume.services if name in served]

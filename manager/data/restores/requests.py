@@ -1,13 +1,13 @@
 """What users ask for: restore some volumes, cancel that, or decide about the volumes of a swarm restore."""
 
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime
 from typing import Final
 
 from common.errors import ConflictError, InvalidInputError, NotFoundError
 from common.features import BACKUPS, supports
-from common.model.backup import Backup, VolumeBackup
+from common.model.backup import Backup, BackupTimes, VolumeBackup
 from common.model.node import Node, NodeState, node_name
 from common.model.restore import (
     LostNode,
@@ -34,6 +34,16 @@ from manager.data.volumes.claims import (
     tasks_mounting,
 )
 from manager.data.volumes.groups import group_of, suits_all
+from manager.data.volumes.histories import (
+    history_id,
+    history_of_saved,
+    is_same_copy,
+    records_histories,
+    saved_at,
+)
+from manager.data.volumes.holds import refuse_during_recovery
+from manager.data.volumes.inventory import Inventory
+from manager.data.volumes.migrations import lacks_migration, migrations_of
 from manager.data.volumes.node_volumes import node_volumes
 from manager.store.changes import Change, Create, Update
 from manager.store.state import State
@@ -79,24 +89,19 @@ class Decisions:
     environment: Mapping[str, str] = field(default_factory=dict, repr=False)
 
 
-def source_of(backup_id: str, volume: VolumeBackup, key: str) -> RestoreSource:
+def source_of(state: State, backup: BackupTimes, volume: VolumeBackup, key: str) -> RestoreSource:
     """The snapshot of a volume in a backup."""
     return RestoreSource(
-        backup_id=backup_id,
+        backup_id=backup.id,
         volume=volume.name,
         series=volume.series,
         snapshot_id=volume.snapshot_id,
         key=key,
         size_bytes=volume.size_bytes,
         labels=volume.labels,
+        history_id=history_of_saved(state, backup, volume).id,
+        data_at=saved_at(backup, volume),
     )
-
-
-def is_same_copy(saved: VolumeBackup, name: str, node_id: str, users: Collection[object]) -> bool:
-    """Whether a volume in a backup is an earlier state of a copy, which may have moved since."""
-    if saved.name != name:
-        return False
-    return any(user in users for user in saved.users) or saved.node_id == node_id
 
 
 # ------------------------------------------------------------------------------------ single volumes
@@ -117,9 +122,11 @@ def start(
         NotFoundError: the backup does not have a volume.
         ConflictError: a volume cannot be created or replaced now.
     """
-    saved = _selected(backup, wanted)
-    sources = [source_of(backup.id, one, key_of(one.series)) for one in saved]
+    saved = _selected(state, backup, wanted)
+    sources = [source_of(state, backup, one, key_of(one.series)) for one in saved]
     names = [wanted.new_name or _target_name(one, backup, wanted) for one in saved]
+    for name in names:
+        refuse_during_recovery(state, name)
     if (joined := _join_active(state, saved, sources, names)) is not None:
         return joined
     if sum(one.is_active for one in state.restores.values()) >= ACTIVE_MAX:
@@ -158,17 +165,17 @@ def cancel(state: State, restore: Restore, now: float) -> Sequence[Change]:
     return transitions.fail(restore, transitions.CANCELLED, now), *unchanged
 
 
-def _selected(backup: Backup, wanted: Wanted) -> list[VolumeBackup]:
+def _selected(state: State, backup: Backup, wanted: Wanted) -> list[VolumeBackup]:
     if not backup.is_restorable:
         raise ConflictError(f"backup {backup.id} is {backup.outcome.value}, and cannot be restored")
     if not 1 <= len(wanted.volumes) <= VOLUMES_MAX:
         raise InvalidInputError(f"name between 1 and {VOLUMES_MAX} volumes")
     if wanted.new_name and len(wanted.volumes) > 1:
         raise InvalidInputError("a new name can be given for one volume only")
-    return [_saved_volume(backup, reference) for reference in wanted.volumes]
+    return [_saved_volume(state, backup, reference) for reference in wanted.volumes]
 
 
-def _saved_volume(backup: Backup, reference: str) -> VolumeBackup:
+def _saved_volume(state: State, backup: Backup, reference: str) -> VolumeBackup:
     name, _, node = reference.partition("@")
     found = [
         one
@@ -186,9 +193,11 @@ def _saved_volume(backup: Backup, reference: str) -> VolumeBackup:
             hint=f"choose one: {and_more([f'{name}@{one.node_name}' for one in found])}",
         )
     if found[0].error:
+        copy = state.volumes.copy(name, found[0].node_id)
+        other = Inventory(state).of(name).newest_backup(history_id(copy))
         raise NotFoundError(
             f"volume {name} is missing from backup {backup.id}: {found[0].error}",
-            hint="use an earlier backup",
+            hint=f"backup {other.backup.id[:12]} has it" if other else "use an earlier backup",
         )
     return found[0]
 
@@ -322,7 +331,10 @@ def _default_node(state: State, saved: VolumeBackup, name: str) -> Node:
 def _check_target(state: State, name: str, node: Node) -> None:
     host, copy = node_name(node), state.volumes.copy(name, node.id)
     if node.status.state is NodeState.DOWN:
-        raise ConflictError(f"node {host} is down", hint="choose another one with --node")
+        raise ConflictError(
+            f"node {host} is down",
+            hint=f"choose another one with --node, or run `swarmctl node recover {host}`",
+        )
     if not supports(node, BACKUPS):
         raise ConflictError(f"node {host} runs a release that cannot restore volumes")
     if reason := restic_obstacle(node):
@@ -356,7 +368,23 @@ def _warnings(state: State, volumes: Sequence[VolumeRestore]) -> list[str]:
                 f"services keep using volume {name} on {and_more(elsewhere)}: afterwards, switch them "
                 f"with `swarmctl volume use {name} {host}`"
             )
+        found += _migration_warnings(state, volume)
     return found
+
+
+def _migration_warnings(state: State, volume: VolumeRestore) -> Iterator[str]:
+    source, inventory = volume.source, Inventory(state)
+    for migration in migrations_of(state, volume.services):
+        if source is None or not lacks_migration(
+            inventory.of(source.volume), source.history_id, source.data_at, migration
+        ):
+            continue
+        name = migration.spec.name
+        deploy = "; the next deploy does that too" * records_histories(state)
+        yield (
+            f"the data of volume {volume.name} is from before the migration {name}: afterwards, run it "
+            f"again with `swarmctl service trigger {name}`{deploy}"
+        )
 
 
 # ---------------------------------------------------------------------------------------- the swarm

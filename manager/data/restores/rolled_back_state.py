@@ -3,6 +3,7 @@
 from collections.abc import Iterator
 from dataclasses import replace
 
+from common.features import is_enabled
 from common.model.backup import Backup, BackupPhase
 from common.model.volume import VolumeCopy, VolumeFacts
 from manager.data.restores.swarm_state import rescheduled
@@ -38,7 +39,9 @@ def rolled_back_objects(
     }
     check_computed(InRollback.MERGE, kept | backups)
     for kind in KINDS.values():
-        if kind.in_rollback is InRollback.KEEP:
+        # An earlier release refuses a snapshot that names a table of a later one, even an empty table.
+        is_known = any(is_enabled(one.cluster(), kind.feature or "") for one in (saved, present))
+        if kind.in_rollback is InRollback.KEEP and is_known:
             kept[kind.table] = [*present.table(kind.model).values()]
     if (repository := _repository(present)) and repository == _repository(saved):
         kept |= backups

@@ -22,7 +22,7 @@ from common.model.restore import (
     RestoreStage,
     VolumeRestore,
 )
-from common.model.task import Task, may_run
+from common.model.task import Task
 from common.services.service_volumes import name_on_node
 from manager.data.restores.placement import (
     Placed,
@@ -31,7 +31,9 @@ from manager.data.restores.placement import (
     recognize_successors,
 )
 from manager.data.restores.resumed_tasks import resumed_tasks
-from manager.data.volumes.claims import is_missing, tasks_mounting
+from manager.data.volumes.claims import is_missing
+from manager.data.volumes.histories import history_id, records_histories, restored
+from manager.data.volumes.holds import running_users
 from manager.store.changes import Change, Delete, Update
 from manager.store.state import State
 from manager.store.verdict import Verdict, soonest
@@ -110,11 +112,24 @@ def _after_the_end(
 ) -> Verdict:
     if left := [after for one in volumes if (after := _closed(one)) != one][:CHANGES_PER_LOOK_MAX]:
         return Verdict(changes=tuple(Update(object=volume) for volume in left))
+    recovery = state.recoveries.get(restore.recovery_id)
+    if recovery is not None and recovery.is_active:
+        return Verdict(look_again_at=max(restore.ended_at + KEPT_SECONDS, now + STALL_SECONDS))
     later = sum(one.created_at > restore.created_at for one in state.restores.values())
     if now < restore.ended_at + KEPT_SECONDS and later < KEPT_MAX:
         return Verdict(look_again_at=restore.ended_at + KEPT_SECONDS)
     rows = [Delete(table="volume_restore", id=one.id) for one in volumes[:CHANGES_PER_LOOK_MAX]]
     return Verdict(changes=tuple(rows) or (Delete(table="restore", id=restore.id),))
+
+
+def _ahead_in_recovery(state: State, restore: Restore) -> Iterator[str]:
+    """The node of each volume that the same recovery downloads first: its restores share the limit of a node."""
+    recovery = state.recoveries.get(restore.recovery_id)
+    for group in recovery.groups if recovery else ():
+        if group.restore_id == restore.id:
+            return
+        if (other := state.restores.get(group.restore_id)) is not None and other.is_active:
+            yield from (volume.node_id for volume in state.restore.volumes_of(other.id))
 
 
 class _Look:
@@ -130,6 +145,7 @@ class _Look:
             for volume in self._open
             if volume.is_assigned and volume.progress.stage is RestoreStage.FETCHING
         )
+        self._fetching.update(_ahead_in_recovery(state, restore))
         self._due: float | None = None
 
     def decide(self, *, may_install: bool = True) -> Verdict:
@@ -197,7 +213,8 @@ class _Look:
 
     def _relocation(self, volume: VolumeRestore) -> str:
         copy = self._state.volumes.copy(volume.name, volume.node_id)
-        is_moved = copy is not None and bool(copy.stale or copy.move_id)
+        replaces_stale = bool(self._restore.recovery_id)
+        is_moved = copy is not None and bool((copy.stale and not replaces_stale) or copy.move_id)
         return "it has been moved to another node meanwhile" if is_moved else ""
 
     def _is_being_saved(self, volume: VolumeRestore) -> bool:
@@ -209,7 +226,7 @@ class _Look:
         return service is not None and service.job_status is not None
 
     def _users(self, volume: VolumeRestore) -> list[Task]:
-        return list(filter(may_run, tasks_mounting(self._state, volume.node_id, (volume.name,))))
+        return running_users(self._state, volume.node_id, (volume.name,))
 
     def _look_again(self, at: float) -> None:
         self._due = soonest(self._due, at)
@@ -336,9 +353,16 @@ class _Look:
         if copy is None or not is_reported or volume.progress.stage is not RestoreStage.INSTALLED:
             return
         users = (user for user in volume.users if state.volumes.claimed(copy.name, user) is None)
+        after, history = copy, restored(state, volume)
+        if records_histories(state) and history_id(copy) != history.id:
+            after = replace(
+                copy, history=history
+            )  # agents of release 0.2.0 do not name the restore
         if self._restore.is_swarm:
-            yield Update(object=replace(copy, users=(*copy.users, *users), stale=None))
+            yield Update(object=replace(after, users=(*copy.users, *users), stale=None))
             yield from resumed_tasks(state, volume, self._now)
+        elif after is not copy:
+            yield Update(object=after)
         yield Update(object=replace(finished(volume, RestorePhase.DONE), error=""))
 
 

@@ -2,8 +2,9 @@
 
 from collections.abc import Iterator
 
+from common.model.cluster import Cluster
 from common.model.copy import changed
-from common.model.node import Availability
+from common.model.node import Availability, NodeState
 from common.model.service import Service
 from common.model.task import Task, TaskState, may_run
 from common.model.volume import VolumeUser
@@ -20,12 +21,18 @@ from manager.store.changes import Change, ClaimVolume, Update
 from manager.store.state import State
 from manager.store.verdict import Verdict
 
+REPORT_SECONDS = 2.0
+"""The time in which a node that has connected reports its volumes."""
+REPORTS_SECONDS_MAX = 60.0
+
 
 def adopt_all(state: State, now: float) -> Verdict:
     """Claims the volumes that each slot used last; then lets the scheduler place tasks with volumes."""
     cluster = state.cluster()
     if cluster is None or cluster.has_adopted_volumes:
         return Verdict()
+    if cluster.rolled_back_at:
+        return _await_reports(state, cluster, now)
     claims = [
         claim
         for service in state.services.values()
@@ -35,6 +42,17 @@ def adopt_all(state: State, now: float) -> Verdict:
     ]
     if claims:
         return Verdict(changes=tuple(claims), look_again_at=now)
+    return Verdict(changes=(Update(object=changed(cluster, has_adopted_volumes=True)),))
+
+
+def _await_reports(state: State, cluster: Cluster, now: float) -> Verdict:
+    """After a rollback, any node may know that a claimed copy was replaced: each reports first, or is down."""
+    since, nodes = cluster.rolled_back_at, state.nodes.values()
+    has_claims = len(nodes) > 1 and any(copy.users for copy in state.copies.values())
+    if has_claims and since <= now < since + REPORTS_SECONDS_MAX:
+        is_awaited = any(node.status.state is NodeState.UNKNOWN for node in nodes)
+        if is_awaited or now < max(since, *(node.updated_at for node in nodes)) + REPORT_SECONDS:
+            return Verdict(look_again_at=now + REPORT_SECONDS / 4)
     return Verdict(changes=(Update(object=changed(cluster, has_adopted_volumes=True)),))
 
 

@@ -1,13 +1,13 @@
 """What each agent is sent about its volumes and moves."""
 
 from collections.abc import Iterable, Iterator
-from dataclasses import replace
 
 from common.model.backup import BackupPart
 from common.model.cluster import Cluster
 from common.model.node import share_address
 from common.model.restore import VolumeRestore
 from common.model.service import Service
+from common.model.stack import Release
 from common.model.task import Task, TaskState
 from common.model.volume import MovePhase, Staleness, StaleReason, VolumeCopy, VolumeMove
 from common.protocol.volume_messages import (
@@ -16,7 +16,6 @@ from common.protocol.volume_messages import (
     MoveImage,
     VolumeAssignments,
 )
-from common.services.revisions import last_good_revision, spec_of
 from common.services.service_labels import PULL
 from common.services.service_volumes import volume_keys, volumes_of_task
 from common.services.task_image import task_image
@@ -24,9 +23,10 @@ from manager.data.volumes.claims import (
     follows_volumes,
     is_outdated,
     live_users,
-    pinned_volume,
     tasks_mounting,
 )
+from manager.data.volumes.lineage import assigned_lineage
+from manager.data.volumes.needs import copies_with_changed_needs, needs_of
 from manager.store.state import State
 from manager.store.watch import Changed
 
@@ -35,7 +35,7 @@ SERVICES_MAX = 8
 
 
 def volume_assignments(state: State, node_id: str) -> VolumeAssignments:
-    """The volumes of a node that services refer to or that are stale, and its moves."""
+    """The volumes of a node that services or rollbacks need or that are stale, and its moves."""
     volumes = (_volume(state, copy) for copy in state.volumes.on_node(node_id))
     moves = state.volumes.moves_of_node(node_id)
     return VolumeAssignments(
@@ -61,6 +61,8 @@ def stale_text(stale: Staleness) -> str:
             return f"the copy on {stale.successor} was chosen instead"
         case StaleReason.INHERITED:
             return "it was stale when its host last left a swarm"
+        case StaleReason.RECOVERED:
+            return f"a recovery replaced it with the copy on {stale.successor}"
 
 
 def is_moving_to(state: State, task: Task, node_id: str) -> bool:
@@ -81,15 +83,16 @@ def affected_nodes(state: State, changed: Changed) -> Iterable[str]:
             return [
                 move.target_id for move in state.volumes.moves_of_node(node_id) if move.is_active
             ]
-        case VolumeCopy(node_id=node_id):
-            return (node_id,)
+        case VolumeCopy() as copy:
+            others = state.volumes.named(copy.name) if copy.stale else ()
+            return (copy.node_id, *(other.node_id for other in others if other.users))
         case VolumeMove() as move:
             is_progress = (
                 isinstance(old, VolumeMove) and new is not None and old.phase is move.phase
             )
             return () if is_progress else (move.source_id, move.target_id)
-        case Service():
-            return {copy.node_id for copy in copies_of_changed_service(state, changed)}
+        case Service() | Release():
+            return {copy.node_id for copy in copies_with_changed_needs(state, changed)}
         case Cluster(features=features) if isinstance(old, Cluster) and old.features != features:
             return list(state.nodes)
         case _:
@@ -122,8 +125,7 @@ def copies_of_changed_service(state: State, changed: Changed) -> Iterator[Volume
 
 
 def _volume(state: State, copy: VolumeCopy) -> AssignedVolume:
-    mounting = state.volumes.services_mounting(copy.name) or _rolling_back_to(state, copy)
-    services = sorted({service.spec.name for service in mounting})
+    services = [need.service.spec.name for need in needs_of(state, copy.name, copy.node_id)]
     stale = copy.stale
     return AssignedVolume(
         name=copy.name,
@@ -135,18 +137,8 @@ def _volume(state: State, copy: VolumeCopy) -> AssignedVolume:
         restated_at=copy.restated_at or copy.created_at,
         is_outdated=is_outdated(copy),
         is_unconfirmed=copy.facts is not None and copy.facts.is_unconfirmed,
+        lineage=assigned_lineage(state, copy) if services or stale else None,
     )
-
-
-def _rolling_back_to(state: State, copy: VolumeCopy) -> Iterator[Service]:
-    """The services whose rollback would return to the copy."""
-    for user in copy.users:
-        service = state.service_named(user.service)
-        good = None if service is None else last_good_revision(service)
-        if service is not None and good is not None:
-            earlier = replace(service, spec=spec_of(service, good))
-            if pinned_volume(earlier, user.slot, copy.name) is not None:
-                yield service
 
 
 def _move(state: State, move: VolumeMove, node_id: str) -> AssignedMove:

@@ -7,7 +7,7 @@ from common.features import VOLUMES, is_enabled
 from common.model.node import Availability, Node, NodeState, node_name
 from common.model.service import ReplicatedJob, Service
 from common.model.task import Task, TaskSpec, TaskState, may_run
-from common.model.volume import VolumeCopy, VolumeMove, VolumeUser
+from common.model.volume import StaleReason, VolumeCopy, VolumeMove, VolumeUser
 from common.services.constraints import node_satisfies, parse_constraints, runs_on
 from common.services.disconnect import REPLACE_LABEL, STOP_AFTER_LABEL
 from common.services.jobs import is_per_node, slot_count
@@ -38,6 +38,11 @@ class LiveUser:
     volume: NamedVolume
     is_dormant: bool
     """The service was scaled down to one replica, and a lower slot has the copy that it uses."""
+
+    @property
+    def claim(self) -> VolumeUser:
+        """The slot as copies record it."""
+        return VolumeUser(service=self.service.spec.name, slot=self.slot)
 
     @property
     def is_single(self) -> bool:
@@ -134,6 +139,16 @@ def single_writers(state: State, name: str) -> Iterator[Service]:
             yield service
 
 
+def single_slots(state: State, name: str) -> Iterator[tuple[Service, VolumeUser]]:
+    """The slots that want one copy of the volume, with or without a claim."""
+    for service in state.volumes.services_mounting(name):
+        own_slot, volume = slot_of_volume(service, name), mounted_volume(service, name)
+        if volume and is_single(service, volume):
+            numbers = {user_of(task, volume).slot for task in state.tasks_of_service(service.id)}
+            for number in (own_slot,) if own_slot else sorted(numbers or {1}):
+                yield service, VolumeUser(service=service.spec.name, slot=number)
+
+
 def mounted_volume(service: Service, name: str) -> NamedVolume | None:
     """The volume of that name, if any slot of the service follows it."""
     return pinned_volume(service, slot_of_volume(service, name) or 1, name)
@@ -198,10 +213,21 @@ def is_outdated(copy: VolumeCopy) -> bool:
     return copy.stale is None and copy.facts is not None and copy.facts.is_outdated
 
 
+def is_left_by_move(copy: VolumeCopy) -> bool:
+    """Whether it is the source of a move: the only stale copy that is known to be an earlier state of another."""
+    return copy.stale is not None and copy.stale.reason is StaleReason.MOVED
+
+
 def is_abandoned(state: State, copy: VolumeCopy) -> bool:
     """Whether the user has given up its node: removed it, or drained it while it was down."""
     node = state.nodes.get(copy.node_id)
     return node is None or node.has_abandoned_volumes
+
+
+def is_node_lost(state: State, node_id: str) -> bool:
+    """Whether the node is down, or was removed."""
+    node = state.nodes.get(node_id)
+    return node is None or node.status.state is NodeState.DOWN
 
 
 def same_directory(state: State, copy: VolumeCopy) -> VolumeCopy | None:

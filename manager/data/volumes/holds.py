@@ -1,21 +1,45 @@
-"""Holds: a backup or a restore keeps tasks away from a volume. The orchestrator stops them, the scheduler starts none.
+"""Holds: a move, a backup, a restore or a recovery keeps tasks away from a volume.
 
+The orchestrator stops them, the scheduler starts none, and the operation continues once ``running_users`` is empty.
 A hold is derived from the stored operation, so it ends with it and changes no service.
 """
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Collection, Iterable, Iterator
 from dataclasses import dataclass
 
+from common.errors import ConflictError
 from common.model.backup import BackupPart
+from common.model.recovery import RecoveredVolume, Recovery
 from common.model.restore import Restore, RestorePhase, VolumeRestore
 from common.model.service import Service
-from common.model.task import Task
+from common.model.task import Task, may_run
+from common.model.volume import VolumeCopy, VolumeUser
 from common.services.service_volumes import NamedVolume, node_volumes_of_task, volumes_on_node
-from manager.data.volumes.claims import name_of_node, user_of
+from manager.data.volumes.claims import (
+    active_move,
+    host_of,
+    live_users,
+    name_of_node,
+    tasks_mounting,
+    user_of,
+)
 from manager.store.state import State
 from manager.store.watch import Changed
 
-HOLD_KINDS = (BackupPart, Restore, VolumeRestore)
+HOLD_KINDS = (BackupPart, Restore, VolumeRestore, Recovery)
+"""Besides moves, which the orchestrator and the scheduler watch for their claims."""
+
+
+@dataclass(frozen=True, slots=True)
+class Hold:
+    """No task may run with the volume on that node."""
+
+    name: str
+    node_id: str
+    """Empty until a restore has chosen one."""
+    reason: str
+    users: Collection[VolumeUser] = ()
+    """Slots that wait for it wherever their claim is."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -23,37 +47,96 @@ class Holds:
     """The holds on the volumes of one service, copied from the state."""
 
     stops: dict[tuple[str, str], str]
-    """The reason for each hold, by the name and the node of the volume; the node is "" until one is chosen."""
+    """The reason for each hold, by the name and the node of the volume."""
     ended_at: float
     """When the last hold ended, as far as that is known."""
 
 
 def may_have_holds(state: State) -> bool:
-    """A quick check, which is false in a swarm that neither backs up nor restores."""
-    return bool(state.restores or state.backup_parts)
+    """A quick check, which is false while there is no object of ``HOLD_KINDS``."""
+    return bool(state.restores or state.backup_parts or state.recoveries)
+
+
+def running_users(state: State, node_id: str, names: Collection[str]) -> list[Task]:
+    """The tasks that have not reported their exit, and so may still write to the volumes."""
+    return list(filter(may_run, tasks_mounting(state, node_id, names)))
 
 
 def holds_of(state: State, service: Service) -> Holds | None:
-    """The holds of a service; None if no backup or restore concerns it."""
-    if not may_have_holds(state):
+    """The holds of a service; None if no operation concerns it."""
+    if not (may_have_holds(state) or state.moves):
         return None
-    parts = _stopping(state, service.id)
-    volumes = state.restore.of_service(service.spec.name)
-    if not parts and not volumes:
+    name = service.spec.name
+    parts, volumes = _stopping(state, service.id), state.restore.of_service(name)
+    holds = [
+        *filter(None, (hold_of_move(state, copy) for copy in state.volumes.of_service(name))),
+        *_of_parts(parts),
+        *_of_restores(state, volumes),
+        *(one for one in _of_recoveries(state) if any(user.service == name for user in one.users)),
+    ]
+    if not (holds or parts or volumes):
         return None
-    stops = {
-        (volume.name, part.node_id): _backup_text(volume.name)
-        for part in parts
-        if part.stops_users
-        for volume in part.volumes
-    }
-    held = [volume for volume in volumes if is_held(state, volume)]
-    stops |= {(one.name, one.node_id): _restore_text(state, one) for one in held}
     ended = (
         *(part.phase_at for part in parts if not part.is_active),
         *(volume.updated_at for volume in volumes if volume.is_finished),
     )
+    stops = {(one.name, one.node_id): one.reason for one in holds}
     return Holds(stops=stops, ended_at=max(ended, default=0.0))
+
+
+def hold_of_move(state: State, copy: VolumeCopy) -> Hold | None:
+    """The hold on the source of a move during its final pass."""
+    move = active_move(state, copy)
+    if move is None or not move.stops_users:
+        return None
+    return Hold(copy.name, copy.node_id, moving_text(state, copy, move.target_id))
+
+
+def _of_parts(parts: Iterable[BackupPart]) -> Iterator[Hold]:
+    for part in parts:
+        for volume in part.volumes if part.stops_users else ():
+            yield Hold(volume.name, part.node_id, _backup_text(volume.name))
+
+
+def _of_restores(state: State, volumes: Iterable[VolumeRestore]) -> Iterator[Hold]:
+    for volume in volumes:
+        if is_held(state, volume):
+            yield Hold(volume.name, volume.node_id, _restore_text(state, volume), volume.users)
+
+
+def _of_recoveries(state: State) -> Iterator[Hold]:
+    for recovery, volume in being_recovered(state):
+        reason = f"volume {volume.name} of node {recovery.node_name} is being recovered"
+        for node_id in held_for_recovery(state, recovery, volume):
+            yield Hold(volume.name, node_id, reason, volume.users)
+
+
+def held_for_recovery(state: State, recovery: Recovery, volume: RecoveredVolume) -> list[str]:
+    """The lost node, whose host may return, and those on which the slots have continued without other replicas."""
+    claimed = filter(None, (state.volumes.claimed(volume.name, one) for one in volume.users))
+    own = (
+        copy.node_id
+        for copy in claimed
+        if all(user.claim in volume.users for user in live_users(state, copy))
+    )
+    return sorted({recovery.node_id, *own})
+
+
+def being_recovered(state: State) -> Iterator[tuple[Recovery, RecoveredVolume]]:
+    """The volumes that recoveries have yet to switch."""
+    for recovery in state.recoveries.values():
+        for group in recovery.groups if recovery.is_active else ():
+            yield from ((recovery, volume) for volume in group.volumes if group.is_open)
+
+
+def refuse_during_recovery(state: State, name: str) -> None:
+    """Raises ``ConflictError`` if a recovery is about to switch the volume."""
+    for recovery, volume in being_recovered(state):
+        if volume.name == name:
+            raise ConflictError(
+                f"volume {name} of node {recovery.node_name} is being recovered",
+                hint="wait for that, or cancel its download with `swarmctl backup restore --cancel`",
+            )
 
 
 def is_held(state: State, volume: VolumeRestore) -> bool:
@@ -70,14 +153,11 @@ def why_held(state: State, task: Task) -> str:
     """Why a pending task may not be assigned now; "" if it may."""
     if not may_have_holds(state):
         return ""
+    others = [*_of_recoveries(state), *_of_parts(_stopping(state, task.service_id))]
     for volume in volumes_on_node(task, state.nodes.get(task.node_id)):
-        for one in state.restore.named(volume.name):
-            if is_held(state, one) and _awaits(state, task, volume, one):
-                return _restore_text(state, one)
-        for part in _stopping(state, task.service_id):
-            is_saved = part.stops_users and any(one.name == volume.name for one in part.volumes)
-            if is_saved and _destination(state, task, volume) in ("", part.node_id):
-                return _backup_text(volume.name)
+        for hold in (*_of_restores(state, state.restore.named(volume.name)), *others):
+            if hold.name == volume.name and _awaits(state, task, volume, hold):
+                return hold.reason
     return _why_held_by_template(state, task)
 
 
@@ -117,6 +197,9 @@ def held_services(state: State, changed: Changed) -> Iterable[str]:
             return set(_service_ids(state, state.restore.volumes_of(restore_id)))
         case VolumeRestore() as volume:
             return list(_service_ids(state, (volume,)))
+        case Recovery(groups=groups):
+            names = {user.service for one in groups for each in one.volumes for user in each.users}
+            return [service.id for service in filter(None, map(state.service_named, sorted(names)))]
         case _:
             return ()
 
@@ -138,18 +221,24 @@ def _destination(state: State, task: Task, volume: NamedVolume) -> str:
     return claimed.node_id if claimed is not None and claimed.node_id in state.nodes else ""
 
 
-def _awaits(state: State, task: Task, volume: NamedVolume, restored: VolumeRestore) -> bool:
-    """Whether the restored copy is the task's, or may yet arrive on the node that the task would take."""
-    if user_of(task, volume) in restored.users:
+def _awaits(state: State, task: Task, volume: NamedVolume, hold: Hold) -> bool:
+    """Whether the held copy is the task's, or may yet arrive on the node that the task would take."""
+    if user_of(task, volume) in hold.users:
         return True
     node_id = _destination(state, task, volume)
     if not node_id:
         return True
-    if restored.node_id:
-        return node_id == restored.node_id
+    if hold.node_id:
+        return node_id == hold.node_id
     others = state.restore.named(volume.name)
     is_served = any(one.node_id == node_id and one.is_finished for one in others)
     return bool(task.node_id) and not is_served
+
+
+def moving_text(state: State, copy: VolumeCopy, target_id: str) -> str:
+    """What a task waits for during a move."""
+    source, target = host_of(state, copy), name_of_node(state, target_id)
+    return f"volume {copy.name} is being moved from {source} to {target}"
 
 
 def _backup_text(name: str) -> str:

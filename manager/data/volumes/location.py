@@ -24,7 +24,6 @@ from manager.data.volumes.claims import (
     is_replaced_while_down,
     is_single,
     is_void,
-    name_of_node,
     pinned_volumes,
     shares_claim,
     suits,
@@ -32,6 +31,8 @@ from manager.data.volumes.claims import (
     why_unusable,
 )
 from manager.data.volumes.groups import can_meet, group_of, services_of_groups, suits_all
+from manager.data.volumes.holds import hold_of_move, moving_text
+from manager.data.volumes.lineage import successor_of
 from manager.data.volumes.obstacles import copy_obstacle, source_obstacle, unsuitable_target
 from manager.store.changes import ClaimVolume
 from manager.store.state import State
@@ -39,8 +40,7 @@ from manager.store.state import State
 NEIGHBOURS_MAX = 64
 """How many services that are connected by shared volumes a first placement considers."""
 _WAYS_OUT = {
-    DOWN: ": bring it back, choose another copy with `swarmctl volume use`, "
-    "or start without the data with `swarmctl node rm {}`",
+    DOWN: ": bring it back, or run `swarmctl node recover {}` if it is lost",
     DRAINED: ": make it active again, or move the data with `swarmctl node drain {}`",
 }
 
@@ -188,16 +188,8 @@ def _combine(state: State, service: Service, task: Task, affinities: Sequence[Af
 
 
 def _being_moved(state: State, affinity: Affinity) -> str:
-    for copy in affinity.copies:
-        move = active_move(state, copy)
-        if move is not None and move.stops_users:
-            return _moving_text(state, copy, move.target_id)
-    return ""
-
-
-def _moving_text(state: State, copy: VolumeCopy, target_id: str) -> str:
-    source, target = host_of(state, copy), name_of_node(state, target_id)
-    return f"volume {copy.name} is being moved from {source} to {target}"
+    holds = (hold_of_move(state, copy) for copy in affinity.copies)
+    return next((hold.reason for hold in holds if hold is not None), "")
 
 
 def _common_nodes(state: State, affinities: Sequence[Affinity]) -> list[Node]:
@@ -265,7 +257,7 @@ def _gathering_obstacle(state: State, copy: VolumeCopy, target: Node) -> str:
 
 def _gathering_text(state: State, copy: VolumeCopy, target: Node) -> str:
     if (move := active_move(state, copy)) is not None:
-        return _moving_text(state, copy, move.target_id)
+        return moving_text(state, copy, move.target_id)
     host = node_name(target)
     return (
         f"volume {copy.name} has to move from {host_of(state, copy)} to {host}; if that does not "
@@ -293,7 +285,7 @@ def _on_node(
     copies = [copy for one in affinities for copy in one.copies if copy.node_id == node.id]
     first, host = copies[0], host_of(state, copies[0])
     where = f"volume {first.name} is on node {host}"
-    if unusable := why_unusable(node):
+    if (unusable := why_unusable(node)) and not any(map(is_outdated, copies)):
         return _waiting(f"{where}, which is {unusable}{_WAYS_OUT[unusable].format(host)}")
     if missing := next(filter(is_missing, copies), None):
         return _waiting(missing_text(state, missing))
@@ -311,7 +303,7 @@ def why_misplaced(state: State, copy: VolumeCopy) -> str:
     """What a task waits for whose constraints exclude the node of its volume."""
     move = active_move(state, copy)
     if move is not None:
-        return _moving_text(state, copy, move.target_id)
+        return moving_text(state, copy, move.target_id)
     where = f"volume {copy.name} is on node {host_of(state, copy)}, which the constraints exclude"
     return f"{where}; {copy.blocked}" if copy.blocked else where
 
@@ -320,9 +312,11 @@ def missing_text(state: State, copy: VolumeCopy) -> str:
     """What to do about a volume that has disappeared or is outdated."""
     host = host_of(state, copy)
     if is_outdated(copy):
+        successor = successor_of(state, copy)
+        newer = f"; {host_of(state, successor)} has a newer one" if successor else ""
         return (
             f"volume {copy.name} on node {host} is outdated: it was moved or replaced before the swarm's "
-            f"state was rolled back. Choose a copy with `swarmctl volume use {copy.name} NODE`"
+            f"state was rolled back. Choose a copy with `swarmctl volume use {copy.name} NODE`{newer}"
         )
     has_others = any(map(has_data, state.volumes.named(copy.name)))
     choose = f"choose another copy with `swarmctl volume use {copy.name} NODE`, "

@@ -76,13 +76,16 @@ class CopyLoop:
         return list(state.copies)
 
     def touched(self, state: State, changed: Changed) -> Iterable[str]:
-        """A copy and its earlier records, the copies of a node, and the unconfirmed copies of a task."""
+        """A copy and those that it may replace, the copies of a node, and the unconfirmed copies of a task."""
         match changed.new or changed.old:
             case Task(node_id=node_id) as task if node_id and state.copies:
                 copies = (state.volumes.copy(one.name, node_id) for one in volumes_of_task(task))
                 return [copy.id for copy in copies if copy is not None and not copy.is_created]
             case VolumeCopy() as copy if changed.new is not None:
-                return [copy.id, *(other.id for other in state.volumes.on_same_host(copy))]
+                remembers = copy.facts is not None and copy.facts.lineage is not None
+                volumes = state.volumes
+                others = volumes.named(copy.name) if remembers else volumes.on_same_host(copy)
+                return [copy.id, *(other.id for other in others)]
             case Node(id=node_id):
                 return [copy.id for copy in state.volumes.on_node(node_id)]
             case _:

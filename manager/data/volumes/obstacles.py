@@ -3,16 +3,19 @@
 from common.features import VOLUMES, supports
 from common.model.node import Availability, Node, node_name
 from common.model.task import TaskState, may_run
-from common.model.volume import StaleReason, VolumeMove
+from common.model.volume import VolumeCopy, VolumeMove
 from manager.data.volumes.claims import (
     CLAIMS_PER_TASK_MAX,
     has_data,
     has_options,
+    is_left_by_move,
     is_missing,
     pinned_volumes,
     tasks_mounting,
 )
 from manager.data.volumes.groups import VolumeGroup
+from manager.data.volumes.histories import history_id
+from manager.data.volumes.inventory import Inventory
 from manager.store.state import State
 
 
@@ -42,13 +45,14 @@ def unsuitable_target(target: Node) -> str:
 
 def copy_obstacle(state: State, group: VolumeGroup, target: Node) -> str:
     """Why the target cannot take the volumes, because of a copy that it has or is getting; "" if it can."""
-    for name in group.names:
+    for arriving in group.copies:
+        name = arriving.name
         if any(_arrives(move, group, target) for move in state.volumes.moves_of(name)):
             return f"another copy of volume {name} is moving there"
         if user := next(filter(may_run, tasks_mounting(state, target.id, (name,))), None):
             return f"service {user.service_name} runs there with its own copy of volume {name}"
         copy = state.volumes.copy(name, target.id)
-        if copy is None or (copy.stale is not None and copy.stale.reason is StaleReason.MOVED):
+        if copy is None or _is_replaceable(state, copy, arriving):
             continue
         if copy.users or copy.stale or copy.move_id or has_data(copy) or has_options(copy):
             removal = f"swarmctl volume rm --node {node_name(target)} {name}"
@@ -56,6 +60,14 @@ def copy_obstacle(state: State, group: VolumeGroup, target: Node) -> str:
                 f"it has {'a stale' if copy.stale else 'its own'} copy, which `{removal}` removes"
             )
     return ""
+
+
+def _is_replaceable(state: State, copy: VolumeCopy, arriving: VolumeCopy) -> bool:
+    """Whether a move may overwrite a copy: only the source of an earlier move, if a later state of it exists."""
+    if not is_left_by_move(copy):
+        return False
+    is_continued = not arriving.stale and history_id(copy) == history_id(arriving)
+    return is_continued or not Inventory(state).of(copy.name).is_last_copy(copy)
 
 
 def _arrives(move: VolumeMove, group: VolumeGroup, target: Node) -> bool:

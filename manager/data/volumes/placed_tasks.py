@@ -9,11 +9,9 @@ from common.model.task import Task, TaskState
 from common.model.volume import VolumeCopy, VolumeMove, VolumeUser
 from common.services.service_volumes import volumes_of_service, volumes_on_node
 from manager.data.volumes.claims import (
-    active_move,
     claimed_slots,
     has_options,
     host_of,
-    name_of_node,
     pinned_volume,
     pinned_volumes,
     suits,
@@ -75,9 +73,6 @@ class PlacedTasks:
                     return reason
         for volume in pinned_volumes(self.service, task) if task.node_id else ():
             here = state.volumes.copy(volume.name, task.node_id)
-            move = None if here is None else active_move(state, here)
-            if move is not None and move.stops_users:
-                return f"volume {volume.name} is moving to {name_of_node(state, move.target_id)}"
             claimed = state.volumes.claimed(volume.name, user_of(task, volume))
             if claimed is not None and claimed is not here and not has_options(claimed):
                 return f"volume {volume.name} is on node {host_of(state, claimed)}"

@@ -6,18 +6,24 @@ from enum import StrEnum
 
 from common.model.node import NodeState
 from common.model.volume import StaleReason, VolumeCopy
+from common.text.wording import and_more
 from manager.data.volumes.assignments import stale_text
 from manager.data.volumes.claims import (
     has_options,
     host_of,
     is_missing,
+    is_node_lost,
     is_outdated,
     live_users,
-    mounted_volume,
     name_of_node,
     same_directory,
 )
+from manager.data.volumes.histories import records_histories
+from manager.data.volumes.holds import being_recovered
+from manager.data.volumes.inventory import Inventory
 from manager.data.volumes.location import missing_text
+from manager.data.volumes.losses import loss_of, recovery_advice
+from manager.data.volumes.needs import NeedKind, needs_of, needs_of_copy
 from manager.store.state import State
 
 
@@ -44,6 +50,8 @@ class VolumeProblem:
     state: str
     reason: str
     services: tuple[str, ...]
+    is_recoverable: bool = False
+    """Whether ``node recover`` is the next step."""
 
 
 def copy_state(state: State, copy: VolumeCopy) -> tuple[CopyState, str]:
@@ -57,23 +65,30 @@ def copy_state(state: State, copy: VolumeCopy) -> tuple[CopyState, str]:
         return CopyState.EXTERNAL, ""
     if (move := state.moves.get(copy.move_id)) is not None:
         return CopyState.MOVING, f"to {name_of_node(state, move.target_id)}"
+    needs = needs_of_copy(state, copy)
+    current = [need for need in needs if need.kind is NeedKind.SERVICE]
+    earlier = and_more([need.service.spec.name for need in needs if not current])
+    note = earlier and f"a rollback of {earlier} needs it"
     if copy.users:
-        return CopyState.CURRENT, ""
-    services = state.volumes.services_mounting(copy.name)
-    follows = (mounted_volume(one, copy.name) for one in services)
-    return CopyState.UNUSED if all(follows) else CopyState.UNPINNED, ""
+        return CopyState.CURRENT, note
+    return CopyState.UNUSED if all(one.follows for one in current) else CopyState.UNPINNED, note
 
 
 def services_of(state: State, copy: VolumeCopy) -> list[str]:
     """The existing services that have claimed the copy; if nothing has, those that refer to its name."""
     if copy.users:
         return sorted({user.service.spec.name for user in live_users(state, copy)})
-    return sorted({service.spec.name for service in state.volumes.services_mounting(copy.name)})
+    needs = needs_of(state, copy.name, copy.node_id)
+    return [need.service.spec.name for need in needs if need.kind is NeedKind.SERVICE]
 
 
-def volume_problems(state: State) -> Iterator[VolumeProblem]:
-    """Volumes that cannot move, are missing or outdated, or were left behind by their service."""
+def volume_problems(state: State, now: float) -> Iterator[VolumeProblem]:
+    """Volumes that are lost, cannot move, are missing or outdated, or were left behind by their service."""
+    inventory = Inventory(state)
     for copy in state.copies.values():
+        if lost := _lost(state, inventory, copy, now):
+            yield lost
+            continue
         found = _problem(state, copy)
         if found is not None and (services := services_of(state, copy)):
             kind, shown, reason = found
@@ -85,6 +100,35 @@ def volume_problems(state: State) -> Iterator[VolumeProblem]:
                 reason=reason,
                 services=tuple(services),
             )
+
+
+def _lost(state: State, inventory: Inventory, copy: VolumeCopy, now: float) -> VolumeProblem | None:
+    if not is_node_lost(state, copy.node_id) or same_directory(state, copy):
+        return None
+    loss, host = loss_of(state, inventory, copy), host_of(state, copy)
+    if loss is None or not records_histories(state):
+        return None
+    advice = recovery_advice(state, loss, now)
+    if any(
+        (one.node_id, each.name) == (copy.node_id, copy.name)
+        for one, each in being_recovered(state)
+    ):
+        advice = "it is being recovered"
+    elif copy.node_id in state.nodes:
+        advice = f"if {host} is lost for good, {advice}"
+    kind, shown = "volume-lost", f"unavailable on {host}"
+    if copy.stale or (copy.former_users and not copy.users):
+        kind, shown = "volume-abandoned", f"{'stale' if copy.stale else 'left'} on {host}"
+        advice = f"{and_more(loss.services)} started without the data on {host}: {advice}"
+    return VolumeProblem(
+        volume=copy.name,
+        node_id=copy.node_id,
+        kind=kind,
+        state=shown,
+        reason=advice,
+        services=loss.services,
+        is_recoverable=True,
+    )
 
 
 def _problem(state: State, copy: VolumeCopy) -> tuple[str, str, str] | None:

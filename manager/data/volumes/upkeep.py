@@ -12,6 +12,10 @@ from manager.data.volumes.claims import (
     same_directory,
     tasks_of_users,
 )
+from manager.data.volumes.inventory import Inventory
+from manager.data.volumes.lineage import with_outdated_mark
+from manager.data.volumes.losses import slots_of
+from manager.data.volumes.migrations import undone_marks
 from manager.store.changes import Change, Delete, Update
 from manager.store.state import State
 from manager.store.verdict import Verdict
@@ -32,25 +36,35 @@ def decide(state: State, copy: VolumeCopy, now: float) -> Verdict:
     if not copy.is_created and not copy.stale:
         return _confirm_or_release(state, copy)
     if copy.node_id not in state.nodes:
-        forget_at = copy.updated_at + REMOVED_NODE_SECONDS if _is_worth_remembering(copy) else now
+        forget_at = (
+            copy.updated_at + REMOVED_NODE_SECONDS if _is_worth_remembering(state, copy) else now
+        )
         is_due = forget_at <= now and not copy.move_id
         return (
             Verdict(changes=(_delete(copy),))
             if is_due
             else Verdict(look_again_at=max(forget_at, now + 1))
         )
-    former = [user for user in copy.users if state.service_named(user.service) is None]
-    dropped = set(copy.users if has_options(copy) else former[:-FORMER_USERS_MAX])
-    if dropped:
-        users = tuple(user for user in copy.users if user not in dropped)
-        return Verdict(changes=(Update(object=changed(copy, users=users)),))
+    if (after := with_outdated_mark(state, _with_present_users(state, copy))) is not copy:
+        return Verdict(changes=(Update(object=after),))
+    if marks := tuple(undone_marks(state, copy)):
+        return Verdict(changes=marks)
     return _expire(state, copy, now)
 
 
-def _is_worth_remembering(copy: VolumeCopy) -> bool:
-    return (
-        bool(copy.users) if copy.stale is None else copy.stale.reason is not StaleReason.INHERITED
-    )
+def _with_present_users(state: State, copy: VolumeCopy) -> VolumeCopy:
+    if copy.former_users and not copy.stale and _is_ready(state, copy):
+        copy = changed(copy, former_users=())  # its node is back
+    former = [user for user in copy.users if state.service_named(user.service) is None]
+    dropped = set(copy.users if has_options(copy) else former[:-FORMER_USERS_MAX])
+    users = tuple(user for user in copy.users if user not in dropped)
+    return changed(copy, users=users) if dropped else copy
+
+
+def _is_worth_remembering(state: State, copy: VolumeCopy) -> bool:
+    if copy.stale is not None:
+        return copy.stale.reason is not StaleReason.INHERITED
+    return bool(slots_of(state, copy))
 
 
 def _delete(copy: VolumeCopy) -> Delete:
@@ -76,11 +90,19 @@ def _on_rejoined_host(state: State, copy: VolumeCopy) -> VolumeCopy | None:
 
 def _handed_over(old: VolumeCopy, new: VolumeCopy) -> tuple[Change, ...]:
     stale = None if new.users or new.move_id else new.stale or old.stale
-    return _delete(old), Update(object=changed(new, users=(*old.users, *new.users), stale=stale))
+    if stale is not None and stale.reason is StaleReason.INHERITED and old.history is not None:
+        stale = old.stale or stale  # it has the time of the data
+    heir = changed(new, users=(*old.users, *new.users), stale=stale)
+    # A stale copy that is in use again has begun a history of its own.
+    if old.facts is not None and (stale or not old.stale):
+        heir = changed(
+            heir, history=old.history, chosen_at=old.chosen_at, former_users=old.former_users
+        )
+    return _delete(old), Update(object=heir)
 
 
 def _expire(state: State, copy: VolumeCopy, now: float) -> Verdict:
-    """The source of a move outlasts its week while the copy that replaced it is unavailable."""
+    """The source of a move outlasts its week while the copy that replaced it is unavailable or gone."""
     stale = copy.stale
     if stale is None or stale.reason is not StaleReason.MOVED:
         return Verdict()
@@ -89,6 +111,7 @@ def _expire(state: State, copy: VolumeCopy, now: float) -> Verdict:
     # An agent that is away must not find an old order when it returns.
     others = state.volumes.named(copy.name)
     is_expired = _is_ready(state, copy) and not any(_may_be_lost(state, one) for one in others)
+    is_expired = is_expired and not Inventory(state).of(copy.name).is_last_copy(copy)
     if is_expired == stale.is_expired:
         return Verdict(look_again_at=now + RECHECK_SECONDS)
     return Verdict(

@@ -25,6 +25,9 @@ from manager.data.volumes.claims import (
     tracks_volumes,
 )
 from manager.data.volumes.groups import suits_all
+from manager.data.volumes.histories import records_histories
+from manager.data.volumes.inventory import Inventory
+from manager.data.volumes.losses import loss_of, recovery_advice
 from manager.store.state import State
 
 WARNINGS_MAX = 20
@@ -54,13 +57,20 @@ def _about_anonymous(state: State, service: Service) -> list[str]:
     return [f"service {service.spec.name} leaves {and_more(left)}: {loss}"] if left else []
 
 
-def abandonment_warnings(state: State, node: Node) -> list[str]:
+def abandonment_warnings(state: State, node: Node, now: float) -> list[str]:
     """What the services lose whose volumes are on a node that is given up."""
-    found = []
+    found, inventory = [], Inventory(state)
     for copy in state.volumes.on_node(node.id):
         services = sorted({user.service.spec.name for user in live_users(state, copy)})
-        if services and copy.is_created and same_directory(state, copy) is None:
-            found.append(f"{_loss(state, copy)} when {and_more(services)} starts on another node")
+        if same_directory(state, copy) is not None:
+            continue
+        loss = loss_of(state, inventory, copy) if records_histories(state) else None
+        advice = f"; {recovery_advice(state, loss, now)}" if loss else ""
+        if services and copy.is_created:
+            start = f"when {and_more(services)} starts on another node"
+            found.append(f"{_loss(state, copy)} {start}{advice}")
+        elif loss is not None:
+            found.append(f"the data of volume {copy.name} stays on {node_name(node)}{advice}")
     if len(found) > WARNINGS_MAX:
         found[WARNINGS_MAX:] = [
             f"{len(found) - WARNINGS_MAX} more volumes stay on {node_name(node)}"

@@ -55,6 +55,7 @@ def without_kept_back(value: Any) -> Any:
                 has_had_ingress=False,
                 features=(),
                 has_adopted_volumes=False,
+                rolled_back_at=0.0,
                 api=ApiSettings(),
                 api_listeners={},
             )

@@ -89,6 +89,7 @@ async def test_giving_up_a_node_says_which_volume_will_be_empty(swarm: ApiSwarm,
         spec = {"Role": "worker", "Availability": "drain"}
         answer = await swarm.call("POST", f"/nodes/n1/update?version={version}", json=spec)
     text = "the data of volume data stays on n1: the volume will be empty when db starts on another node"
+    text += "; it has no backup or other copy; `swarmctl node recover n1 --empty data` continues without its data"
     assert answer == (200, {"Warnings": [text]})
 
 

@@ -28,6 +28,7 @@ from manager.data.backups import transitions
 from manager.data.backups.last_good import last_good
 from manager.data.backups.records import failures_of, snapshots_of
 from manager.data.moves import requests
+from manager.data.recovery.giving_up import give_up
 from manager.data.restores.rolled_back_state import rolled_back_objects
 from manager.health.survey import Survey
 from manager.store.changes import Delete, Update
@@ -321,7 +322,7 @@ async def test_each_copy_of_a_global_service_has_its_own_series_and_labels_exclu
         assert volumes[0].series != volumes[1].series
 
 
-async def test_the_volume_of_a_removed_service_keeps_its_last_backup_while_it_exists() -> None:
+async def test_the_volume_of_a_removed_service_keeps_its_last_backup_until_given_up() -> None:
     async with swarm() as backups:
         first = await backups.back_up()
         await backups.world.store.propose([Delete(table="service", id="db")])
@@ -331,6 +332,10 @@ async def test_the_volume_of_a_removed_service_keeps_its_last_backup_while_it_ex
         backups.world.disks.of("n2").clear()
         await backups.world.poke_disks("n2")
         await backups.back_up()
+        assert backups.rows(first.volumes[0]) == ["row"]
+        saved = first.volumes[0]
+        await backups.world.store.propose(give_up(backups.state, saved.name, saved.history.id)[0])
+        assert first.id in (await backups.back_up()).removed
         assert first.id not in backups.state.backups
         assert_only_needed_snapshots(backups)
 

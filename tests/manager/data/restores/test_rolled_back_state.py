@@ -74,7 +74,7 @@ async def test_a_service_waits_for_an_outdated_copy_until_the_user_chooses_one()
 
         assert made.running("db") == {}
         assert "`swarmctl volume use data NODE`" in "".join(made.reasons("db"))
-        assert [one.kind for one in volume_problems(made.state)] == ["volume-outdated"] * 2
+        assert [one.kind for one in volume_problems(made.state, 0.0)] == ["volume-outdated"] * 2
         with pytest.raises(ConflictError, match="is not on node m1"):
             await moved(made, new)
 
@@ -84,7 +84,7 @@ async def test_a_service_waits_for_an_outdated_copy_until_the_user_chooses_one()
         )
         await made.clock.advance(60)
         assert made.running("db") == {"1@w1": ["a data 1", "b data", "a wal 1", "b wal"]}
-        assert not list(volume_problems(made.state))
+        assert not list(volume_problems(made.state, 0.0))
 
 
 async def test_a_restore_that_was_running_is_not_repeated() -> None:

@@ -23,7 +23,7 @@ def after(state, key, now):
 EXPIRY = {
     "not within a week": (MOVED, [copy("n2", DB)], WEEK - 1, False),
     "after a week": (MOVED, [copy("n2", DB)], WEEK, True),
-    "also when the volume was removed": (MOVED, [], WEEK, True),
+    "not once it is the last copy": (MOVED, [], WEEK, False),
     "not while the current copy is down": (
         MOVED,
         [copy("n2", DB), new_node("n2", state=NodeState.DOWN)],

@@ -1,0 +1,32 @@
+"""Lengths of time in messages."""
+
+_STEPS = (
+    (60, 1, "second"),
+    (3600, 60, "minute"),
+    (48 * 3600, 3600, "hour"),
+    (14 * 86400, 86400, "day"),
+)
+_WEEK, _MONTH, _YEAR = 7 * 86400, 30 * 86400, 365 * 86400
+
+
+def span(seconds: float) -> str:
+    """A length of time in docker's words ("About a minute", "3 hours")."""
+    if seconds < 1:
+        return "Less than a second"
+    for limit, unit, word in _STEPS:
+        if seconds < limit:
+            count = int(seconds / unit)
+            if count == 1:
+                return {
+                    "second": "1 second",
+                    "minute": "About a minute",
+                    "hour": "About an hour",
+                }.get(word, "1 day")
+            return f"{count} {word}s"
+    if seconds < 2 * _MONTH:
+        return f"{int(seconds / _WEEK)} weeks"
+    return (
+        f"{int(seconds / _MONTH)} months"
+        if seconds < 2 * _YEAR
+        else f"{int(seconds / _YEAR)} years"
+    )

@@ -1,0 +1,1 @@
+"""Recovery of the volumes of a lost node."""

@@ -1,0 +1,64 @@
+"""``volume forget``: the user gives up a history that has ended."""
+
+from dataclasses import replace
+
+from common.errors import ConflictError, InvalidInputError, NotFoundError
+from common.model.volume import StaleReason
+from manager.data.volumes.claims import host_of
+from manager.data.volumes.holds import refuse_during_recovery
+from manager.data.volumes.inventory import HistoryData, InBackup, Inventory
+from manager.store.changes import Change, Delete, Update
+from manager.store.state import State
+
+
+def give_up(state: State, name: str, reference: str) -> tuple[list[Change], list[str]]:
+    """Leaves its backups to the retention policy, and deletes nothing; returns the changes and warnings.
+
+    The changes may be proposed one by one. The newest backup comes last, since its mark is the one that counts.
+
+    Raises:
+        NotFoundError: the volume has no such history.
+        InvalidInputError: several ids begin so.
+        ConflictError: it has not ended.
+    """
+    data = _find(state, name, reference)
+    refuse_during_recovery(state, name)
+    changes: list[Change] = []
+    warnings = []
+    for copy in (one.copy for one in data.copies):
+        host = host_of(state, copy)
+        removal = f"`swarmctl volume rm --node {host} {name}`"
+        if copy.stale is None and copy.node_id not in state.nodes:
+            changes.append(Delete(table="volume", id=copy.id, basis=copy.version))
+            continue
+        if copy.stale is None:
+            raise ConflictError(
+                f"history {data.history.id} has not ended: node {host} has its current copy",
+                hint=f"`swarmctl volume history {name}` shows which histories have ended",
+            )
+        decided = replace(copy.stale, reason=StaleReason.REPLACED, is_expired=False)
+        if decided != copy.stale:
+            changes.append(Update(object=replace(copy, stale=decided, former_users=())))
+        if copy.node_id in state.nodes:
+            warnings.append(f"its stale copy stays on {host} until you run {removal}")
+    changes += (_marked(one) for one in reversed(data.backups) if not one.volume.is_given_up)
+    return changes, warnings
+
+
+def _find(state: State, name: str, reference: str) -> HistoryData:
+    histories = Inventory(state).of(name).histories
+    found = [data for key, data in histories.items() if reference and key.startswith(reference)]
+    if not found:
+        raise NotFoundError(
+            f"volume {name[:255]} has no history {reference[:100]}",
+            hint=f"`swarmctl volume history {name[:255]}` lists them",
+        )
+    if len(found) > 1:
+        raise InvalidInputError(f"history {reference} is ambiguous ({len(found)} matches found)")
+    return found[0]
+
+
+def _marked(saved: InBackup) -> Change:
+    mark = replace(saved.volume, history=saved.history, is_given_up=True)
+    volumes = tuple(mark if one is saved.volume else one for one in saved.backup.volumes)
+    return Update(object=replace(saved.backup, volumes=volumes))

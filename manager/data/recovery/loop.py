@@ -1,0 +1,38 @@
+"""The controller of recoveries: which keys a change touches."""
+
+from collections.abc import Iterable
+
+from common.model.node import Node
+from common.model.recovery import Recovery
+from common.model.restore import Restore
+from common.model.service import Service
+from common.model.task import Task
+from common.model.volume import VolumeCopy, VolumeMove
+from manager.store.state import State
+from manager.store.verdict import NewId, Verdict
+from manager.store.watch import Changed
+
+
+class RecoveryLoop:
+    """Advances recoveries; its key is the id of a recovery."""
+
+    name = "recoveries"
+    kinds = (Node, Service, Task, VolumeCopy, VolumeMove, Restore, Recovery)
+    settle_seconds = 0.05
+
+    def keys(self, state: State) -> Iterable[str]:
+        """All recoveries."""
+        return list(state.recoveries)
+
+    def touched(self, state: State, changed: Changed) -> Iterable[str]:
+        """The one that has changed, and those in progress: they are rare and short."""
+        if not state.recoveries:
+            return ()
+        return [one.id for one in state.recoveries.values() if one.is_active or one is changed.new]
+
+    def reconcile(self, state: State, key: str, now: float, new_id: NewId) -> Verdict:
+        """Decides about one recovery."""
+        from manager.data.recovery.transitions import advance  # noqa: PLC0415 - rarely needed
+
+        recovery = state.recoveries.get(key)
+        return Verdict() if recovery is None else advance(state, recovery, now, new_id)

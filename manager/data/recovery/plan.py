@@ -1,0 +1,275 @@
+"""Plans the recovery of a node: the source and the target of each volume. Nothing changes until it is started."""
+
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from typing import Final
+
+from common.errors import ConflictError, InvalidInputError
+from common.model.backup import Backup
+from common.model.node import Node, NodeState, node_name
+from common.model.recovery import RecoveredGroup, RecoveredVolume, Recovery, SourceKind
+from common.text.wording import and_more
+from manager.data.recovery.sources import Sources, check_sources, grouped, in_backup, newest_moment
+from manager.data.recovery.targets import Targets
+from manager.data.volumes.claims import (
+    CLAIMS_PER_TASK_MAX,
+    has_data,
+    host_of,
+    is_node_lost,
+    is_outdated,
+    name_of_node,
+    same_directory,
+)
+from manager.data.volumes.histories import derived_id
+from manager.data.volumes.holds import refuse_during_recovery
+from manager.data.volumes.inventory import InBackup, Inventory, Source
+from manager.data.volumes.location import missing_text
+from manager.data.volumes.losses import Loss, loss_of
+from manager.data.volumes.migrations import lacks_migration, migrations_of
+from manager.data.volumes.needs import needs_of_copy
+from manager.store.state import State
+
+VOLUMES_MAX: Final = CLAIMS_PER_TASK_MAX
+"""In one recovery, so that it starts in one entry."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Wanted:
+    """A request to recover a node."""
+
+    node_id: str
+    target: Node | None = None
+    backup: Backup | None = None
+    empty: Collection[str] = ()
+    """The volumes whose data the user gives up."""
+    shown_targets: Mapping[str, str] = field(default_factory=dict)
+    """Node ids by volume, from a plan that the user has confirmed. The load of the nodes changes meanwhile."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Plan:
+    """What a recovery would do. Without groups there is nothing to recover."""
+
+    node_id: str
+    node_name: str
+    groups: tuple[RecoveredGroup, ...]
+    sources: Sources = field(default_factory=dict)
+    remaining: int = 0
+    """The volumes that are left for the next recovery."""
+    warnings: tuple[str, ...] = ()
+
+    @property
+    def digest(self) -> str:
+        """Differs if a volume would get other data, or another node."""
+        return derived_id(
+            *(
+                f"{one.name} {one.source_id} {one.data_at} {group.target_id}"
+                for group in self.groups
+                for one in group.volumes
+            )
+        )
+
+
+def find_lost_node(state: State, reference: str) -> str:
+    """The id of a node that may have been removed. Its replacement may have joined under the same name.
+
+    Raises:
+        NotFoundError: there is none.
+        InvalidInputError: the reference is ambiguous.
+    """
+    inventory = Inventory(state)
+    copies = [
+        copy
+        for copy in state.copies.values()
+        if reference in (copy.node_id, host_of(state, copy)) and is_node_lost(state, copy.node_id)
+    ]
+    ids = sorted({copy.node_id for copy in copies if loss_of(state, inventory, copy)})
+    if len(ids) > 1:
+        raise InvalidInputError(
+            f"{len(ids)} lost nodes have the name {reference}", hint=f"use an ID: {and_more(ids)}"
+        )
+    unfinished = (one for one in state.recoveries.values() if one.is_active or one.error)
+    ids += (one.node_id for one in unfinished if reference in (one.node_id, one.node_name))
+    if not ids and not any(node_name(node) == reference for node in state.nodes.values()):
+        removed = (
+            pair for one in state.clusters.values() for pair in one.removed_node_names.items()
+        )
+        ids = [
+            *(copy.node_id for copy in copies),
+            *(key for key, name in removed if reference in (key, name)),
+        ]
+    return ids[0] if ids else state.find_node(reference).id
+
+
+def recovery_of(state: State, node_id: str) -> Recovery | None:
+    """The latest recovery of a node."""
+    return next((one for one in state.recoveries.values() if one.node_id == node_id), None)
+
+
+def plan(state: State, wanted: Wanted, free_bytes: Mapping[str, float]) -> Plan:
+    """The plan for a node that has no recovery in progress.
+
+    Raises:
+        ConflictError: the node is not down, or a volume has no source or no target.
+        InvalidInputError: the request names a volume that the node has not lost.
+    """
+    inventory = Inventory(state)
+    losses = _losses(state, inventory, wanted)
+    check_sources(losses, wanted.empty, wanted.backup)
+    targets, count = Targets(state, free_bytes), 0
+    groups, sources = list[RecoveredGroup](), dict[str, Source]()
+    for together in grouped(losses):
+        if groups and count + len(together) > VOLUMES_MAX:
+            break
+        _check_is_idle(state, together)
+        found = newest_moment([one for one in together if one.copy.name not in wanted.empty])
+        shown = wanted.shown_targets.get(together[0].copy.name, "")
+        target_id = targets.place(together, found, wanted.target, shown)
+        sources.update(found if target_id else {})
+        volumes = tuple(_volume(one, sources.get(one.copy.name)) for one in together)
+        groups.append(RecoveredGroup(volumes=volumes, target_id=target_id))
+        count += len(together)
+    groups += _unfinished(state, wanted.node_id, losses)
+    warnings = [text for group in groups for text in _warnings(state, wanted.node_id, group)]
+    return Plan(
+        node_id=wanted.node_id,
+        node_name=_name(state, wanted.node_id),
+        groups=tuple(groups),
+        sources=sources,
+        remaining=len(losses) - count,
+        warnings=(*warnings, *_left_behind(state, wanted.node_id, losses)),
+    )
+
+
+def services_of(group: RecoveredGroup) -> set[str]:
+    """The names of the services that use the volumes; some may have been removed."""
+    return {user.service for volume in group.volumes for user in volume.users}
+
+
+def migrations_to_repeat(state: State, groups: Sequence[RecoveredGroup]) -> list[str]:
+    """The names of the migrations that the recovered data lacks."""
+    inventory, names = Inventory(state), set[str]()
+    arriving = {one.name for group in groups if group.is_open for one in group.volumes}
+    for group in groups:
+        for migration in migrations_of(state, services_of(group)) if group.target_id else ():
+            marks = migration.job_status.undone_by if migration.job_status else ()
+            if not arriving.issuperset(marks) or any(
+                lacks_migration(inventory.of(one.name), one.history_id, one.data_at, migration)
+                for one in group.volumes
+                if group.is_open
+            ):
+                names.add(migration.spec.name)
+    return sorted(names)
+
+
+def _losses(state: State, inventory: Inventory, wanted: Wanted) -> list[Loss]:
+    copies = sorted(state.volumes.on_node(wanted.node_id), key=lambda copy: copy.name)
+    losses = list(filter(None, (loss_of(state, inventory, copy) for copy in copies)))
+    _check_is_lost(state, wanted.node_id, losses)
+    if unknown := sorted(set(wanted.empty).difference(copy.name for copy in copies)):
+        raise InvalidInputError(
+            f"node {_name(state, wanted.node_id)} had no volume {unknown[0][:255]}",
+            hint="`swarmctl volume ls --all-nodes` lists the volumes",
+        )
+    if outdated := next((copy for copy in copies if copy.users and is_outdated(copy)), None):
+        raise ConflictError(missing_text(state, outdated))
+    if (backup := wanted.backup) is None:
+        return losses
+    if not losses and not _unfinished(state, wanted.node_id, ()):
+        raise ConflictError(
+            f"node {_name(state, wanted.node_id)} has no volume left to recover",
+            hint=f"`swarmctl backup restore --volume VOLUME --replace {backup.id[:12]}` restores one in place",
+        )
+    return [replace(one, sources=in_backup(inventory, one, backup)) for one in losses]
+
+
+def _check_is_lost(state: State, node_id: str, losses: Sequence[Loss]) -> None:
+    node, name = state.nodes.get(node_id), _name(state, node_id)
+    is_retry = not losses and bool(_unfinished(state, node_id, ()))
+    if node is not None and node.status.state is not NodeState.DOWN and not is_retry:
+        hint = f"a lost node is marked down within a minute; `swarmctl node drain {name}` empties one that works"
+        if left := next((one.copy for one in losses if one.copy.stale), None):
+            hint = f"`swarmctl volume use {left.name} {name}` returns to its data"
+        raise ConflictError(f"node {name} is {node.status.state.value}, not down", hint=hint)
+    for loss in losses:
+        if same_directory(state, loss.copy) is not None:
+            raise ConflictError(
+                f"host {name} has joined as a new node, and still has volume {loss.copy.name}",
+                hint=f"`swarmctl node rm {node_id}` transfers it to the new node, and loses nothing",
+            )
+
+
+def _check_is_idle(state: State, losses: Sequence[Loss]) -> None:
+    if len(losses) > VOLUMES_MAX:
+        raise ConflictError(
+            f"more than {VOLUMES_MAX} volumes are used together",
+            hint="restore them with `swarmctl backup restore --replace --node`",
+        )
+    for name in (loss.copy.name for loss in losses):
+        refuse_during_recovery(state, name)
+        if any(move.is_active for move in state.volumes.moves_of(name)):
+            raise ConflictError(f"volume {name} is being moved", hint="wait for the move to end")
+        if any(not one.is_finished for one in state.restore.named(name)):
+            raise ConflictError(
+                f"volume {name} is being restored",
+                hint="wait for that, or run `swarmctl backup restore --cancel`",
+            )
+
+
+def _volume(loss: Loss, source: Source | None) -> RecoveredVolume:
+    volume = RecoveredVolume(name=loss.copy.name, users=loss.users, source=SourceKind.EMPTY)
+    if source is None:
+        return volume
+    volume = replace(volume, history_id=source.history.id, data_at=source.data_at)
+    if isinstance(source, InBackup):
+        return replace(volume, source=SourceKind.BACKUP, source_id=source.backup.id)
+    return replace(volume, source=SourceKind.COPY, source_id=source.copy.node_id)
+
+
+def _unfinished(state: State, node_id: str, losses: Sequence[Loss]) -> list[RecoveredGroup]:
+    """The groups that a failed recovery has switched: their services or migrations are still to be checked."""
+    last, lost = recovery_of(state, node_id), {loss.copy.name for loss in losses}
+    return [
+        replace(group, restore_id="", move_id="")
+        for group in (last.groups if last is not None and last.error else ())
+        if group.switched_at and lost.isdisjoint(one.name for one in group.volumes)
+    ][:VOLUMES_MAX]
+
+
+def _name(state: State, node_id: str) -> str:
+    names = (one.removed_node_names.get(node_id) for one in state.clusters.values())
+    hosts = (host_of(state, copy) for copy in state.volumes.on_node(node_id))
+    return next(hosts, "") or next(names, None) or name_of_node(state, node_id)
+
+
+def _warnings(state: State, node_id: str, group: RecoveredGroup) -> Iterator[str]:
+    names = and_more([volume.name for volume in group.volumes])
+    if group.switched_at:
+        yield f"volume {names} is already recovered, and stays as it is"
+        return
+    if not group.target_id:
+        yield (
+            f"volume {names} is not restored: each suitable node has its own copy, which "
+            f"{and_more(sorted(services_of(group)))} will use"
+        )
+        return
+    for volume in group.volumes:
+        claimed = filter(None, (state.volumes.claimed(volume.name, one) for one in volume.users))
+        copy = next((one for one in claimed if one.node_id != node_id and has_data(one)), None)
+        if copy is not None and volume.source is not SourceKind.EMPTY:
+            yield (
+                f"what was written to volume {volume.name} on {host_of(state, copy)} since the loss is not "
+                "merged: that node keeps it"
+            )
+
+
+def _left_behind(state: State, node_id: str, losses: Sequence[Loss]) -> Iterator[str]:
+    """Volumes of global and unpinned services, and those that only a rollback needs."""
+    recovered = {loss.copy.name for loss in losses}
+    names = sorted(
+        copy.name
+        for copy in state.volumes.on_node(node_id)
+        if copy.name not in recovered and has_data(copy) and needs_of_copy(state, copy)
+    )
+    if names:
+        yield f"volume {and_more(names)} is not recovered, because no service waits for it"

@@ -1,0 +1,89 @@
+"""Which volumes of a lost node are recovered together, and from which moment."""
+
+from collections.abc import Collection, Mapping, Sequence
+
+from common.errors import ConflictError
+from common.model.backup import Backup
+from common.model.volume import VolumeUser
+from common.text.wording import and_more
+from manager.data.volumes.histories import is_same_copy
+from manager.data.volumes.inventory import InBackup, Inventory, Source
+from manager.data.volumes.losses import Loss
+
+Sources = Mapping[str, Source]
+"""By the name of the volume; one that starts empty has no entry."""
+
+
+def grouped(losses: Sequence[Loss]) -> list[list[Loss]]:
+    """The losses that are connected by their slots."""
+    by_slot: dict[VolumeUser, list[Loss]] = {}
+    for loss in losses:
+        for user in loss.live_users:
+            by_slot.setdefault(user.claim, []).append(loss)
+    groups, seen = [], set[str]()
+    for first in losses:
+        group, queue = [], [first]
+        while queue:
+            if (loss := queue.pop()).copy.name not in seen:
+                seen.add(loss.copy.name)
+                group.append(loss)
+                queue += (
+                    other for user in loss.live_users for other in by_slot.pop(user.claim, ())
+                )
+        if group:
+            groups.append(sorted(group, key=lambda one: one.copy.name))
+    return groups
+
+
+def in_backup(inventory: Inventory, loss: Loss, backup: Backup) -> tuple[Source, ...]:
+    """The volume in a backup that the user has chosen, which may be of another history."""
+    copy = loss.copy
+    others = (
+        one
+        for data in inventory.of(copy.name).histories.values()
+        for one in data.backups
+        if is_same_copy(one.volume, copy.name, copy.node_id, loss.users)
+    )
+    found = (one for one in (*loss.sources, *others) if isinstance(one, InBackup))
+    return tuple(one for one in found if one.backup.id == backup.id)[:1]
+
+
+def check_sources(losses: Sequence[Loss], empty: Collection[str], backup: Backup | None) -> None:
+    """Raises ``ConflictError`` if a volume has no source, and the user has not accepted an empty one."""
+    names = [one.copy.name for one in losses if not one.sources and one.copy.name not in empty]
+    if not names:
+        return
+    accept = f"accept the loss of its data with --empty {names[0]}"
+    if backup is not None:
+        raise ConflictError(
+            f"backup {backup.id[:12]} does not have volume {and_more(names)}",
+            hint=f"choose one from `swarmctl volume history {names[0]}`, or {accept}",
+        )
+    raise ConflictError(
+        f"there is no backup or other copy of volume {and_more(names)}",
+        hint=f"{accept}, or import it on another node and choose that with `swarmctl volume use`",
+    )
+
+
+def newest_moment(losses: Sequence[Loss]) -> Sources:
+    """The newest sources that have all these volumes as they were at one moment.
+
+    Raises:
+        ConflictError: there are none.
+    """
+    if not losses:
+        return {}
+    by_moment = {loss.copy.name: {_moment(one): one for one in loss.sources} for loss in losses}
+    for moment in map(_moment, losses[0].sources):
+        if all(moment in found for found in by_moment.values()):
+            return {name: found[moment] for name, found in by_moment.items()}
+    raise ConflictError(
+        f"volumes {and_more(list(by_moment))} are used together, and no backup or node has all of them "
+        "from one moment",
+        hint="give one up with --empty VOLUME, or restore each with `swarmctl backup restore --replace --node`",
+    )
+
+
+def _moment(source: Source) -> tuple[str, float]:
+    key = source.backup.id if isinstance(source, InBackup) else source.copy.node_id
+    return key, source.data_at

@@ -1,0 +1,106 @@
+"""Turns a plan into the entry that starts the recovery and its restores."""
+
+from collections.abc import Callable, Iterator, Mapping
+from dataclasses import replace
+from datetime import UTC, datetime
+from typing import Final
+
+from common.errors import ConflictError
+from common.model.recovery import RecoveredGroup, Recovery
+from common.model.restore import Restore, VolumeRestore
+from manager.data.recovery.plan import Plan, recovery_of, services_of
+from manager.data.restores.requests import source_of
+from manager.data.volumes.claims import is_left_by_move
+from manager.data.volumes.histories import history_of
+from manager.data.volumes.inventory import InBackup, Inventory
+from manager.store.changes import Change, Create, Delete, Update
+from manager.store.state import State
+from manager.store.verdict import NewId
+
+_KEPT_NAME_CHARS_MAX: Final = 220
+"""Of the original name, so that the suffix fits."""
+Keys = tuple[Callable[[str], str], Mapping[str, str]]
+"""The key of each series, and the environment of the storage."""
+
+
+def start(
+    state: State,
+    plan: Plan,
+    keys: Keys | None,
+    now: float,
+    new_id: NewId,
+) -> list[Change]:
+    """Each group from a backup gets its own restore, so that a large volume delays no other service.
+
+    Raises:
+        ConflictError: it needs a backup, and there are no ``keys``.
+    """
+    recovery_id, inventory = new_id(), Inventory(state)
+    groups, changes = [], list(_exclusive(state, plan))
+    for group in sorted(plan.groups, key=lambda one: _size(_saved(plan, one))):
+        saved = _saved(plan, group)
+        groups.append(replace(group, restore_id=new_id()) if saved else group)
+        if not saved:
+            continue
+        if keys is None:
+            raise ConflictError(
+                "backups are not configured", hint="run `swarmctl backup configure`"
+            )
+        key_of, environment = keys
+        restore = Restore(
+            id=groups[-1].restore_id,
+            backup_id=saved[0].backup.id,
+            repository=saved[0].backup.repository,
+            environment=environment,
+            recovery_id=recovery_id,
+        )
+        changes.append(Create(object=restore))
+        for one in saved:
+            volume = VolumeRestore(
+                id=new_id(),
+                restore_id=restore.id,
+                name=one.volume.name,
+                source=source_of(state, one.backup, one.volume, key_of(one.volume.series)),
+                replaces=True,
+                node_id=group.target_id,
+                services=tuple(sorted(services_of(group))),
+            )
+            changes.append(Create(object=_keeping_data(state, inventory, volume, now)))
+    recovery = Recovery(
+        id=recovery_id, node_id=plan.node_id, node_name=plan.node_name, groups=tuple(groups)
+    )
+    return [Create(object=recovery), *changes]
+
+
+def _saved(plan: Plan, group: RecoveredGroup) -> list[InBackup]:
+    sources = (plan.sources.get(volume.name) for volume in group.volumes)
+    return [source for source in sources if isinstance(source, InBackup)]
+
+
+def _size(saved: list[InBackup]) -> int:
+    return sum(one.volume.size_bytes for one in saved)
+
+
+def _exclusive(state: State, plan: Plan) -> Iterator[Change]:
+    """Refuses the entry if another recovery or restore has started meanwhile, or the node is back."""
+    yield from (Update(object=cluster) for cluster in state.clusters.values())
+    if (node := state.nodes.get(plan.node_id)) is not None:
+        yield Update(object=node)
+    if (last := recovery_of(state, plan.node_id)) is not None:
+        yield Delete(table="recovery", id=last.id, basis=last.version)
+
+
+def _keeping_data(
+    state: State, inventory: Inventory, volume: VolumeRestore, now: float
+) -> VolumeRestore:
+    """Whatever the target has under that name is set aside, unless it is known to be an outdated source of a move."""
+    copy = state.volumes.copy(volume.name, volume.node_id)
+    if (
+        copy is not None
+        and is_left_by_move(copy)
+        and not inventory.of(copy.name).is_last_copy(copy)
+    ):
+        return volume
+    suffix = f"-replaced-{datetime.fromtimestamp(now, UTC):%Y%m%d-%H%M%S}"
+    name = volume.name[:_KEPT_NAME_CHARS_MAX] + suffix
+    return replace(volume, keeps_as=name, kept_history=history_of(copy))

@@ -1,0 +1,163 @@
+"""Which node gets a group of recovered volumes."""
+
+from collections import Counter, defaultdict
+from collections.abc import Mapping, Sequence
+from dataclasses import replace
+
+from common.errors import ConflictError
+from common.features import BACKUPS, RECOVERY, supports
+from common.model.node import Node, node_name
+from common.model.task import may_run
+from common.model.volume import VolumeCopy
+from common.restic.node_support import restic_obstacle
+from common.text.sizes import size
+from common.text.wording import and_more
+from manager.data.moves.checks import target_obstacle, why_not_ready
+from manager.data.moves.planner import can_use_other_copies, refusals_text
+from manager.data.recovery.sources import Sources
+from manager.data.volumes.claims import (
+    LiveUser,
+    has_data,
+    has_options,
+    is_missing,
+    live_users,
+    suits,
+)
+from manager.data.volumes.groups import VolumeGroup
+from manager.data.volumes.inventory import InBackup, OnNode, Source
+from manager.data.volumes.losses import Loss
+from manager.data.volumes.needs import needs_of_copy
+from manager.data.volumes.obstacles import copy_obstacle
+from manager.store.state import State
+
+
+class Targets:
+    """Places the groups of one recovery, one after the other."""
+
+    def __init__(self, state: State, free_bytes: Mapping[str, float]) -> None:
+        """A node without an entry in ``free_bytes`` has not said how much room it has, and is tried last."""
+        self._state, self._free = state, free_bytes
+        self._bytes = Counter[str]()
+        self._users = defaultdict[str, tuple[LiveUser, ...]](tuple)
+
+    def place(
+        self, losses: Sequence[Loss], sources: Sources, only: Node | None, preferred: str
+    ) -> str:
+        """The id of the node; "" for replicas or readers if each node that suits them has its own copy.
+
+        Raises:
+            ConflictError: no node can take the volumes, and why.
+        """
+        state, group = self._state, _group(losses)
+        nodes = [only] if only else [n for n in state.nodes.values() if n.id != group.node_id]
+        nodes.sort(key=lambda node: (node.id != preferred, self._rank(node, group, sources)))
+        refusals, has_own_copy = [], False
+        for node in nodes:
+            arriving = replace(group, users=(*self._users[node.id], *group.users))
+            unsuitable = why_not_ready(node) or target_obstacle(state, arriving, node)
+            if not (why := unsuitable or self._data_obstacle(losses, sources, node)):
+                self._users[node.id] = arriving.users
+                self._bytes[node.id] += _size(sources)
+                return node.id
+            refusals.append((bool(unsuitable), f"{node_name(node)}: {why}"))
+            has_own_copy |= not unsuitable and all(_other_users(state, one, node) for one in losses)
+        if has_own_copy and only is None and can_use_other_copies(group):
+            return ""
+        raise ConflictError(
+            f"no node can take volume {and_more(group.names)}: {refusals_text(refusals)}",
+            hint="choose another node with --to" if only else _way_out(group, nodes),
+        )
+
+    def _rank(
+        self, node: Node, group: VolumeGroup, sources: Sources
+    ) -> tuple[bool, bool, bool, int, str]:
+        state = self._state
+        copies = list(filter(None, (state.volumes.copy(name, node.id) for name in group.names)))
+        # Services that have already started empty stay where they are, unless there is data for them.
+        is_in_place = _holder(sources) == node.id if sources else any(one.users for one in copies)
+        tasks = sum(map(may_run, state.tasks_of_node(node.id))) + len(self._users[node.id])
+        is_taken = any(not one.stale and has_data(one) for one in copies)
+        return not is_in_place, node.id not in self._free, is_taken, tasks, node.id
+
+    def _data_obstacle(self, losses: Sequence[Loss], sources: Sources, node: Node) -> str:
+        state, holder = self._state, self._state.nodes.get(_holder(sources))
+        if holder is not None and holder is not node:  # they are switched there, and then moved
+            copies = (one.copy for one in sources.values() if isinstance(one, OnNode))
+            moved = VolumeGroup(node_id=holder.id, copies=tuple(copies), users=())
+            if len(sources) < len(losses):
+                return f"with an empty volume, the copies can be used only on {node_name(holder)}"
+            return copy_obstacle(state, moved, node)
+        for loss in losses:
+            if why := _volume_obstacle(state, loss, sources.get(loss.copy.name), node):
+                return why
+        needed = self._bytes[node.id] + _size(sources)
+        if needed > (free := self._free.get(node.id, needed)):
+            return f"it needs {size(needed, 3)} of disk space, and has {size(free, 3)}"
+        return ""
+
+
+def _group(losses: Sequence[Loss]) -> VolumeGroup:
+    return VolumeGroup(
+        node_id=losses[0].copy.node_id,
+        copies=tuple(loss.copy for loss in losses),
+        users=tuple(user for loss in losses for user in loss.live_users),
+    )
+
+
+def _holder(sources: Sources) -> str:
+    """The id of the node that has the sources; "" for a backup."""
+    return next((one.copy.node_id for one in sources.values() if isinstance(one, OnNode)), "")
+
+
+def _size(sources: Sources) -> int:
+    return sum(one.volume.size_bytes for one in sources.values() if isinstance(one, InBackup))
+
+
+def _volume_obstacle(state: State, loss: Loss, source: Source | None, node: Node) -> str:
+    name = loss.copy.name
+    if isinstance(source, InBackup):
+        if not supports(node, BACKUPS):
+            return "it runs a release that cannot restore volumes"
+        if why := restic_obstacle(node, source.backup.repository):
+            return why
+    copy = state.volumes.copy(name, node.id)
+    if copy is None or isinstance(source, OnNode):
+        return ""
+    if others := _other_users(state, loss, node):
+        return f"{and_more(others)} uses its own copy of volume {name} there"
+    if _can_give_way(copy, source, node):
+        return ""
+    return (
+        f"it has another copy, which `swarmctl volume rm --node {node_name(node)} {name}` removes"
+    )
+
+
+def _can_give_way(copy: VolumeCopy, source: Source | None, node: Node) -> bool:
+    if has_options(copy):
+        return False
+    if source is None:
+        return not (copy.stale or is_missing(copy) or (has_data(copy) and not copy.users))
+    return supports(node, RECOVERY) or not (has_data(copy) or copy.users)  # it is set aside
+
+
+def _other_users(state: State, loss: Loss, node: Node) -> list[str]:
+    """The services whose own data would be replaced on the node."""
+    copy = state.volumes.copy(loss.copy.name, node.id)
+    if copy is None:
+        return []
+    claiming = {one.claim.service for one in live_users(state, copy) if one.claim not in loss.users}
+    needs = needs_of_copy(state, copy) if has_data(copy) else ()
+    writing = (one.service.spec.name for one in needs if one.mount.writes and not one.follows)
+    return sorted(claiming.union(writing))
+
+
+def _way_out(group: VolumeGroup, nodes: Sequence[Node]) -> str:
+    for service in group.services:
+        spec = service.spec.task_template
+        if nodes and spec.placement and not any(suits(spec, node) for node in nodes):
+            return (
+                f"service {service.spec.name} needs {and_more(spec.placement.constraints) or 'its platform'}: "
+                "join or label such a node, or run "
+                f"`swarmctl service update --detach --constraint-rm CONSTRAINT {service.spec.name}`"
+            )
+    return "resolve that on one of them, or join another node"

@@ -1,0 +1,208 @@
+"""The steps of a recovery. All its state is in the store, so a new leader continues it.
+
+    each group:  held ─(restored; no writer)─▶ switched ─▶ its services run ─▶ undone migrations run
+    then:        all services and their dependents are stable ─▶ ended
+
+A group that fails before its switch keeps its claims, so its services wait for the lost node as they did before.
+"""
+
+from collections.abc import Iterable, Iterator
+from dataclasses import replace
+from typing import Final
+
+from common.model.recovery import RecoveredGroup, Recovery
+from common.model.service import Outcome, Service
+from common.model.task import may_run
+from common.services.jobs import last_run, pending_run
+from common.text.wording import and_more
+from manager.data.recovery import switch
+from manager.data.recovery.plan import services_of
+from manager.data.restores.transitions import KEPT_SECONDS, STOPPING_SECONDS_MAX
+from manager.data.volumes.claims import is_node_lost, live_users
+from manager.data.volumes.migrations import is_undone, migrations_of, undone_marks, with_dependents
+from manager.data.volumes.placed_tasks import placed_tasks
+from manager.orchestrator import runs
+from manager.orchestrator.convergence import PENDING, SUCCEEDED, Finding, Goal, judge, worst
+from manager.orchestrator.slots import is_wanted
+from manager.store.changes import Change, Delete, Update
+from manager.store.state import State
+from manager.store.verdict import NewId, Verdict, soonest
+
+STABLE_SECONDS: Final = 5.0
+"""How long the tasks must have run, as after a deploy."""
+ERRORS_MAX: Final = 10
+
+
+def advance(state: State, recovery: Recovery, now: float, new_id: NewId) -> Verdict:
+    """The next step of a recovery."""
+    if not recovery.is_active:
+        if now < recovery.ended_at + KEPT_SECONDS:
+            return Verdict(look_again_at=recovery.ended_at + KEPT_SECONDS)
+        return Verdict(changes=(Delete(table="recovery", id=recovery.id),))
+    due = None
+    for group in recovery.groups:
+        step = (
+            _switch(state, recovery, group, now, new_id) if group.is_open else _mark(state, group)
+        )
+        if step.changes:
+            return step
+        due = soonest(due, step.look_again_at)
+    if changes := _start_migrations(state, recovery, now):
+        return Verdict(changes=changes)
+    findings = list(_findings(state, recovery, now))
+    if any(one.outcome is Outcome.PENDING for one in findings):
+        return Verdict(look_again_at=soonest(due, worst(findings).look_again_at))
+    errors = dict.fromkeys(one.reason for one in findings if one.outcome is Outcome.FAILED)
+    ended = replace(recovery, ended_at=now, error="\n".join(list(errors)[:ERRORS_MAX]))
+    return Verdict(changes=(Update(object=ended),))
+
+
+def awaited_services(state: State, recovery: Recovery) -> list[Service]:
+    """The services of the switched volumes, their migrations and their dependents, unless they still lack a volume."""
+    names = {name for group in recovery.groups if group.switched_at for name in services_of(group)}
+    migrations = (one.spec.name for one in migrations_of(state, names))
+    lacking = {
+        user.claim.service
+        for copy in state.volumes.on_node(recovery.node_id)
+        if is_node_lost(state, recovery.node_id)
+        for user in live_users(state, copy)
+        if not user.is_dormant
+    }
+    lacking.update(
+        name for one in recovery.groups if not one.switched_at for name in services_of(one)
+    )
+    lacking.update([one.spec.name for one in migrations_of(state, lacking)])
+    waiting = {service.id for service in with_dependents(state, lacking)}
+    return [
+        service
+        for service in with_dependents(state, (*names, *migrations))
+        if service.id not in waiting
+        and (
+            service.job_status is None
+            or is_undone(service)
+            or service.spec.name in recovery.migrations
+        )
+    ]
+
+
+def goal_of(state: State, recovery: Recovery) -> Goal:
+    """Failures count from the last switch or migration on: before that, a service may lack its data or its schema."""
+    migrations = filter(None, map(state.service_named, recovery.migrations))
+    moments = (
+        recovery.created_at,
+        *(group.switched_at for group in recovery.groups),
+        *(run.ended_at for run in map(last_run, migrations) if run is not None),
+    )
+    return Goal(since=max(moments), stable_seconds=STABLE_SECONDS)
+
+
+def _switch(
+    state: State, recovery: Recovery, group: RecoveredGroup, now: float, new_id: NewId
+) -> Verdict:
+    if switch.is_restoring(state, group):
+        return Verdict()  # the restore has its own deadlines
+    error = switch.failure(state, group)
+    if not error and (task := next(switch.writers(state, recovery, group), None)):
+        if now < recovery.created_at + STOPPING_SECONDS_MAX:
+            return Verdict(look_again_at=recovery.created_at + STOPPING_SECONDS_MAX)
+        error = f"a task of service {task.service_name} has not stopped"
+    if error:
+        after, changes = replace(group, error=error), tuple[Change, ...]()
+    else:
+        moves = switch.node_of_switch(group) != group.target_id
+        after = replace(group, switched_at=now, move_id=new_id() if moves else "")
+        changes = tuple(switch.switched(state, recovery, after, now))
+    groups = tuple(after if one is group else one for one in recovery.groups)
+    return Verdict(changes=(Update(object=replace(recovery, groups=groups)), *changes))
+
+
+def _mark(state: State, group: RecoveredGroup) -> Verdict:
+    """The upkeep of copies does the same, but the recovery must not end before it."""
+    for volume in group.volumes if group.switched_at else ():
+        copy = state.volumes.claimed(volume.name, volume.users[0])
+        if copy is not None and (marks := tuple(undone_marks(state, copy))):
+            return Verdict(changes=marks)
+    return Verdict()
+
+
+def _start_migrations(state: State, recovery: Recovery, now: float) -> tuple[Change, ...]:
+    """Starts one, once the data that it changes is served and the migrations before it have run."""
+    for service in filter(is_undone, awaited_services(state, recovery)):
+        name = service.spec.name
+        is_due = name not in recovery.migrations and pending_run(service) is None
+        if is_due and _prerequisites(state, recovery, service, now).outcome is Outcome.SUCCEEDED:
+            noted = replace(recovery, migrations=(*recovery.migrations, name))
+            return Update(object=runs.triggered(service, now)), Update(object=noted)
+    return ()
+
+
+def _prerequisites(state: State, recovery: Recovery, migration: Service, now: float) -> Finding:
+    """A migration need not declare the service that it connects to."""
+    name, goal = migration.spec.name, replace(goal_of(state, recovery), stable_seconds=0.0)
+    later = {one.id for one in with_dependents(state, (name,))}
+    users = {user for group in recovery.groups for user in services_of(group)}
+    findings = [_moves(state, recovery.groups)]
+    for other in awaited_services(state, recovery):
+        if other.id in later:
+            continue
+        if other.job_status is None:
+            if other.spec.name in users and migration in migrations_of(state, (other.spec.name,)):
+                findings.append(_of_service(state, other, goal, now))
+        elif is_undone(other) and migration in with_dependents(state, (other.spec.name,)):
+            findings.append(_of_run(recovery, other) or PENDING)
+    return worst(findings)
+
+
+# ------------------------------------------------------------------------------------- the outcome
+
+
+def _findings(state: State, recovery: Recovery, now: float) -> Iterator[Finding]:
+    """The recovery ends when none is pending: one failure does not keep other services from their data."""
+    for group in recovery.groups:
+        names, move = and_more([one.name for one in group.volumes]), state.moves.get(group.move_id)
+        if group.error:
+            yield Finding(Outcome.FAILED, f"volume {names} was not recovered: {group.error}")
+        elif move is not None and move.error:
+            yield Finding(
+                Outcome.FAILED, f"volume {names} is recovered, but has not moved: {move.error}"
+            )
+        elif group.is_open:
+            yield PENDING
+    yield _moves(state, recovery.groups)
+    services, goal = awaited_services(state, recovery), goal_of(state, recovery)
+    undone = list(filter(is_undone, services))
+    yield from (_of_migration(state, recovery, one, now) for one in undone)
+    waiting = {one.id for one in with_dependents(state, (one.spec.name for one in undone))}
+    for service in services:
+        if service.job_status is None and service.id not in waiting:
+            yield _of_service(state, service, goal, now)
+
+
+def _moves(state: State, groups: Iterable[RecoveredGroup]) -> Finding:
+    moves = filter(None, (state.moves.get(group.move_id) for group in groups))
+    return PENDING if any(move.is_active for move in moves) else SUCCEEDED
+
+
+def _of_service(state: State, service: Service, goal: Goal, now: float) -> Finding:
+    volumes = placed_tasks(state, service)
+    tasks = filter(is_wanted, state.tasks_of_service(service.id))
+    if volumes is not None and any(volumes.eviction(task) for task in tasks if may_run(task)):
+        return PENDING  # it runs on a copy that the switch has replaced
+    finding = judge(state, service, goal, now)
+    return replace(finding, reason=f"service {service.spec.name} is not running: {finding.reason}")
+
+
+def _of_migration(state: State, recovery: Recovery, migration: Service, now: float) -> Finding:
+    found = _of_run(recovery, migration)
+    return found or worst([PENDING, _prerequisites(state, recovery, migration, now)])
+
+
+def _of_run(recovery: Recovery, migration: Service) -> Finding | None:
+    """Of a migration that is undone; None until it has been started. A run has its own limits."""
+    name, run = migration.spec.name, last_run(migration)
+    if pending_run(migration) is not None:
+        return PENDING
+    if name not in recovery.migrations:
+        return None
+    reason = run.reason if run else "it was recreated"
+    return Finding(Outcome.FAILED, f"the migration {name} failed: {reason}")

@@ -1,0 +1,50 @@
+"""The record of a copy after its node has reported it."""
+
+from typing import Final
+
+from common.model.copy import changed
+from common.model.node import Node, node_name
+from common.model.volume import Staleness, StaleReason, VolumeCopy, VolumeFacts, copy_id
+from manager.data.volumes.histories import history_of, records_histories, reported_history
+from manager.data.volumes.lineage import believed_lineage, remembered_history, with_outdated_mark
+from manager.store.state import State
+
+INHERITED: Final = Staleness(reason=StaleReason.INHERITED, since=0.0, successor="")
+
+
+def reported_copy(
+    state: State, node: Node, known: VolumeCopy | None, facts: VolumeFacts
+) -> VolumeCopy:
+    """A report changes no claim, and ends a stale mark only if the volume was recreated."""
+    copy = known or _new_record(state, node, facts)
+    stored = changed(
+        facts,
+        move_id="",
+        restore_id="",
+        is_imported=False,
+        lineage=believed_lineage(state, facts),
+        # The record of a missing volume is gone with its directory.
+        stack=copy.facts.stack if facts.is_missing and copy.facts else facts.stack,
+    )
+    after = changed(copy, node_name=node_name(node), facts=stored, is_created=True)
+    if copy.facts is not None and copy.facts.created_at != facts.created_at:
+        after = changed(after, stale=None, former_users=())
+    if not records_histories(state):
+        return after
+    history, remembered = reported_history(state, copy, facts), remembered_history(state, facts)
+    if remembered is not None and remembered.began_at > history.began_at:
+        history = remembered
+    if history != history_of(after):
+        after = changed(after, history=history)
+    return with_outdated_mark(state, after)
+
+
+def _new_record(state: State, node: Node, facts: VolumeFacts) -> VolumeCopy:
+    """Data that a recovery has set aside under this name is stale, so that no prune removes it."""
+    copy = VolumeCopy(id=copy_id(facts.name, node.id), name=facts.name, node_id=node.id)
+    for volume in state.volume_restores_by_kept_name.of(facts.name):
+        if volume.node_id == node.id:
+            reason, host = StaleReason.RECOVERED, node_name(node)
+            stale = Staleness(reason=reason, since=volume.created_at, successor=host)
+            return changed(copy, stale=stale, history=volume.kept_history)
+    return changed(copy, stale=INHERITED) if facts.was_stale else copy

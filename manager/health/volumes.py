@@ -1,0 +1,81 @@
+"""Problems of volumes, and the last copies of histories that have ended."""
+
+from collections.abc import Collection, Iterator
+from typing import Final
+
+from common.model.volume import StaleReason, copy_id
+from manager.data.restores.problems import restore_problems
+from manager.data.volumes.histories import records_histories
+from manager.data.volumes.inventory import HistoryData, Inventory, Source, VolumeData
+from manager.data.volumes.losses import source_text
+from manager.data.volumes.problems import volume_problems
+from manager.health.problem import ObjectType, Problem, Severity, swarmctl
+from manager.store.filtered import FilteredState
+from manager.store.state import State
+
+_USABLE: Final = ("volume-abandoned", "volume-blocked")
+"""With these problems the service still runs; with the others it waits for its data."""
+
+
+def copy_problems(state: State, services: set[str] | None, now: float) -> Iterator[Problem]:
+    """The problems of the volumes of these services, or of all."""
+    for found in [*volume_problems(state, now), *restore_problems(state)]:
+        if services is None or not services.isdisjoint(found.services):
+            yield Problem(
+                type=ObjectType.VOLUME,
+                id=copy_id(found.volume, found.node_id),
+                name=found.volume,
+                kind=found.kind,
+                state=found.state,
+                severity=Severity.WARNING if found.kind in _USABLE else Severity.CRITICAL,
+                command=swarmctl("node recover", found.node_id)
+                if found.is_recoverable
+                else swarmctl("volume inspect", found.volume),
+                reasons=(found.reason,),
+            )
+
+
+def last_copy_problems(state: State, now: float) -> Iterator[Problem]:
+    """Data that is kept only because nothing else has it, until the user gives it up."""
+    if isinstance(state, FilteredState) or not records_histories(state):
+        return  # the caller sees no backups, or could not give anything up
+    inventory, in_policy = Inventory(state), _within_policy(state)
+    names = {copy.name for copy in state.copies.values() if copy.stale}
+    if any(one.is_restorable and one.id not in in_policy for one in state.backups.values()):
+        names.update(volume.name for volume in inventory.backed_up())
+    for volume in map(inventory.of, sorted(names)):
+        for key, data in volume.histories.items():
+            if source := _last_copy(volume, data, in_policy):
+                reason = (
+                    f"{source_text(state, source, now)} is the last of an earlier history, and is kept "
+                    f"until you run `{swarmctl('volume forget', volume.name, key)}`"
+                )
+                yield Problem(
+                    type=ObjectType.VOLUME,
+                    id=f"{volume.name}@{key}",
+                    name=volume.name,
+                    kind="volume-last-copy",
+                    state="last copy",
+                    severity=Severity.WARNING,
+                    command=swarmctl("volume history", volume.name),
+                    reasons=(reason,),
+                )
+
+
+def _last_copy(volume: VolumeData, data: HistoryData, in_policy: Collection[str]) -> Source | None:
+    if data.is_current:
+        return None
+    for one in data.undecided_copies:
+        has_own_problem = one.copy.stale and one.copy.stale.reason is StaleReason.ABANDONED
+        if one.is_available and not has_own_problem and volume.is_last_copy(one.copy):
+            return one
+    last = data.last_backup
+    return last if last is not None and last.backup.id not in in_policy else None
+
+
+def _within_policy(state: State) -> Collection[str]:
+    if (config := state.backup.config()) is None:
+        return state.backups.keys()
+    from manager.data.backups.retention import within_policy  # noqa: PLC0415 - only with backups
+
+    return within_policy(state, config.spec)
