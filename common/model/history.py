@@ -47,3 +47,23 @@ class Lineage:
     history: History
     replaced: Mapping[str, Timestamp] = field(default_factory=dict)
     """When other copies of the volume became stale, by an opaque key."""
+
+
+def merge_lineage(
+    remembered: Lineage | None, assigned: Lineage | None, created_at: Timestamp, *, is_stale: bool
+) -> Lineage | None:
+    """What a node remembers about its volume of that creation time after an assignment.
+
+    ``is_stale``: a record that is not outdated calls the copy stale, so it no longer replaces any other.
+    """
+    known = [one for one in (assigned, remembered) if one and one.created_at == created_at]
+    if not known:
+        return None
+    entries = sorted((at, key) for one in known for key, at in one.replaced.items())
+    times = {key: at for at, key in entries}
+    latest = sorted(times, key=lambda key: (times[key], key))[-REPLACED_MAX:]
+    return Lineage(
+        created_at=created_at,
+        history=max((one.history for one in known), key=lambda history: history.began_at),
+        replaced={} if is_stale else {key: times[key] for key in latest},
+    )

@@ -246,6 +246,15 @@ class Restic:
         arguments += self._valid([snapshot_id])
         await self._run(Command(arguments=arguments, on_written=on_written))
 
+    async def stored_bytes(self, snapshot_id: str) -> int:
+        """The size of a snapshot after deduplication and compression. Takes no lock."""
+        options = ("--json", "--no-lock", "--mode=raw-data")
+        output = await self._read("stats", *options, *self._valid([snapshot_id]))
+        try:
+            return int(json.loads(output)["total_size"])
+        except (ValueError, KeyError, TypeError) as error:
+            raise self._error(Failure.OTHER, [f"unexpected statistics: {error}"]) from None
+
     async def dump(
         self, snapshot_id: str, path: str, write: Callable[[bytes], Awaitable[None]]
     ) -> None:

@@ -52,7 +52,12 @@ async def test_only_a_real_data_directory_becomes_the_volume(tmp_path: Path) -> 
         names = [path.name for path in (tmp_path / name).iterdir()]
         snapshot_id = (await restic.backup(tmp_path / name, names)).snapshot_id
         source = RestoreSource(
-            backup_id="b", volume="db", series="db", snapshot_id=snapshot_id, key="key"
+            backup_id="b",
+            volume="db",
+            series="db",
+            snapshot_id=snapshot_id,
+            key="key",
+            size_bytes=2**50,  # as with sparse files: it fits all the same
         )
         assigned = AssignedRestore(
             id="r.1", volume_restore_id="r", name="db", source=source, repository=location

@@ -3,12 +3,13 @@
 import asyncio
 import json
 import secrets
+from dataclasses import replace
 from typing import Final
 
 from aiohttp import web
 
 from common.engine_api.http import json_response
-from common.errors import ConflictError, NotFoundError
+from common.errors import ConflictError
 from common.system.clock import Clock
 from worker.api.archive import send_archive
 from worker.containerfs.helper import a_helper
@@ -61,10 +62,10 @@ class VolumeArchives:
         return json_response({"Name": name}, status=201)
 
     def _record(self, name: str) -> Volume:
-        try:
-            return self._volumes.get(name)
-        except NotFoundError:
-            return Volume(name=name, created_at=self._clock.now(), is_kept=True)
+        """An import begins a history, so an empty volume that it fills gets a new creation time."""
+        now = self._clock.now()
+        volume = self._volumes.find(name) or Volume(name=name, created_at=now, is_kept=True)
+        return replace(volume, created_at=now, restore_id="", is_imported=True)
 
     def _warn_of_writers(self, name: str) -> list[str]:
         writers = sorted(

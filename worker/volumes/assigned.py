@@ -11,6 +11,7 @@ from pathlib import Path
 
 from common.aio.isolated_task import run_whole
 from common.encoding.codec import CodecError, decode, encode
+from common.model.history import Lineage, merge_lineage
 from common.model.volume import MovePhase
 from common.protocol.volume_messages import AssignedMove, AssignedVolume, VolumeAssignments
 from common.system.files import replace_durably, sync_directory
@@ -19,8 +20,11 @@ from worker.volumes.volume import Volume
 
 NODE_REMOVED = "this node was removed from the swarm"
 OUTDATED = "it was moved or replaced before the swarm's state was rolled back"
+SET_ASIDE = "a restore replaced its data"
 REPLACED_MAX = 1000
 """How many stale copies are remembered beyond their assignment."""
+VANISHED_MAX = 1000
+"""How many lineages are remembered for volumes whose directories have disappeared."""
 _FROZEN = ".frozen"
 """The suffix that the file gets when a full disk has no room to record a freeze: a rename needs none. After a restart
 all volumes that such a file lists are frozen, until a manager sends assignments."""
@@ -33,6 +37,7 @@ class _State:
 
     node_id: str = ""
     volumes: Mapping[str, AssignedVolume] = field(default_factory=dict)
+    """Without their lineages."""
     moves: Mapping[str, AssignedMove] = field(default_factory=dict)
     """Without their images, which have registry credentials."""
     held: Mapping[str, float] = field(default_factory=dict)
@@ -40,9 +45,11 @@ class _State:
     recreated: tuple[str, ...] = ()
     """Volumes that were created or became current after the record that calls them stale, which is about other data."""
     left_behind: Mapping[str, AssignedVolume] = field(default_factory=dict)
-    """Stale copies of an earlier membership, until a manager assigns their names."""
+    """Stale copies of an earlier membership, and data that a restore set aside, until a manager assigns them."""
     replaced: Mapping[str, float] = field(default_factory=dict)
     """``restated_at`` of the last stale assignment of each name, oldest first. It outlasts the copy."""
+    lineages: Mapping[str, Lineage] = field(default_factory=dict)
+    """They outlast assignments and memberships."""
 
 
 class AssignedVolumes:
@@ -138,10 +145,15 @@ class AssignedVolumes:
         found = self.get(name)
         return found.stale if found else ""
 
+    def lineage(self, name: str, created_at: float) -> Lineage | None:
+        """What this node remembers about the volume with this name and creation time."""
+        found = self._state.lineages.get(name)
+        return found if found is not None and found.created_at == created_at else None
+
     def was_stale(self, name: str) -> bool:
         """Whether managers of an earlier membership have called the volume stale."""
         found = self._state.left_behind.get(name)
-        return found is not None and found.stale != NODE_REMOVED
+        return found is not None and found.stale not in (NODE_REMOVED, SET_ASIDE)
 
     def is_outdated(self, name: str) -> bool:
         """Whether the volume is stale, although the swarm's state no longer says so."""
@@ -185,7 +197,7 @@ class AssignedVolumes:
     ) -> None:
         """Replaces the assignments."""
         before, self._is_all_frozen = self._state, False
-        volumes = {volume.name: volume for volume in assignments.volumes}
+        volumes = {one.name: replace(one, lineage=None) for one in assignments.volumes}
         replaced = _replaced(before.replaced, volumes.values())
         held = {
             name: existing[name].created_at if name in existing else before.held[name]
@@ -198,21 +210,23 @@ class AssignedVolumes:
                 volumes[one.name] = replace(one, stale=OUTDATED)
             elif one.is_claimed and (is_outdated or one.is_unconfirmed):
                 held.setdefault(one.name, 0.0)  # if it is missing, no task creates an empty one
+        recreated = tuple(
+            name
+            for name, one in volumes.items()
+            if one.stale and (name in before.recreated or _has_returned(one, before))
+        )
         self._set(
             _State(
                 node_id=node_id,
                 volumes=volumes,
                 moves={move.id: replace(move, images=()) for move in assignments.moves},
                 held=held,
-                recreated=tuple(
-                    name
-                    for name, one in volumes.items()
-                    if one.stale and (name in before.recreated or _has_returned(one, before))
-                ),
+                recreated=recreated,
                 left_behind={
                     name: one for name, one in before.left_behind.items() if name not in volumes
                 },
                 replaced=replaced,
+                lineages=_lineages(before.lineages, assignments.volumes, existing, recreated),
             )
         )
 
@@ -229,15 +243,21 @@ class AssignedVolumes:
     def note_removed(self, name: str) -> None:
         """Records that a volume was removed on purpose."""
         state = self._state
-        if name in state.held or name in state.left_behind:
+        if name in state.held or name in state.left_behind or name in state.lineages:
             self._state = replace(
                 state,
                 held={key: one for key, one in state.held.items() if key != name},
                 left_behind={key: one for key, one in state.left_behind.items() if key != name},
+                lineages={key: one for key, one in state.lineages.items() if key != name},
             )
 
+    def note_set_aside(self, name: str) -> None:
+        """Protects replaced data from a prune until a manager knows of it."""
+        mark = AssignedVolume(name=name, stale=SET_ASIDE)
+        self._state = replace(self._state, left_behind={**self._state.left_behind, name: mark})
+
     def leave(self, existing: Mapping[str, Volume], *, is_removed: bool) -> None:
-        """Ends the membership; only stale copies are remembered. The claimed volumes of a removed node become stale."""
+        """Ends the membership; stale marks and lineages stay. The claimed volumes of a removed node become stale."""
         reasons = {
             name: self.stale(name)
             or (NODE_REMOVED if is_removed and name in self._state.held else "")
@@ -245,7 +265,7 @@ class AssignedVolumes:
             if name in existing or name in self._state.left_behind
         }
         stale = {name: AssignedVolume(name=name, stale=why) for name, why in reasons.items() if why}
-        self._set(_State(left_behind=stale))
+        self._set(_State(left_behind=stale, lineages=self._state.lineages))
         self._is_all_frozen = False
 
     def _set(self, state: _State) -> None:
@@ -278,6 +298,25 @@ def _replaced(before: Mapping[str, float], assigned: Iterable[AssignedVolume]) -
         elif not _is_outdated(one, before):
             times.pop(one.name, None)
     return dict(sorted(times.items(), key=lambda item: item[1])[-REPLACED_MAX:])
+
+
+def _lineages(
+    before: Mapping[str, Lineage],
+    assigned: Iterable[AssignedVolume],
+    existing: Mapping[str, Volume],
+    recreated: tuple[str, ...],
+) -> dict[str, Lineage]:
+    found = dict(before)
+    for name in [name for name in before if name not in existing][:-VANISHED_MAX]:
+        del found[name]
+    for one in assigned:
+        if (volume := existing.get(one.name)) is None:
+            continue
+        is_stale = bool(one.stale) and one.name not in recreated
+        remembered = found.pop(one.name, None)
+        if merged := merge_lineage(remembered, one.lineage, volume.created_at, is_stale=is_stale):
+            found[one.name] = merged
+    return found
 
 
 def _write(path: Path, state: _State, *, is_frozen: bool) -> None:

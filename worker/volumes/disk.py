@@ -7,7 +7,8 @@ as long as a container runs with it (``local.py``). So nothing here ever removes
 import errno
 import os
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from contextlib import suppress
+from contextlib import ExitStack, suppress
+from dataclasses import replace
 from enum import Enum, auto
 from pathlib import Path
 from typing import Protocol
@@ -28,6 +29,8 @@ _NEW = ".new-"
 _GONE = ".gone-"
 _STAGING = ".staging-"
 _REPLACED = ".old-"
+_KEPT_RECORD = "record.kept"
+"""The next record of a volume that ``install`` is renaming. Beside it, the present record has the name to return to."""
 _UNFLUSHED = "unflushed"
 """An empty file beside the record of an anonymous volume that is not kept: a power failure may empty that record."""
 _FILLING = ".swarmd-filling"
@@ -79,6 +82,8 @@ class VolumeDisk:
             place = self._root / old.name.removeprefix(_REPLACED)
             if not place.exists():  # a crash between the two renames of ``install``
                 old.rename(place)
+        for record in list(self._root.glob(f"[!.]*/{_KEPT_RECORD}")):
+            self._recover_kept(record.parent)
         found = {}
         for path in self._root.iterdir():
             if path.name.startswith("."):
@@ -90,6 +95,18 @@ class VolumeDisk:
             if is_damaged:
                 self._rebuild_record(found[path.name])
         return found
+
+    def _recover_kept(self, directory: Path) -> None:
+        """Completes an interrupted ``install`` if the new volume is in place, and otherwise undoes it."""
+        place = self._root / _read(directory)[0].name
+        if not place.exists():
+            directory = directory.rename(place)
+        sync_directory(self._root)
+        if directory == place:
+            (directory / _KEPT_RECORD).unlink()
+        else:
+            (directory / _KEPT_RECORD).rename(directory / _RECORD)
+        sync_directory(directory)
 
     def _rebuild_record(self, volume: Volume) -> None:
         place = self._root / volume.name
@@ -157,25 +174,42 @@ class VolumeDisk:
         """Removes a staging directory, or the volume that its content has replaced."""
         remove_tree(str(self._root / f"{_STAGING}{key}"))
 
-    def install(self, staged: str, volume: Volume) -> None:
-        """Makes a staging directory a volume, durably. The volume that it replaces is left for ``unstage``."""
+    def install(self, staged: str, volume: Volume, kept: Volume | None = None) -> None:
+        """Makes a staging directory a volume, durably. After an error, ``read`` tells whether it has.
+
+        The volume that it replaces becomes ``kept``, or is left for ``unstage``. Data to keep is never in a directory
+        that ``open`` removes.
+        """
         staging, place = Path(staged).parent, self._root / volume.name
-        self._record(volume, staging)
-        sync_filesystem(staged)
-        old = self._root / f"{_REPLACED}{volume.name}"
+        old = self._root / (kept.name if kept else f"{_REPLACED}{volume.name}")
         replaces = place.exists()
-        if replaces:
+        self._record(volume, staging)
+        if kept:
+            # A directory that was put there by hand may lack a record with its name.
+            self._record(replace(_read(place)[0], name=volume.name), place)
+            (place / _KEPT_RECORD).write_bytes(encode(kept))
+        elif replaces:
             remove_tree(str(old))
-            place.rename(old)
-        try:
-            staging.rename(place)
-        except OSError:
+        sync_filesystem(staged)
+        with ExitStack() as undo:
+            undo.callback(sync_directory, self._root)
             if replaces:
-                old.rename(place)
-            raise
+                place.rename(old)
+                undo.callback(old.rename, place)
+            staging.rename(place)
+            undo.callback(place.rename, staging)
+            sync_directory(self._root)
+            if kept:
+                (old / _KEPT_RECORD).rename(old / _RECORD)
+            elif replaces:
+                old.rename(staging)
+            undo.pop_all()
         if replaces:
-            old.rename(staging)
-        sync_directory(self._root)
+            sync_directory(old if kept else self._root)
+
+    def is_taken(self, name: str) -> bool:
+        """Whether anything has this name, even if it is not a complete volume."""
+        return os.path.lexists(self._root / name)
 
     def fill_empty(self, volume: Volume, layers: Sequence[str], target: str) -> None:
         """Fills an empty volume that no other container uses, as a new one."""

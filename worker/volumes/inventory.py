@@ -86,12 +86,18 @@ class Inventory:
             was_stale=self._volumes.assigned.was_stale(volume.name),
             is_outdated=self._volumes.assigned.is_outdated(volume.name),
             stack=volume.labels.get(STACK_LABEL, ""),
+            restore_id=volume.restore_id,
+            is_imported=volume.is_imported,
+            lineage=self._volumes.assigned.lineage(volume.name, volume.created_at),
         )
 
     def _missing(self) -> Iterator[VolumeFacts]:
         for name, created_at in self._volumes.assigned.held.items():
             if self._volumes.is_missing(name):
-                yield VolumeFacts(name=name, created_at=created_at, is_missing=True)
+                lineage = self._volumes.assigned.lineage(name, created_at)
+                yield VolumeFacts(
+                    name=name, created_at=created_at, is_missing=True, lineage=lineage
+                )
 
     def _is_needed(self, name: str) -> bool:
         volumes = self._volumes

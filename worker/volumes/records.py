@@ -35,6 +35,11 @@ class VolumeRecords:
         """Reads the volumes and the file of their assignments, and removes leftovers of a crash."""
         self._volumes = await on_disk(self._disk.open)
         await on_disk(self.assigned.load, assignments)
+        for name, created_at in self.assigned.held.items():
+            volume = self._volumes.get(name)
+            if volume and volume.restore_id and volume.created_at != created_at:
+                # A crash followed its installation: it must not expire as the copy that it replaced.
+                self.assigned.note_created(volume)
 
     @property
     def by_name(self) -> Mapping[str, Volume]:
@@ -71,9 +76,26 @@ class VolumeRecords:
         await on_disk(self._disk.make, volume, layers, target)
         await self._add(volume)
 
-    async def install(self, staged: str, volume: Volume) -> None:
-        """Turns a staging directory into the volume."""
-        await on_disk(self._disk.install, staged, volume)
+    async def install(self, staged: str, volume: Volume, kept: Volume | None) -> None:
+        """Turns a staging directory into the volume, and the volume that it replaces into ``kept``."""
+        if kept:
+            self.assigned.note_set_aside(kept.name)
+            await self.save_assignments()
+        try:
+            await on_disk(self._disk.install, staged, volume, kept)
+        except SystemFailureError:
+            if await on_disk(self._disk.read, volume.name) == volume:
+                await self._add_installed(volume, kept)
+            elif kept and not await on_disk(self._disk.is_taken, kept.name):
+                self.assigned.note_removed(kept.name)
+                await self.save_assignments()
+            raise
+        await self._add_installed(volume, kept)
+
+    async def _add_installed(self, volume: Volume, kept: Volume | None) -> None:
+        if kept:
+            self._volumes[kept.name] = kept
+            self.log_event("create", kept.name)
         await self._add(volume)
 
     async def _add(self, volume: Volume) -> None:

@@ -1,14 +1,17 @@
 """Staging directories for moves, imports and restores, and their atomic installation as volumes."""
 
 from collections.abc import AsyncIterator, Sequence
-from contextlib import asynccontextmanager
-from typing import Protocol
+from contextlib import asynccontextmanager, nullcontext
+from typing import Final, Protocol
 
 from common.aio.isolated_task import run_whole
 from common.errors import ConflictError
 from worker.volumes.disk import Content, VolumeDisk
 from worker.volumes.records import VolumeRecords, on_disk
 from worker.volumes.volume import Volume, check_name
+
+_OWNER_LABELS: Final = ("com.docker.stack.", "com.docker.compose.")
+"""Data that is set aside loses them, so that it is not removed with its stack or project."""
 
 
 class VolumeUsers(Protocol):
@@ -81,23 +84,54 @@ class Staging:
             )
         if replaces or (volume.move_id and self._records.assigned.is_replaceable(name)):
             return
-        if (await on_disk(self._disk.contents, (name,)))[name] is Content.DATA:
+        if await self._has_data(name):
             raise ConflictError(f"volume {name} already exists and is not empty")
 
-    async def install(self, staged: str, volume: Volume, *, replaces: bool = False) -> None:
+    async def kept_record(self, name: str, keeps_as: str) -> Volume | None:
+        """The volume that ``install`` would make of the present data; None if there is nothing to keep.
+
+        Raises:
+            InvalidInputError: ``keeps_as`` is invalid.
+            ConflictError: a volume has that name.
+            SystemFailureError: the disk failed.
+        """
+        existing = self._records.find(name)
+        if not keeps_as or existing is None or not await self._has_data(name):
+            return None
+        check_name(keeps_as)
+        if await on_disk(self._disk.is_taken, keeps_as):
+            raise ConflictError(
+                f"cannot keep the data of volume {name}: volume {keeps_as} already exists"
+            )
+        labels = {
+            key: one for key, one in existing.labels.items() if not key.startswith(_OWNER_LABELS)
+        }
+        return Volume(name=keeps_as, created_at=existing.created_at, labels=labels, is_kept=True)
+
+    async def _has_data(self, name: str) -> bool:
+        return (await on_disk(self._disk.contents, (name,)))[name] is Content.DATA
+
+    async def install(
+        self, staged: str, volume: Volume, *, replaces: bool = False, keeps_as: str = ""
+    ) -> None:
         """Makes a staging directory the volume with this record, atomically and durably.
 
         It replaces an empty volume, for a move also a replaceable stale copy, and with ``replaces`` any data, unless a
         running container uses it. After a crash either the old volume or the new one exists. Cancellation waits until
-        it has finished.
+        it has finished. With ``keeps_as``, replaced data becomes a volume of that name in the same step.
 
         Raises:
             InvalidInputError: the name is invalid.
             ConflictError: the existing volume of that name cannot be replaced.
             SystemFailureError: the disk failed.
         """
-        async with self._records.lock(volume.name):
+        lock = self._records.lock
+        async with (
+            lock(volume.name),
+            nullcontext() if keeps_as in ("", volume.name) else lock(keeps_as),
+        ):
             check_name(volume.name)
             await self._records.reload(volume.name)
             await self.check_install(volume, replaces=replaces)
-            await run_whole(self._records.install(staged, volume))
+            kept = await self.kept_record(volume.name, keeps_as)
+            await run_whole(self._records.install(staged, volume, kept))

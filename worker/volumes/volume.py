@@ -35,6 +35,8 @@ class Volume:
     """``SlotVolumes.key`` of that slot and mount."""
     restore_id: str = ""
     """The ``VolumeRestore`` that installed it."""
+    is_imported: bool = False
+    """``volume import`` installed it."""
 
     @property
     def shown_labels(self) -> Mapping[str, str]:

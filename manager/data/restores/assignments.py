@@ -16,6 +16,7 @@ def restore_assignments(state: State, node_id: str) -> tuple[AssignedRestore, ..
             environment=restore.environment,
             replaces=volume.replaces,
             may_install=volume.phase is RestorePhase.INSTALLING,
+            keeps_as=volume.keeps_as,
         )
         for volume in state.restore.assigned_to(node_id)
         if volume.source is not None and (restore := state.restores.get(volume.restore_id))

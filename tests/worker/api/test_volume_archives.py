@@ -143,6 +143,7 @@ async def test_fills_an_empty_volume_once_and_keeps_its_labels(node):
     archive = archive_of(("dir/file", {"size": 3}))
     assert await node.import_("empty", archive) == (201, "")
     assert node.volumes.get("empty").labels == {"a": "1"}
+    assert node.volumes.get("empty").is_imported
     status, message = await node.import_("empty", archive)
     assert (status, "is not empty" in message) == (409, True)
 

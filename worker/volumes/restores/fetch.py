@@ -11,7 +11,7 @@ from typing import Final
 from common.aio.gather import run_alongside
 from common.aio.isolated_task import run_whole
 from common.errors import InvalidInputError
-from common.model.restore import AssignedRestore
+from common.model.restore import AssignedRestore, RestoreSource
 from common.restic.client import Restic
 from common.restic.layout import DATA_DIRECTORY, volume_repository
 from worker.kernel.fs.directory_trees import remove_tree
@@ -35,24 +35,33 @@ async def fetch(assigned: AssignedRestore, staged: str, on_bytes: Callable[[int]
     )
     launcher = (sys.executable, "-I", "-S", str(_CONFINE), staged)
     restic = Restic(repository, scratch / "cache", launcher=launcher)
-    async with run_alongside(_keep_reserve(staged)):
-        await restic.restore(
-            source.snapshot_id,
-            scratch / "tree",
-            on_progress=lambda progress: on_bytes(progress.bytes_done),
-        )
+    descriptor = await on_disk(os.open, staged, os.O_RDONLY | os.O_DIRECTORY)
+    try:
+        space = SpaceGuard(descriptor)
+        await _check_room(space, source, restic)
+        async with run_alongside(_keep_reserve(space)):
+            await restic.restore(
+                source.snapshot_id,
+                scratch / "tree",
+                on_progress=lambda progress: on_bytes(progress.bytes_done),
+            )
+    finally:
+        os.close(descriptor)
     await run_whole(on_disk(_unwrap, scratch))
 
 
-async def _keep_reserve(directory: str) -> None:
-    """The size in the manifest cannot decide this beforehand: it counts holes and hard links."""
-    descriptor = await on_disk(os.open, directory, os.O_RDONLY | os.O_DIRECTORY)
-    try:
-        while True:
-            SpaceGuard(descriptor).require(0, 0)
-            await asyncio.sleep(SPACE_CHECK_SECONDS)
-    finally:
-        os.close(descriptor)
+async def _check_room(space: SpaceGuard, source: RestoreSource, restic: Restic) -> None:
+    """Refuses a snapshot that cannot fit. The size in the manifest is not proof: it counts holes and hard links."""
+    if not space.has_room(source.size_bytes) and not (
+        space.has_room(0) and space.has_room(await restic.stored_bytes(source.snapshot_id))
+    ):
+        space.require(source.size_bytes, 0)
+
+
+async def _keep_reserve(space: SpaceGuard) -> None:
+    while True:
+        space.require(0, 0)
+        await asyncio.sleep(SPACE_CHECK_SECONDS)
 
 
 def _unwrap(scratch: Path) -> None:

@@ -59,7 +59,9 @@ class RestoreTarget:
             while not volumes.is_idle(name) and self._clock.monotonic() < deadline:
                 await self._check()
                 await self._clock.sleep(IDLE_CHECK_SECONDS)
-            await volumes.staging.install(staged, self._record(), replaces=self.assigned.replaces)
+            await volumes.staging.install(
+                staged, self._record(), replaces=self._replaces, keeps_as=self.assigned.keeps_as
+            )
             _log.info("restored volume %s from backup %s", name, self.assigned.source.backup_id)
             # Before the old data is deleted, which may take long.
             self._report(replace(self.progress, stage=RestoreStage.INSTALLED))
@@ -72,14 +74,19 @@ class RestoreTarget:
                 f"volume {name} is in use by the standalone container {others[0][:12]}",
                 hint="stop it first",
             )
-        if self.assigned.replaces:
+        if self._replaces:
             volumes.staging.check_replaceable(self._record())
+            await volumes.staging.kept_record(name, self.assigned.keeps_as)
             return
         try:
             await volumes.staging.check_install(self._record())
         except ConflictError as error:
             error.hint = error.hint or "add --replace to overwrite it"
             raise
+
+    @property
+    def _replaces(self) -> bool:
+        return self.assigned.replaces or bool(self.assigned.keeps_as)
 
     def _record(self) -> Volume:
         assigned, existing = self.assigned, self._volumes.find(self.assigned.name)

@@ -39,8 +39,9 @@ class SpaceGuard:
         free = found.f_bavail * found.f_frsize
         reserve = min(int(found.f_blocks * found.f_frsize * RESERVE_SHARE), RESERVE_BYTES_MAX)
         if found.f_blocks and data_bytes + reserve > free:
+            needed = f"{-(-data_bytes // _MIB)} MiB more are needed," if data_bytes else "only"
             raise SystemFailureError(
-                f"not enough space: {-(-data_bytes // _MIB)} MiB more are needed, {free // _MIB} MiB are free,"
+                f"not enough space: {needed} {free // _MIB} MiB are free,"
                 f" and {reserve // _MIB} MiB must stay free",
                 hint=_HINT,
             )
@@ -51,6 +52,14 @@ class SpaceGuard:
                 hint=_HINT,
             )
         self._allowance = min(CHECK_BYTES_MAX, reserve // 2)
+
+    def has_room(self, data_bytes: int) -> bool:
+        """Whether this much fits beside the reserve."""
+        try:
+            self.require(data_bytes, 0)
+        except SystemFailureError:
+            return False
+        return True
 
     def spend(self, data_bytes: int) -> None:
         """Accounts for a write or a new file before it happens.
