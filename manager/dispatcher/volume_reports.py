@@ -1,28 +1,24 @@
-"""Turns the volume reports of agents into updates of the store. Pure."""
+"""Turns the volume inventories of agents into updates of the store. Pure."""
 
 import math
-from collections.abc import Mapping
 from functools import partial
 from typing import Final
 
 from common.model.copy import changed
 from common.model.node import node_name
-from common.model.restore import RestoreProgress
 from common.model.task import may_run
 from common.model.volume import (
     MovePhase,
-    MoveProgress,
     Staleness,
     StaleReason,
-    TransferStage,
     VolumeCopy,
     VolumeFacts,
     copy_id,
 )
-from common.protocol.volume_messages import MoveReports, VolumeInventory
+from common.protocol.volume_messages import VolumeInventory
 from common.services.service_volumes import is_volume_name
 from manager.data.volumes.claims import live_users, tasks_mounting, tracks_volumes
-from manager.dispatcher.status_reports import TEXT_CHARS_MAX, effective_updates
+from manager.dispatcher.status_reports import effective_updates
 from manager.dispatcher.status_writer import StatusUpdate
 from manager.store.changes import Change, Create, Delete, Update
 from manager.store.state import State
@@ -46,27 +42,6 @@ def inventory_updates(state: State, node_id: str, inventory: VolumeInventory) ->
         )
         if copy.name not in listed and not is_kept:
             changes[copy_id(copy.name, node_id)] = partial(_forget, copy.id)
-    return effective_updates(state, changes)
-
-
-def progress_updates(state: State, node_id: str, reports: MoveReports) -> list[StatusUpdate]:
-    """Records the progress of moves in which the node takes part."""
-    return [
-        StatusUpdate(key=move_id, change=partial(_progress, node_id, move_id, progress))
-        for move_id, progress in reports.moves.items()
-        if _progress(node_id, move_id, progress, state) is not None
-    ]
-
-
-def restore_updates(
-    state: State, node_id: str, reports: Mapping[str, RestoreProgress]
-) -> list[StatusUpdate]:
-    """Records the progress of the attempts that are assigned to the node, and ignores all others."""
-    changes = {
-        volume.id: partial(_restore_progress, volume.id, volume.attempt, reports[volume.attempt_id])
-        for volume in state.restore.assigned_to(node_id)
-        if volume.attempt_id in reports
-    }
     return effective_updates(state, changes)
 
 
@@ -106,31 +81,3 @@ def _forget(key: str, state: State) -> Change | None:
         emptied = changed(copy, facts=None, is_created=False)
         return None if copy.facts is None else Update(object=emptied)
     return Delete(table="volume", id=copy.id, basis=copy.version)
-
-
-def _progress(node_id: str, move_id: str, progress: MoveProgress, state: State) -> Change | None:
-    move = state.moves.get(move_id)
-    if move is None or not move.is_active or move.progress.error:
-        return None
-    if progress.error and node_id in (move.source_id, move.target_id):
-        node = state.nodes.get(node_id)
-        error = f"{node_name(node) if node else node_id}: {progress.error[:TEXT_CHARS_MAX]}"
-        return Update(object=changed(move, progress=changed(move.progress, error=error)))
-    is_early = progress.stage is TransferStage.INSTALLED and move.phase is not MovePhase.SYNCING
-    if node_id != move.target_id or is_early or progress == move.progress:
-        return None
-    return Update(object=changed(move, progress=progress))
-
-
-def _restore_progress(
-    key: str, attempt: int, progress: RestoreProgress, state: State
-) -> Change | None:
-    volume = state.volume_restores.get(key)
-    if volume is None or not volume.is_assigned or volume.attempt != attempt:
-        return None
-    progress = changed(
-        progress, bytes_done=max(progress.bytes_done, 0), error=progress.error[:TEXT_CHARS_MAX]
-    )
-    if volume.progress.error or progress == volume.progress:
-        return None
-    return Update(object=changed(volume, progress=progress))

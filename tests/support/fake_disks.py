@@ -17,11 +17,12 @@ from common.model.volume import (
     VolumeFacts,
     VolumeMove,
 )
-from common.protocol.volume_messages import AssignedMove, MoveReports, VolumeInventory
+from common.protocol.volume_messages import AssignedMove, VolumeInventory
 from common.services.service_volumes import volumes_on_node
 from manager.data.volumes.assignments import volume_assignments
 from manager.data.volumes.claims import tracks_volumes
-from manager.dispatcher.volume_reports import inventory_updates, progress_updates
+from manager.dispatcher.progress_reports import move_updates
+from manager.dispatcher.volume_reports import inventory_updates
 from manager.store.state import State
 from manager.store.verdict import NewId, Verdict
 from manager.store.watch import Changed
@@ -89,7 +90,7 @@ class FakeDisks:
         moves = [move for move in assigned.moves if move.target_id == key]
         progress = {move.id: found for move in moves if (found := self._step(state, move, now))}
         updates = inventory_updates(state, key, self._inventory(key))
-        updates = updates or progress_updates(state, key, MoveReports(moves=progress))
+        updates = updates or move_updates(state, key, progress)
         changes = tuple(update.change(state) for update in updates)
         return Verdict(changes=changes, look_again_at=now + LOOK_SECONDS if progress else None)
 

@@ -27,7 +27,7 @@ from manager.data.restores import requests
 from manager.data.restores.assignments import restore_assignments
 from manager.data.restores.queries import swarm_restore
 from manager.data.restores.swarm_state import SwarmSource, restored_objects
-from manager.dispatcher.volume_reports import restore_updates
+from manager.dispatcher.progress_reports import restore_updates
 from manager.store.changes import Create, Delete, Update
 from manager.store.snapshot import Copies, pack_snapshot, unpack_snapshot
 from manager.store.state import State

@@ -1,4 +1,4 @@
-"""Runs one task for each piece of assigned work, such as a backup part, until the assignment is withdrawn."""
+"""Runs one task for each piece of assigned work, such as a move, until the assignment is withdrawn."""
 
 import asyncio
 from collections.abc import Callable, Mapping
@@ -30,17 +30,17 @@ class Attempts(Generic[A, W]):
     def __init__(self, begin: Callable[[A], W]) -> None:
         self._begin = begin
         self._assigned: Mapping[str, A] = {}
-        self._attempts: dict[str, W] = {}
+        self.by_id: dict[str, W] = {}
 
     def assign(self, assigned: Mapping[str, A]) -> None:
         """Replaces the assignments; notify the broadcast of ``run`` afterwards."""
         self._assigned = assigned
-        for key, attempt in self._attempts.items():
+        for key, attempt in self.by_id.items():
             attempt.assigned = assigned.get(key, attempt.assigned)
 
     def active(self) -> dict[str, W]:
         """The attempts that are still assigned, as many as a report can hold."""
-        found = (item for item in self._attempts.items() if item[0] in self._assigned)
+        found = (item for item in self.by_id.items() if item[0] in self._assigned)
         return dict(islice(found, MOVE_REPORTS_MAX))
 
     async def run(self, changed: Broadcast) -> Never:
@@ -52,14 +52,15 @@ class Attempts(Generic[A, W]):
                     await changed.until(lambda: tasks.keys() != self._assigned.keys())
                     if ended := tasks.keys() - self._assigned.keys():
                         for key in ended:
-                            del self._attempts[key]
+                            del self.by_id[key]
                             tasks[key].cancel()
                         await asyncio.wait([tasks.pop(key) for key in ended])
                         continue
                     for key in self._assigned.keys() - tasks.keys():
-                        self._attempts[key] = self._begin(self._assigned[key])
-                        tasks[key] = group.create_task(self._attempts[key].run())
+                        self.by_id[key] = self._begin(self._assigned[key])
+                        tasks[key] = group.create_task(self.by_id[key].run())
+                    changed.notify()
         finally:
             self._assigned = {}
-            self._attempts.clear()
+            self.by_id.clear()
         raise AssertionError("unreachable: runs until cancelled")

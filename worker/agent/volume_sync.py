@@ -2,12 +2,12 @@
 
 import asyncio
 import logging
-from collections.abc import Callable, Iterable
+from collections.abc import Callable
+from itertools import islice
 from typing import TYPE_CHECKING, Final, Never, Self
 
 from common.errors import ConflictError, NotFoundError, SwarmdError
 from common.model.restore import AssignedRestore
-from common.model.volume import MoveProgress
 from common.protocol.byte_stream import ByteStream
 from common.protocol.channel import Channel
 from common.protocol.volume_messages import (
@@ -53,18 +53,17 @@ class VolumeSync:
         new_saver: Callable[[AssignedPart], "PartSaver"],
     ) -> None:
         self._volumes, self._images, self._clock = volumes, images, clock
+        self._sources: Attempts[AssignedMove, MoveSource] = Attempts(self._new_source)
+        self._targets: Attempts[AssignedMove, MoveTarget] = Attempts(self._new_target)
         self._parts: Attempts[AssignedPart, PartSaver] = Attempts(new_saver)
         self._restores: Attempts[AssignedRestore, RestoreTarget] = Attempts(self._new_restore)
         self.on_send_volumes: Callable[[SendVolumes], None] = lambda _: None
         """Called when the leader relays a stream for a target that cannot reach this node."""
         self._node_id = ""
-        self._moves: dict[str, AssignedMove] | None = None
-        """The active moves, with their images; None until a manager has sent assignments to this agent."""
+        self._is_assigned = False
+        """Whether a manager has sent assignments to this agent."""
         self._resumed: frozenset[str] = frozenset()
         """The moves that an earlier agent knew."""
-        self._sources: dict[str, MoveSource] = {}
-        self._targets: dict[str, MoveTarget] = {}
-        self._tasks: dict[str, asyncio.Task[None]] = {}
         self._copying: set[str] = set()
         self._is_reporting = False
         """Whether the manager of the current session has sent assignments."""
@@ -76,12 +75,12 @@ class VolumeSync:
         if isinstance(message, SendVolumes):
             self.on_send_volumes(message)
             return
-        self._moves = {move.id: move for move in message.moves if move.phase.is_active}
-        for move_id, target in self._targets.items():
-            target.move = self._moves.get(move_id, target.move)
+        moves = [move for move in message.moves if move.phase.is_active]
+        self._sources.assign({one.id: one for one in moves if one.source_id == self._node_id})
+        self._targets.assign({one.id: one for one in moves if one.source_id != self._node_id})
         self._parts.assign({part.id: part for part in message.parts})
         self._restores.assign({restore.id: restore for restore in message.restores})
-        self._is_reporting = True
+        self._is_assigned = self._is_reporting = True
         self._volumes.membership.assign(self._node_id, message)
 
     async def report(self, channel: Channel) -> Never:
@@ -120,13 +119,12 @@ class VolumeSync:
         self._is_reporting = False
 
     def _reports(self) -> MoveReports:
-        found: dict[str, MoveProgress] = {}
-        for move_id in self._moves or ():
-            part = self._targets.get(move_id) or self._sources.get(move_id)
-            if part is not None and part.progress is not None and len(found) < MOVE_REPORTS_MAX:
-                found[move_id] = part.progress
+        moves = {
+            key: one.progress for key, one in self._sources.by_id.items() if one.progress.error
+        }
+        moves |= {key: one.progress for key, one in self._targets.active().items()}
         return MoveReports(
-            moves=found,
+            moves=dict(islice(moves.items(), MOVE_REPORTS_MAX)),
             parts={key: one.progress for key, one in self._parts.active().items()},
             restores={key: one.progress for key, one in self._restores.active().items()},
         )
@@ -135,7 +133,7 @@ class VolumeSync:
 
     def for_agent(self, node_id: str, links: "SourceLinks") -> Self:
         """Prepares for a new agent, before its first session."""
-        self._node_id, self._links, self._moves = node_id, links, None
+        self._node_id, self._links, self._is_assigned = node_id, links, False
         self._resumed = frozenset(self._volumes.assigned.moves)
         self._is_reporting = False
         return self
@@ -143,66 +141,43 @@ class VolumeSync:
     async def run(self) -> Never:
         """Follows the assignments until cancelled. Stored ones only protect volumes: it acts on a manager's word."""
         changed = self._volumes.changed
-        await changed.until(lambda: self._moves is not None)
-        try:
-            async with asyncio.TaskGroup() as group:
-                group.create_task(self._remove_expired())
-                group.create_task(self._parts.run(changed))
-                group.create_task(self._restores.run(changed))
-                while True:
-                    count = changed.count
-                    is_done = await self._reconcile(group)
-                    await changed.after(count, None if is_done else RETRY_SECONDS)
-        finally:
-            for parts in (self._sources, self._targets, self._tasks):
-                parts.clear()
+        await changed.until(lambda: self._is_assigned)
+        async with asyncio.TaskGroup() as group:
+            group.create_task(self._remove_expired())
+            for attempts in (self._sources, self._targets, self._parts, self._restores):
+                group.create_task(attempts.run(changed))
+            while True:
+                count = changed.count
+                await changed.after(count, None if await self._settle() else RETRY_SECONDS)
         raise AssertionError("unreachable: runs until cancelled")
 
-    async def _reconcile(self, group: asyncio.TaskGroup) -> bool:
-        """Ends and starts moves; returns False if the disk failed."""
-        moves = self._moves or {}
-        ended = [self._tasks.pop(key) for key in self._tasks.keys() - moves.keys()]
-        for parts in (self._sources, self._targets):
-            for key in parts.keys() - moves.keys():
-                del parts[key]
-        for task in ended:
-            task.cancel()
-        self._start([move for move in moves.values() if move.source_id == self._node_id], group)
+    async def _settle(self) -> bool:
+        """Stores the assignments and applies the outcome of moves; returns False if the disk failed."""
         await self._volumes.membership.save()
-        if ended:
-            await asyncio.wait(ended)
-        is_done = True
         try:
             await self._volumes.membership.end_moves(keeps_unlisted=True)
         except SwarmdError as error:
             _log.warning("cannot complete a move: %s", error)
-            is_done = False
-        # A new target comes last: it may need the names that a failed move has just given up.
-        if moves is self._moves:  # else there are newer assignments, and another round
-            self._start(moves.values(), group)
-        return is_done
+            return False
+        return True
 
-    def _start(self, moves: Iterable[AssignedMove], group: asyncio.TaskGroup) -> None:
-        for move in moves:
-            if move.id not in self._tasks:
-                self._tasks[move.id] = group.create_task(self._begin_move(move).run())
-                self._volumes.changed.notify()
+    def _new_source(self, move: AssignedMove) -> "MoveSource":
+        from worker.volumes.moves.source import MoveSource  # noqa: PLC0415 - rarely needed
 
-    def _begin_move(self, move: AssignedMove) -> "MoveSource | MoveTarget":
-        from worker.volumes.moves import source, target  # noqa: PLC0415 - most nodes never move a volume
+        return MoveSource(move, self._volumes, self._clock)
 
-        if move.source_id == self._node_id:
-            self._sources[move.id] = source.MoveSource(move, self._volumes, self._clock)
-            return self._sources[move.id]
+    def _new_target(self, move: AssignedMove) -> "MoveTarget":
+        from worker.volumes.moves import target  # noqa: PLC0415 - rarely needed
+
         deps = target.TargetDependencies(
             volumes=self._volumes,
             links=self._links,
             pull=self._pull,
+            settle=self._settle,
             clock=self._clock,
             copying=self._copying,
         )
-        self._targets[move.id] = target.MoveTarget(move, deps, is_resumed=move.id in self._resumed)
-        return self._targets[move.id]
+        return target.MoveTarget(move, deps, is_resumed=move.id in self._resumed)
 
     def _new_restore(self, assigned: AssignedRestore) -> "RestoreTarget":
         from worker.volumes.restores.target import RestoreTarget  # noqa: PLC0415 - rarely needed
@@ -246,4 +221,6 @@ class VolumeSync:
     async def _serve(self, stream: ByteStream, *, node_id: str | None, move_id: str | None) -> None:
         from worker.volumes.moves.source import serve_stream  # noqa: PLC0415 - as above
 
-        await serve_stream(stream, self._sources, self._volumes, node_id=node_id, move_id=move_id)
+        await serve_stream(
+            stream, self._sources.by_id, self._volumes, node_id=node_id, move_id=move_id
+        )

@@ -17,8 +17,9 @@ from manager.data.volumes.assignments import affected_nodes, volume_assignments
 from manager.data.volumes.claims import tracks_volumes
 from manager.dispatcher.assignments.exchange import AssignmentKind, ReportKind
 from manager.dispatcher.backup_reports import part_updates
+from manager.dispatcher.progress_reports import move_updates, restore_updates
 from manager.dispatcher.status_writer import StatusUpdate
-from manager.dispatcher.volume_reports import inventory_updates, progress_updates, restore_updates
+from manager.dispatcher.volume_reports import inventory_updates
 from manager.store.state import State
 
 if TYPE_CHECKING:
@@ -49,7 +50,7 @@ class _Assigner:
 
 def _work_updates(state: State, node_id: str, reports: MoveReports) -> list[StatusUpdate]:
     return [
-        *progress_updates(state, node_id, reports),
+        *move_updates(state, node_id, reports.moves),
         *part_updates(state, node_id, reports.parts),
         *restore_updates(state, node_id, reports.restores),
     ]

@@ -13,9 +13,10 @@ from common.model.volume import (
     VolumeFacts,
     VolumeMove,
 )
-from common.protocol.volume_messages import MoveReports, VolumeInventory
+from common.protocol.volume_messages import VolumeInventory
 from manager.data.volumes.assignments import is_moving_to, volume_assignments
-from manager.dispatcher.volume_reports import inventory_updates, progress_updates
+from manager.dispatcher.progress_reports import move_updates
+from manager.dispatcher.volume_reports import inventory_updates
 from tests.support.builders import applied, node, state_of, task
 from tests.support.volume_builders import DB, copy, mounting, tracking
 
@@ -31,7 +32,7 @@ def reported(state, node_id, *volumes, **fields):
 
 
 def progressed(state, node_id, progress):
-    updates = progress_updates(state, node_id, MoveReports(moves={"m": progress, "x": progress}))
+    updates = move_updates(state, node_id, {"m": progress, "x": progress})
     return applied(state, [update.change(state) for update in updates]).moves["m"].progress
 
 
@@ -102,6 +103,15 @@ PROGRESS = {
 @pytest.mark.parametrize(("node_id", "phase", "sent", "stored"), PROGRESS.values(), ids=PROGRESS)
 def test_progress(node_id, phase, sent, stored) -> None:
     assert progressed(tracking(replace(MOVE, phase=phase)), node_id, sent) == stored
+
+
+def test_the_progress_of_a_move_is_bounded_and_an_error_is_final() -> None:
+    state = tracking(MOVE)
+    wild = MoveProgress(bytes_done=-1, files_total=2**63)
+    assert progressed(state, "n2", wild) == MoveProgress(files_total=2**52)
+    (queued,) = move_updates(state, "n2", {"m": MoveProgress(bytes_done=1)})
+    assert len(progressed(state, "n1", MoveProgress(error="x" * 10**6)).error) < 10**4
+    assert queued.change(state) is None
 
 
 def test_only_the_target_learns_the_image_and_only_while_it_copies() -> None:

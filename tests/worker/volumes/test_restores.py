@@ -16,6 +16,7 @@ from common.errors import SystemFailureError
 from common.model.restore import AssignedRestore, RestoreSource, RestoreStage
 from common.restic.client import Restic
 from common.system.clock import SystemClock
+from tests.support.fake_clock import FakeClock
 from tests.support.volume_nodes import eventually, volume_nodes
 from tests.worker.agent.test_volume_sync import CLAIMED, EXPIRED, STALE, pruned
 from tests.worker.volumes.test_local import content, mount, names_in, volumes_in, write
@@ -228,3 +229,20 @@ async def test_a_snapshot_that_cannot_fit_is_not_downloaded(tmp_path, monkeypatc
     await target.run()
     assert f"not enough space: {2**30} MiB more are needed" in target.progress.error
     assert (download.called, names_in(tmp_path)) == (False, [])
+
+
+@pytest.mark.parametrize("error", [OSError(), KeyError("secret"), SystemFailureError("x" * 10**6)])
+async def test_counts_are_throttled_and_any_error_is_reported(tmp_path, error: Exception) -> None:
+    seen = []
+
+    async def count(_: AssignedRestore, _staged: str, on_bytes: Callable[[int], None]) -> None:
+        for done in (1, 2, 3):
+            on_bytes(done)
+            seen.append(target.progress.bytes_done)
+        raise error
+
+    target = RestoreTarget(ASSIGNED, await volumes_in(tmp_path), FakeClock(), count)
+    await target.run()
+    assert (seen, target.progress.bytes_done) == ([1, 1, 1], 3)
+    assert 0 < len(target.progress.error) < 10**4
+    assert "secret" not in target.progress.error

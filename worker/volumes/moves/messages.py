@@ -15,7 +15,6 @@ from common.errors import InvalidInputError, UnavailableError
 from common.protocol.byte_stream import ByteStream
 
 MESSAGE_BYTES_MAX: Final = 4 * 1024 * 1024
-ERROR_CHARACTERS_MAX: Final = 1024
 HEARTBEAT_SECONDS: Final = 2.0
 """Between two statuses on the control stream."""
 ANSWER_SECONDS_MAX: Final = 8.0

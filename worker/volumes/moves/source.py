@@ -12,9 +12,9 @@ from common.model.volume import MovePhase, MoveProgress
 from common.protocol.byte_stream import ByteStream
 from common.protocol.volume_messages import AssignedMove
 from common.system.clock import Clock
+from worker.volumes.attempt import VolumeAttempt
 from worker.volumes.local import LocalVolumes
 from worker.volumes.moves.messages import (
-    ERROR_CHARACTERS_MAX,
     HEARTBEAT_SECONDS,
     Request,
     SourceStatus,
@@ -34,12 +34,11 @@ STREAMS_MAX: Final = 16
 _log = logging.getLogger(__name__)
 
 
-class MoveSource:
+class MoveSource(VolumeAttempt[AssignedMove, MoveProgress]):
     """This node's part as the source of one move. It serves streams while ``run`` runs."""
 
     def __init__(self, move: AssignedMove, volumes: LocalVolumes, clock: Clock) -> None:
-        self._move, self._volumes, self._clock = move, volumes, clock
-        self._error = ""
+        super().__init__(move, MoveProgress(), volumes, clock)
         self._is_frozen = self._is_installed = False
         self._heard_at = clock.monotonic()
         self._connection = 0
@@ -47,27 +46,18 @@ class MoveSource:
         self._streams = 0
 
     @property
-    def progress(self) -> MoveProgress | None:
-        """What to report to the leader: only an error."""
-        return MoveProgress(error=self._error) if self._error else None
-
-    @property
     def _phase(self) -> MovePhase | None:
-        move = self._volumes.assigned.moves.get(self._move.id)
+        move = self._volumes.assigned.moves.get(self.assigned.id)
         return move.phase if move is not None and move.phase.is_active else None
 
     async def run(self) -> None:
         """Follows the move until it is cancelled or has failed."""
-        try:
+        with self._reporting_errors(f"move {self.assigned.id}"):
             await self._volumes.contents(
-                [n for n in self._move.volumes if not self._volumes.options(n)]
+                [n for n in self.assigned.volumes if not self._volumes.options(n)]
             )
             async with run_alongside(self._watch_volumes()), run_alongside(self._watch_target()):
                 await self._freeze()
-        except (SwarmdError, OSError) as error:
-            _log.warning("move %s failed: %s", self._move.id, error)
-            self._error = str(error)[:ERROR_CHARACTERS_MAX]
-            self._volumes.changed.notify()
 
     async def _watch_volumes(self) -> None:
         await self._volumes.changed.until(lambda: bool(self._obstacle()))
@@ -76,7 +66,7 @@ class MoveSource:
     def _obstacle(self) -> str:
         """Why the volumes cannot be moved; "" if they can."""
         volumes = self._volumes
-        for name in self._move.volumes:
+        for name in self.assigned.volumes:
             if volumes.find(name) is None:
                 return f"volume {name} does not exist on the source node"
             if volumes.options(name):
@@ -98,7 +88,7 @@ class MoveSource:
 
     async def _freeze(self) -> Never:
         """``LocalVolumes`` admits no new user in the phase SYNCING; this waits for the last ones."""
-        volumes, names = self._volumes, self._move.volumes
+        volumes, names = self._volumes, self.assigned.volumes
         while True:
             await volumes.changed.until(lambda: self._phase is MovePhase.SYNCING)
             try:
@@ -127,13 +117,13 @@ class MoveSource:
         """Whether a node may make this request; None: the leader has verified that it is the target."""
         return (
             self._phase is not None
-            and node_id in (None, self._move.target_id)
-            and request.volume in ("", *self._move.volumes)
+            and node_id in (None, self.assigned.target_id)
+            and request.volume in ("", *self.assigned.volumes)
         )
 
     async def serve(self, stream: ByteStream, request: Request) -> None:
         """Serves a permitted request until the target closes the stream, connects again, or the move ends."""
-        if error := self._error or self._obstacle():
+        if error := self.progress.error or self._obstacle():
             await send(stream, SourceStatus(error=error))
         elif not request.volume:
             self._connection += 1
@@ -163,7 +153,7 @@ class MoveSource:
     async def _serve_control(self, stream: ByteStream) -> None:
         records = {
             volume.name: VolumeRecord(created_at=volume.created_at, labels=volume.labels)
-            for volume in map(self._volumes.get, self._move.volumes)
+            for volume in map(self._volumes.get, self.assigned.volumes)
         }
         await send(stream, SourceStatus(records=records))
         async with run_alongside(self._send_statuses(stream)):
@@ -181,8 +171,8 @@ class MoveSource:
             )
 
     def _status(self) -> SourceStatus:
-        is_frozen = self._is_frozen and self._phase is MovePhase.SYNCING and not self._error
-        return SourceStatus(error=self._error, is_frozen=is_frozen)
+        is_frozen = self._is_frozen and self._phase is MovePhase.SYNCING and not self.progress.error
+        return SourceStatus(error=self.progress.error, is_frozen=is_frozen)
 
 
 async def serve_stream(

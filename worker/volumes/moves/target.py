@@ -3,7 +3,7 @@
 import logging
 from collections.abc import AsyncIterator, Callable, Coroutine, Mapping
 from contextlib import AsyncExitStack, asynccontextmanager, closing, suppress
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 from functools import partial
 from typing import Any, Final, Protocol
 
@@ -15,10 +15,10 @@ from common.protocol.byte_stream import ByteStream
 from common.protocol.volume_messages import AssignedMove, MoveImage
 from common.system.clock import Clock
 from common.text.connection_errors import reason_of
+from worker.volumes.attempt import VolumeAttempt
 from worker.volumes.local import LocalVolumes, Volume
 from worker.volumes.moves.messages import (
     ACKNOWLEDGEMENT,
-    ERROR_CHARACTERS_MAX,
     Request,
     SourceStatus,
     VolumeRecord,
@@ -37,7 +37,6 @@ OPEN_VOLUMES_MAX: Final = 12
 in the final pass."""
 RECOPY_SECONDS_MAX: Final = 5.0
 """A lost connection restarts the copy. While the users are stopped, a move that took longer to copy fails instead."""
-PROGRESS_SECONDS: Final = 0.5
 RETRY_SECONDS: Final = 0.5
 CONNECTIONS_MAX: Final = 10
 """How often a move may lose an established connection."""
@@ -74,6 +73,8 @@ class TargetDependencies:
     volumes: LocalVolumes
     links: SourceLinks
     pull: Callable[[MoveImage], Coroutine[Any, Any, None]]
+    settle: Callable[[], Coroutine[Any, Any, object]]
+    """Stores the assignments, and frees the names of the volumes that failed moves have installed."""
     clock: Clock
     copying: set[str] = field(default_factory=set)
     """The moves that count towards ``COPYING_MAX``."""
@@ -87,16 +88,15 @@ def needs_another_pass(seconds: list[float]) -> bool:
     return seconds[-1] > SHORT_PASS_SECONDS and is_converging and len(seconds) < PASSES_MAX
 
 
-class MoveTarget:
-    """This node's part as the target of one move. ``move`` is replaced with each assignment."""
+class MoveTarget(VolumeAttempt[AssignedMove, MoveProgress]):
+    """This node's part as the target of one move."""
+
+    COUNT_SECONDS = 0.5
 
     def __init__(self, move: AssignedMove, deps: TargetDependencies, *, is_resumed: bool) -> None:
         """``is_resumed``: an earlier agent had this move, and its staging directories are gone."""
-        self.move, self._deps, self._is_resumed = move, deps, is_resumed
-        self._volumes, self._clock = deps.volumes, deps.clock
-        self.progress = MoveProgress()
-        """What to report to the leader."""
-        self._reported_at = -PROGRESS_SECONDS
+        super().__init__(move, MoveProgress(), deps.volumes, deps.clock)
+        self._deps, self._is_resumed = deps, is_resumed
         self._trees: dict[str, Progress] = {}
         self._staged: dict[str, str] = {}
         self._pulled: set[tuple[str, str]] = set()
@@ -115,65 +115,60 @@ class MoveTarget:
     async def _run(self, staging: AsyncExitStack) -> None:
         """The result is reported before the staging directories are removed, which may take long."""
         try:
-            if self._pending():
-                await self._prepare(staging)
-                await self._transfer()
-        except (SwarmdError, OSError) as error:
-            _log.warning("move %s failed: %s", self.move.id, error)
-            self._report(error=str(error)[:ERROR_CHARACTERS_MAX] or type(error).__name__)
-        except Exception as error:  # noqa: BLE001 - a bug in one move must not end the agent
-            _log.exception("move %s failed", self.move.id)
-            self._report(error=f"internal error: {error!r}"[:ERROR_CHARACTERS_MAX])
-        else:
-            self._report(stage=TransferStage.INSTALLED)
+            with self._reporting_errors(f"move {self.assigned.id}"):
+                if self._pending():
+                    await self._prepare(staging)
+                    await self._transfer()
+                self._report(stage=TransferStage.INSTALLED)
         finally:
             self._end_copying()
 
     def _pending(self) -> list[str]:
         """The volumes that this move has not installed yet."""
-        found = {name: self._volumes.find(name) for name in self.move.volumes}
-        return [name for name, one in found.items() if not one or one.move_id != self.move.id]
+        found = {name: self._volumes.find(name) for name in self.assigned.volumes}
+        return [name for name, one in found.items() if not one or one.move_id != self.assigned.id]
 
     async def _prepare(self, staging: AsyncExitStack) -> None:
         if self._is_resumed:
             raise ConflictError("the target node restarted during the move")
-        for name in self.move.volumes:
+        await self._deps.settle()
+        for name in self.assigned.volumes:
             try:
                 await self._volumes.staging.check_install(
-                    Volume(name=name, created_at=0.0, move_id=self.move.id)
+                    Volume(name=name, created_at=0.0, move_id=self.assigned.id)
                 )
             except ConflictError as error:
                 raise ConflictError(f"on the target node, {error}") from error
         await self._begin_copying()
         await self._pull_images()
-        for number, name in enumerate(self.move.volumes):
-            directory = self._volumes.staging.directory(f"{self.move.id}-{number}")
+        for number, name in enumerate(self.assigned.volumes):
+            directory = self._volumes.staging.directory(f"{self.assigned.id}-{number}")
             self._staged[name] = await staging.enter_async_context(directory)
 
     async def _begin_copying(self) -> None:
         """Waits for its turn, unless the users are stopped already."""
-        copying, move_id = self._deps.copying, self.move.id
+        copying, move_id = self._deps.copying, self.assigned.id
         await self._volumes.changed.until(
             lambda: (
                 len(copying) < COPYING_MAX
                 or move_id in copying
-                or self.move.phase is not MovePhase.COPYING
+                or self.assigned.phase is not MovePhase.COPYING
             )
         )
         copying.add(move_id)
 
     def _end_copying(self) -> None:
-        self._deps.copying.discard(self.move.id)
+        self._deps.copying.discard(self.assigned.id)
         self._volumes.changed.notify()
 
     async def _pull_images(self) -> None:
         """The permission to get an image from other nodes ends with its task: a new task brings a new list."""
         for attempt in range(1, PULLS_MAX + 1):
-            images = self.move.images
+            images = self.assigned.images
             try:
                 for image in images:
                     key = (image.image, image.pull_policy)
-                    if key not in self._pulled and self.move.phase is MovePhase.COPYING:
+                    if key not in self._pulled and self.assigned.phase is MovePhase.COPYING:
                         await run_isolated(self._deps.pull(image))
                         self._pulled.add(key)
             except SwarmdError as error:
@@ -183,11 +178,11 @@ class MoveTarget:
                 if attempt == PULLS_MAX or not (has_changed or isinstance(error, UnavailableError)):
                     raise ConflictError(f"the target node cannot pull an image: {error}") from error
             else:
-                if images == self.move.images:
+                if images == self.assigned.images:
                     return
 
     def _has_other_images(self, images: tuple[MoveImage, ...]) -> bool:
-        return self.move.images != images
+        return self.assigned.images != images
 
     # ------------------------------------------------------------------------------ connections
 
@@ -210,7 +205,7 @@ class MoveTarget:
             await self._connect_and_copy()
 
     def _is_overdue(self) -> bool:
-        is_stopped = self.move.phase is not MovePhase.COPYING
+        is_stopped = self.assigned.phase is not MovePhase.COPYING
         limit = STOPPED_OUTAGE_SECONDS_MAX if is_stopped else OUTAGE_SECONDS_MAX
         return self._clock.monotonic() - self._heard_at >= limit
 
@@ -220,7 +215,7 @@ class MoveTarget:
         raise UnavailableError("timed out")
 
     async def _dial(self) -> ByteStream:
-        links, move = self._deps.links, self.move
+        links, move = self._deps.links, self.assigned
         if move.source_address and not self._is_relayed:
             try:
                 return await links.direct(move.source_id, move.source_address)
@@ -235,7 +230,7 @@ class MoveTarget:
     @asynccontextmanager
     async def _open(self, volume: str) -> AsyncIterator[tuple[ByteStream, SourceStatus]]:
         with closing(await self._dial()) as stream:
-            await send(stream, Request(move_id=self.move.id, volume=volume))
+            await send(stream, Request(move_id=self.assigned.id, volume=volume))
             yield stream, await self._receive_status(stream)
 
     async def _receive_status(self, stream: ByteStream) -> SourceStatus:
@@ -261,7 +256,7 @@ class MoveTarget:
         self._is_relayed = self._is_source_frozen = False
         async with self._open("") as (control, status):
             self._connections += 1
-            if status.records.keys() != set(self.move.volumes):
+            if status.records.keys() != set(self.assigned.volumes):
                 raise SystemFailureError("the source node sent records for the wrong volumes")
             async with run_alongside(self._follow_source(control)):
                 await self._copy()
@@ -270,7 +265,7 @@ class MoveTarget:
                 await control.end()
 
     async def _copy(self) -> None:
-        if self.move.phase is not MovePhase.COPYING and self._copy_seconds > RECOPY_SECONDS_MAX:
+        if self.assigned.phase is not MovePhase.COPYING and self._copy_seconds > RECOPY_SECONDS_MAX:
             raise ConflictError(
                 "the connection to the source node was lost while the services were stopped"
             )
@@ -281,7 +276,7 @@ class MoveTarget:
                 for name in self._pending()[:OPEN_VOLUMES_MAX]
             }
             seconds: list[float] = []
-            while self.move.phase is MovePhase.COPYING and needs_another_pass(seconds):
+            while self.assigned.phase is MovePhase.COPYING and needs_another_pass(seconds):
                 began = self._clock.monotonic()
                 for receiver in receivers.values():
                     await receiver.copy()
@@ -291,7 +286,7 @@ class MoveTarget:
             self._report(stage=TransferStage.COPIED)
             self._end_copying()
             await self._volumes.changed.until(
-                lambda: self._is_source_frozen and self.move.phase is MovePhase.SYNCING
+                lambda: self._is_source_frozen and self.assigned.phase is MovePhase.SYNCING
             )
             for name in self._pending():
                 async with AsyncExitStack() as last:
@@ -316,25 +311,16 @@ class MoveTarget:
                 created_at=records[name].created_at,
                 labels=records[name].labels,
                 is_kept=True,
-                move_id=self.move.id,
+                move_id=self.assigned.id,
             )
             await self._volumes.staging.install(self._staged[name], volume)
 
     def _on_progress(self, name: str, progress: Progress) -> None:
         self._trees[name] = progress
-        if self._clock.monotonic() - self._reported_at >= PROGRESS_SECONDS:
-            self._report()
-
-    def _report(self, *, stage: TransferStage | None = None, error: str = "") -> None:
         trees = self._trees.values()
-        self.progress = replace(
-            self.progress,
-            stage=stage or self.progress.stage,
-            error=error or self.progress.error,
+        self._report_counts(
             bytes_done=sum(tree.bytes_done for tree in trees),
             bytes_total=sum(tree.bytes_total for tree in trees),
             files_done=sum(tree.files_done for tree in trees),
             files_total=sum(tree.files_total for tree in trees),
         )
-        self._reported_at = self._clock.monotonic()
-        self._volumes.changed.notify()

@@ -1,19 +1,16 @@
 """The agent's part in the restore of a volume: fetches it, and installs it once the leader has stopped its users."""
 
 import logging
-import math
 from collections.abc import Awaitable, Callable
-from dataclasses import replace
 from typing import Final
 
-from common.errors import ConflictError, SwarmdError
+from common.errors import ConflictError
 from common.model.restore import AssignedRestore, RestoreProgress, RestoreStage
 from common.system.clock import Clock
+from worker.volumes.attempt import VolumeAttempt
 from worker.volumes.local import LocalVolumes, Volume
 from worker.volumes.restores.fetch import fetch
 
-REPORT_SECONDS: Final = 1.0
-"""The shortest time between two reports of the same stage: each is a write to the store."""
 IDLE_SECONDS_MAX: Final = 60.0
 """How long the installation waits for a task that was assigned just before the hold."""
 IDLE_CHECK_SECONDS: Final = 0.2
@@ -21,29 +18,23 @@ Fetch = Callable[[AssignedRestore, str, Callable[[int], None]], Awaitable[None]]
 _log = logging.getLogger(__name__)
 
 
-class RestoreTarget:
+class RestoreTarget(VolumeAttempt[AssignedRestore, RestoreProgress]):
     """One attempt. If it reports an error, the volume is unchanged."""
 
     def __init__(
         self, assigned: AssignedRestore, volumes: LocalVolumes, clock: Clock, fetch: Fetch = fetch
     ) -> None:
-        self.assigned = assigned
-        """Replace it when the assignments change, then notify ``volumes.changed``."""
-        self.progress = RestoreProgress()
-        self._volumes, self._clock, self._fetch = volumes, clock, fetch
-        self._reported_at = -math.inf
+        super().__init__(assigned, RestoreProgress(), volumes, clock)
+        self._fetch = fetch
 
     async def run(self) -> None:
         """Returns once ``progress`` has the outcome. Cancelling it removes the staging directory."""
-        try:
+        with self._reporting_errors(f"the restore of volume {self.assigned.name}"):
             if not self._is_installed():
                 await self._restore()
-        except SwarmdError as error:
-            _log.warning("cannot restore volume %s: %s", self.assigned.name, error)
-            if not self._is_installed():
-                self._report(replace(self.progress, error=str(error)))
-                return
-        self._report(replace(self.progress, stage=RestoreStage.INSTALLED))
+        if self._is_installed() or self.progress.stage is RestoreStage.INSTALLED:
+            # An error after the installation is only logged.
+            self._report(stage=RestoreStage.INSTALLED, error="")
 
     async def _restore(self) -> None:
         volumes, name = self._volumes, self.assigned.name
@@ -51,9 +42,11 @@ class RestoreTarget:
         async with volumes.staging.directory(
             f"restore-{self.assigned.volume_restore_id}"
         ) as staged:
-            await self._fetch(self.assigned, staged, self._count)
+            await self._fetch(
+                self.assigned, staged, lambda done: self._report_counts(bytes_done=done)
+            )
             size = self.assigned.source.size_bytes
-            self._report(RestoreProgress(stage=RestoreStage.STAGED, bytes_done=size))
+            self._report(stage=RestoreStage.STAGED, bytes_done=size)
             await volumes.changed.until(lambda: self.assigned.may_install)
             deadline = self._clock.monotonic() + IDLE_SECONDS_MAX
             while not volumes.is_idle(name) and self._clock.monotonic() < deadline:
@@ -64,7 +57,7 @@ class RestoreTarget:
             )
             _log.info("restored volume %s from backup %s", name, self.assigned.source.backup_id)
             # Before the old data is deleted, which may take long.
-            self._report(replace(self.progress, stage=RestoreStage.INSTALLED))
+            self._report(stage=RestoreStage.INSTALLED)
 
     async def _check(self) -> None:
         """Fails before any service is stopped if the installation would be refused."""
@@ -100,11 +93,3 @@ class RestoreTarget:
     def _is_installed(self) -> bool:
         volume = self._volumes.find(self.assigned.name)
         return volume is not None and volume.restore_id == self.assigned.volume_restore_id
-
-    def _count(self, bytes_done: int) -> None:
-        if self._clock.monotonic() >= self._reported_at + REPORT_SECONDS:
-            self._report(RestoreProgress(bytes_done=bytes_done))
-
-    def _report(self, progress: RestoreProgress) -> None:
-        self.progress, self._reported_at = progress, self._clock.monotonic()
-        self._volumes.changed.notify()

@@ -16,7 +16,7 @@ from common.services.jobs import last_run
 from manager.data.moves import requests as moves
 from manager.data.restores import requests, transitions
 from manager.data.restores.assignments import restore_assignments
-from manager.dispatcher.volume_reports import restore_updates
+from manager.dispatcher.progress_reports import restore_updates
 from manager.store.changes import Delete
 from tests.support.restoring import Saved, Swarm, swarm
 

@@ -1,0 +1,97 @@
+"""Checks what agents report about their work on volumes, and turns it into updates of the store. Pure.
+
+For every kind of work: only a node that it is assigned to can report, an error is final and changes nothing else, and
+text and numbers are bounded. A kind adds a ``Check``, which knows its stages.
+"""
+
+import math
+from collections.abc import Callable, Mapping
+from dataclasses import fields, is_dataclass
+from functools import partial
+from typing import Any, Final, TypeVar
+
+from common.model.backup import BackupPart
+from common.model.copy import changed
+from common.model.node import node_name
+from common.model.restore import RestoreProgress, VolumeRestore
+from common.model.volume import MovePhase, MoveProgress, TransferStage, VolumeMove
+from manager.dispatcher.status_reports import TEXT_CHARS_MAX, effective_updates
+from manager.dispatcher.status_writer import StatusUpdate
+from manager.store.changes import Change, Update
+from manager.store.state import State
+
+_COUNT_MAX: Final = 2**52
+_SECONDS_MAX: Final = 7 * 86400.0
+W = TypeVar("W", bound=VolumeMove | BackupPart | VolumeRestore)
+P = TypeVar("P")
+Check = Callable[[W, P], P | None]
+"""The progress to record for a report; None: the report is ignored."""
+
+
+def checked_updates(
+    state: State,
+    reports: Mapping[str, P],
+    assigned: Callable[[State], Mapping[str, W]],
+    check: Check[W, P],
+) -> list[StatusUpdate]:
+    """Records a node's reports. ``assigned`` is its work by the ids in reports, and is read again before each write."""
+
+    def change(key: str, current: State) -> Change | None:
+        work = assigned(current).get(key)
+        if work is None or work.progress.error or (checked := check(work, reports[key])) is None:
+            return None
+        progress = _bounded(checked)
+        if progress.error:
+            progress = changed(work.progress, error=progress.error)
+        return (
+            None if progress == work.progress else Update(object=changed(work, progress=progress))
+        )
+
+    changes = {
+        one.id: partial(change, key) for key, one in assigned(state).items() if key in reports
+    }
+    return effective_updates(state, changes)
+
+
+def move_updates(
+    state: State, node_id: str, reports: Mapping[str, MoveProgress]
+) -> list[StatusUpdate]:
+    """Records the progress of the node's moves. A source can report only an error."""
+    host = node_name(state.nodes[node_id]) if node_id in state.nodes else node_id
+
+    def assigned(current: State) -> dict[str, VolumeMove]:
+        return {one.id: one for one in current.volumes.moves_of_node(node_id) if one.is_active}
+
+    def check(move: VolumeMove, reported: MoveProgress) -> MoveProgress | None:
+        if reported.error:
+            return MoveProgress(error=f"{host}: {reported.error}")
+        is_early = reported.stage is TransferStage.INSTALLED and move.phase is not MovePhase.SYNCING
+        return None if is_early or node_id != move.target_id else reported
+
+    return checked_updates(state, reports, assigned, check)
+
+
+def restore_updates(
+    state: State, node_id: str, reports: Mapping[str, RestoreProgress]
+) -> list[StatusUpdate]:
+    """Records the progress of the node's restores. No stage is too early: an earlier attempt may have reached it."""
+
+    def assigned(current: State) -> dict[str, VolumeRestore]:
+        return {one.attempt_id: one for one in current.restore.assigned_to(node_id)}
+
+    return checked_updates(state, reports, assigned, lambda _, reported: reported)
+
+
+def _bounded(value: Any) -> Any:  # noqa: ANN401 - returns the type that it is given
+    """Limits text, counts and durations at any depth. The size of a collection is left to the ``Check``."""
+    if is_dataclass(value):
+        return changed(
+            value, **{one.name: _bounded(getattr(value, one.name)) for one in fields(value)}
+        )
+    if type(value) is tuple:
+        return tuple(map(_bounded, value))
+    if type(value) is int:
+        return min(max(value, 0), _COUNT_MAX)
+    if type(value) is float:
+        return min(max(value, 0.0), _SECONDS_MAX) if math.isfinite(value) else 0.0
+    return value[:TEXT_CHARS_MAX] if type(value) is str else value
