@@ -1,7 +1,8 @@
 """Plans moves that spread a service's tasks more evenly. Pure.
 
 The spread is the sum of the squared task counts, compared level by level: first per branch of each spread preference,
-then per node. A move must make it strictly smaller, so moves cannot undo each other.
+then per node. A move must make it strictly smaller, so moves cannot undo each other. After a swarm restore a last
+level counts the tasks of all services, so that single replicas spread too.
 """
 
 from collections import Counter
@@ -65,8 +66,16 @@ class Moves:
         return tuple(Update(object=replace(move.task, move_to=move.node_id)) for move in new)
 
 
-def plan(state: State, service: Service, avoided: Collection[str] = ()) -> Moves:
-    """The moves for one service; no task moves to one of the ``avoided`` nodes."""
+def plan(
+    state: State,
+    service: Service,
+    avoided: Collection[str] = (),
+    totals: Counter[str] | None = None,
+) -> Moves:
+    """The moves for one service; no task moves to one of the ``avoided`` nodes.
+
+    ``totals`` (from ``task_totals``) are evened out as well, and are updated with the new moves.
+    """
     tasks = [task for task in state.tasks_of_service(service.id) if is_wanted(task)]
     begun = tuple(Move(task, task.move_to) for task in tasks if task.move_to)
     if begun:
@@ -74,7 +83,7 @@ def plan(state: State, service: Service, avoided: Collection[str] = ()) -> Moves
     if why := _obstacle(state, service, tasks):
         return Moves(reason=why)
     running = sorted(filter(is_running, tasks), key=lambda task: task.slot)
-    spread = _Spread(state, service, running, avoided)
+    spread = _Spread(state, service, running, avoided, totals)
     limit = max(1, min(MOVES_MAX, NODE_CHECKS_MAX // len(state.nodes)))
     moves: list[Move] = []
     while len(moves) < limit and (move := spread.next_move()) is not None:
@@ -85,10 +94,20 @@ def plan(state: State, service: Service, avoided: Collection[str] = ()) -> Moves
     return Moves(moves=tuple(moves), reason=reason)
 
 
+def task_totals(state: State) -> Counter[str]:
+    """By node, the slots of all services that it has once the moves under way have ended."""
+    slots = {
+        (task.move_to or task.node_id, task.service_id, task.slot)
+        for task in state.tasks.values()
+        if task.node_id and is_wanted(task) and not has_ended(task)
+    }
+    return Counter(node_id for node_id, _, _ in slots)
+
+
 def _obstacle(state: State, service: Service, tasks: Collection[Task]) -> str:
     if not isinstance(service.spec.mode, Replicated) or service.job_status is not None:
         return "only replicated services are rebalanced"
-    if _has_local_data(service):
+    if has_local_data(service):
         return "its tasks have volumes or bind mounts; `swarmctl volume move` moves a volume"
     is_outdated = any(is_dirty(task, service, state.nodes.get(task.node_id)) for task in tasks)
     if is_unfinished(service) or is_outdated:
@@ -104,7 +123,8 @@ def _obstacle(state: State, service: Service, tasks: Collection[Task]) -> str:
     return "its tasks are never restarted" if is_final else ""
 
 
-def _has_local_data(service: Service) -> bool:
+def has_local_data(service: Service) -> bool:
+    """Whether a task would leave data behind on its node."""
     container = service.spec.task_template.container_spec
     mounts = () if container is None else container.mounts
     is_mounted = any(mount.type in (MountType.VOLUME, MountType.BIND) for mount in mounts)
@@ -115,8 +135,14 @@ class _Spread:
     """Where the tasks of a service are, including the moves so far. Targets pass the scheduler's filters."""
 
     def __init__(
-        self, state: State, service: Service, tasks: list[Task], avoided: Collection[str]
+        self,
+        state: State,
+        service: Service,
+        tasks: list[Task],
+        avoided: Collection[str],
+        totals: Counter[str] | None,
     ) -> None:
+        self._nodes, self._totals = state.nodes, totals
         self._requirements = Requirements()
         successor = replace(tasks[0], spec=service.spec.task_template)
         self._requirement = requirement = self._requirements.of(successor)
@@ -143,7 +169,7 @@ class _Spread:
         load = NodeLoad(node.id)
         load.set_node(node)
         tasks = state.tasks_of_node(node.id)
-        load.tasks = len(tasks)
+        load.tasks = len(tasks) if self._totals is None else self._totals[node.id]
         for task in () if self._requirement.takes_nothing else tasks:
             if was_assigned(task) and not has_ended(task):
                 load.take(self._requirements.of(task), task.generic_resources)
@@ -174,6 +200,21 @@ class _Spread:
             target = max(gains, key=gains.__getitem__, default=None)
             if target is not None and gains[target] > (0,) * len(source):
                 return self._move(source, target)
+        return None if self._totals is None else self._next_by_totals(self._totals, targets)
+
+    def _next_by_totals(self, totals: Counter[str], targets: dict[Path, Path]) -> Move | None:
+        """A move to a node with fewer tasks overall that leaves the service's own spread as it is.
+
+        The node must have joined since the task was created, so a changing load does not restart a replica repeatedly.
+        """
+        for source in sorted(self._movable, key=lambda path: (-totals[path[-1]], path)):
+            for target in filter(
+                None, (targets.get(source[:depth]) for depth in range(len(source)))
+            ):
+                is_new = self._nodes[target[-1]].created_at >= self._movable[source][-1].created_at
+                is_emptier = totals[source[-1]] - totals[target[-1]] > 1
+                if is_new and is_emptier and not any(self._gains(source, target)):
+                    return self._move(source, target)
         return None
 
     def _best_targets(self) -> dict[Path, Path]:
@@ -205,6 +246,8 @@ class _Spread:
         load = self._loads[target]
         load.take(self._requirement, load.claim(self._requirement, ()))
         load.tasks += 1
+        if self._totals is not None:
+            self._totals.update({task.node_id: -1, load.id: 1})
         self._add(source, -1)
         self._add(target, 1)
         return Move(task, load.id)
