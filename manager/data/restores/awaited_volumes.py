@@ -1,6 +1,7 @@
 """The volumes that a restored swarm waits for: those in the backup, and those of its services that the backup lacks."""
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections import Counter
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from dataclasses import replace
 from typing import Final
 
@@ -13,6 +14,7 @@ from common.services.jobs import is_of_run, last_run
 from common.services.service_volumes import slot_of_volume, volumes_of_service
 from common.services.volume_labels import is_pinned
 from manager.data.restores.requests import is_same_copy, source_of
+from manager.data.restores.spare_copies import spare_copies
 from manager.data.volumes.claims import (
     has_data,
     has_options,
@@ -36,7 +38,7 @@ def awaited_volumes(
         replace(_with_tasks(state, volume), id=new_id(), restore_id=restore_id)
         for volume in _with_node_volumes(state, _of_copies(state, manifest))
     ]
-    return _grouped(found)
+    return _grouped(found, spare_copies(state, found))
 
 
 def _of_copies(state: State, manifest: Manifest) -> Iterator[VolumeRestore]:
@@ -145,8 +147,12 @@ def _with_tasks(state: State, volume: VolumeRestore) -> VolumeRestore:
     return replace(volume, residents=slots, completed_jobs=completed)
 
 
-def _grouped(volumes: Sequence[VolumeRestore]) -> list[VolumeRestore]:
-    """Volumes of one node are connected by the slots, or else the services, that use them."""
+def _grouped(volumes: Sequence[VolumeRestore], spare: Collection[str]) -> list[VolumeRestore]:
+    """Volumes of one node are connected by the slots, or else the services, that use them.
+
+    A copy that may find no node must not hold a claimed one back. So only a claim connects a ``spare`` copy, and a
+    service connects unclaimed volumes that exist on several nodes only with each other.
+    """
     parents: dict[object, object] = {}
 
     def root(key: object) -> object:
@@ -154,13 +160,15 @@ def _grouped(volumes: Sequence[VolumeRestore]) -> list[VolumeRestore]:
             parents[key] = key = parents.setdefault(parent, parent)
         return key
 
+    copies = Counter(one.name_template or one.name for one in volumes)
     for volume in volumes:
-        for link in _links(volume):
+        is_per_node = not volume.users and copies[volume.name_template or volume.name] > 1
+        for link in volume.users if volume.id in spare else _links(volume, is_per_node=is_per_node):
             parents[root((volume.lost_node_id, link))] = root(volume.id)
     return [replace(volume, group=str(root(volume.id))) for volume in volumes]
 
 
-def _links(volume: VolumeRestore) -> Iterable[VolumeUser | str]:
+def _links(volume: VolumeRestore, *, is_per_node: bool) -> Iterable[VolumeUser | tuple[str, bool]]:
     slots = *volume.users, *volume.residents
     claiming = {user.service for user in slots}
-    return *slots, *(name for name in volume.services if name not in claiming)
+    return *slots, *((name, is_per_node) for name in volume.services if name not in claiming)

@@ -2,11 +2,13 @@
 
 A node with the name of a lost one is its successor: it inherits its labels and its volumes. Other volumes wait for a
 node of their own, so that they do not all go to the first manager; when that wait is over, any suitable node will do.
+Spare copies are placed after the copies that they give way to, and skipped if no node is left.
 """
 
 from collections import Counter, defaultdict
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass, replace
+from itertools import islice
 
 from common.features import BACKUPS, supports
 from common.model.node import Node, NodeState, is_open, node_name
@@ -14,11 +16,13 @@ from common.model.restore import LostNode, Restore, RestorePhase, VolumeRestore
 from common.model.service import Service
 from common.services.service_volumes import name_on_node
 from common.text.wording import and_more
+from manager.data.restores.spare_copies import is_empty, spare_copies
 from manager.data.volumes.claims import suits
 from manager.store.changes import Change, Update
 from manager.store.state import State
 
 SUCCESSORS_PER_ENTRY_MAX = 100
+SKIPS_PER_ENTRY_MAX = 100
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -69,6 +73,25 @@ def node_wait_ends_at(state: State, restore: Restore) -> float:
     return max(joined_at, restore.created_at) + restore.node_wait_seconds
 
 
+def skip_spare_copies(state: State, restore: Restore) -> tuple[Change, ...]:
+    """Gives up the spare copies for which no node is left after the wait for nodes. They stay in the backup."""
+    if not (restore.is_swarm and restore.is_active) or restore.node_wait_seconds:
+        return ()
+    volumes = state.restore.volumes_of(restore.id)
+    blocked = [one for one in volumes if one.is_blocked and one.node_id not in state.nodes]
+    if not blocked:
+        return ()
+    surplus = filter(Placement(state, restore, volumes).is_surplus, blocked)
+    return tuple(
+        Update(
+            object=replace(
+                one, phase=RestorePhase.SKIPPED, node_id="", waits_for="", is_blocked=False
+            )
+        )
+        for one in islice(surplus, SKIPS_PER_ENTRY_MAX)
+    )
+
+
 class Placement:
     """Places the groups of one restore, one after the other."""
 
@@ -84,12 +107,18 @@ class Placement:
         self._suited: dict[object, frozenset[str]] = {}
         self._own: dict[str, list[Node]] = {}
         """By lost node: the result of ``_own_nodes``, which can only shrink."""
+        spare = spare_copies(state, volumes)
+        needed = {one.group for one in volumes if one.id not in spare}
+        self._spare = {one.id: spare[one.id] for one in volumes if one.group not in needed}
+        """``spare_copies``, except those that a slot uses together with other volumes."""
+        self._placed: set[str] = set()
         for lost in restore.lost_nodes:
             self._origins[lost.successor_id].add(lost.id)
         for volume in volumes:
             if volume.node_id in state.nodes:
                 self._note(volume, volume.node_id)
-        for volume in volumes:  # a successor keeps the name free for its own copy
+        # A successor keeps the name free for its own copy.
+        for volume in sorted(volumes, key=lambda one: one.id in self._spare):
             if not volume.is_finished and volume.node_id not in state.nodes:
                 successor_id = self._lost[volume.lost_node_id].successor_id
                 self._names.setdefault((successor_id, _key(volume)), volume.id)
@@ -105,8 +134,31 @@ class Placement:
                 self._note(volume, placed.node_id)
         return placed
 
+    def is_surplus(self, volume: VolumeRestore) -> bool:
+        """Whether a volume without a node is a spare copy whose name is taken on all nodes that it could go to."""
+        if volume.id not in self._spare or self._awaited((volume,)):
+            return False
+        services = filter(None, map(self._state.service_named, volume.services))
+        specs = [service.spec.task_template for service in services]
+        suitable = [
+            node
+            for node in self._state.nodes.values()
+            # A node that is not ready may only be reconnecting to a new leader.
+            if (can_restore(node) or node.status.state is not NodeState.READY)
+            and all(suits(spec, node) for spec in specs)
+        ]
+        if not suitable:  # the user may yet label a node
+            return is_empty(volume)
+        return not any(self._is_name_free(node, volume) for node in suitable)
+
+    def _awaited(self, group: Sequence[VolumeRestore]) -> VolumeRestore | None:
+        """A copy that has to get its node before this group does."""
+        first = (one for volume in group for one in self._spare.get(volume.id, ()))
+        return next((one for one in first if not (one.id in self._placed or one.is_finished)), None)
+
     def _note(self, volume: VolumeRestore, node_id: str) -> None:
         if volume.phase is not RestorePhase.SKIPPED:
+            self._placed.add(volume.id)
             self._origins[node_id].add(volume.lost_node_id)
             self._names[node_id, _key(volume)] = volume.id
             self._bytes[node_id] += 1 + (volume.source.size_bytes if volume.source else 0)
@@ -115,6 +167,9 @@ class Placement:
         state, lost = self._state, self._lost[group[0].lost_node_id]
         if node_id := next((one.node_id for one in group if one.node_id in state.nodes), ""):
             return Placed(node_id=node_id)
+        if first := self._awaited(group):
+            why = f"the copy from {self._lost[first.lost_node_id].name} gets a node first"
+            return Placed(waits_for=why, is_blocked=first.is_blocked)
         names = sorted({name for volume in group for name in volume.services})
         services = list(filter(None, map(state.service_named, names)))
         nodes = self._own_nodes(lost) if only_own else self._nodes
@@ -134,11 +189,16 @@ class Placement:
 
     def _can_take(self, node: Node, group: Sequence[VolumeRestore]) -> bool:
         return all(
-            self._names.get((node.id, _key(volume)), volume.id) == volume.id
-            and _can_be_named(self._state, volume, node)
+            self._is_name_free(node, volume) and _can_be_named(self._state, volume, node)
             for volume in group
             if not volume.is_finished
         )
+
+    def _is_name_free(self, node: Node, volume: VolumeRestore) -> bool:
+        """A name that is reserved for a spare copy is closed only to other spare copies."""
+        holder = self._names.get((node.id, _key(volume)), volume.id)
+        gives_way = holder in self._spare and holder not in self._placed
+        return holder == volume.id or (gives_way and volume.id not in self._spare)
 
     def _suited_ids(self, service: Service) -> frozenset[str]:
         spec = service.spec.task_template
