@@ -91,6 +91,7 @@ class Lifecycle:
         container = self._engine.find(request.match_info["id"])
         if container.state in (ContainerState.RUNNING, ContainerState.RESTARTING):
             return web.Response(status=304)
+        _refuse_stopped_task(container)
         await self._engine.start(container.id)
         return web.Response(status=204)
 
@@ -104,9 +105,15 @@ class Lifecycle:
         return web.Response(status=204)
 
     async def restart(self, request: web.Request) -> web.Response:
-        """``POST /containers/{id}/restart``."""
+        """``POST /containers/{id}/restart``.
+
+        A task's container is only stopped. That ends the task, and its replacement may start on the same data at once.
+        """
         grace, signal = _grace(request)
-        await self._engine.restart(self._id(request), grace_seconds=grace, signal=signal)
+        container = self._engine.find(request.match_info["id"])
+        _refuse_stopped_task(container)
+        action = self._engine.stop if container.config.task_id else self._engine.restart
+        await action(container.id, grace_seconds=grace, signal=signal)
         return web.Response(status=204)
 
     async def kill(self, request: web.Request) -> web.Response:
@@ -203,6 +210,16 @@ class Lifecycle:
         pruned = await self._engine.prune(lambda container: _is_wanted(container, wanted, until))
         return json_response(
             {"ContainersDeleted": list(pruned.ids) or None, "SpaceReclaimed": pruned.bytes_freed}
+        )
+
+
+def _refuse_stopped_task(container: Container) -> None:
+    """Only the agent starts a task, and only once: it knows whether another task uses the data."""
+    if container.config.task_id and not container.is_active:
+        raise ConflictError(
+            f"cannot start container {container.config.name}: it belongs to a swarm task, "
+            "and another task may be using its data",
+            hint="`swarmctl service restart SERVICE` starts new tasks",
         )
 
 

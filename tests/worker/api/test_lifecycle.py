@@ -7,8 +7,10 @@ from typing import Any
 
 import pytest
 
+from common.model.container_spec import ContainerSpec
 from tests.support.local_node import Node, local_node, until
 from worker.containers.execs import ExecState
+from worker.containers.record import ContainerConfig
 from worker.runtime.bundle import FurtherProcess
 
 ONE_SHOT: dict[str, Any] = {"stream": "0", "one-shot": "1"}
@@ -272,3 +274,19 @@ async def test_an_exec_in_what_does_not_run_is_refused(node: Node) -> None:
     await create(node, "one")
     status, answer = await post(node, "/containers/one/exec", {"Cmd": ["x"]})
     assert (status, "is not running" in answer["message"]) == (409, True)
+
+
+async def test_only_the_agent_starts_the_container_of_a_task(node: Node) -> None:
+    async def is_refused(verb: str) -> bool:
+        status, body = await post(node, f"/containers/db.1.t1/{verb}")
+        return status == 409 and "it belongs to a swarm task" in body["message"]
+
+    config = ContainerConfig(name="db.1.t1", task_id="t1", spec=ContainerSpec(image="hello:1"))
+    container = await node.engine.create(config)
+    assert await is_refused("start")
+    await node.engine.start(container.id)
+    assert (await post(node, "/containers/db.1.t1/start"))[0] == 304
+    assert (await post(node, "/containers/db.1.t1/restart", t="0"))[0] == 204
+    assert await is_refused("start")
+    assert await is_refused("restart")
+    assert (await node.get("/containers/db.1.t1/json"))["State"]["Status"] == "exited"
