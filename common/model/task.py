@@ -239,6 +239,8 @@ class Task(Stored):
     """``Run.number``, for a task of a job or a migration."""
     volume_guard: VolumeGuard | None = field(default=None, metadata=NOT_IN_JSON)
     """Copied from the service when the task is created."""
+    stopping_writers: tuple[str, ...] = field(default=(), metadata=NOT_IN_JSON)
+    """The ids of other services' tasks on its node that are to stop and may write to its data. Only in assignments."""
 
     @property
     def places(self) -> tuple[NetworkAttachment, ...]:

@@ -9,6 +9,7 @@ from common.model.service import Outcome, Replicated, Service, ServiceSpec
 from common.model.stack import Member, Release
 from common.model.task import with_registry_auth
 from common.services.revisions import current_revision, is_paused, revision_numbered, spec_of
+from common.services.written_data import may_share, written_data
 from manager.orchestrator import runs, transitions
 from manager.orchestrator.schedules import suspension_warnings, with_suspension_of
 from manager.orchestrator.spec_changes import Difference, auth_of, difference
@@ -54,21 +55,39 @@ def advance(state: State, history: History, now: float, new_id: NewId) -> Verdic
     todo = [
         one for one in wanted if one.name not in done and not obstacle(state, release.stack, one)
     ]
-    if todo:
-        return Verdict(changes=_restore_some(state, release, todo, now, new_id))
     names = {one.name for one in wanted}
     later = {m.service_id for one in history if one.number > release.previous for m in one.members}
     surplus = [
-        Delete(table="service", id=service.id)
+        service
         for service in services_of(state, release.stack)
         if service.id in later and service.spec.name not in names
     ]
+    in_use = {what for service in surplus for what in _data_of(service.spec)}
+    if ready := [one for one in todo if not (in_use and _takes_over(state, one, in_use))]:
+        return Verdict(changes=_restore_some(state, release, ready, now, new_id))
     due = release.created_at + REMOVAL_DELAY_SECONDS
     if surplus and release.undoes and now < due:
         return Verdict(look_again_at=due)
     if surplus:
-        return Verdict(changes=(*surplus[:SERVICES_PER_ENTRY_MAX], Update(object=release)))
+        removals = (Delete(table="service", id=one.id) for one in surplus[:SERVICES_PER_ENTRY_MAX])
+        return Verdict(changes=(*removals, Update(object=release)))
     return Verdict(changes=(Update(object=_submitted(state, release, wanted)),))
+
+
+def _takes_over(state: State, member: Member, in_use: set[str]) -> bool:
+    """Whether the restored service would begin to write to data that is in use, as when a rename is undone.
+
+    The other writer is then removed first: nodes take two services that exist together to share their data by design.
+    """
+    present = state.service_holding_name(member.name)
+    gained = _data_of(saved_spec(state, member)) - _data_of(present.spec if present else None)
+    return may_share(gained, in_use)
+
+
+def _data_of(spec: ServiceSpec | None) -> set[str]:
+    if spec is None or spec.mode == Replicated(replicas=0):
+        return set()
+    return written_data(spec.task_template.container_spec)
 
 
 def _submitted(state: State, release: Release, wanted: Sequence[Member]) -> Release:

@@ -4,7 +4,7 @@ import asyncio
 import logging
 import random  # noqa: TID251 - only named as a type
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from itertools import chain
 from pathlib import Path
 from typing import Final, Never
@@ -314,8 +314,7 @@ class Agent:
             runner.change(task)
             yield
         for task_id in plan.forget:
-            self._reporter.forget(task_id)
-            self._runners[task_id].change(None)
+            self._forget(self._runners[task_id])
             yield
         # Only now: a task that has yet to learn that it must stop would fail for its missing secrets.
         self._set_secrets_and_configs(assignments)
@@ -329,6 +328,14 @@ class Agent:
                 self._start_runner(container.config.task_id, None, TaskStatus(), container)
                 yield
         self._present = {}
+
+    def _forget(self, runner: TaskRunner) -> None:
+        if runner.task is not None and runner.is_wanted():
+            # Otherwise a restarted agent would want it again, and start other writers beside it.
+            removed = replace(runner.task, desired_state=TaskState.REMOVE)
+            self._state_file.save(removed, runner.status)
+        self._reporter.forget(runner.task_id)
+        runner.change(None)
 
     def _set_secrets_and_configs(self, assignments: AssignmentSet) -> None:
         self._secrets_and_configs = SecretsAndConfigs(

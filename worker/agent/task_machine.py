@@ -28,6 +28,7 @@ from common.model.task import (
 )
 from common.services.disconnect import stop_grace_seconds
 from common.services.task_output import bounded_output, summary
+from worker.agent.exclusion import Conflict
 from worker.containers.record import Container, ContainerState, Health
 
 RETRY_SECONDS: Final = 1.0
@@ -152,8 +153,10 @@ class TaskView:
     """Its container was gone when the host restarted: the records of tasks are not flushed."""
     may_have_files: bool = True
     """Whether the secrets and configs of the task are here, or are known to be deleted. False: wait for a manager."""
-    conflict: str = ""
+    conflict: Conflict | None = None
     """Why the container must not start yet: another task still uses what it needs (``exclusion``)."""
+    conflict_seconds: float = 0.0
+    """How long this conflict has lasted."""
     has_image: bool = True
     """Whether the image was had for the container that is to be made."""
     last_lines: tuple[OutputLine, ...] | None = None
@@ -234,15 +237,17 @@ def _ready(view: TaskView, task: Task) -> Decision:
     if task.desired_state < TaskState.RUNNING or not view.may_have_files:
         return Wait()
     if view.conflict:
-        return _wait_for_other(view)
+        return _wait_for_other(view, view.conflict)
     return _become(view, TaskState.STARTING, "starting")
 
 
-def _wait_for_other(view: TaskView) -> Decision:
+def _wait_for_other(view: TaskView, conflict: Conflict) -> Decision:
     """The task stays READY; its error names the task that it waits for."""
-    status = view.status
-    if status.err != view.conflict:
-        return Become(status=replace(status, err=view.conflict))
+    status, limit = view.status, conflict.limit_seconds
+    if limit is not None and view.conflict_seconds >= limit:
+        return _fail(view, f"timed out after {limit:g} seconds {conflict.reason}")
+    if status.err != conflict.reason:
+        return Become(status=replace(status, err=conflict.reason))
     return Wait(until=view.now + CONFLICT_LOOK_SECONDS)
 
 

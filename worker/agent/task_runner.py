@@ -22,7 +22,7 @@ from common.services.template import facts_of
 from common.system.clock import Clock
 from worker.agent.container_config import container_of, with_host_ports, with_slot_volumes
 from worker.agent.dataplane_sync import DataplaneSync
-from worker.agent.exclusion import Exclusion
+from worker.agent.exclusion import Conflict, Exclusion
 from worker.agent.interfaces import Connections, Containers, Images
 from worker.agent.last_output import last_lines
 from worker.agent.lease import Lease
@@ -115,6 +115,8 @@ class TaskRunner:
         self._ports = with_given_ports(ports_of(task) if task else (), status.port_status)
         self._is_stopping = self._is_cut_off = self._has_image = False
         self._fault: Fault | None = None
+        self._conflict: Conflict | None = None
+        self._conflict_since = 0.0
         self._writers: set[str] = set()
         """Containers of the slot's other tasks that have files of its volumes open for writing."""
         self._last_lines: tuple[OutputLine, ...] | None = None
@@ -181,6 +183,7 @@ class TaskRunner:
             if self._container_id or is_final(self.status):
                 self.has_container_or_end.set()
             await self._find_writers()
+            self._find_conflict()
             match decide(self._view()):
                 case Become(status=status):
                     await self._become(status)
@@ -210,16 +213,20 @@ class TaskRunner:
             is_lost_with_host=self.is_lost_with_host,
             may_have_files=not self.has_files
             or self._deps.secrets_and_configs().has_or_never_will(self._spec),
-            conflict=self._conflict(),
+            conflict=self._conflict,
+            conflict_seconds=self._deps.clock.monotonic() - self._conflict_since,
             has_image=self._has_image,
             last_lines=self._last_lines,
         )
 
-    def _conflict(self) -> str:
+    def _find_conflict(self) -> None:
         """Checked just before STARTING: from then on this task blocks the others."""
-        if self.task is None or not self._container_id or self.status.state is not TaskState.READY:
-            return ""
-        return self._deps.exclusion.conflict(self.task, self._container_id, self._writers)
+        task, found = self.task, None
+        is_ready = bool(self._container_id) and self.status.state is TaskState.READY
+        if task is not None and is_ready and task.desired_state >= TaskState.RUNNING:
+            found = self._deps.exclusion.conflict(task, self._container_id, self._writers)
+        if found != self._conflict:
+            self._conflict, self._conflict_since = found, self._deps.clock.monotonic()
 
     async def _find_writers(self) -> None:
         """Looks for them before a ``start-first`` task starts; a container that was a writer once stays one."""

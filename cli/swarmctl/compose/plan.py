@@ -1,6 +1,6 @@
 """The difference between a stack and what the cluster has of it, field by field. Pure."""
 
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field, replace
 from enum import StrEnum
 from typing import Any, Final
@@ -9,10 +9,11 @@ from cli.swarmctl.compose.faults import Fault, Place
 from cli.swarmctl.compose.stack import NAMESPACE_LABEL, Json, Payload, Stack
 from cli.swarmctl.output.job_text import job_kind
 from common.model.engine_json import parse, render
-from common.model.service import ServiceSpec
+from common.model.service import Replicated, ServiceSpec
 from common.model.task import TaskSpec
 from common.services.task_defaults import canonical
 from common.services.unsupported import unsupported_warnings
+from common.services.written_data import written_data
 
 NOUNS: Final = ("network", "secret", "config", "service")
 """In the order in which they are created; they are removed the other way round."""
@@ -106,7 +107,14 @@ HasContent = Callable[[str, Json, Payload], bool]
 """Whether a secret or config of the cluster ("secret", as the API shows it) has the content of this one."""
 
 
-def plan(stack: Stack, present: Present, has_content: HasContent, *, prunes: bool = False) -> Plan:
+def plan(
+    stack: Stack,
+    present: Present,
+    has_content: HasContent,
+    *,
+    prunes: bool = False,
+    in_files: Collection[str] = (),
+) -> Plan:
     """What deploying a stack would do.
 
     Args:
@@ -114,6 +122,7 @@ def plan(stack: Stack, present: Present, has_content: HasContent, *, prunes: boo
         present: What it has.
         has_content: Compares contents, which the API may not show.
         prunes: Whether what the stack has no more is removed.
+        in_files: The names of all services in the files, if the stack has only some of them.
     """
     steps: list[Step] = []
     warnings: list[Fault] = []
@@ -133,6 +142,7 @@ def plan(stack: Stack, present: Present, has_content: HasContent, *, prunes: boo
     specs = {name: _renamed(spec, names) for name, spec in stack.services.items()}
     for name, spec in specs.items():
         warnings += (Fault(Place(), f"service {name}", text) for text in unsupported(spec))
+    warnings += () if prunes else _second_writers(specs, present, in_files)
     networks = network_names(present)
     services = [
         service_step(spec, present.services.get(name), networks) for name, spec in specs.items()
@@ -334,6 +344,32 @@ def _removals(stack: Stack, present: Present, used: set[str], *, prunes: bool) -
             is_former = any(_is_version(name, first) for first in payloads)
             if prunes or is_former:
                 yield Step(action=Action.REMOVE, noun=noun, name=name, found=item)
+
+
+def _second_writers(
+    specs: Mapping[str, Json], present: Present, in_files: Collection[str]
+) -> Iterator[Fault]:
+    """Warns of services that have left the files and still write to the stack's data, as after a rename."""
+    orphans = sorted(present.services.keys() - {*specs, *in_files})
+    wanted = {name: _data_of(spec) for name, spec in specs.items()} if orphans else {}
+    for orphan in orphans:
+        in_use = _data_of(present.services[orphan]["Spec"])
+        if name := next((name for name, data in wanted.items() if data & in_use), ""):
+            message = (
+                f"service {orphan} is no longer in the files, but keeps running: it and {name} both "
+                f"write to {min(wanted[name] & in_use)}"
+            )
+            hint = f"if it was renamed, remove it with `swarmctl service rm {orphan}` or `stack deploy --prune`"
+            yield Fault(Place(), "", message, hint)
+
+
+def _data_of(shown: Json) -> set[str]:
+    """What a service writes to that another one can have as well."""
+    spec = parse(ServiceSpec, shown)
+    if spec.mode == Replicated(replicas=0):
+        return set()
+    data = written_data(spec.task_template.container_spec)
+    return {what for what in data if ".Service." not in what}
 
 
 def _is_of(stack: str, noun: str, item: Json) -> bool:

@@ -104,6 +104,7 @@ class Planner:
         """By service: the id of its image if this command has built it, else ""."""
         self._tags = LocalTags(client, project.name, all_here=options.all_here)
         self._present = Present()
+        self._in_files = {f"{project.name}_{name}" for name in project.services}
         self.is_validated = False
         """Whether the manager has validated the first plan; one of release 0.1.0 cannot."""
         self._project, self._placed = self._prepared(project)
@@ -189,7 +190,9 @@ class Planner:
         }
         specs |= self._tags.labelled(unbuilt, present.services)
         stack = replace(stack, services=specs)
-        return stack, plan(stack, present, cluster.has_content, prunes=options.prunes)
+        return stack, plan(
+            stack, present, cluster.has_content, prunes=options.prunes, in_files=self._in_files
+        )
 
     def _wanted(self, present: Present) -> Stack:
         """The stack, in which deployed migrations stay migrations: as servers they would run in an endless loop."""

@@ -17,6 +17,7 @@ from manager.dispatcher.assignments.dependencies import Dependencies, find_in, n
 from manager.dispatcher.assignments.diffs import DependencyDiff, RecordDiff
 from manager.dispatcher.assignments.network_records import Before, RecordTable, networks_of_task
 from manager.dispatcher.assignments.networks import KnownNetworks
+from manager.dispatcher.assignments.stopping_writers import with_stopping_writers
 from manager.dispatcher.assignments.tasks import (
     SentTask,
     assigned_tasks,
@@ -199,7 +200,8 @@ class AssignmentSet:
         return Assignments(applies_to=self.number - 1, results_in=self.number)
 
     def _understood(self, tasks: Sequence[Task]) -> tuple[Task, ...]:
-        """The tasks as this agent's release understands them, with the swarm's default log driver."""
+        """The tasks as this agent's release understands them, with the default log driver and stopping writers."""
+        tasks = with_stopping_writers(self._source.state, self._node_id, tasks)
         cluster = self._source.state.cluster() if tasks else None
         if cluster is not None and (driver := cluster.spec.task_defaults.log_driver) is not None:
             tasks = [with_default_log_driver(task, driver) for task in tasks]

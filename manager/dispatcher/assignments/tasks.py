@@ -226,5 +226,5 @@ def _parts(tasks: Sequence[Task]) -> Iterator[tuple[Task, ...]]:
 
 def _bytes_of(task: Task) -> int:
     """An upper estimate of the packed size of a task. Its spec is packed once for all its tasks."""
-    texts = len(task.status.err) + len(task.status.message)
+    texts = len(task.status.err) + len(task.status.message) + sum(map(len, task.stopping_writers))
     return task_weight(task) + TEXT_BYTES_PER_CHARACTER * texts + TASK_BYTES

@@ -110,6 +110,7 @@ def without_kept_back(value: Any) -> Any:
                 status=status,
                 spec=spec,
                 waits_for_writers=False,
+                stopping_writers=(),
             )
         case Service():
             spec, previous = without_kept_back(value.spec), without_kept_back(value.previous_spec)

@@ -8,6 +8,7 @@ import pytest
 
 from common.errors import ConflictError, InvalidInputError, StaleVersionError
 from common.ids import id_source
+from common.model.container_spec import ContainerSpec, Mount, MountType
 from common.model.policies import FailureAction, RestartCondition, RestartPolicy, UpdateConfig
 from common.model.service import Global, Outcome, Replicated, ReplicatedJob, ServiceSpec
 from common.model.stack import STACK_LABEL, Release
@@ -568,3 +569,36 @@ async def test_nothing_of_a_release_runs_before_its_migration_whichever_client_d
             started.clear()
             await shop.advance(25)
             assert started == {serving}, "the schedule has not run the serving release"
+
+
+def database(name, image, replicas=1):
+    found = spec(name, image, replicas)
+    data = Mount(type=MountType.VOLUME, source="data", target="/data")
+    container = ContainerSpec(image=image, mounts=(data,))
+    return replace(found, task_template=replace(found.task_template, container_spec=container))
+
+
+@pytest.mark.parametrize("how", ["pruned", "scaled to 0", "atomic"])
+async def test_the_rollback_of_a_rename_removes_the_new_writer_first(how):
+    async with new_shop() as shop:
+        await shop.deploy(database("postgres", "v1"))
+        if how == "scaled to 0":
+            await shop.deploy(database("postgres", "v1", 0), database("db", "v2"))
+        elif how == "pruned":
+            await shop.deploy(database("db", "v2"), prunes=["postgres"])
+        else:
+            await shop.deploy(database("db", "hang"), prunes=["postgres"], atomic=True, seconds=1)
+        new_id, seen = shop.world.state.service_named("db").id, []
+        propose = shop.world.store.propose
+
+        async def checked(*arguments, **options):
+            result = await propose(*arguments, **options)
+            services = shop.world.state.services.values()
+            seen.append([one.id for one in services if one.spec.mode.replicas])
+            return result
+
+        shop.world.store.propose = checked
+        await (shop.advance(200) if how == "atomic" else shop.roll_back())
+        assert [] in seen
+        assert all(ids == [new_id] for ids in seen if new_id in ids)
+        assert (shop.running(), shop.outcomes()[-1]) == ({"postgres": ["v1"]}, OK)

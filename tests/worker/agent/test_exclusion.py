@@ -1,4 +1,4 @@
-"""Two tasks of one slot on one node: the second starts when the first has ended, in whatever order they are told."""
+"""Two writers on one node: the second starts when the first has ended, in whatever order they are told."""
 
 from collections.abc import Sequence
 from dataclasses import replace
@@ -12,7 +12,7 @@ from common.model.policies import UpdateOrder
 from common.model.task import NetworkAttachment, Task, TaskSpec, TaskState
 from manager.store.changes import AllocateTask, AssignTask, Create, Delete
 from tests.support.agent_world import NODE, World
-from tests.support.builders import network
+from tests.support.builders import network, service
 from tests.support.fake_clock import settle
 from worker.agent.exclusion import ExclusiveResource, exclusive_resources
 from worker.containers.record import ContainerConfig, ContainerState, HostOptions, PortBinding
@@ -39,9 +39,14 @@ async def assign(
     order: UpdateOrder | None = STOP_FIRST,
     ports: Sequence[PortConfig] = (),
     address: str = "",
+    of: str = "db",
+    desired: TaskState = TaskState.RUNNING,
 ) -> None:
     spec = TaskSpec(container_spec=ContainerSpec(image="hello:1", mounts=mounts))
-    task = Task(id=task_id, service_name="db", slot=slot, spec=spec, update_order=order)
+    if of not in world.store.state.services:
+        await world.store.propose([Create(object=service(name=of))])
+    task = Task(id=task_id, service_id=of, service_name=of, slot=slot, spec=spec)
+    task = replace(task, update_order=order, desired_state=desired)
     await world.store.propose([Create(object=task)])
     places = (NetworkAttachment(network_id="net", addresses=(address,)),) if address else ()
     basis = world.store.state.tasks[task_id].version
@@ -199,3 +204,71 @@ def test_what_a_container_uses() -> None:
         ExclusiveResource(what="address 10.0.1.5 of network back"),
         ExclusiveResource(what="address fd00::5 of network back"),
     }
+
+
+WAITS = "waiting for task old to stop and release volume data (in use by postgres.1)"
+NEW_WRITERS = {
+    "volume": (DATA, {}),
+    "bind": (SRV, {}),
+    "template": (replace(DATA, source="data-{{.Task.Slot}}"), {}),
+    "start-first": (DATA, {"order": START_FIRST}),
+    "job": (DATA, {"desired": TaskState.COMPLETE}),
+}
+
+
+@pytest.mark.parametrize(("mount", "options"), NEW_WRITERS.values(), ids=NEW_WRITERS)
+async def test_a_task_waits_for_a_removed_service_before_and_after_the_stop_request(
+    world: World, mount: Mount, options: dict
+) -> None:
+    async with world.running(), world.agent():
+        await assign(world, "old", mount, of="postgres")
+        await world.store.propose([Delete(table="service", id="postgres")])
+        await assign(world, "new", mount, **options)
+        await world.clock.advance(5)
+        await world.want("old", TaskState.REMOVE)
+        await world.clock.advance(5)
+        assert running(world) == ["old"]
+        await let_stop(world)
+        assert running(world) == ["new"]
+
+
+@pytest.mark.parametrize("gone", [("service", "postgres"), ("task", "old")])
+async def test_the_wait_for_another_service_survives_a_restart(
+    world: World, gone: tuple[str, str]
+) -> None:
+    async with world.running(), world.agent():
+        await assign(world, "old", DATA, of="postgres")
+        await world.store.propose([Delete(table=gone[0], id=gone[1])])
+        await assign(world, "new", DATA)
+        assert world.err("new") == WAITS
+    world.reachable = False
+    async with world.agent():
+        await world.clock.advance(5)
+        assert running(world) == ["old"]
+
+
+async def test_a_task_is_rejected_if_the_other_service_never_stops(world: World) -> None:
+    async with world.running(), world.agent():
+        await assign(world, "old", DATA, of="postgres")
+        await world.want("old", TaskState.SHUTDOWN)
+        await assign(world, "new", DATA)
+        await world.clock.advance(79)
+        assert (world.state("new"), world.err("new")) == (TaskState.READY, WAITS)
+        await world.clock.advance(2)
+        assert (world.state("new"), running(world)) == (TaskState.REJECTED, ["old"])
+        assert world.err("new") == f"timed out after 80 seconds {WAITS}"
+
+
+async def test_services_that_share_a_volume_do_not_wait_for_each_other(world: World) -> None:
+    async with world.running():
+        async with world.agent():
+            await assign(world, "worker", DATA, of="worker")
+            await assign(world, "web1", DATA, of="web")
+            await world.want("worker", TaskState.SHUTDOWN)
+            await assign(world, "web2", DATA, of="web", slot=2)
+            assert running(world) == ["worker", "web1", "web2"]
+        async with world.agent():
+            await assign(world, "web3", DATA, of="web", slot=3)
+            await assign(world, "reader", replace(DATA, read_only=True), of="reader")
+            await world.clock.advance(5)
+            assert running(world) == ["worker", "web1", "web2", "web3", "reader"]

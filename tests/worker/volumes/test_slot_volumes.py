@@ -113,7 +113,10 @@ def test_a_task_waits_for_its_predecessor_on_the_same_anonymous_volume():
     exclusion = Exclusion(lambda task_id: ResourceUser(task_id=task_id, is_wanted=False))
     for task in (OLD, TASK):
         exclusion.add(container(task, "v1"))
-    assert exclusion.conflict(TASK, "new") == "waiting for task old to stop and release volume v1"
+    assert (
+        exclusion.conflict(TASK, "new").reason
+        == "waiting for task old to stop and release volume v1"
+    )
 
 
 async def test_a_guarded_task_does_not_inherit_the_driver_options_of_a_kept_volume(tmp_path):

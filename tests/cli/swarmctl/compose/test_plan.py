@@ -153,3 +153,18 @@ def test_a_volume_plugin_gets_a_warning(folder: Folder) -> None:
     text = "services: {db: {image: a, volumes: ['data:/d']}}\nvolumes: {data: {driver: rexray}}"
     (warning,) = plan(stack(folder, text), Present(), same_data).warnings
     assert "_db: no node can run a task with volume driver 'rexray'" in str(warning)
+
+
+def test_a_rename_without_prune_warns_of_two_writers(folder: Folder) -> None:
+    text = "services: {postgres: {image: pg, volumes: ['data:/data']}}\nvolumes: {data: {}}\n"
+    old, new = stack(folder, text), stack(folder, text.replace("postgres", "db"))
+    present = deployed(plan(old, Present(), same_data), old)
+    [warning] = plan(new, present, same_data).warnings
+    assert warning.message == (
+        "service shop_postgres is no longer in the files, but keeps running: it and shop_db both "
+        "write to volume shop_data"
+    )
+    assert not plan(new, present, same_data, prunes=True).warnings
+    assert not plan(new, present, same_data, in_files=["shop_postgres"]).warnings
+    reader = stack(folder, text.replace("postgres", "db").replace("/data", "/data:ro"))
+    assert not plan(reader, present, same_data).warnings

@@ -6,15 +6,16 @@ from dataclasses import replace
 import pytest
 
 from common.model.cluster import Cluster, ClusterSpec, TaskDefaults
-from common.model.container_spec import ContainerSpec, Driver
+from common.model.container_spec import ContainerSpec, Driver, Mount, MountType
 from common.model.node import Node, NodeDescription, NodeStatus, Role
 from common.model.task import NetworkAttachment, Task, TaskSpec, TaskState, TaskStatus
 from common.protocol.messages import Assignments, NodeTold, Register
 from common.protocol.network_records import EndpointRecord, record_key
 from manager.dispatcher.assignments.assignment_set import AssignmentSet
 from manager.dispatcher.assignments.network_records import RecordTable
+from manager.dispatcher.assignments.stopping_writers import STOPPING_WRITERS_MAX
 from manager.store.watch import Changed
-from tests.support.builders import network, secret, state_of, template_with
+from tests.support.builders import network, secret, service, state_of, template_with
 
 SECRET = secret("key")
 SHUTDOWN = TaskState.SHUTDOWN
@@ -216,3 +217,36 @@ def test_a_default_log_driver_that_nodes_would_reject_is_not_applied() -> None:
     sent = [task for message in world.assignments.complete() for task in message.tasks]
 
     assert {task.id: task.spec.log_driver for task in sent} == {"t1": None}
+
+
+@pytest.mark.parametrize(
+    ("replicas", "desired", "volume", "count"),
+    [
+        (40, SHUTDOWN, "data-1", STOPPING_WRITERS_MAX),
+        (40, SHUTDOWN, "data-{{.Task.Slot}}", STOPPING_WRITERS_MAX),
+        (0, TaskState.RUNNING, "data-1", STOPPING_WRITERS_MAX),
+        (40, TaskState.RUNNING, "data-1", 0),
+        (40, SHUTDOWN, "logs-{{.Task.Slot}}", 0),
+    ],
+)
+def test_a_new_task_names_the_writers_whose_stop_request_is_not_sent_yet(
+    replicas: int, desired: TaskState, volume: str, count: int
+) -> None:
+    def writer(task: Task, service_id: str, source: str) -> Task:
+        mount = Mount(type=MountType.VOLUME, source=source, target="/data")
+        spec = TaskSpec(container_spec=ContainerSpec(image="db", mounts=(mount,)))
+        return replace(task, service_id=service_id, spec=spec)
+
+    world = World()
+    world.held = {f"t{number}" for number in range(10, 50)}
+    old = [
+        writer(replace(placed(one, "n1"), desired_state=desired), "old", volume)
+        for one in world.held
+    ]
+    new = writer(placed("t3", "n1", TaskState.ASSIGNED), "new", "data-1")
+    added = [Changed(None, one) for one in (service(replicas, name="old"), *old, new)]
+    world.state.put(world.state.index + 1, added)
+    sent = {task.id: task for message in world.assignments.complete() for task in message.tasks}
+    assert sent["t10"].desired_state is TaskState.RUNNING
+    assert len(sent["t3"].stopping_writers) == count
+    assert world.held.issuperset(sent["t3"].stopping_writers)
