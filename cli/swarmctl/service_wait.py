@@ -12,6 +12,7 @@ from cli.swarmctl.output.display import echo
 from cli.swarmctl.output.failure_report import why_waiting, with_log
 from cli.swarmctl.output.job_text import job_kind, last_run, next_run, run_failure
 from cli.swarmctl.output.status_screen import StatusScreen
+from cli.swarmctl.service_writes import shown_warnings
 from cli.swarmctl.volume_copies import NOT_FOUND
 from common.operation import OperationState, Status
 from common.system.stopwatch import Stopwatch, now
@@ -100,7 +101,7 @@ def _follow(
     """A timeout replaces the progress deadline, and does not cut short the verification of tasks that all run."""
     parameters = {**operation.parameters, "deadline": "0" if seconds else "1"}
     operation = operation._replace(parameters=parameters, background=_BACKGROUND.format(name))
-    screen = StatusScreen(is_quiet=quiet)
+    screen = StatusScreen(is_quiet=quiet, printed=shown_warnings())
     try:
         status = follow(client, operation, screen, timeout_seconds=seconds)
         if _is_verifying(status):

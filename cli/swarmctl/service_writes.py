@@ -217,9 +217,14 @@ def require_route(error: ApiError, command: str) -> None:
         ) from None
 
 
+def shown_warnings() -> set[str]:
+    """The warnings that this command has printed for its writes."""
+    return _SHOWN_WARNINGS.get(set())
+
+
 def show_warnings_once(answer: Json) -> None:
     """Prints each warning once per command: services that share a volume get the same one."""
-    shown = _SHOWN_WARNINGS.get(set())
+    shown = shown_warnings()
     _SHOWN_WARNINGS.set(shown)
     for warning in answer.get("Warnings") or []:
         if warning not in shown:

@@ -244,6 +244,16 @@ class ImageBackup:
         return self.id or next(iter(self.tags), f"{self.name}@{self.digest}")
 
 
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Excluded:
+    """Data that a backup leaves out by design, such as a bind mount. It does not make the backup partial."""
+
+    service: str
+    source: str
+    target: str
+    reason: str
+
+
 class BackupPhase(StrEnum):
     """The state of a backup; written by the leader."""
 
@@ -297,6 +307,7 @@ class Backup(Stored):
     """Its snapshots are being removed; then the record is deleted."""
     removed: tuple[str, ...] = ()
     """The ids of the restorable backups that expired after this one."""
+    excluded: tuple[Excluded, ...] = ()
 
     @property
     def is_active(self) -> bool:

@@ -95,6 +95,9 @@ def with_registry_auth(spec: TaskSpec, auth: str) -> TaskSpec:
 
 SHORT_ID_LENGTH: Final = 12
 """Of a container's id: its hostname, unless it is given one, and a name of it on its networks."""
+IMAGE_VOLUMES_MAX: Final = 16
+IMAGE_VOLUME_CHARS_MAX: Final = 256
+"""These two bound ``ContainerStatus.image_volumes``."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -104,6 +107,8 @@ class ContainerStatus:
     container_id: str = ""
     pid: int = called("PID", default=0)
     exit_code: int = 0
+    image_volumes: tuple[str, ...] = field(default=(), metadata=NOT_IN_JSON)
+    """The paths at which it has an anonymous volume because its image declares a ``VOLUME``."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -11,7 +11,7 @@ from typing import Final
 
 from common.errors import InvalidInputError
 from common.model import engine_json
-from common.model.backup import BackupOutcome, ImageBackup, VolumeBackup
+from common.model.backup import BackupOutcome, Excluded, ImageBackup, VolumeBackup
 from common.model.fields import Timestamp
 from common.version import VERSION
 
@@ -44,6 +44,7 @@ class Manifest:
     images: tuple[ImageBackup, ...] = ()
     keys: Mapping[str, str] = field(default_factory=dict, repr=False)
     """The password of each volume's repository, by series."""
+    excluded: tuple[Excluded, ...] = ()
 
     @property
     def outcome(self) -> BackupOutcome:

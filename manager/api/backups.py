@@ -35,6 +35,7 @@ from manager.data.backups.check import Checked, check_storage
 from manager.data.backups.interfaces import Storage
 from manager.data.backups.records import find_backup, newest_first
 from manager.data.restores.queries import is_restoring
+from manager.data.volumes.anonymous import backup_warnings
 from manager.store.changes import Change, Create, Delete, Update
 from manager.store.state import State
 
@@ -261,4 +262,5 @@ def _require_idle(state: State, spec: BackupSpec | None) -> None:
 
 
 def _config(state: State, config: BackupConfig) -> render.Json:
-    return render.config(state, config) | {"Warnings": [*settings.warnings(state, config.spec)]}
+    warnings = [*settings.warnings(state, config.spec), *backup_warnings(state)]
+    return render.config(state, config) | {"Warnings": warnings}

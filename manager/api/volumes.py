@@ -22,11 +22,13 @@ from manager.api.interfaces import SwarmNode
 from manager.api.parse.raw import body_object
 from manager.api.version_check import update_in_sequence
 from manager.data.moves import requests, transitions
+from manager.data.volumes.anonymous import departure_warnings
 from manager.data.volumes.claims import (
     active_move,
     host_of,
     live_users,
     name_of_node,
+    tasks_mounting,
     tracks_volumes,
 )
 from manager.data.volumes.problems import copy_state, services_of
@@ -92,7 +94,11 @@ class Volumes:
 
         await update_in_sequence(store, decide)
         move = existing or _find_move(store.state, move_id)
-        return json_response(_render_move(store.state, move), status=200 if existing else 201)
+        tasks = tasks_mounting(store.state, move.source_id, move.volumes) if move.id else ()
+        shown = _render_move(store.state, move)
+        if warnings := departure_warnings(store.state, tasks):
+            shown["Warnings"] = warnings
+        return json_response(shown, status=200 if existing else 201)
 
     async def use(self, request: web.Request) -> web.Response:
         """``POST /swarmd/volumes/{name}/use``."""

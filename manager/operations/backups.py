@@ -10,6 +10,7 @@ from common.model.backup import (
     BackupPart,
     BackupPhase,
     Consistency,
+    Excluded,
     PartPhase,
     VolumeBackup,
 )
@@ -17,6 +18,7 @@ from common.operation import OperationState, Row, Status
 from common.text.sizes import size
 from manager.data.backups.records import failures_of, find_backup, size_of
 from manager.data.backups.transitions import volume_results
+from manager.data.volumes.anonymous import backup_warnings
 from manager.data.volumes.claims import name_of_node
 from manager.operations.kind import OperationKind, Query
 from manager.operations.volume_moves import with_bytes
@@ -49,14 +51,23 @@ def backup_status(state: State, query: Query, _now: float) -> Status:
     status = Status("backup", backup.id, OperationState.RUNNING, rows=rows)
     if backup.is_active:
         return status
+    if backup.is_restorable:
+        notes = tuple(map(_not_included, backup.excluded))
+        status = status._replace(notes=notes, warnings=tuple(backup_warnings(state)))
     if backup.retention_error:
         warning = f"old backups were not removed: {backup.retention_error}"
-        status = status._replace(warnings=(warning,))
+        status = status._replace(warnings=(*status.warnings, warning))
     if backup.outcome is BackupOutcome.COMPLETE:
         return status._replace(state=OperationState.SUCCEEDED, reason=_summary(backup))
     verdict = "is partial" if backup.outcome is BackupOutcome.PARTIAL else "failed"
     reason = "\n  ".join((f"backup {backup.id[:12]} {verdict}:", *failures_of(backup)))
     return status._replace(state=OperationState.FAILED, reason=reason)
+
+
+def _not_included(one: Excluded) -> str:
+    what = " at ".join(filter(None, (one.source, one.target)))
+    what = " of ".join(filter(None, (what, one.service and f"service {one.service}")))
+    return f"Not included: {what} ({one.reason})" if what else f"Not included: {one.reason}"
 
 
 def _rows(state: State, backup: Backup) -> Iterator[Row]:

@@ -18,6 +18,7 @@ from common.operation import OperationState, Row, Status
 from common.services.depends_on import known_dependencies
 from common.services.jobs import Kind, is_per_node, kind_of, last_run
 from common.services.revisions import is_rollback
+from manager.data.volumes.anonymous import deploy_warnings
 from manager.operations import runs, services
 from manager.operations.kind import Deployed, OperationKind, Query
 from manager.orchestrator.convergence import Goal, is_down, moved_at, tasks_of_last_run
@@ -60,13 +61,17 @@ def status(state: State, query: Query, now: float) -> Status:
         verdict = _open_state(state, release, rows)
         failures = (f"service {row.name}: {row.error}" for row in rows.values() if row.error)
         reason = "" if verdict is OperationState.RUNNING else reason or next(failures, "")
+    warnings = release.warnings
+    if verdict is not OperationState.RUNNING:  # only now are the images known
+        members = filter(None, (state.services.get(one.service_id) for one in release.members))
+        warnings += tuple(text for one in members for text in deploy_warnings(state, one))
     return Status(
         "release",
         release.id,
         verdict,
         reason,
         rows=tuple(row for part in parts for row in (part.row, *part.details)),
-        warnings=release.warnings,
+        warnings=warnings,
         look_again_at=soonest(*(part.look_again_at for part in parts)),
     )
 

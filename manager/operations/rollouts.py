@@ -15,6 +15,7 @@ from common.services.revisions import (
     is_rollback,
     is_under_way,
 )
+from manager.data.volumes.anonymous import deploy_warnings
 from manager.operations import services
 from manager.operations.kind import Deployed, OperationKind, Query
 from manager.orchestrator.convergence import Goal, judge
@@ -60,6 +61,8 @@ def status(state: State, query: Query, now: float) -> Status:
             warnings = (f"service {name}: {rollout}; replicas may run an earlier revision",)
         elif reason:
             reason += f"; {rollout}"
+    if goal.revision is not None and verdict is OperationState.SUCCEEDED:
+        warnings += tuple(deploy_warnings(state, service))  # only now is the image known
     text = f"{'rolling back update: ' * is_back}{progress.done} out of {progress.total} tasks"
     logs = services.log_tasks(services.troubled_tasks(state, service, goal))
     overall = Row(OVERALL, text, verdict, progress.done, progress.total, log_tasks=logs)

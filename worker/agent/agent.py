@@ -5,6 +5,7 @@ import logging
 import random  # noqa: TID251 - only named as a type
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
+from functools import partial
 from itertools import chain
 from pathlib import Path
 from typing import Final, Never
@@ -22,6 +23,7 @@ from worker.agent.assignments import AssignmentSet, reconcile
 from worker.agent.dataplane_sync import DataplaneSync, NoDataplane
 from worker.agent.exclusion import Exclusion, ResourceUser
 from worker.agent.image_requests import ImageRequests, NoImages
+from worker.agent.image_volumes import with_image_volumes
 from worker.agent.interfaces import (
     AssignmentHandler,
     Connections,
@@ -93,7 +95,7 @@ class Agent:
         self._limits: Mapping[str, tuple[float, float]] = {}
         self._leased = asyncio.Event()  # some task must stop when no manager answers for some time
         self._table = PortTable(deps.ports, deps.clock)
-        self._reporter = Reporter()
+        self._reporter = Reporter(partial(with_image_volumes, deps.containers.get))
         self._dataplane_sync = DataplaneSync(deps.dataplane, deps.clock)
         self._attachments = deps.attachments or NetworkAttachments(deps.clock, id_source(deps.rng))
         self._attachment_reports = AttachmentReports(self._reporter, deps.clock)

@@ -1,7 +1,7 @@
 """Sends the latest status of each task to the manager until it is acknowledged."""
 
 import asyncio
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 
 from common.model.task import TaskStatus
 from common.protocol.channel import Channel
@@ -11,7 +11,11 @@ from common.protocol.messages import REPORTS_PER_MESSAGE_MAX, Report, TaskReport
 class Reporter:
     """Holds the statuses to report: at most one for each task, whatever happens to the connection."""
 
-    def __init__(self) -> None:
+    def __init__(
+        self, complete: Callable[[TaskStatus], TaskStatus] = lambda status: status
+    ) -> None:
+        """``complete`` adds to each status as it is sent."""
+        self._complete = complete
         self._waiting: dict[str, TaskStatus] = {}
         self._in_flight: dict[str, TaskStatus] = {}
         self._number = 0
@@ -60,7 +64,7 @@ class Reporter:
         return Report(
             number=self._number,
             reports=tuple(
-                TaskReport(task_id=task_id, status=status)
+                TaskReport(task_id=task_id, status=self._complete(status))
                 for task_id, status in self._in_flight.items()
             ),
         )

@@ -107,6 +107,7 @@ class _MoveCommand:
         self._screen.say(f"Moving volume {self._volume} from node {found['From']} to {found['To']}")
         if others := [name for name in found["Volumes"] if name != self._volume]:
             self._screen.say(f"Also moving {', '.join(others)}: used together with {self._volume}")
+        show_warnings(found)
         return found
 
     def _follow(self, move_id: str) -> Move:

@@ -16,11 +16,16 @@ SAID_MAX: Final = 1000
 class StatusScreen:
     """The output of one waiting command."""
 
-    def __init__(self, *, is_quiet: bool = False, err: bool = False) -> None:
-        """``is_quiet`` leaves only notes and warnings, on stderr; with ``err`` everything goes there."""
+    def __init__(
+        self, *, is_quiet: bool = False, err: bool = False, printed: Iterable[str] = ()
+    ) -> None:
+        """``is_quiet`` leaves only notes and warnings, on stderr; with ``err`` everything goes there.
+
+        The warnings in ``printed`` are not repeated.
+        """
         self._is_quiet = is_quiet
         self._live = LiveLines(sys.stderr if err else None)
-        self._said: set[str] = set()
+        self._said = set(printed)
 
     def say(self, text: str) -> None:
         """Prints a permanent line."""

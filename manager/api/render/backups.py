@@ -5,7 +5,7 @@ from typing import Any
 from common.model.backup import Backup, BackupConfig, BackupOutcome, BackupPart, BackupPhase
 from common.model.engine_json import render, rfc3339
 from common.restic.storage import public_location
-from manager.data.backups.coverage import excluded_mounts
+from manager.data.backups.exclusions import exclusions
 from manager.data.backups.last_good import last_good
 from manager.data.backups.records import failures_of, newest_first, size_of
 from manager.data.backups.transitions import volume_results
@@ -30,7 +30,7 @@ def config(state: State, found: BackupConfig) -> Json:
         "Paused": found.is_paused,
         "CheckedAt": rfc3339(found.checked_at),
         "CheckError": found.check_error,
-        "Excluded": render(excluded_mounts(state)),
+        "Excluded": render(exclusions(state)),
     }
 
 
@@ -65,6 +65,7 @@ def details(state: State, backup: Backup) -> Json:
         "RetentionError": backup.retention_error,
         "Volumes": render(volume_results(state, backup) if has_parts else backup.volumes),
         "Images": render(backup.images),
+        "Excluded": render(backup.excluded),
         "Parts": [_part(state, part) for part in parts],
     }
 

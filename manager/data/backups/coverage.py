@@ -1,11 +1,9 @@
-"""Which volumes a backup includes, and which mounts it leaves out. Pure."""
+"""Which volumes a backup includes. Pure."""
 
 from collections.abc import Iterator
-from dataclasses import dataclass
 from typing import Final
 
 from common.model.backup import VolumeBackup
-from common.model.container_spec import Mount, MountType
 from common.model.node import NodeState
 from common.model.service import Service
 from common.model.task import may_run
@@ -14,7 +12,6 @@ from common.restic.layout import series_name
 from common.services.backup_labels import is_backed_up
 from common.services.service_volumes import (
     NamedVolume,
-    depends_on_task,
     mounts_volumes,
     slot_of_volume,
     volumes_of_service,
@@ -38,16 +35,6 @@ _Place = tuple[str, str]
 """The name of a volume, and the id of its node."""
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Excluded:
-    """A mount whose data no backup has."""
-
-    service: str
-    source: str
-    target: str
-    reason: str
-
-
 def covered_volumes(state: State) -> list[VolumeBackup]:
     """The volumes that a backup started now has to save, without results."""
     services: dict[_Place, set[str]] = {}
@@ -55,17 +42,6 @@ def covered_volumes(state: State) -> list[VolumeBackup]:
         services.setdefault(place, set()).add(service.spec.name)
     found = (_volume(state, *place, names) for place, names in sorted(services.items()))
     return [volume for volume in found if volume is not None]
-
-
-def excluded_mounts(state: State) -> list[Excluded]:
-    """The mounts of services with data that backups leave out."""
-    return [
-        Excluded(service=service.spec.name, source=mount.source, target=mount.target, reason=reason)
-        for service in sorted(state.services.values(), key=lambda one: one.spec.name)
-        if (container := service.spec.task_template.container_spec) is not None
-        for mount in container.mounts
-        if (reason := _why_excluded(state, service, mount))
-    ]
 
 
 def _is_included(service: Service, volume: NamedVolume) -> bool:
@@ -136,22 +112,3 @@ def _volume(state: State, name: str, node_id: str, services: set[str]) -> Volume
         users=users,
         services=tuple(sorted(services)),
     )
-
-
-def _why_excluded(state: State, service: Service, mount: Mount) -> str:
-    if mount.type is MountType.BIND:
-        return "bind mount"
-    if mount.type is not MountType.VOLUME:
-        return ""
-    options = mount.volume_options
-    driver = options.driver_config if options else None
-    reasons = {
-        "anonymous volume": not mount.source,
-        "excluded by label": not is_backed_up(
-            service.spec.labels, options.labels if options else {}
-        ),
-        "its name depends on the task": depends_on_task(mount.source),
-        "volume with driver options": bool(driver and driver.options)
-        or any(map(has_options, state.volumes.named(mount.source))),
-    }
-    return next((reason for reason, applies in reasons.items() if applies), "")

@@ -53,6 +53,7 @@ def record_of(manifest: Manifest, snapshot_id: str, repository: str) -> Backup:
         state_bytes=manifest.state_bytes,
         volumes=manifest.volumes,
         images=manifest.images,
+        excluded=manifest.excluded,
     )
 
 

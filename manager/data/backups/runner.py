@@ -40,6 +40,7 @@ from manager.data.backups import transitions
 from manager.data.backups.catalog import for_each, loss_noted, reconciled, unknown_backups
 from manager.data.backups.cleanup import Cleanup
 from manager.data.backups.coverage import VOLUMES_MAX, covered_volumes
+from manager.data.backups.exclusions import recorded_exclusions
 from manager.data.backups.interfaces import ImageUnavailableError, OpenStorage, Sources, Storage
 from manager.data.backups.parts import plan_parts
 from manager.data.backups.records import failures_of, record_of, snapshots_of
@@ -149,6 +150,7 @@ class Runner:
         await self._sources.settled()
         state_file, volumes = self._sources.state_file(), covered_volumes(self._state)
         self._check_size(volumes)
+        excluded = recorded_exclusions(self._state)
         earlier = {
             (image.name, image.digest, image.tags, image.id): image
             for one in self._state.backups.values()
@@ -182,6 +184,7 @@ class Runner:
                 state_bytes=size,
                 volumes=tuple(volumes),
                 images=tuple(images),
+                excluded=excluded,
             ),
         )
 
@@ -270,6 +273,7 @@ class Runner:
             state_bytes=backup.state_bytes,
             volumes=tuple(volumes),
             images=backup.images,
+            excluded=backup.excluded,
             keys={one.series: storage.key(one.series) for one in volumes if not one.error},
         )
 

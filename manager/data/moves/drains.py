@@ -9,6 +9,7 @@ from common.model.volume import MoveCause
 from common.services.volume_labels import DRAIN_VOLUMES, leaves_volumes
 from common.text.wording import and_more
 from manager.data.moves.planner import can_use_other_copies, plan
+from manager.data.volumes.anonymous import departure_warnings
 from manager.data.volumes.claims import is_evacuated
 from manager.data.volumes.groups import groups_on
 from manager.data.volumes.warnings import WARNINGS_MAX, abandonment_warnings
@@ -37,6 +38,13 @@ def with_spec(node: Node, spec: NodeSpec, now: float, *, abandons: bool = False)
 
 def drain_warnings(state: State, old: Node, new: Node, now: float) -> list[str]:
     """The data that tasks will not take with them."""
+    was_drained = old.spec.availability is Availability.DRAIN
+    begins = new.spec.availability is Availability.DRAIN and not was_drained
+    anonymous = departure_warnings(state, state.tasks_of_node(new.id)) if begins else []
+    return [*_about_named_volumes(state, old, new, now), *anonymous]
+
+
+def _about_named_volumes(state: State, old: Node, new: Node, now: float) -> list[str]:
     if new.has_abandoned_volumes:
         return [] if old.has_abandoned_volumes else abandonment_warnings(state, new)
     if not is_evacuated(new) or is_evacuated(old):

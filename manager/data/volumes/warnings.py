@@ -11,6 +11,7 @@ from common.services.jobs import Kind, kind_of
 from common.services.service_volumes import NamedVolume, volumes_of_service
 from common.services.volume_labels import PIN, keeps_anonymous_volumes
 from common.text.wording import and_more
+from manager.data.volumes.anonymous import deploy_warnings
 from manager.data.volumes.claims import (
     follows_volumes,
     has_data,
@@ -38,7 +39,8 @@ def service_warnings(state: State, service: Service) -> list[str]:
     if volumes and not tracks_volumes(state):
         volumes = []
     found = [text for volume in volumes for text in _about_volume(state, service, volume)]
-    return [*_about_anonymous(state, service), *found][:WARNINGS_MAX]
+    anonymous = [*deploy_warnings(state, service), *_about_anonymous(state, service)]
+    return [*anonymous, *found][:WARNINGS_MAX]
 
 
 def _about_anonymous(state: State, service: Service) -> list[str]:

@@ -1,0 +1,69 @@
+"""Names the data of services that backups leave out. Pure."""
+
+from collections.abc import Iterator
+from dataclasses import replace
+from typing import Final
+
+from common.model.backup import Excluded
+from common.model.container_spec import Mount, MountType
+from common.model.service import Service
+from common.services.backup_labels import is_backed_up
+from common.services.service_volumes import depends_on_task
+from common.text.plain_text import one_line
+from manager.data.volumes.anonymous import current_anonymous_volumes
+from manager.data.volumes.claims import has_options
+from manager.store.state import State
+
+RECORDED_MAX: Final = 500
+PATH_CHARS_MAX: Final = 256
+"""These two bound the list in the record of a backup."""
+
+
+def exclusions(state: State) -> list[Excluded]:
+    """What a backup started now would leave out."""
+    services = sorted(state.services.values(), key=lambda one: one.spec.name)
+    return [one for service in services for one in _of_service(state, service)]
+
+
+def recorded_exclusions(state: State) -> tuple[Excluded, ...]:
+    """The same for the record and the manifest. If there are too many, the last entry counts the rest."""
+    found = exclusions(state)
+    if (more := len(found) - RECORDED_MAX) > 0:
+        reason = f"{more} more, which `swarmctl backup status` lists"
+        found[RECORDED_MAX:] = [Excluded(service="", source="", target="", reason=reason)]
+    return tuple(replace(one, source=_cut(one.source), target=_cut(one.target)) for one in found)
+
+
+def _cut(path: str) -> str:
+    return one_line(path[:PATH_CHARS_MAX])
+
+
+def _of_service(state: State, service: Service) -> Iterator[Excluded]:
+    name, container = service.spec.name, service.spec.task_template.container_spec
+    if container is None or (service.job_status is not None and service.job_status.one_off):
+        return
+    for mount in container.mounts:
+        if reason := _why_excluded(state, service, mount):
+            yield Excluded(service=name, source=mount.source, target=mount.target, reason=reason)
+    for one in current_anonymous_volumes(state, service):
+        if one.is_from_image:
+            yield Excluded(service=name, source="", target=one.path, reason="VOLUME of the image")
+
+
+def _why_excluded(state: State, service: Service, mount: Mount) -> str:
+    if mount.type is MountType.BIND:
+        return "bind mount"
+    if mount.type is not MountType.VOLUME:
+        return ""
+    options = mount.volume_options
+    driver = options.driver_config if options else None
+    reasons = {
+        "anonymous volume": not mount.source,
+        "excluded by label": not is_backed_up(
+            service.spec.labels, options.labels if options else {}
+        ),
+        "its name depends on the task": depends_on_task(mount.source),
+        "volume with driver options": bool(driver and driver.options)
+        or any(map(has_options, state.volumes.named(mount.source))),
+    }
+    return next((reason for reason, applies in reasons.items() if applies), "")

@@ -1,0 +1,139 @@
+"""Finds data in anonymous volumes, which neither moves nor backups include, and warns of it. Pure.
+
+A task gets such a volume for a mount without a source, and for each ``VOLUME`` of its image without a mount at exactly
+that path: a mount of a parent directory does not cover it. Agents report these paths once the container exists.
+"""
+
+from collections.abc import Iterable, Sequence
+from posixpath import normpath
+from typing import Final, NamedTuple
+
+from common.labels.table import BACKUP
+from common.model.container_spec import Mount, MountType, VolumeOptions
+from common.model.service import Service
+from common.model.task import IMAGE_VOLUME_CHARS_MAX, IMAGE_VOLUMES_MAX, Task, TaskSpec, may_run
+from common.services.backup_labels import is_backed_up
+from common.services.revisions import current_revision
+from common.services.volume_labels import keeps_anonymous_volumes
+from common.text.plain_text import one_line
+from common.text.wording import and_more
+from manager.store.state import State
+
+SERVICES_MAX: Final = 20
+"""The most services that one request warns of."""
+
+
+class AnonymousVolume(NamedTuple):
+    """A path of a service whose data no named volume, bind mount or tmpfs holds."""
+
+    path: str
+    is_from_image: bool
+    is_scratch: bool
+    """The user does not expect its data to be kept."""
+
+
+def anonymous_volumes(service: Service, tasks: Iterable[Task]) -> list[AnonymousVolume]:
+    """Those of the service's spec, and those that the tasks have because of their images."""
+    labels, is_job = service.spec.labels, service.job_status is not None
+    of_images = sorted({path for task in tasks for path in _reported(task)})[:IMAGE_VOLUMES_MAX]
+    is_scratch = is_job or not is_backed_up(labels, {})
+    found = {
+        path: AnonymousVolume(path, is_from_image=True, is_scratch=is_scratch) for path in of_images
+    }
+    for mount in _mounts(service.spec.task_template):
+        if mount.type is MountType.VOLUME and not mount.source:
+            path, options = _shown(mount.target), mount.volume_options or VolumeOptions()
+            is_remote = bool(options.driver_config and options.driver_config.options)
+            is_wanted = is_backed_up(labels, options.labels)
+            is_scratch = is_job or mount.read_only or is_remote or not is_wanted
+            found[path] = AnonymousVolume(path, is_from_image=False, is_scratch=is_scratch)
+    return sorted(found.values())
+
+
+def current_anonymous_volumes(state: State, service: Service) -> list[AnonymousVolume]:
+    """Those of the service's present spec and image."""
+    template = service.spec.task_template
+    digests = "", current_revision(service).image.digest
+    tasks = (
+        task
+        for task in state.tasks_of_service(service.id)
+        if task.image_digest in digests and _image(task.spec) == _image(template)
+    )
+    covered = {_shown(mount.target) for mount in _mounts(template)}
+    found = anonymous_volumes(service, tasks)
+    return [one for one in found if not (one.is_from_image and one.path in covered)]
+
+
+def deploy_warnings(state: State, service: Service) -> list[str]:
+    """If the service keeps its anonymous volumes, as under ``compose up``, only of those that hide part of a mount."""
+    found = current_anonymous_volumes(state, service)
+    if not keeps_anonymous_volumes(service.spec.labels):
+        return _warning(service, found, "is lost whenever a task is replaced")
+    mounts = _mounts(service.spec.task_template)
+    parents = tuple(f"{_shown(mount.target)}/" for mount in mounts if mount.source)
+    hiding = [one for one in found if one.is_from_image and one.path.startswith(parents)]
+    return _warning(service, hiding, "is not in the mount of its parent directory")
+
+
+def departure_warnings(state: State, tasks: Iterable[Task]) -> list[str]:
+    """For the tasks that a drain or a move replaces."""
+    by_service: dict[str, list[Task]] = {}
+    for task in filter(may_run, tasks):
+        by_service.setdefault(task.service_id, []).append(task)
+    loss = "does not move, so the next task starts without it"
+    return _bounded(
+        text
+        for service in filter(None, map(state.services.get, by_service))
+        for text in _warning(service, anonymous_volumes(service, by_service[service.id]), loss)
+    )
+
+
+def backup_warnings(state: State) -> list[str]:
+    """For all services."""
+    return _bounded(
+        text
+        for service in state.services.values()
+        for text in _warning(service, current_anonymous_volumes(state, service), "is not backed up")
+    )
+
+
+def _warning(service: Service, volumes: Iterable[AnonymousVolume], loss: str) -> list[str]:
+    paths = [
+        one.path + " (a VOLUME of its image)" * one.is_from_image
+        for one in volumes
+        if not one.is_scratch
+    ]
+    if not paths:
+        return []
+    what, where = ("anonymous volumes", "each") if paths[1:] else ("an anonymous volume", "that")
+    text = (
+        f"service {service.spec.name} has {what} at {and_more(paths)}: the data {loss}. Mount a "
+        f"named volume at {where} path; for scratch data, a tmpfs or a volume with the label "
+        f"{BACKUP.name}=false"
+    )
+    return [text]
+
+
+def _bounded(warnings: Iterable[str]) -> list[str]:
+    found = sorted(warnings)
+    if len(found) > SERVICES_MAX:
+        found[SERVICES_MAX:] = [f"{len(found) - SERVICES_MAX} more services have anonymous volumes"]
+    return found
+
+
+def _reported(task: Task) -> Iterable[str]:
+    container = task.status.container_status
+    return map(_shown, container.image_volumes[:IMAGE_VOLUMES_MAX]) if container else ()
+
+
+def _shown(path: str) -> str:
+    """An image or a node can supply any text."""
+    return normpath(one_line(path[:IMAGE_VOLUME_CHARS_MAX]))
+
+
+def _mounts(spec: TaskSpec) -> Sequence[Mount]:
+    return spec.container_spec.mounts if spec.container_spec else ()
+
+
+def _image(spec: TaskSpec) -> str:
+    return spec.container_spec.image if spec.container_spec else ""
