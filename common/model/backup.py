@@ -73,7 +73,7 @@ class Consistency(StrEnum):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class PartVolume:
-    """A volume of a part."""
+    """A volume of a part, or a dump that is saved without one."""
 
     name: str
     series: str
@@ -85,12 +85,16 @@ class PartVolume:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class PartDump:
-    """A dump command of a part. It runs in the container of one task that mounts the volume."""
+    """A dump command of a part. It runs in the container of one task."""
 
     task_id: str
     volume: str
     """The name of the volume in whose repository the output is stored; at most one dump for each."""
     command: str
+    series: str = ""
+    """Identifies the planned ``DumpBackup``."""
+    is_alone: bool = False
+    """``volume`` names only a repository: the part saves no files, and reports the dump as its ``snapshot_id``."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -222,6 +226,30 @@ class VolumeBackup:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class DumpBackup:
+    """The output of one replica's dump command in a backup, or why it is missing."""
+
+    service: str
+    slot: str
+    """As in the name of a task: a number, or the id of a global service's node."""
+    series: str
+    """Names its restic repository: that of ``volume``, or its own."""
+    volume: str = ""
+    """The volume with which it was saved, if any. Its sizes are then 0."""
+    node_id: str = ""
+    node_name: str = ""
+    snapshot_id: str = ""
+    size_bytes: int = 0
+    added_bytes: int = 0
+    error: str = ""
+
+    @property
+    def shown_name(self) -> str:
+        """What messages call it. No volume can have this name."""
+        return f"dump of {self.service}.{self.slot}"
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class ImageBackup:
     """An image in a backup, or why it is missing."""
 
@@ -274,7 +302,7 @@ class BackupOutcome(StrEnum):
     RUNNING = "running"
     COMPLETE = "complete"
     PARTIAL = "partial"
-    """It can be restored, but it lacks volumes or images."""
+    """It can be restored, but it lacks volumes, dumps or images."""
     FAILED = "failed"
     """It has no manifest, and cannot be restored."""
 
@@ -308,6 +336,8 @@ class Backup(Stored):
     removed: tuple[str, ...] = ()
     """The ids of the restorable backups that expired after this one."""
     excluded: tuple[Excluded, ...] = ()
+    dumps: tuple[DumpBackup, ...] = ()
+    """The plan, and then the results, like ``volumes``."""
 
     @property
     def is_active(self) -> bool:

@@ -11,7 +11,7 @@ from typing import Final
 
 from common.errors import InvalidInputError
 from common.model import engine_json
-from common.model.backup import BackupOutcome, Excluded, ImageBackup, VolumeBackup
+from common.model.backup import BackupOutcome, DumpBackup, Excluded, ImageBackup, VolumeBackup
 from common.model.fields import Timestamp
 from common.version import VERSION
 
@@ -43,13 +43,16 @@ class Manifest:
     volumes: tuple[VolumeBackup, ...] = ()
     images: tuple[ImageBackup, ...] = ()
     keys: Mapping[str, str] = field(default_factory=dict, repr=False)
-    """The password of each volume's repository, by series."""
+    """The password of the repository of each volume and dump, by series."""
     excluded: tuple[Excluded, ...] = ()
+    dumps: tuple[DumpBackup, ...] = ()
 
     @property
     def outcome(self) -> BackupOutcome:
-        """Complete, or partial if a volume or an image is missing."""
-        is_partial = any(one.error for one in self.volumes) or any(one.error for one in self.images)
+        """Complete, or partial if a volume, a dump or an image is missing."""
+        is_partial = any(
+            one.error for kind in (self.volumes, self.dumps, self.images) for one in kind
+        )
         return BackupOutcome.PARTIAL if is_partial else BackupOutcome.COMPLETE
 
 

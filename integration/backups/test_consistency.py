@@ -13,6 +13,7 @@ import pytest
 from integration.support.cluster import lab
 from integration.support.host import Host, wait_for
 
+MANUAL = Path(__file__).parents[2] / "docs/backup.md"
 PASSWORD = "backup-password"
 COUNT = """
 trap "exit 7" TERM
@@ -122,15 +123,22 @@ def assert_unharmed(host: Host, pid: int) -> None:
     assert (state["Pid"], state["Health"]["Status"]) == (pid, "healthy")
 
 
-def test_each_mode_saves_what_it_promises(host: Host) -> None:
+def test_each_mode_saves_what_it_promises(host: Host, tmp_path: Path) -> None:
+    archive = str(host.directory / "hello.tar")
+    host.ctl("image", "import", "--change", "VOLUME /rows", archive, "db:1")
+    host.ctl(
+        "service", "create", "--detach", "--name", "shop_db", "--backup-dump", "echo no volume",
+        "--stop-signal", "KILL", "db:1", "sleep", "1000",
+    )  # fmt: skip
     host.ctl(
         "service", "create", "--name", "graceful", "--no-healthcheck", "--backup-mode", "stop",
         "--mount", "source=graceful,target=/a", "hello:1", "sh", "-c", GRACEFUL,
     )  # fmt: skip
     pid, before = container(host)["State"]["Pid"], (data(host, "pair-b") / "n").read_text()
-    host.ctl("backup", "now")
+    host.wait_running("shop_db")
+    printed = host.ctl("backup", "now")
     host.wait_running("graceful")
-    host.ctl("service", "rm", "graceful")
+    host.ctl("service", "rm", "graceful", "shop_db")
 
     repository = host.directory / "repository"
     manifest = json.loads(
@@ -150,6 +158,15 @@ def test_each_mode_saves_what_it_promises(host: Host) -> None:
     assert saved("pair-a", "dump", "/dump") == "rows of north\n"
     assert saved("graceful", "files", "/_data/log") == "started\nstopped\n"
     assert_unharmed(host, pid)
+
+    assert "Not included: /rows of service shop_db (VOLUME of the image)" in printed.stdout
+    assert "service shop_db has an anonymous volume at /rows" in printed.stderr
+    (tmp_path / "backup.json").write_text(json.dumps(manifest))
+    section = MANUAL.read_text().partition("### Read a dump")[2]
+    script = section.partition("```sh\n")[2].partition("```")[0]
+    variables = {"PATH": os.environ["PATH"], "HOME": str(tmp_path), "REPO": str(repository)}
+    subprocess.run(["sh", "-ec", script], cwd=tmp_path, env=variables, check=True)
+    assert (tmp_path / "dump.sql").read_text() == "no volume\n"
 
 
 def test_a_failing_dump_fails_the_backup(host: Host) -> None:

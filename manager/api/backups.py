@@ -33,7 +33,7 @@ from manager.data.backups import schedule, settings, transitions
 from manager.data.backups.catalog import for_each, reconciled, unknown_backups
 from manager.data.backups.check import Checked, check_storage
 from manager.data.backups.interfaces import Storage
-from manager.data.backups.records import find_backup, newest_first
+from manager.data.backups.records import find_backup, newest_first, saved_by_nodes
 from manager.data.restores.queries import is_restoring
 from manager.data.volumes.anonymous import backup_warnings
 from manager.store.changes import Change, Create, Delete, Update
@@ -242,7 +242,7 @@ class Backups:
                 if not series or error.failure is not Failure.NO_REPOSITORY:
                     raise
 
-        names = {volume.series for backup in state.backups.values() for volume in backup.volumes}
+        names = {one.series for backup in state.backups.values() for one in saved_by_nodes(backup)}
         await for_each(["", *sorted(names)], unlock)
         return web.Response(status=204)
 

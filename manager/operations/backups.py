@@ -16,6 +16,8 @@ from common.model.backup import (
 )
 from common.operation import OperationState, Row, Status
 from common.text.sizes import size
+from common.text.wording import and_more
+from manager.data.backups.dump_parts import dump_results
 from manager.data.backups.records import failures_of, find_backup, size_of
 from manager.data.backups.transitions import volume_results
 from manager.data.volumes.anonymous import backup_warnings
@@ -54,6 +56,10 @@ def backup_status(state: State, query: Query, _now: float) -> Status:
     if backup.is_restorable:
         notes = tuple(map(_not_included, backup.excluded))
         status = status._replace(notes=notes, warnings=tuple(backup_warnings(state)))
+    if backup.removed:
+        removed = ", ".join(key[:12] for key in backup.removed)
+        note = f"Removed {_counted(len(backup.removed), 'old backup')}: {removed}"
+        status = status._replace(notes=(*status.notes, note))
     if backup.retention_error:
         warning = f"old backups were not removed: {backup.retention_error}"
         status = status._replace(warnings=(*status.warnings, warning))
@@ -78,6 +84,10 @@ def _rows(state: State, backup: Backup) -> Iterator[Row]:
     yield from sorted(_transfer(state, part) for part in parts if part.is_assigned)
     volumes = volume_results(state, backup) if has_parts else backup.volumes
     yield from (_saved(volume) for volume in volumes if volume.snapshot_id)
+    for dump in dump_results(state, backup) if has_parts else backup.dumps:
+        if dump.snapshot_id and not dump.volume:
+            text = f"saved {size(dump.size_bytes, 3)}, {size(dump.added_bytes, 3)} new"
+            yield Row(f"{dump.shown_name} on {dump.node_name}", text, OperationState.SUCCEEDED)
 
 
 def _transfer(state: State, part: BackupPart) -> Row:
@@ -96,12 +106,17 @@ def _saved(volume: VolumeBackup) -> Row:
 
 
 def _summary(backup: Backup) -> str:
-    images, volumes = len(backup.images), len(backup.volumes)
+    contents = [_counted(len(backup.images), "image"), _counted(len(backup.volumes), "volume")]
+    if backup.dumps:
+        contents.append(_counted(len(backup.dumps), "dump"))
     return (
-        f"Backup {backup.id[:12]} is complete: the state, {images} image{'s' * (images != 1)} and "
-        f"{volumes} volume{'s' * (volumes != 1)}, {size(size_of(backup), 3)} "
+        f"Backup {backup.id[:12]} is complete: the state, {and_more(contents)}, {size(size_of(backup), 3)} "
         f"in {max(1, round(backup.ended_at - backup.started_at))}s"
     )
+
+
+def _counted(count: int, noun: str) -> str:
+    return f"{count} {noun}{'s' * (count != 1)}"
 
 
 KIND: Final = OperationKind(

@@ -67,7 +67,7 @@ def show_config(config: Json, *more: tuple[str, str]) -> None:
 
 
 def show_status(status: Json, now: float) -> None:
-    """Prints the settings, and the last backup of the swarm and of each volume."""
+    """Prints the settings, and the last backup of the swarm and of each volume and dump."""
     good = (
         status["LastGoodID"] and f"{short(status['LastGoodID'])}, {ago(status['LastGoodAt'], now)}"
     )
@@ -94,6 +94,19 @@ def show_status(status: Json, now: float) -> None:
     if rows:
         echo()
         show_table([["VOLUME", "NODE", "LAST BACKUP", "SIZE", "ERROR"], *rows])
+    dumps = [
+        [
+            f"{one['Service']}.{one['Slot']}",
+            one["NodeName"],
+            ago(one["BackedUpAt"], now) if one["BackupID"] else "never",
+            short(one["BackupID"]),
+            one["Error"],
+        ]
+        for one in status.get("Dumps", ())  # release 0.2.0 has none
+    ]
+    if dumps:
+        echo()
+        show_table([["DUMP", "NODE", "LAST BACKUP", "ID", "ERROR"], *dumps])
 
 
 def _duration(backup: Json) -> str:

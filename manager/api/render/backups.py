@@ -2,12 +2,21 @@
 
 from typing import Any
 
-from common.model.backup import Backup, BackupConfig, BackupOutcome, BackupPart, BackupPhase
+from common.model.backup import (
+    Backup,
+    BackupConfig,
+    BackupOutcome,
+    BackupPart,
+    BackupPhase,
+    VolumeBackup,
+)
 from common.model.engine_json import render, rfc3339
 from common.restic.storage import public_location
+from manager.data.backups.dump_parts import dump_results
+from manager.data.backups.dumps import planned_dumps
 from manager.data.backups.exclusions import exclusions
 from manager.data.backups.last_good import last_good
-from manager.data.backups.records import failures_of, newest_first, size_of
+from manager.data.backups.records import failures_of, newest_first, saved_by_nodes, size_of
 from manager.data.backups.transitions import volume_results
 from manager.data.volumes.claims import name_of_node
 from manager.store.state import State
@@ -45,7 +54,8 @@ def summary(backup: Backup) -> Json:
         "Phase": backup.phase.value,
         "Error": next(iter(failures_of(backup)), ""),
         "SizeBytes": size_of(backup),
-        "AddedBytes": sum(one.added_bytes for one in backup.volumes),
+        "AddedBytes": sum(one.added_bytes for one in saved_by_nodes(backup)),
+        "Removed": list(backup.removed),
         "VolumeCount": len(backup.volumes),
         "ImageCount": len(backup.images),
     }
@@ -57,13 +67,15 @@ def details(state: State, backup: Backup) -> Json:
         backup.outcome is BackupOutcome.RUNNING and backup.phase is not BackupPhase.PREPARING
     )
     parts = state.backup.parts_of(backup.id) if has_parts else ()
+    volumes = volume_results(state, backup) if has_parts else backup.volumes
     return summary(backup) | {
         "Repository": public_location(backup.repository),
         "SnapshotID": backup.snapshot_id,
         "StateSnapshotID": backup.state_snapshot_id,
         "Failures": failures_of(backup),
         "RetentionError": backup.retention_error,
-        "Volumes": render(volume_results(state, backup) if has_parts else backup.volumes),
+        "Volumes": [_volume(backup, volume) for volume in volumes],
+        "Dumps": render(dump_results(state, backup) if has_parts else backup.dumps),
         "Images": render(backup.images),
         "Excluded": render(backup.excluded),
         "Parts": [_part(state, part) for part in parts],
@@ -87,6 +99,30 @@ def status(state: State) -> Json:
         "LastGoodAt": rfc3339(good.swarm_at),
         "LastGoodID": good.backup_id,
         "Volumes": [{"BackupID": "", "Error": ""} | render(volume) for volume in good.volumes],
+        "Dumps": _last_dumps(state),
+    }
+
+
+def _last_dumps(state: State) -> list[Json]:
+    """The newest dump of each replica that has or should have one, and why a later backup lacks it."""
+    never = {"BackupID": "", "BackedUpAt": rfc3339(0.0), "NodeName": "", "Error": ""}
+    found = {(one.service, one.slot): never for one in planned_dumps(state)}
+    for backup in reversed(newest_first(state)):
+        saved = never | {"BackupID": backup.id, "BackedUpAt": rfc3339(backup.started_at)}
+        for dump in backup.dumps if backup.is_restorable else ():
+            key = dump.service, dump.slot
+            if dump.error:
+                found[key] = found.get(key, never) | {"Error": dump.error}
+            else:
+                found[key] = saved | {"NodeName": dump.node_name}
+    return [{"Service": name, "Slot": slot} | found[name, slot] for name, slot in sorted(found)]
+
+
+def _volume(backup: Backup, volume: VolumeBackup) -> Json:
+    return {
+        **render(volume),
+        "History": volume.history.id if volume.history else "",
+        "DataAt": rfc3339(volume.data_at or backup.started_at) if volume.snapshot_id else "",
     }
 
 

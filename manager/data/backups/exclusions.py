@@ -10,6 +10,7 @@ from common.model.service import Service
 from common.services.backup_labels import is_backed_up
 from common.services.service_volumes import depends_on_task
 from common.text.plain_text import one_line
+from manager.data.backups.dumps import why_not_dumped
 from manager.data.volumes.anonymous import current_anonymous_volumes
 from manager.data.volumes.claims import has_options
 from manager.store.state import State
@@ -48,6 +49,8 @@ def _of_service(state: State, service: Service) -> Iterator[Excluded]:
     for one in current_anonymous_volumes(state, service):
         if one.is_from_image:
             yield Excluded(service=name, source="", target=one.path, reason="VOLUME of the image")
+    if reason := why_not_dumped(state, service):
+        yield Excluded(service=name, source="dump command", target="", reason=reason)
 
 
 def _why_excluded(state: State, service: Service, mount: Mount) -> str:

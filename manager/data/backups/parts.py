@@ -21,12 +21,13 @@ from common.model.backup import (
 )
 from common.model.node import Node, NodeState, node_name
 from common.model.service import Service
-from common.model.task import Task, TaskState, may_run
+from common.model.task import Task, TaskState, may_run, slot_name
 from common.restic.node_support import restic_obstacle
 from common.services.backup_labels import consistency_of, dump_command, stop_seconds
 from common.services.disconnect import stop_grace_seconds
 from common.services.revisions import revision_of_task
 from common.services.service_volumes import volumes_on_node
+from manager.data.backups.dumps import dump_series
 from manager.data.volumes.claims import is_missing, tasks_mounting
 from manager.data.volumes.holds import is_held
 from manager.orchestrator.tasks import is_dirty
@@ -213,7 +214,7 @@ def _reason_to_wait(
     if node.status.state is not NodeState.READY:
         return f"node {node_name(node)} is not connected", TASK_WAIT_SECONDS
     dumping = [(service, task) for service, task in users if _mode(service) is Consistency.DUMP]
-    running = {(task.service_id, task.slot) for _, task in dumping if _is_serving(task)}
+    running = {(task.service_id, task.slot) for _, task in dumping if is_serving(task)}
     for service, task in dumping:
         if task.desired_state <= TaskState.RUNNING and (service.id, task.slot) not in running:
             return (
@@ -223,11 +224,12 @@ def _reason_to_wait(
     return "", 0.0
 
 
-def _is_serving(task: Task) -> bool:
+def is_serving(task: Task) -> bool:
+    """Whether a dump command can run in the task."""
     return task.status.state is TaskState.RUNNING and task.desired_state <= TaskState.COMPLETE
 
 
-def _dump_command(state: State, service: Service, task: Task) -> str:
+def command_of(state: State, service: Service, task: Task) -> str:
     """An outdated task runs the command of its own revision: it may have privileges that the current spec lacks."""
     if not is_dirty(task, service, state.nodes.get(task.node_id)):
         return dump_command(service.spec.labels)
@@ -238,16 +240,20 @@ def _dump_command(state: State, service: Service, task: Task) -> str:
 def _dumps(
     state: State, part: BackupPart, users: Sequence[tuple[Service, Task]]
 ) -> Iterator[PartDump]:
-    """One for each task, unless its volumes have one already; volumes of a single slot come first."""
+    """One for each task, unless its volumes have one already; volumes of a single slot come first.
+
+    The other tasks get parts of their own (``dump_parts``).
+    """
     free, node = set(_names(part)), state.nodes.get(part.node_id)
     for service, task in sorted(users, key=lambda user: (user[0].spec.name, user[1].slot)):
-        if _mode(service) is not Consistency.DUMP or not _is_serving(task):
+        if _mode(service) is not Consistency.DUMP or not is_serving(task):
             continue
         mounted = [volume for volume in volumes_on_node(task, node) if volume.name in free]
-        if mounted and (command := _dump_command(state, service, task)):
+        if mounted and (command := command_of(state, service, task)):
             first = min(mounted, key=lambda one: (not one.is_per_slot, not one.writes, one.name))
             free.remove(first.name)
-            yield PartDump(task_id=task.id, volume=first.name, command=command)
+            series = dump_series(service.spec.name, slot_name(task))
+            yield PartDump(task_id=task.id, volume=first.name, command=command, series=series)
 
 
 def _next_phase(state: State, part: BackupPart, now: float) -> BackupPart | None:

@@ -3,7 +3,7 @@
 from collections.abc import Iterator
 
 from common.errors import InvalidInputError, NotFoundError
-from common.model.backup import Backup, BackupPhase
+from common.model.backup import Backup, BackupPhase, DumpBackup, VolumeBackup
 from common.restic.manifest import Manifest
 from manager.store.state import State
 
@@ -54,6 +54,7 @@ def record_of(manifest: Manifest, snapshot_id: str, repository: str) -> Backup:
         volumes=manifest.volumes,
         images=manifest.images,
         excluded=manifest.excluded,
+        dumps=manifest.dumps,
     )
 
 
@@ -63,17 +64,24 @@ def snapshots_of(backup: Backup) -> Iterator[tuple[str, str]]:
     named = [("", key) for key in (*in_state, *(image.snapshot_id for image in backup.images))]
     for volume in backup.volumes:
         named += (volume.series, volume.snapshot_id), (volume.series, volume.dump_snapshot_id)
+    named += ((dump.series, dump.snapshot_id) for dump in backup.dumps)
     return (pair for pair in named if pair[1])
 
 
+def saved_by_nodes(backup: Backup) -> list[VolumeBackup | DumpBackup]:
+    """Its volumes and dumps: everything that has a series."""
+    return [*backup.volumes, *backup.dumps]
+
+
 def size_of(backup: Backup) -> int:
-    """The bytes of its state, volumes and images."""
-    volumes = sum(one.size_bytes for one in backup.volumes)
+    """The bytes of its state, volumes, dumps and images."""
+    volumes = sum(one.size_bytes for one in saved_by_nodes(backup))
     return backup.state_bytes + volumes + sum(one.size_bytes for one in backup.images)
 
 
 def failures_of(backup: Backup) -> list[str]:
     """What a backup lacks, and why."""
     volumes = (f"volume {one.name}: {one.error}" for one in backup.volumes if one.error)
+    dumps = (f"{one.shown_name}: {one.error}" for one in backup.dumps if one.error)
     images = (f"image {one.id or one.name}: {one.error}" for one in backup.images if one.error)
-    return [*filter(None, (backup.error,)), *volumes, *images]
+    return [*filter(None, (backup.error,)), *volumes, *dumps, *images]

@@ -20,6 +20,7 @@ from common.model.backup import (
     Backup,
     BackupPhase,
     BackupSpec,
+    DumpBackup,
     ImageBackup,
     Retention,
     VolumeBackup,
@@ -40,10 +41,12 @@ from manager.data.backups import transitions
 from manager.data.backups.catalog import for_each, loss_noted, reconciled, unknown_backups
 from manager.data.backups.cleanup import Cleanup
 from manager.data.backups.coverage import VOLUMES_MAX, covered_volumes
+from manager.data.backups.dump_parts import dump_results
+from manager.data.backups.dumps import planned_dumps
 from manager.data.backups.exclusions import recorded_exclusions
 from manager.data.backups.interfaces import ImageUnavailableError, OpenStorage, Sources, Storage
 from manager.data.backups.parts import plan_parts
-from manager.data.backups.records import failures_of, record_of, snapshots_of
+from manager.data.backups.records import failures_of, record_of, saved_by_nodes, snapshots_of
 from manager.data.backups.retention import BACKUPS_MAX
 from manager.data.backups.schedule import require_config
 from manager.store.changes import Change, Create, Delete, Update
@@ -150,7 +153,7 @@ class Runner:
         await self._sources.settled()
         state_file, volumes = self._sources.state_file(), covered_volumes(self._state)
         self._check_size(volumes)
-        excluded = recorded_exclusions(self._state)
+        excluded, dumps = recorded_exclusions(self._state), planned_dumps(self._state)
         earlier = {
             (image.name, image.digest, image.tags, image.id): image
             for one in self._state.backups.values()
@@ -185,6 +188,7 @@ class Runner:
                 volumes=tuple(volumes),
                 images=tuple(images),
                 excluded=excluded,
+                dumps=tuple(dumps),
             ),
         )
 
@@ -231,7 +235,11 @@ class Runner:
     # ------------------------------------------------------------------------------ COMMITTING
 
     async def _commit(self, backup: Backup, storage: Storage) -> None:
-        results = transitions.volume_results(self._state, backup)
+        reported = replace(
+            backup,
+            volumes=tuple(transitions.volume_results(self._state, backup)),
+            dumps=tuple(dump_results(self._state, backup)),
+        )
         listed: dict[str, Sequence[Snapshot]] = {}
         errors: dict[str, ResticError] = {}
 
@@ -243,11 +251,7 @@ class Runner:
                     raise
                 errors[series] = error
 
-        await for_each(["", *(one.series for one in results if not one.error)], list_snapshots)
-        volumes = [
-            _confirmed(backup, one, listed.get(one.series, ()), errors.get(one.series))
-            for one in results
-        ]
+        await for_each(["", *_saved_series(reported)], list_snapshots)
         present = {snapshot.id for snapshot in listed[""]}
         own = await self._read_catalog(backup, storage, listed[""])
         if own is None:  # else the previous leader has written the manifest
@@ -255,13 +259,11 @@ class Runner:
                 raise ConflictError(
                     "the snapshot of the state has disappeared from the repository", hint=_IS_LOCAL
                 )
-            own = await self._write_manifest(backup, storage, volumes)
+            own = await self._write_manifest(_confirmed(reported, listed, errors), storage)
         self._listed = backup.id, listed
         await self._complete(backup, own)
 
-    async def _write_manifest(
-        self, backup: Backup, storage: Storage, volumes: Sequence[VolumeBackup]
-    ) -> Backup:
+    async def _write_manifest(self, backup: Backup, storage: Storage) -> Backup:
         cluster = self._state.cluster()
         manifest = Manifest(
             id=backup.id,
@@ -271,10 +273,11 @@ class Runner:
             is_scheduled=backup.is_scheduled,
             state_snapshot_id=backup.state_snapshot_id,
             state_bytes=backup.state_bytes,
-            volumes=tuple(volumes),
+            volumes=backup.volumes,
             images=backup.images,
             excluded=backup.excluded,
-            keys={one.series: storage.key(one.series) for one in volumes if not one.error},
+            dumps=backup.dumps,
+            keys={series: storage.key(series) for series in _saved_series(backup)},
         )
 
         if len(encode(record_of(manifest, "", backup.repository))) > RECORD_BYTES_MAX:
@@ -322,17 +325,34 @@ async def _save(
     return await repository.full_id(summary.snapshot_id), size
 
 
+def _saved_series(backup: Backup) -> list[str]:
+    return sorted({one.series for one in saved_by_nodes(backup) if not one.error})
+
+
 def _confirmed(
-    backup: Backup, volume: VolumeBackup, snapshots: Sequence[Snapshot], failure: ResticError | None
-) -> VolumeBackup:
+    backup: Backup, listed: Mapping[str, Sequence[Snapshot]], failures: Mapping[str, ResticError]
+) -> Backup:
     """The report of a node counts only if the leader finds its snapshots, written for this backup."""
-    found = {one.id for one in snapshots if backup_tag(backup.id) in one.tags}
-    reported = filter(None, (volume.snapshot_id, volume.dump_snapshot_id))
-    if volume.error or found.issuperset(reported):
-        return volume
-    if failure is None or failure.failure is Failure.NO_REPOSITORY:
-        hint = f" ({_IS_LOCAL})" if backup.repository.startswith("/") else ""
-        error = f"the leader cannot find the snapshot that its node reported{hint}"
-    else:
-        error = f"the leader cannot confirm its snapshot: {failure}"
-    return replace(volume, snapshot_id="", dump_snapshot_id="", error=error)
+
+    def doubt(series: str, *reported: str) -> str:
+        found = {one.id for one in listed.get(series, ()) if backup_tag(backup.id) in one.tags}
+        if found.issuperset(reported):
+            return ""
+        failure = failures.get(series)
+        if failure is None or failure.failure is Failure.NO_REPOSITORY:
+            hint = f" ({_IS_LOCAL})" if backup.repository.startswith("/") else ""
+            return f"the leader cannot find the snapshot that its node reported{hint}"
+        return f"the leader cannot confirm its snapshot: {failure}"
+
+    def volume(one: VolumeBackup) -> VolumeBackup:
+        ids = filter(None, (one.snapshot_id, one.dump_snapshot_id))
+        error = one.error or doubt(one.series, *ids)
+        return replace(one, snapshot_id="", dump_snapshot_id="", error=error) if error else one
+
+    def dump(one: DumpBackup) -> DumpBackup:
+        error = one.error or doubt(one.series, one.snapshot_id)
+        return replace(one, snapshot_id="", error=error) if error else one
+
+    return replace(
+        backup, volumes=tuple(map(volume, backup.volumes)), dumps=tuple(map(dump, backup.dumps))
+    )

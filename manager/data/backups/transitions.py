@@ -8,6 +8,7 @@
 
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
+from itertools import islice
 from typing import Final
 
 from common.errors import ConflictError
@@ -20,8 +21,8 @@ from common.model.backup import (
     VolumeBackup,
 )
 from common.restic.errors import is_outage
-from manager.data.backups import parts
-from manager.store.changes import Change, Delete, Update
+from manager.data.backups import dump_parts, parts
+from manager.store.changes import Change, Create, Delete, Update
 from manager.store.state import State
 from manager.store.verdict import NewId, Verdict, merged
 
@@ -74,7 +75,9 @@ def advance(state: State, now: float, new_id: NewId) -> Verdict:
         return Verdict()
     active = [part for part in state.backup.parts_of(backup.id) if part.is_active]
     if not active:
-        return Verdict(changes=(Update(object=enter(backup, BackupPhase.COMMITTING, now)),))
+        dumps = islice(dump_parts.missing_parts(state, backup, new_id), CHANGES_MAX)
+        commit = Update(object=enter(backup, BackupPhase.COMMITTING, now))
+        return Verdict(changes=tuple(Create(object=part) for part in dumps) or (commit,))
     deadline = backup.phase_at + BACKUP_SECONDS_MAX
     if now >= deadline:
         error = f"the backup did not finish within {BACKUP_SECONDS_MAX / 3600:g} hours"
@@ -110,6 +113,7 @@ def _begin_parts(
 ) -> Iterator[Verdict]:
     """A retry comes before the other parts of its node. A service is stopped on one node at a time."""
     planned = {volume.series: volume for volume in backup.volumes}
+    dumps = {dump.series: dump for dump in backup.dumps}
     busy = {part.node_id for part in active if part.is_assigned}
     stopped = {key for part in active if part.is_assigned for key in part.stops}
     outages = {
@@ -124,16 +128,21 @@ def _begin_parts(
         if part.phase is not PartPhase.WAITING or part.node_id in busy:
             continue
         volumes = (planned[one.series] for one in part.volumes)
-        if moved := parts.follow_moves(state, part, volumes, new_id):
+        if (dump := dumps.get(part.volumes[0].series)) is not None:
+            begun = dump_parts.begin(state, part, dump, now, outages)
+        elif moved := parts.follow_moves(state, part, volumes, new_id):
             changes += len(moved)
             yield Verdict(changes=moved)
             continue
-        begun = parts.begin(state, part, now, outages.get(part.node_id, ""))
+        else:
+            begun = parts.begin(state, part, now, outages.get(part.node_id, ""))
         if not isinstance(begun, BackupPart):
             if part.attempt > 1 and begun <= now + parts.RETRY_SECONDS:
                 busy.add(part.node_id)
             yield Verdict(look_again_at=begun)
-        elif not begun.is_assigned or stopped.isdisjoint(begun.stops):
+        elif not begun.is_assigned or (
+            begun.node_id not in busy and stopped.isdisjoint(begun.stops)
+        ):
             if begun.is_assigned:
                 busy.add(begun.node_id)
                 stopped.update(begun.stops)

@@ -12,13 +12,13 @@ from worker.containers.record import ContainerState
 
 
 class Node:
-    """The engine and the volumes of a node with the tasks old and new. A command prints forever."""
+    """The engine of a node with the tasks old and new. A command prints forever."""
 
     def __init__(self) -> None:
         self.execs, self.entered, self.is_closed = self, [], False
 
-    def running(self, _volume):
-        return ["old", "new"]
+    def all(self):
+        return [self.get("old"), self.get("new")]
 
     def get(self, key):
         config = SimpleNamespace(task_id=key, name=key)
@@ -45,7 +45,7 @@ class Node:
 async def run(node: Node, task_id: str) -> None:
     async with asyncio.timeout(10):
         async for _ in dump.dump_output(
-            PartDump(task_id=task_id, volume="data", command="x"), node, node
+            PartDump(task_id=task_id, volume="data", command="x"), node
         ):
             pass
 

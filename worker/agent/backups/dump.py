@@ -14,7 +14,6 @@ from worker.containers.execs import ExecConfig
 from worker.containers.health import SHELL
 from worker.containers.record import Container, ContainerState
 from worker.runtime.bundle import FurtherProcess
-from worker.volumes.local import LocalVolumes
 
 SILENCE_SECONDS_MAX: Final = 1800
 DUMP_SECONDS_MAX: Final = 6 * 3600
@@ -24,11 +23,9 @@ ERROR_BYTES_MAX: Final = 400
 _STDOUT: Final = 1
 
 
-async def dump_output(
-    dump: PartDump, engine: LocalEngine, volumes: LocalVolumes
-) -> AsyncGenerator[bytes, None]:
+async def dump_output(dump: PartDump, engine: LocalEngine) -> AsyncGenerator[bytes, None]:
     """Yields the command's standard output, and raises an error unless it succeeds. Closing it kills the command."""
-    container, execs = _container(dump, engine, volumes), engine.execs
+    container, execs = _container(dump, engine), engine.execs
     process = FurtherProcess(argv=(*SHELL, dump.command))
     config = ExecConfig(process=process, attach_stdout=True, attach_stderr=True)
     exec_id = execs.create(container.id, config).id
@@ -66,8 +63,9 @@ async def dump_output(
         raise SystemFailureError(f"the dump command in {container.config.name} {problem}{detail}")
 
 
-def _container(dump: PartDump, engine: LocalEngine, volumes: LocalVolumes) -> Container:
-    for found in filter(None, map(engine.get, volumes.running(dump.volume))):
+def _container(dump: PartDump, engine: LocalEngine) -> Container:
+    for found in engine.all():
         if found.config.task_id == dump.task_id and found.state is ContainerState.RUNNING:
             return found
-    raise ConflictError(f"the dump command cannot run: its task with {dump.volume} has ended")
+    task = "its task" if dump.is_alone else f"its task with {dump.volume}"
+    raise ConflictError(f"the dump command cannot run: {task} has ended")

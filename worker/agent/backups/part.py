@@ -1,4 +1,4 @@
-"""Saves the volumes of one backup part.
+"""Saves the volumes of one backup part, or its dump if it has only that.
 
     first passes ─▶ dumps ─▶ restic starts ─▶ (the leader stops services) ─▶ hold: restic reads ─▶ upload
 
@@ -109,12 +109,17 @@ class PartSaver:
     async def _save(self, cache: Path) -> tuple[SavedVolume, ...]:
         if not self.assigned.repositories:
             raise ConflictError("the backup settings have changed during the backup")
+        if alone := next((dump for dump in self.assigned.dumps if dump.is_alone), None):
+            return (await self._dump_alone(alone, cache),)
         sources = await gather_all(
             self._first_passes(name, cache) for name in self.assigned.repositories
         )
         by_name = {source.volume.name: source for source in sources}
         for dump in self.assigned.dumps:
-            await self._dump(dump, by_name[dump.volume])
+            source = by_name[dump.volume]
+            summary = await self._dump(dump, source.restic)
+            source.dump_snapshot_id = summary.snapshot_id
+            source.added_bytes += summary.added_bytes
         for source in sources:
             await self._prepare(source)
         is_held = asyncio.Event()
@@ -146,16 +151,26 @@ class PartSaver:
                     break
         return source
 
-    async def _dump(self, dump: PartDump, source: _Source) -> None:
-        async with aclosing(dump_output(dump, self._deps.engine, self._deps.volumes)) as output:
-            summary = await source.restic.backup_stream(
+    async def _dump(self, dump: PartDump, restic: Restic) -> Summary:
+        async with aclosing(dump_output(dump, self._deps.engine)) as output:
+            return await restic.backup_stream(
                 DUMP_FILE,
                 output,
                 tags=(self._tag, DUMP_TAG),
-                on_progress=partial(self._count, source.volume.name),
+                on_progress=partial(self._count, dump.volume),
             )
-        source.dump_snapshot_id = summary.snapshot_id
-        source.added_bytes += summary.added_bytes
+
+    async def _dump_alone(self, dump: PartDump, cache: Path) -> SavedVolume:
+        repository = self.assigned.repositories[dump.volume]
+        restic = Restic(repository, cache)
+        await restic.ensure(beside=state_directory(repository))
+        summary = await self._dump(dump, restic)
+        return SavedVolume(
+            name=dump.volume,
+            snapshot_id=await restic.full_id(summary.snapshot_id),
+            size_bytes=summary.size_bytes,
+            added_bytes=summary.added_bytes,
+        )
 
     async def _prepare(self, source: _Source) -> None:
         """Makes sure that the next pass reads every file that differs from its parent."""
