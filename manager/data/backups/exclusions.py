@@ -1,4 +1,4 @@
-"""Names the data of services that backups leave out. Pure."""
+"""Names the data that backups leave out. Pure."""
 
 from collections.abc import Iterator
 from dataclasses import replace
@@ -10,9 +10,10 @@ from common.model.service import Service
 from common.services.backup_labels import is_backed_up
 from common.services.service_volumes import depends_on_task
 from common.text.plain_text import one_line
+from manager.data.backups.coverage import covered_volumes
 from manager.data.backups.dumps import why_not_dumped
 from manager.data.volumes.anonymous import current_anonymous_volumes
-from manager.data.volumes.claims import has_options
+from manager.data.volumes.claims import has_data, has_options, host_of
 from manager.store.state import State
 
 RECORDED_MAX: Final = 500
@@ -23,7 +24,8 @@ PATH_CHARS_MAX: Final = 256
 def exclusions(state: State) -> list[Excluded]:
     """What a backup started now would leave out."""
     services = sorted(state.services.values(), key=lambda one: one.spec.name)
-    return [one for service in services for one in _of_service(state, service)]
+    mounts = [one for service in services for one in _of_service(state, service)]
+    return [*mounts, *_other_copies(state, {one.source for one in mounts})]
 
 
 def recorded_exclusions(state: State) -> tuple[Excluded, ...]:
@@ -51,6 +53,19 @@ def _of_service(state: State, service: Service) -> Iterator[Excluded]:
             yield Excluded(service=name, source="", target=one.path, reason="VOLUME of the image")
     if reason := why_not_dumped(state, service):
         yield Excluded(service=name, source="dump command", target="", reason=reason)
+
+
+def _other_copies(state: State, named: set[str]) -> Iterator[Excluded]:
+    """Every copy with data that is neither saved nor ``named`` as a mount, whatever the rules of coverage are."""
+    covered = {(volume.name, volume.node_id) for volume in covered_volumes(state)}
+    for copy in sorted(state.copies.values(), key=lambda one: (one.name, one.node_id)):
+        if has_data(copy) and copy.name not in named and (copy.name, copy.node_id) not in covered:
+            yield Excluded(
+                service="",
+                source=f"{copy.name} on {host_of(state, copy)}",
+                target="",
+                reason="stale copy" if copy.stale else "no service with backups uses this copy",
+            )
 
 
 def _why_excluded(state: State, service: Service, mount: Mount) -> str:

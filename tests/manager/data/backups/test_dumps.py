@@ -6,6 +6,7 @@ import pytest
 
 from common.features import RECOVERY
 from common.model.backup import BackupOutcome, PartProgress, PartStage, SavedVolume
+from common.model.engine_json import rfc3339
 from common.model.node import NodeState
 from common.model.policies import RestartCondition, RestartPolicy, UpdateConfig, UpdateOrder
 from common.model.service import Global, Replicated, ReplicatedJob
@@ -225,3 +226,14 @@ async def test_a_check_finds_a_deleted_dump():
         backups.storage.repository(series).files.clear()
         results = await check_storage(backups.storage, [backup], nothing, read_data=False)
         assert [one.name for one in results if one.error] == [f"volume-{series}"]
+
+
+async def test_a_backup_shows_the_time_of_its_volumes_and_those_that_it_leaves_out():
+    async with swarm() as backups:
+        first = await backups.back_up()
+        shown, saved = render.details(backups.state, first)["Volumes"][0], first.volumes[0]
+        assert (shown["History"], shown["DataAt"]) == (saved.history.id, rfc3339(saved.data_at))
+        await backups.world.store.propose([Delete(table="service", id="db")])
+        await backups.world.poke_disks("n2")
+        left_out = render.details(backups.state, await backups.back_up())["Excluded"]
+        assert left_out[0]["Source"] == "data on n2"
