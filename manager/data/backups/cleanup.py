@@ -9,6 +9,7 @@ from common.restic.errors import Failure, ResticError
 from common.system.clock import Clock
 from manager.data.backups.catalog import for_each
 from manager.data.backups.interfaces import Storage
+from manager.data.backups.records import saved_by_nodes
 from manager.data.backups.retention import Garbage, Snapshot, expiring, series_to_clean
 from manager.data.backups.schedule import require_config
 from manager.data.restores.queries import is_restoring
@@ -41,7 +42,7 @@ class Cleanup:
         garbage = Garbage(state.backups.values(), self._clock.now())
         # A failed upload leaves data without a snapshot.
         has_failed = backup.outcome is BackupOutcome.FAILED
-        spoiled = {one.series for one in backup.volumes if has_failed or one.error}
+        spoiled = {one.series for one in saved_by_nodes(backup) if has_failed or one.error}
 
         async def clean(series: str) -> str:
             return await self._clean(series, garbage, prunes=has_failed or series in spoiled)
@@ -51,7 +52,7 @@ class Cleanup:
         names = series_to_clean(state)
         errors = dict(zip(names, await for_each(names, clean), strict=True))
         for old in [one for one in state.backups.values() if one.is_expired]:
-            if not any(errors.get(volume.series) for volume in old.volumes):
+            if not any(errors.get(one.series) for one in saved_by_nodes(old)):
                 await self._store.propose([Delete(table="backup", id=old.id)])
         return next(filter(None, errors.values()), "")
 

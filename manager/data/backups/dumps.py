@@ -1,16 +1,17 @@
 """Which dump commands a backup runs, and which dumps outlast the retention policy. Pure."""
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from dataclasses import replace
 from itertools import count, islice
 from typing import Final
 
-from common.model.backup import Backup, DumpBackup
+from common.model.backup import DumpBackup
 from common.model.node import NodeState
 from common.model.service import Replicated, Service
 from common.model.task import Task, TaskState, restarts_after_success, slot_name
 from common.restic.layout import series_name
 from common.services.backup_labels import dump_command
+from manager.data.backups.records import newest_first
 from manager.store.state import State
 
 DUMPS_MAX: Final = 2_000
@@ -49,13 +50,14 @@ def why_not_dumped(state: State, service: Service) -> str:
     return "" if _slots(state, service) else "the service has no task to run it"
 
 
-def last_of_dumps(state: State, backups: Sequence[Backup]) -> Iterator[str]:
-    """The ids of the backups with the last dump of a replica; ``backups`` are the restorable ones, newest first.
+def last_of_dumps(state: State) -> Iterator[str]:
+    """The ids of the backups with the last dump of a replica.
 
     The last dump from a lost node counts by itself, because the replica may have started empty elsewhere. A dump that
     is stored with a volume is kept only while that volume is backed up: after that, the rules for volumes apply.
     Removing the command from the service gives up its dumps.
     """
+    backups = [backup for backup in newest_first(state) if backup.is_restorable]
     volumes = {volume.series for backup in backups[:1] for volume in backup.volumes}
     seen: set[tuple[str, str, str]] = set()
     for backup in backups:

@@ -7,7 +7,8 @@ from typing import Final, Protocol
 from common.model.backup import Backup, BackupOutcome, BackupSpec, Retention
 from common.restic.manifest import backup_tag
 from common.services.schedule import time_zone
-from manager.data.backups.records import newest_first, snapshots_of
+from manager.data.backups.dumps import last_of_dumps
+from manager.data.backups.records import newest_first, saved_by_nodes, snapshots_of
 from manager.store.state import State
 
 BACKUPS_MAX: Final = 1_000
@@ -56,18 +57,19 @@ def expiring(state: State, spec: BackupSpec) -> list[Backup]:
         *_kept_by_policy(complete, spec),
         *_last_of_volumes(state, restorable),
         *(backup.id for backup in failed[:FAILED_KEPT]),
+        *last_of_dumps(state),
     }
     return [backup for backup in backups if backup.id not in kept and not backup.is_active]
 
 
 def series_to_clean(state: State) -> list[str]:
-    """The repositories of volumes that may have snapshots to remove."""
+    """The repositories of volumes and dumps that may have snapshots to remove."""
     return sorted(
         {
-            volume.series
+            one.series
             for backup in state.backups.values()
             if backup.is_active or not backup.is_restorable or backup.retention_error
-            for volume in backup.volumes
+            for one in saved_by_nodes(backup)
         }
     )
 
