@@ -11,8 +11,8 @@ from cli.swarmctl.follow import Operation, follow, has_stopped
 from cli.swarmctl.output.display import echo
 from cli.swarmctl.output.failure_report import why_waiting, with_log
 from cli.swarmctl.output.job_text import job_kind, last_run, next_run, run_failure
+from cli.swarmctl.output.shown_warnings import shown_warnings
 from cli.swarmctl.output.status_screen import StatusScreen
-from cli.swarmctl.service_writes import shown_warnings
 from cli.swarmctl.volume_copies import NOT_FOUND
 from common.operation import OperationState, Status
 from common.system.stopwatch import Stopwatch, now

@@ -1,7 +1,6 @@
 """Writes a service: retries after a concurrent update, and finds out whether an interrupted write was committed."""
 
 from collections.abc import Callable, Mapping
-from contextvars import ContextVar
 from typing import Any, Final, NamedTuple
 
 import click
@@ -17,13 +16,13 @@ from cli.swarmctl.client import (
 from cli.swarmctl.failover import FAILOVER_SECONDS, RETRY_SECONDS, UNAVAILABLE, Failover
 from cli.swarmctl.flags.flag_tables import Spec
 from cli.swarmctl.output.job_text import job_kind, last_run
+from cli.swarmctl.output.shown_warnings import show_warnings_once
 from cli.swarmctl.volume_copies import NOT_FOUND
 from common.engine_client.client import is_not_attempted
 from common.error_codes import ErrorCode
 from common.system.stopwatch import Stopwatch
 
 ATTEMPTS_MAX: Final = 8
-_SHOWN_WARNINGS: ContextVar[set[str]] = ContextVar("shown_warnings")
 Json = Mapping[str, Any]
 
 
@@ -215,21 +214,6 @@ def require_route(error: ApiError, command: str) -> None:
             f"`swarmctl service {command}` is not supported by this manager, which runs an older release of "
             "swarmd: upgrade all managers"
         ) from None
-
-
-def shown_warnings() -> set[str]:
-    """The warnings that this command has printed for its writes."""
-    return _SHOWN_WARNINGS.get(set())
-
-
-def show_warnings_once(answer: Json) -> None:
-    """Prints each warning once per command: services that share a volume get the same one."""
-    shown = shown_warnings()
-    _SHOWN_WARNINGS.set(shown)
-    for warning in answer.get("Warnings") or []:
-        if warning not in shown:
-            shown.add(warning)
-            click.echo(f"WARNING: {warning}", err=True)
 
 
 def _written(before: Json, answer: Json | None) -> Written:
