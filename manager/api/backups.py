@@ -33,8 +33,9 @@ from manager.data.backups import schedule, settings, transitions
 from manager.data.backups.catalog import for_each, reconciled, unknown_backups
 from manager.data.backups.check import Checked, check_storage
 from manager.data.backups.interfaces import Storage
-from manager.data.backups.records import find_backup, newest_first
+from manager.data.backups.records import find_backup, newest_first, saved_by_nodes
 from manager.data.restores.queries import is_restoring
+from manager.data.volumes.anonymous import backup_warnings
 from manager.store.changes import Change, Create, Delete, Update
 from manager.store.state import State
 
@@ -241,7 +242,7 @@ class Backups:
                 if not series or error.failure is not Failure.NO_REPOSITORY:
                     raise
 
-        names = {volume.series for backup in state.backups.values() for volume in backup.volumes}
+        names = {one.series for backup in state.backups.values() for one in saved_by_nodes(backup)}
         await for_each(["", *sorted(names)], unlock)
         return web.Response(status=204)
 
@@ -261,4 +262,5 @@ def _require_idle(state: State, spec: BackupSpec | None) -> None:
 
 
 def _config(state: State, config: BackupConfig) -> render.Json:
-    return render.config(state, config) | {"Warnings": [*settings.warnings(state, config.spec)]}
+    warnings = [*settings.warnings(state, config.spec), *backup_warnings(state)]
+    return render.config(state, config) | {"Warnings": warnings}

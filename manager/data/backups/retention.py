@@ -8,7 +8,8 @@ from typing import Final, Protocol
 from common.model.backup import Backup, BackupOutcome, BackupSpec, Retention
 from common.restic.manifest import backup_tag
 from common.services.schedule import time_zone
-from manager.data.backups.records import newest_first, snapshots_of
+from manager.data.backups.dumps import last_of_dumps
+from manager.data.backups.records import newest_first, saved_by_nodes, snapshots_of
 from manager.data.volumes.histories import history_of_saved, records_histories
 from manager.data.volumes.inventory import Inventory
 from manager.store.state import State
@@ -56,6 +57,7 @@ def expiring(state: State, spec: BackupSpec) -> list[Backup]:
         *within_policy(state, spec),
         *last_copies(state),
         *(backup.id for backup in failed[:FAILED_KEPT]),
+        *last_of_dumps(state),
     }
     return [backup for backup in backups if backup.id not in kept and not backup.is_active]
 
@@ -94,13 +96,13 @@ def adopted(state: State, backup: Backup) -> Backup:
 
 
 def series_to_clean(state: State) -> list[str]:
-    """The repositories of volumes that may have snapshots to remove."""
+    """The repositories of volumes and dumps that may have snapshots to remove."""
     return sorted(
         {
-            volume.series
+            one.series
             for backup in state.backups.values()
             if backup.is_active or not backup.is_restorable or backup.retention_error
-            for volume in backup.volumes
+            for one in saved_by_nodes(backup)
         }
     )
 
