@@ -54,6 +54,7 @@ GROUPS: Final[Mapping[str, Mapping[str, str]]] = {
     "node": {
         "commands.node": "demote inspect ls promote ps rm update",
         "commands.node_drain": "drain",
+        "commands.node_recover": "recover",
         "commands.node_stats": "stats",
     },
     "secret": {"commands.secret": "create inspect ls rm"},
@@ -89,6 +90,7 @@ GROUPS: Final[Mapping[str, Mapping[str, str]]] = {
     "volume": {
         "commands.volume": "create inspect ls prune rm",
         "commands.volume_archives": "export import",
+        "commands.volume_history": "forget history",
         "commands.volume_moves": "move use",
     },
     "webhook": {"commands.webhook": "inspect rm set test"},

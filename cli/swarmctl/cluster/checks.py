@@ -165,7 +165,8 @@ def _duplicates(target: Target, targets: Sequence[Target], swarm: Swarm | None) 
         if node.hostname == hostname:
             yield (
                 f"the swarm already has a node named {hostname}: change the host name, "
-                f"or remove the old node with swarmctl node rm {node.id}"
+                f"or remove the old node with swarmctl node rm {node.id} "
+                f"(if it was lost with volumes, run swarmctl node recover {node.id} first)"
             )
     for other in (*earlier, *(other for other in targets if not other.is_new)):
         if other.address == target.address and is_routable(target.address):

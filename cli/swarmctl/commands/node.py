@@ -170,7 +170,10 @@ def update(
 
 @command(argument("nodes", "NODE..."), switch("-f --force", "Force remove a node from the swarm"))
 def rm(nodes: tuple[str, ...], *, force: bool) -> None:
-    """Remove one or more nodes from the swarm."""
+    """Remove one or more nodes from the swarm.
+
+    If a lost node had volumes, run "node recover NODE" first, or its services start with empty volumes.
+    """
 
     def remove(name: str) -> None:
         show_warnings(

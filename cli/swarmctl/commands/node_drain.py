@@ -42,6 +42,8 @@ def drain(nodes: tuple[str, ...], volumes: str, deadline: str | None, *, detach:
 
     Waits until the nodes are empty. Each service replaces its tasks with its update parallelism and order.
     To schedule tasks on a node again, run "node update --availability active NODE".
+
+    Volumes cannot move off a node that is down: for a lost node, run "node recover NODE" instead.
     """
     moves_volumes = volumes != volume_labels.WAIT
     drained, failed = each(

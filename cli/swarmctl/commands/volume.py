@@ -123,7 +123,7 @@ def _placement(copy: Mapping[str, Any]) -> dict[str, str]:
         "Services": ",".join(copy.get("Services") or ()),
         "State": state,
         "_State": f"{state} (node {node_state})" if node_state in ("down", "removed") else state,
-        "Note": copy.get("Note", ""),
+        **{name: copy.get(name, "") for name in ("Note", "History", "DataAt")},
     }
 
 

@@ -84,6 +84,11 @@ def moment(seconds: float) -> str:
     return time.strftime("%Y-%m-%d %H:%M:%S %z %Z", time.localtime(seconds))
 
 
+def utc(moment: str) -> str:
+    """A time of the API, rounded down to the second ("2026-11-24T09:24:49Z")."""
+    return re.sub(r"\.\d+", "", moment)
+
+
 def ports(items: Iterable[Mapping[str, Any]], mode: str = "ingress") -> str:
     """Published ports as ``service ls`` shows them ("*:8080->80/tcp"), with those at one address of the host."""
     return ", ".join(
