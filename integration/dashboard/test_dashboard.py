@@ -16,11 +16,13 @@ from playwright.sync_api import Browser, Page, expect
 
 from cli.swarmctl.parser import bind, split
 from common.model.engine_json import render
+from common.operation import BYTES, OperationState, Row
 from integration.support.browser import SWARMCTL, Dashboard, chromium, dashboard
 from integration.support.cluster import Cluster, lab
 from integration.support.host import REPOSITORY, wait_for
 from integration.support.links import run
 from manager.data.backups.last_good import VolumeAge
+from tests.support import statuses
 
 MANAGERS = ("m1", "m2", "m3")
 HOSTILE = "<img src=x onerror=alert(1)>\"'><script>alert(2)</script>\u202e" + "W" * 150
@@ -479,6 +481,60 @@ def test_without_a_quorum_nothing_is_shown_as_ready(
         expect(page.locator(".outdated .node .badge")).to_have_text(
             ["Was ready", "Was ready", "Unreachable"]
         )
+
+
+def test_a_recovery_is_planned_confirmed_and_followed(
+    cluster: Cluster, browser: Browser, served: Dashboard
+):
+    """The first refusal is the manager's. The later responses are prepared, with hostile text."""
+    overview = cluster["m1"].engine.get("/swarmd/overview")
+    node = cluster["m1"].engine.get("/nodes/m3")["ID"]
+    problem = {"Type": "volume", "ID": f"db@{node}", "Name": "db", "Kind": "volume-lost"}
+    problem |= {"State": "lost", "Reasons": [], "Command": f"swarmctl node recover {node}"}
+    overview["Swarm"]["Status"] |= {"Problems": [problem], "ProblemCount": 1}
+    overview["Nodes"][node]["State"] = "down"
+    volume = dict.fromkeys(("Name", "BackupID", "To"), HOSTILE)
+    volume |= {"Source": "backup", "Services": [HOSTILE], "DataAt": "2026-03-01T12:00:00.5Z"}
+    plan = {"ID": "", "Node": HOSTILE, "Confirm": "seen", "Remaining": 0, "Volumes": [volume]}
+    plan |= {"Migrations": ["migrate"], "Warnings": [HOSTILE]}
+    status = statuses.status("running", rows=(Row(HOSTILE, HOSTILE, done=1, total=4, unit=BYTES),))
+    with opened(browser, served.new_link()) as page:
+        expect(page.locator(".verdict")).to_be_visible()
+        page.set_viewport_size(PHONE)
+        page.route_web_socket("**/api/overview", lambda socket: socket.send(json.dumps(overview)))
+        page.reload()
+        dialog, recover = page.get_by_role("dialog"), page.get_by_role("button", name="Recover")
+        recover.click()
+        expect(dialog.get_by_role("alert")).to_contain_text("not down")
+        check_command(dialog.locator("code").inner_text(), f"node recover {node}")
+
+        page.route("**/plan-recovery", lambda route: route.fulfill(json=plan))
+        page.route("**/recover", lambda route: route.fulfill(json=plan | {"ID": "r1"}))
+        page.route("**/operations/recovery/r1", lambda route: route.fulfill(json=status))
+        dialog.get_by_role("button", name="Plan again").click()
+        expect(dialog).to_contain_text(re.compile("12:00:00Z.*are lost. The migration migrate ran"))
+        with page.expect_request("**/recover") as sent:
+            dialog.locator(recover).click()
+        assert sent.value.post_data_json == {"Confirm": "seen"}
+        expect(dialog.get_by_role("progressbar")).to_have_attribute("aria-valuenow", "25")
+        assert dialog.locator("img, script").count() == 0
+        assert dialog.evaluate("(one) => one.scrollWidth === one.clientWidth")
+        failed = Row("migrate", "failed", OperationState.FAILED, log_tasks=("t1",))
+        status |= statuses.status("failed", HOSTILE, rows=(failed,))
+        expect(dialog.get_by_role("alert")).to_contain_text(HOSTILE)
+        expect(dialog.get_by_role("link")).to_have_attribute("href", "#/tasks/t1")
+
+        plan["ID"] = "r1"
+        status |= statuses.status("succeeded")
+        dialog.get_by_role("button", name="Close").click()
+        follow(page, "m3")
+        page.locator(".heading").locator(recover).click()
+        expect(dialog).to_contain_text("Recovered")
+
+        overview["Client"]["Role"] = "deploy"
+        page.reload()
+        expect_state(page, "Down")
+        expect(recover).to_have_count(0)
 
 
 def test_a_link_works_once_and_other_sites_get_nothing(browser: Browser, served: Dashboard):

@@ -74,6 +74,17 @@ def _set_availability(availability: str, client: Client, node_id: str, _paramete
     return _write(lambda: client.post(f"/nodes/{node['ID']}/update", spec, version=version))
 
 
+def _plan_recovery(client: Client, node_id: str, _parameters: Json) -> Any:  # noqa: ANN401 - JSON
+    return client.post(f"/swarmd/nodes/{node_id}/recover", {"DryRun": True})
+
+
+def _recover(client: Client, node_id: str, parameters: Json) -> Any:  # noqa: ANN401 - JSON
+    """Starts only the plan that the user has seen. The page cannot choose an older backup or an empty volume."""
+    if not (confirmed := parameters.get("Confirm")):
+        raise ApiError(BAD_REQUEST, "Confirm must be the value from the plan")
+    return _write(lambda: client.post(f"/swarmd/nodes/{node_id}/recover", {"Confirm": confirmed}))
+
+
 ACTIONS: Final[Mapping[tuple[str, str], Action]] = {
     ("services", "scale"): _scale,
     **{
@@ -84,5 +95,14 @@ ACTIONS: Final[Mapping[tuple[str, str], Action]] = {
     ("stacks", "rollback"): _roll_back_stack,
     ("nodes", "drain"): partial(_set_availability, "drain"),
     ("nodes", "activate"): partial(_set_availability, "active"),
+    ("nodes", "plan-recovery"): _plan_recovery,
+    ("nodes", "recover"): _recover,
 }
 """By the kind of object and the name of the action."""
+
+
+def for_page(action: Action, answer: Json | None) -> Json:
+    """The part of a response that the page gets: the plan of a recovery, and otherwise only the warnings."""
+    if answer and action in (_plan_recovery, _recover):
+        return answer
+    return {"Warnings": (answer or {}).get("Warnings") or []}

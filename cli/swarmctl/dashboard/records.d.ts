@@ -148,6 +148,46 @@ interface Volume {
   Move: { To: string; Phase: string; BytesDone: number; BytesTotal: number } | null;
 }
 
+interface RecoveryPlan {
+  /** Empty until the recovery has started. */
+  ID: string;
+  Node: string;
+  Confirm: unknown;
+  Remaining: number;
+  Volumes: {
+    Name: string;
+    Services: string[];
+    Source: string;
+    BackupID: string;
+    FromNode: string;
+    DataAt: string;
+    To: string;
+  }[];
+  Migrations: string[];
+  Warnings: string[];
+}
+
+interface OperationRow {
+  Name: string;
+  Text: string;
+  State: string;
+  Done: number;
+  Total: number;
+  Unit: string;
+  Error: string;
+  Parent: string;
+  LogTasks: string[];
+}
+
+interface OperationStatus {
+  State: string;
+  Reason: string;
+  WaitsFor: string[];
+  Rows: OperationRow[];
+  Warnings: string[];
+  Notes: string[];
+}
+
 interface DiskUsage {
   Volumes: { Name: string; UsageData?: { Size: number } }[] | null;
 }

@@ -12,7 +12,7 @@ from aiohttp import web
 from aiohttp.typedefs import Handler
 
 from cli.swarmctl.client import ApiError, Client
-from cli.swarmctl.dashboard.actions import ACTIONS, BAD_REQUEST
+from cli.swarmctl.dashboard.actions import ACTIONS, BAD_REQUEST, for_page
 from cli.swarmctl.dashboard.feed import Feed
 from cli.swarmctl.dashboard.guard import LOGIN_PATH, SOCKET_PROTOCOL, add_headers, guard, refusal
 from cli.swarmctl.dashboard.logs import PARAMETERS, relay_logs
@@ -126,7 +126,7 @@ class Dashboard:
             return refusal(404, "the dashboard has no such action")
         client, parameters = self._client.with_timeout(FAILOVER_SECONDS), await _body(request)
         answer = await in_thread(lambda: action(client, request.match_info["id"], parameters))
-        return web.json_response({"Warnings": (answer or {}).get("Warnings") or []})
+        return web.json_response(for_page(action, answer))
 
     async def _overview(self, request: web.Request) -> web.StreamResponse:
         return await self._push(request, self._feed.serve)

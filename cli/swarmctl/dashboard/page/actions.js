@@ -1,10 +1,7 @@
 // The actions of the page: what each one asks, sends, and would be on the command line. The manager says which are possible.
 
-import { session } from "./api.js";
-import { h } from "./dom.js";
 import { count } from "./format.js";
-import { confirm } from "./parts/dialog.js";
-import { icon } from "./parts/icons.js";
+import { actionButton, confirm } from "./parts/dialog.js";
 import { swarm } from "./swarm.js";
 
 /** @typedef {import("./parts/dialog.js").Action} Action */
@@ -95,7 +92,7 @@ function nodeAction(node, name) {
   }
   const text =
     node.State === "down"
-      ? "The node is down. It gets no tasks when it returns, and services with volumes on it keep waiting for it."
+      ? "The node is down. It gets no tasks when it returns, and services with volumes on it keep waiting for it. If it is lost, use Recover."
       : "Its tasks move to other nodes, together with their volumes. Tasks of global services stop.";
   return {
     ...common,
@@ -108,17 +105,7 @@ function nodeAction(node, name) {
 }
 
 /** @param {Action | undefined} action @param {string} [label] */
-function button(action, label = action?.label) {
-  if (!action || session.ReadOnly || swarm.client.Role === "view") return null;
-  const props = {
-    key: action.name,
-    type: "button",
-    class: action.name === "promote" && "primary",
-    disabled: Boolean(swarm.error) || !swarm.status?.HasQuorum,
-    onclick: () => confirm(action),
-  };
-  return h("button.button", props, icon(action.name), label);
-}
+const button = (action, label = action?.label) => action && actionButton(action.name, label, () => confirm(action));
 
 /** @param {Service} service @param {string[]} [names] */
 export const serviceButtons = (service, names = service.Actions) =>

@@ -31,6 +31,9 @@ class RequestError extends Error {
 /** @param {unknown} error */
 const codeOf = (error) => (error instanceof RequestError ? error.code : null);
 
+/** The message, or that the manager lacks the route. @param {unknown} error */
+export const explained = (error) => (codeOf(error) === "unknown-route" ? UNSUPPORTED : messageOf(error));
+
 /**
  * A GET, or a POST if there is a body.
  * @param {string} path @param {object} [body] @param {Record<string, string>} [headers]
@@ -143,8 +146,7 @@ export function resource(path, { version = "", seconds = 30 } = {}) {
           Object.assign(state, { data, error: undefined });
           pause = typeof seconds === "number" ? seconds : seconds(data);
         } catch (error) {
-          const isUnsupported = codeOf(error) === "unknown-route";
-          Object.assign(state, { data: undefined, error: isUnsupported ? UNSUPPORTED : messageOf(error) });
+          Object.assign(state, { data: undefined, error: explained(error) });
         }
         isBusy = false;
         if (!isStopped) timer = setTimeout(state.load, asked === state.version ? 1000 * pause : 0);

@@ -221,6 +221,18 @@ async def test_an_interrupted_action_has_an_unknown_outcome_and_is_not_repeated(
     assert [one.method for one in api.requests] == ["GET", "POST"]
 
 
+async def test_a_page_can_only_start_the_recovery_that_the_managers_have_planned(api, page):
+    route, plan = "POST /swarmd/nodes/n/recover", {"ID": "", "Confirm": ["opaque"]}
+    api.answer(route, plan)
+    choices = {"Empty": ["db"], "From": "old", "To": "w9", "DryRun": False}
+    assert (await page.post("/api/actions/nodes/n/recover", json=choices)).status == 400
+    assert api.requests == []
+    answer = await page.post("/api/actions/nodes/n/plan-recovery", json=choices)
+    assert (await answer.json(), api.sent(route).json) == (plan, {"DryRun": True})
+    await page.post("/api/actions/nodes/n/recover", json=choices | plan)
+    assert api.sent(route).json == {"Confirm": plan["Confirm"]}
+
+
 class Endless:
     """A response that sends what it is given, and notices when its client closes the connection."""
 

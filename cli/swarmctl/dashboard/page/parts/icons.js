@@ -24,6 +24,7 @@ const PATHS = {
   rollback: "M9 5L4 10l5 5M4 10h11a5 5 0 0 1 0 10h-3",
   drain: "M10 4H4v16h6M10 12h11M17 8l4 4l-4 4",
   activate: "M12 3v8M7 6.5a8 8 0 1 0 10 0",
+  recover: "M4 12a8 8 0 1 0 2.5-5.8M5 3v4h4M12 8v4l3 2",
   copy: "M9 9h11v11H9zM5 15H4V4h11v1",
   check: "M5 13l4 4l10-10",
   close: "M6 6l12 12M18 6L6 18",

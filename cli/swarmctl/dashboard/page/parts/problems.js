@@ -1,9 +1,11 @@
 // The problems that the manager reports, each with a link to its object and the next command to run.
 
+import { messageOf } from "../api.js";
 import { h } from "../dom.js";
 import { sentence } from "../format.js";
 import { href, serviceHref } from "../router.js";
 import { swarm } from "../swarm.js";
+import { actionButton, show } from "./dialog.js";
 import { icon } from "./icons.js";
 import { commandLine, muted, paged } from "./ui.js";
 
@@ -27,6 +29,17 @@ function target(problem) {
   return href(isAboutData(problem) ? "data" : "nodes");
 }
 
+/** @param {string | undefined} nodeId */
+export function recoverButton(nodeId) {
+  if (!nodeId || swarm.client.Role !== "admin") return null;
+  return actionButton("recover", "Recover", () =>
+    import("./recovery.js").then(
+      ({ openRecovery }) => openRecovery(nodeId),
+      (error) => show({ text: "Reload the page", warnings: [messageOf(error)] }),
+    ),
+  );
+}
+
 /** @param {Problem[]} problems */
 export function problemList(problems) {
   const [shown, more] = paged(
@@ -48,6 +61,7 @@ export function problemList(problems) {
         problem.Reasons.map((reason) => h("p", {}, reason)),
       ),
       problem.Command && commandLine(problem.Command.replace(/^swarmctl /, "")),
+      recoverButton(problem.Command?.match(/^swarmctl node recover (\w[\w.-]*)( |$)/)?.[1]),
     ),
   );
   return rows.length > 0 && [h("ul.problems", { "aria-label": "Problems" }, rows), more];

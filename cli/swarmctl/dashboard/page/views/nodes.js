@@ -6,7 +6,7 @@ import { bytes, count, sentence } from "../format.js";
 import { subscribe } from "../live.js";
 import { charts, usageHistory } from "../parts/charts.js";
 import { meters, nodeBadge, nodeUsage } from "../parts/nodes.js";
-import { isAboutData, problemCard } from "../parts/problems.js";
+import { isAboutData, problemCard, recoverButton } from "../parts/problems.js";
 import { cell, taskTable } from "../parts/tasks.js";
 import {
   bar,
@@ -98,7 +98,7 @@ export function node(route) {
         bytes(one.MemoryBytes),
         `swarmd ${one.Version}`,
       ],
-      actions: nodeButtons(one),
+      actions: [one.State === "down" && recoverButton(one.ID), nodeButtons(one)],
     }),
     problemCard(problemsOf(one.ID).filter(({ Kind }) => Kind !== "draining")),
     drainProgress(one, volumes.data?.Volumes),
