@@ -18,6 +18,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from cli.lab.programs import inside
+from integration.bench import recovery
 from integration.bench.rows import QUICK_VARIABLE, Peer, Row, row
 from integration.bench.service import archive_of_busybox
 from integration.support.cluster import lab
@@ -76,6 +77,7 @@ def measure() -> Iterator[Row]:
             values = [getattr(one, field) for one in ours]
             yield row("backup", f"{mib} MiB: {title}{suffix}", "s", values, peer)
         yield row("backup", f"{mib} MiB: {title}: freeze", "s", [one.gap_seconds for one in ours])
+    yield from recovery.measure()
 
 
 def _sample(host: Host, s3: S3Server, data: Path, number: int) -> list[tuple[Cost, Cost]]:

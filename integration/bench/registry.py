@@ -30,7 +30,10 @@ MODULES: Mapping[str, str] = {
     "backup": "integration.bench.backup",
 }
 """Modules with a function ``measure``, imported when they are to run."""
-PARTS: Mapping[str, str] = {"failover": "integration.bench.failover"}
+PARTS: Mapping[str, str] = {
+    "failover": "integration.bench.failover",
+    "recovery": "integration.bench.recovery",
+}
 """Rows of those benchmarks that can also be run alone."""
 
 

@@ -78,6 +78,12 @@ class Shop:
         token = wait_for("the swarm", lambda: self.first.engine.get("/swarm"))["JoinTokens"]
         self.cluster.join(worker, token["Worker"], self.first)
 
+    def lose(self, name: str) -> None:
+        """Cuts the power of a host, and waits until its node is down."""
+        self.cluster.power_cut(name)
+        engine, path = self.first.engine, f"/nodes/{name}"
+        wait_for("the node to be down", lambda: engine.get(path)["Status"]["State"] == "down")
+
     def server(self) -> postgres.Server:
         """Waits for the first answer of the database, which must have every acknowledged row."""
         return wait_for("the database to answer", self.client.verify)

@@ -193,7 +193,7 @@ def listed(api: UnixApi) -> None:
     api.answer("GET /system/df", {"Volumes": [{"Name": "db", "UsageData": {"Size": 2000}}]})
     copies = [
         copy("db", "w1", "current", Services=["pg", "backup"]),
-        copy("db", "w9", "stale", NodeState="removed"),
+        copy("db", "w9", "stale", NodeState="removed", History="h1", DataAt="2026-03-01T12:00:00Z"),
         copy("filtered-by-the-node", "w1", "unused"),
         copy("lost", "w1", "missing", Services=["web"]),
     ]
@@ -213,6 +213,8 @@ def test_the_list_joins_nodes_and_records(api: UnixApi, run: Run) -> None:
     assert api.sent("GET /system/df").query == {"type": "volume"}
     first = json.loads(run("volume", "ls", "--all-nodes", "--format", "json")[1].splitlines()[0])
     assert (first["Size"], first["State"]) == ("2kB", "current")
+    out = run("volume", "ls", "--all-nodes", "--format", "{{.History}},{{.DataAt}}")[1]
+    assert out.split() == [",", "h1,2026-03-01T12:00:00Z", ","]
 
 
 @pytest.mark.usefixtures("listed")
