@@ -23,7 +23,8 @@ from cli.swarmctl.failover import FAILOVER_SECONDS
 from common.system.clock import Clock
 
 PAGE: Final = Path(__file__).with_name("page")
-BODY_BYTES_MAX: Final = 4096
+BODY_BYTES_MAX: Final = 32 * 1024
+"""The confirmation of a recovery names up to 64 volumes."""
 SOCKETS_MAX: Final = 200
 LOG_STREAMS_MAX: Final = 48
 """Of all pages together; a credential may have 64 connections."""

@@ -222,7 +222,8 @@ async def test_an_interrupted_action_has_an_unknown_outcome_and_is_not_repeated(
 
 
 async def test_a_page_can_only_start_the_recovery_that_the_managers_have_planned(api, page):
-    route, plan = "POST /swarmd/nodes/n/recover", {"ID": "", "Confirm": ["opaque"]}
+    largest = {"Targets": {f"{number:0255}": "n" * 25 for number in range(64)}}
+    route, plan = "POST /swarmd/nodes/n/recover", {"ID": "", "Confirm": largest}
     api.answer(route, plan)
     choices = {"Empty": ["db"], "From": "old", "To": "w9", "DryRun": False}
     assert (await page.post("/api/actions/nodes/n/recover", json=choices)).status == 400
