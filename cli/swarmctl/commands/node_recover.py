@@ -140,7 +140,10 @@ class _RecoverCommand:
 
 
 def _cells(volume: dict[str, Any]) -> tuple[str, ...]:
-    sources = {"backup": f"backup {volume['BackupID']}", "copy": f"copy on {volume['FromNode']}"}
+    sources = {
+        "backup": f"backup {formatting.short(volume['BackupID'])}",
+        "copy": f"copy on {volume['FromNode']}",
+    }
     at = volume["DataAt"]
     return (
         volume["Name"],

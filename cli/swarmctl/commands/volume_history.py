@@ -43,7 +43,7 @@ def history(volume: str, format_: str | None, *, quiet: bool) -> None:
 
 
 def _row(found: dict[str, Any]) -> dict[str, str]:
-    backups = [one["ID"] for one in found["Backups"]]
+    backups = [formatting.short(one["ID"]) for one in found["Backups"]]
     return {
         **{name: found[name] for name in _FIELDS},
         "Copies": ",".join(one["Node"] for one in found["Copies"]),

@@ -19,7 +19,7 @@ VOLUME = {
     "Name": "shop_pgdata",
     "Services": ["shop_db"],
     "Source": "backup",
-    "BackupID": "f1v4ehgjkhps",
+    "BackupID": "f1v4ehgjkhpsx6gg3tl04k6a0",
     "FromNode": "",
     "DataAt": "2026-03-01T12:00:00.999999999Z",
     "To": "w1",
