@@ -147,6 +147,7 @@ def restore_and_switch_by_hand(swarm: Shop, node: str) -> None:
     manager.ctl("backup", "restore", "--detach", "--volume", VOLUME, "--replace", "--node", node)
     listing = ("volume", "ls", "--all-nodes", "--format", "{{.Name}}@{{.Node}}")
     wait_for("the copy", lambda: f"{VOLUME}@{node}" in manager.ctl(*listing, check=False).stdout)
+    # A node lists the copy a moment before the managers know of it.
     wait_for(
         "the end of the restore",
         lambda: all(one["State"] != "running" for one in manager.engine.get("/swarmd/restores")),

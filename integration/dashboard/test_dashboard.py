@@ -510,7 +510,7 @@ def test_a_recovery_is_planned_confirmed_and_followed(
 
         page.route("**/plan-recovery", lambda route: route.fulfill(json=plan))
         page.route("**/recover", lambda route: route.fulfill(json=plan | {"ID": "r1"}))
-        page.route("**/operations/recovery/r1", lambda route: route.fulfill(json=status))
+        page.route("**/operations/recovery/r1?since=*", lambda route: route.fulfill(json=status))
         dialog.get_by_role("button", name="Plan again").click()
         expect(dialog).to_contain_text(re.compile("12:00:00Z.*are lost. The migration migrate ran"))
         with page.expect_request("**/recover") as sent:

@@ -40,7 +40,7 @@ READS: Final = (
     Read(f"/swarmd/stacks/{NAME}"),
     Read("/swarmd/volumes", ("node",)),
     Read("/swarmd/backups/status"),
-    Read(f"/swarmd/operations/recovery/{NAME}", shared_seconds=0.5),
+    Read(f"/swarmd/operations/recovery/{NAME}", ("since",), 0.5),
     Read("/swarmd/usage", shared_seconds=1.0),
     Read(f"/swarmd/usage/(nodes|services|stacks)/{NAME}", ("seconds", "points"), 5.0),
     Read("/system/df", ("type", "node"), 10.0, rest_factor=50),

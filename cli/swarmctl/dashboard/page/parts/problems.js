@@ -40,6 +40,9 @@ export function recoverButton(nodeId) {
   );
 }
 
+/** A button if the page can run the command, and otherwise the command. @param {string} words */
+const nextStep = (words) => recoverButton(words.match(/^node recover (\w[\w.-]*)$/)?.[1]) ?? commandLine(words);
+
 /** @param {Problem[]} problems */
 export function problemList(problems) {
   const [shown, more] = paged(
@@ -60,8 +63,7 @@ export function problemList(problems) {
         problem.Severity && h("span.severity", {}, sentence(problem.Severity)),
         problem.Reasons.map((reason) => h("p", {}, reason)),
       ),
-      problem.Command && commandLine(problem.Command.replace(/^swarmctl /, "")),
-      recoverButton(problem.Command?.match(/^swarmctl node recover (\w[\w.-]*)( |$)/)?.[1]),
+      problem.Command && nextStep(problem.Command.replace(/^swarmctl /, "")),
     ),
   );
   return rows.length > 0 && [h("ul.problems", { "aria-label": "Problems" }, rows), more];

@@ -5,11 +5,14 @@ import { h } from "../dom.js";
 import { bytes, count, sentence } from "../format.js";
 import { redraw } from "../live.js";
 import { href } from "../router.js";
-import { swarm } from "../swarm.js";
+import { now, swarm } from "../swarm.js";
 import { close, open, show } from "./dialog.js";
 import { badge, bar, command, loaded, loading, muted, notice, table, when } from "./ui.js";
 
-/** @typedef {{nodeId: string, plan?: RecoveryPlan, error: string, isSending: boolean, isOpen: () => boolean}} Recovery */
+/** An outcome is final, and reading a success makes the manager ask the nodes. */
+const ENDED_SECONDS = 86400;
+
+/** @typedef {{nodeId: string, plan?: RecoveryPlan, since?: number, error: string, isSending: boolean, isOpen: () => boolean}} Recovery */
 
 /** @param {string} nodeId */
 export function openRecovery(nodeId) {
@@ -26,6 +29,7 @@ async function send(recovery, confirmed) {
   const path = `actions/nodes/${recovery.nodeId}/${confirmed ? "recover" : "plan-recovery"}`;
   try {
     recovery.plan = await request(path, { Confirm: confirmed?.Confirm });
+    recovery.since = now();
   } catch (error) {
     Object.assign(recovery, { plan: undefined, error: sentence(explained(error)) });
     if (confirmed && !recovery.isOpen()) show({ text: `Recover ${confirmed.Node}`, warnings: [recovery.error] });
@@ -33,6 +37,12 @@ async function send(recovery, confirmed) {
   recovery.isSending = false;
   redraw();
 }
+
+/** @param {string} id @param {number} [since] @returns {import("../api.js").Resource<OperationStatus>} */
+const statusOf = (id, since) =>
+  resource(`/swarmd/operations/recovery/${id}?since=${since}`, {
+    seconds: ({ State }) => (["running", "paused"].includes(State) ? 1 : ENDED_SECONDS),
+  });
 
 /** @param {RecoveryPlan} plan */
 const volumeTable = (plan) =>
@@ -100,8 +110,7 @@ function nextButton(recovery, state) {
 /** @param {Recovery} recovery */
 function content(recovery) {
   const { nodeId, plan, error } = recovery;
-  /** @type {import("../api.js").Resource<OperationStatus> | undefined} */
-  const status = plan?.ID ? resource(`/swarmd/operations/recovery/${plan.ID}`, { seconds: 1 }) : undefined;
+  const status = plan?.ID ? statusOf(plan.ID, recovery.since) : undefined;
   const warnings = new Set([...(plan?.Warnings ?? []), ...(status?.data?.Warnings ?? [])]);
   const isAsking = Boolean(plan?.Volumes.length && !plan.ID && !recovery.isSending);
   return h(
