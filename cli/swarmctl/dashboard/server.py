@@ -12,7 +12,7 @@ from aiohttp import web
 from aiohttp.typedefs import Handler
 
 from cli.swarmctl.client import ApiError, Client
-from cli.swarmctl.dashboard.actions import ACTIONS, BAD_REQUEST
+from cli.swarmctl.dashboard.actions import ACTIONS, BAD_REQUEST, for_page
 from cli.swarmctl.dashboard.feed import Feed
 from cli.swarmctl.dashboard.guard import LOGIN_PATH, SOCKET_PROTOCOL, add_headers, guard, refusal
 from cli.swarmctl.dashboard.logs import PARAMETERS, relay_logs
@@ -23,7 +23,8 @@ from cli.swarmctl.failover import FAILOVER_SECONDS
 from common.system.clock import Clock
 
 PAGE: Final = Path(__file__).with_name("page")
-BODY_BYTES_MAX: Final = 4096
+BODY_BYTES_MAX: Final = 32 * 1024
+"""The confirmation of a recovery names up to 64 volumes."""
 SOCKETS_MAX: Final = 200
 LOG_STREAMS_MAX: Final = 48
 """Of all pages together; a credential may have 64 connections."""
@@ -126,7 +127,7 @@ class Dashboard:
             return refusal(404, "the dashboard has no such action")
         client, parameters = self._client.with_timeout(FAILOVER_SECONDS), await _body(request)
         answer = await in_thread(lambda: action(client, request.match_info["id"], parameters))
-        return web.json_response({"Warnings": (answer or {}).get("Warnings") or []})
+        return web.json_response(for_page(action, answer))
 
     async def _overview(self, request: web.Request) -> web.StreamResponse:
         return await self._push(request, self._feed.serve)
