@@ -27,22 +27,20 @@ CACHE = Path(tempfile.gettempdir()) / "swarmd-releases"
 
 @functools.cache
 def checkout(commit: str) -> Release:
-    """A release, unpacked and compiled once for all test processes. Tests must not write to its directory."""
+    """A release, unpacked once for all test processes. Tests must not write to its directory."""
     require(commit)
     directory = CACHE / f"{commit[:7]}-{hashlib.sha256(bytes(LIBRARIES)).hexdigest()[:8]}"
     release = Release(
         python=str(directory / "python/bin/python"),
         source=directory / "source",
         has_registries=commit != FIRST,
+        can_fork=True,
     )
     with one_at_a_time(f"release-{directory.name}"):
         if not (directory / "complete").exists():
             shutil.rmtree(directory, ignore_errors=True)
             _unpack(commit, release.source)
             _create_python(directory / "python")
-            # Otherwise all hosts of a cluster compile the same modules at their first start.
-            imports = "import cli.swarmd.daemon, cli.swarmctl.main"
-            run(release.python, "-c", imports, cwd=release.source, env=release.environment)
             (directory / "complete").touch()
     return release
 

@@ -46,7 +46,7 @@ NOT_PULLED = ("--pull", "never", "--no-resolve-image")
 """Flags of a service for whose image no registry is to be asked."""
 NO_LEADER = "The swarm does not have a leader"
 HEALTHCHECK = (
-    "HEALTHCHECK --interval=500ms --timeout=10s --start-interval=100ms --start-period=5s "
+    "HEALTHCHECK --interval=2s --timeout=10s --start-interval=100ms --start-period=5s "
     "CMD wget -q -O /dev/null http://127.0.0.1/"
 )
 
@@ -102,6 +102,8 @@ class Release:
     source: Path = REPOSITORY
     compiled: Path = COMPILED
     has_registries: bool = True
+    can_fork: bool = False
+    """Whether a fork server may start its programs. Such a release needs a ``python`` of its own."""
 
     @property
     def environment(self) -> dict[str, str]:
@@ -109,7 +111,7 @@ class Release:
         return environment(self.compiled) | {"PYTHONPATH": str(self.source)}
 
 
-TODAY = Release()
+TODAY = Release(can_fork=True)
 
 
 class Host(lab.Host):
@@ -178,14 +180,21 @@ class Host(lab.Host):
         """Starts swarmd and waits for nothing."""
         self.make()
         with self.log.open("ab") as log:
-            if self.is_forked and self.program == Host.program and self.release is TODAY:
+            script = str(self.program[0]) if len(self.program) == 1 else ""
+            if (
+                self.is_forked
+                and self.release.can_fork
+                and (script or self.program == Host.program)
+            ):
                 command = self.command()
                 self.process = fork_server.start_swarmd(
-                    command[command.index(fork_server.SWARMD) + 1 :],
+                    self.release.python,
+                    command[command.index(script or fork_server.SWARMD) + 1 :],
                     self.release.environment,
                     namespace=self.namespace,
                     hostname=self.hostname,
                     log=log,
+                    script=script,
                 )
                 return
             self.process = subprocess.Popen(
@@ -321,8 +330,8 @@ class Host(lab.Host):
         """Runs swarmctl."""
         words = ["-H", self.socket, *map(str, arguments)]
         variables = self.release.environment | {"DOCKER_CONFIG": str(self.logins)}
-        if self.is_forked and self.release is TODAY:
-            done = fork_server.run_swarmctl(words, variables, text)
+        if self.is_forked and self.release.can_fork:
+            done = fork_server.run_swarmctl(self.release.python, words, variables, text)
             return checked(done) if check else done
         return run(
             self.release.python, "-m", fork_server.SWARMCTL, *words,

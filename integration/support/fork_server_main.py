@@ -1,0 +1,154 @@
+"""The program of a fork server (``fork_server.py``). It also serves earlier releases, so it imports nothing of ours."""
+
+import atexit
+import contextlib
+import ctypes
+import gc
+import importlib
+import importlib.util
+import io
+import json
+import os
+import pkgutil
+import runpy
+import select
+import signal
+import socket
+import sys
+from collections.abc import Callable, Mapping, Sequence
+from pathlib import Path
+from typing import Any
+
+SWARMD, SWARMCTL = "cli.swarmd.main", "cli.swarmctl.main"
+PRELOADED = {
+    SWARMD: ("common.pki",),
+    SWARMCTL: tuple(
+        f"cli.swarmctl.{name}" for name in ("commands", "compose", "containers", "images", "output")
+    ),
+}
+"""Packages whose modules a program imports on first use, and that most tests use."""
+ORDER_BYTES_MAX = 128 * 1024
+CLONE_NEWUTS, CLONE_NEWNET = 0x04000000, 0x40000000
+SYS_PIDFD_OPEN = 434
+
+_libc = ctypes.CDLL(None, use_errno=True)
+
+
+def _checked(result: int) -> int:
+    if result < 0:
+        raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
+    return result
+
+
+def readable(descriptors: Sequence[int], seconds: float | None) -> list[int]:
+    watch = select.poll()
+    for descriptor in descriptors:
+        watch.register(descriptor, select.POLLIN)
+    return [ready for ready, _ in watch.poll(None if seconds is None else seconds * 1000)]
+
+
+def _serve() -> dict[str, Any]:
+    """Forks for each order on standard input and reports exit codes; returns the order in the child."""
+    signal.signal(signal.SIGINT, signal.SIG_IGN)
+    orders = socket.socket(fileno=0)
+    children: dict[int, tuple[int, int]] = {}  # pid and status socket, by pidfd
+    while True:
+        for ready in readable([0, *children], None):
+            if ready in children:
+                pid, status = children.pop(ready)
+                _report(status, os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1]))
+                os.close(status)
+                os.close(ready)
+                continue
+            text, descriptors, _, _ = socket.recv_fds(orders, ORDER_BYTES_MAX, 4)
+            if not text:
+                os._exit(0)
+            *streams, status = descriptors
+            if (pid := os.fork()) == 0:
+                orders.detach()  # else its finalizer would close the child's standard input
+                for number, descriptor in enumerate(streams):
+                    os.dup2(descriptor, number)
+                os.closerange(3, os.sysconf("SC_OPEN_MAX"))
+                return json.loads(text)
+            for descriptor in streams:
+                os.close(descriptor)
+            _report(status, pid)
+            children[_checked(_libc.syscall(SYS_PIDFD_OPEN, pid, 0))] = (pid, status)
+
+
+def _report(status: int, number: int) -> None:
+    with contextlib.suppress(ConnectionError):  # the test has dropped the process
+        os.write(status, str(number).encode())
+
+
+def _prepare(module: str, order: Mapping[str, Any]) -> None:
+    """Makes this process what ``exec`` would have made."""
+    signal.signal(signal.SIGINT, signal.default_int_handler)
+    os.environ.clear()
+    os.environ.update(order["environment"])
+    sys.argv[1:] = order["words"]
+    # The server's streams remember whether its own files can seek.
+    for name in ("stdout", "stderr"):
+        old = getattr(sys, name)
+        new = io.TextIOWrapper(
+            os.fdopen(old.fileno(), "wb", closefd=False),
+            old.encoding,
+            old.errors,
+            line_buffering=old.line_buffering or old.write_through or os.isatty(old.fileno()),
+        )
+        setattr(sys, name, new)
+    if "namespace" in order:
+        namespace = os.open(order["namespace"], os.O_RDONLY)
+        _checked(_libc.setns(namespace, CLONE_NEWNET))
+        os.close(namespace)
+        _show_command([sys.executable, "-m", module, *order["words"]])
+    if order.get("hostname"):
+        _checked(_libc.unshare(CLONE_NEWUTS))
+        socket.sethostname(order["hostname"])
+
+
+def _show_command(words: Sequence[str]) -> None:
+    """Has /proc show this command line: by it hosts find their processes."""
+    fields = Path("/proc/self/stat").read_text().rpartition(")")[2].split()
+    start, end = int(fields[45]), int(fields[46])
+    text = "\0".join(words).encode()
+    assert len(text) < end - start, "the command line is too long for a forked swarmd"
+    with Path("/proc/self/mem").open("r+b", buffering=0) as memory:
+        memory.seek(start)
+        memory.write(text.ljust(end - start, b"\0"))
+
+
+def _run(main: Callable[[], object]) -> None:
+    """Runs the program and exits as Python does, but frees no objects: that would copy every shared page."""
+    code = 0
+
+    def exit_now() -> None:
+        for stream in (sys.stdout, sys.stderr):
+            if not stream.closed:
+                stream.flush()
+        os._exit(code)
+
+    atexit.register(exit_now)  # runs after threads are joined, and after the program's own handlers
+    try:
+        main()
+    except SystemExit as ended:
+        code = 1 if isinstance(ended.code, str) else ended.code or 0
+        raise
+    except BaseException:
+        code = 1
+        raise
+
+
+if __name__ == "__main__":
+    program = sys.argv[1]
+    entry = importlib.import_module(program).main
+    for package in filter(None, map(importlib.util.find_spec, PRELOADED[program])):
+        for found in pkgutil.iter_modules(
+            package.submodule_search_locations or (), f"{package.name}."
+        ):
+            importlib.import_module(found.name)
+    gc.freeze()  # a collection in a child would write to every object
+    received = _serve()
+    _prepare(program, received)
+    script = received.get("script")
+    _run((lambda: runpy.run_path(script, run_name="__main__")) if script else entry)
