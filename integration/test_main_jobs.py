@@ -10,6 +10,7 @@ import pytest
 from integration.support.cluster import Cluster, lab
 from integration.support.host import NOT_PULLED, Host, wait_for
 from integration.support.links import inside, run
+from tests.support.restic_repository import create_repository
 
 MANAGERS, WORKER = ("m1", "m2", "m3"), "w1"
 QUICK = ("--update-monitor", "100ms", "--rollback-monitor", "100ms")
@@ -123,6 +124,7 @@ def test_a_drain_takes_the_volume_along(follower: Host) -> None:
 def test_a_backup_restores_a_volume(follower: Host, tmp_path: Path) -> None:
     create(follower, "saved", "--mount", "source=saved,target=/data", *IDLE)
     in_task(follower, "saved", "echo before >/data/table")
+    create_repository(tmp_path, "password")
     follower.ctl("secret", "create", "backup-key", "-", text="password")
     follower.ctl(
         "backup", "configure", "--repository", str(tmp_path), "--password-secret", "backup-key"

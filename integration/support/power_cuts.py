@@ -26,6 +26,7 @@ from integration.support.image_layouts import Layout
 from integration.support.links import inside
 from integration.support.registries import Registry, running
 from integration.support.stateful import SWARM_SPEC
+from tests.support.restic_repository import create_repository
 
 MANAGER, WORKER, JOINER = "m1", "w1", "x1"
 BASE = "hello:1"
@@ -259,6 +260,7 @@ def site(seed: int, file_systems: Sequence[str]) -> Iterator[Site]:
 
 
 def _configure_backups(manager: Host, repository: Path) -> None:
+    create_repository(repository, "a password")
     manager.ctl("secret", "create", "backup-key", "-", text="a password\n")
     manager.ctl(
         "backup", "configure", "--repository", str(repository), "--password-secret", "backup-key"
