@@ -16,7 +16,7 @@ from playwright.sync_api import Browser, Page, expect
 
 from cli.swarmctl.parser import bind, split
 from common.model.engine_json import render
-from integration.support.browser import SWARMCTL, Dashboard, chromium, dashboard
+from integration.support.browser import SHELL_FIRST, SWARMCTL, Dashboard, chromium, dashboard
 from integration.support.cluster import Cluster, lab
 from integration.support.host import REPOSITORY, wait_for
 from integration.support.links import run
@@ -44,7 +44,7 @@ def browser(cluster: Cluster) -> Iterator[Browser]:
     """It runs in the network of the lab's clients, as the dashboards do."""
     expect.set_options(timeout=WAIT_MS)
     run("ip", "-n", cluster.name, "link", "set", "lo", "up")
-    with chromium(network=Path("/run/netns", cluster.name)) as made:
+    with chromium(Path("/run/netns", cluster.name), SHELL_FIRST) as made:
         yield made
 
 
@@ -327,7 +327,9 @@ def test_a_stack_is_rolled_back_and_its_node_drained(cluster: Cluster, page: Pag
         m1.ctl("stack", "deploy", "--resolve-image", "never", "-c", str(file), "shop")
     follow(page, "Services", "shop", "Logs")
     expect(page.get_by_role("log")).to_contain_text("started 2")
-    check_command(page.locator(".command code").inner_text(), "stack logs --follow shop")
+    # A problem of the stack may show its own command.
+    shown = page.locator(".command code", has_text=" stack logs ")
+    check_command(shown.inner_text(), "stack logs --follow shop")
     follow(page, "History")
     expect(page.locator("ins").filter(has_text=re.compile("^Image"))).to_have_text("Image: hello:2")
     act(page, "Roll back to 1", "stack rollback --to 1 shop")

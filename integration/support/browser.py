@@ -16,6 +16,9 @@ from worker.kernel.syscalls import setns
 SWARMCTL = (sys.executable, "-m", "cli.swarmctl.main")
 OWN_NETWORK = Path("/proc/thread-self/ns/net")
 CLONE_NEWNET = 0x40000000
+BROWSERS = ("chromium", "chromium-browser")
+SHELL_FIRST = ("chromium-headless-shell", *BROWSERS)
+"""The shell has the same engine, and spends no CPU time on the browser's own interface."""
 FLAGS = (
     "--disable-gpu",
     "--disable-quic",
@@ -29,9 +32,9 @@ FLAGS = (
 
 
 @contextmanager
-def chromium(network: Path = OWN_NETWORK) -> Iterator[Browser]:
+def chromium(network: Path = OWN_NETWORK, programs: Sequence[str] = BROWSERS) -> Iterator[Browser]:
     """A headless browser with an empty profile; its sandbox does not work for root."""
-    program = shutil.which("chromium") or shutil.which("chromium-browser")
+    program = next(filter(None, map(shutil.which, programs)), None)
     assert program, "Chromium is not installed; ./test.sh installs it"
     with ExitStack() as stack:
         with _in_network(network):
