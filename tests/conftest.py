@@ -1,5 +1,6 @@
 """What holds for every unit test: the same inputs on every machine, and a record of the durations."""
 
+import asyncio
 import gc
 import os
 import re
@@ -12,6 +13,7 @@ from hypothesis import HealthCheck, is_hypothesis_test, seed, settings
 from hypothesis.internal.conjecture import providers
 from hypothesis.internal.constants_ast import Constants
 
+from tests.support import forked_helpers
 from tests.support.idle_time import use_idle_time
 
 PROPERTY_SEED = os.environ.get("SWARMD_PROPERTY_SEED")
@@ -32,6 +34,8 @@ os.umask(0o022)
 
 # Tests of durability simulate the disk. A real flush proves nothing here, and stalls when the disk is busy.
 os.fsync = os.fdatasync = os.fstat
+
+asyncio.create_subprocess_exec = forked_helpers.create_subprocess_exec
 
 # The parent is named because Hypothesis chooses another one where CI is set. On a busy machine an example takes as long
 # as it takes.

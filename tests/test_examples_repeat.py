@@ -30,6 +30,7 @@ def examples(directory: Path, **environment: str) -> list[str]:
     (directory / "test_it.py").write_text(PROPERTY)
     (directory / "examples").write_text("")
     environment |= {"PYTHONPATH": str(ROOT), "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}
+    environment["HYPOTHESIS_STORAGE_DIRECTORY"] = str(ROOT / ".hypothesis")  # its Unicode tables
     inherited = {name: value for name, value in os.environ.items() if name != "CI"}
     pytest = [sys.executable, "-m", "pytest"]
     subprocess.run(pytest, cwd=directory, env=inherited | environment, check=True)

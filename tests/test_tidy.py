@@ -29,7 +29,11 @@ NAMES_THAT_SAY_NOTHING = {"utils", "util", "helpers", "misc", "base", "core", "t
 
 
 def imports(path: Path) -> Iterator[str]:
-    for node in ast.walk(ast.parse(path.read_text())):
+    """The libraries that a module imports; nothing if it names no restricted one."""
+    source = path.read_text()
+    if not any(library in source for library in (*ONLY_IMPORTER, *NEVER_IMPORTED)):
+        return
+    for node in ast.walk(ast.parse(source)):
         if isinstance(node, ast.Import):
             yield from (alias.name.partition(".")[0] for alias in node.names)
         elif isinstance(node, ast.ImportFrom) and node.module:

@@ -54,7 +54,8 @@ class Forked:
     def send_signal(self, number: int) -> None:
         """Sends it a signal, unless it has ended."""
         if self.poll() is None:
-            os.kill(self.pid, number)
+            with contextlib.suppress(ProcessLookupError):  # its exit code is on the way
+                os.kill(self.pid, number)
 
     def kill(self) -> None:
         """Ends it at once."""
@@ -83,7 +84,7 @@ def start_swarmd(  # noqa: PLR0913 - one for each part of a process
     """
     with Path(os.devnull).open("rb") as null:
         streams = [null.fileno(), log.fileno(), log.fileno()]
-        return _fork(
+        return fork(
             python, SWARMD, options, environment, streams,
             namespace=str(namespace), hostname=hostname, script=script,
         )  # fmt: skip
@@ -98,7 +99,7 @@ def run_swarmctl(
         writing = pool.submit(_write, given, text or "")
         outputs = [pool.submit(_read, out), pool.submit(_read, err)]
         try:
-            process = _fork(python, SWARMCTL, words, environment, [stdin, stdout, stderr])
+            process = fork(python, SWARMCTL, words, environment, [stdin, stdout, stderr])
         finally:
             for descriptor in (stdin, stdout, stderr):
                 os.close(descriptor)
@@ -121,7 +122,7 @@ def _read(descriptor: int) -> str:
         return pipe.read()
 
 
-def _fork(
+def fork(
     python: str,
     module: str,
     words: Sequence[str],
@@ -129,6 +130,7 @@ def _fork(
     streams: Sequence[int],
     **place: str,
 ) -> Forked:
+    """Runs a module's ``main`` with these three standard streams."""
     order = json.dumps({"words": words, "environment": environment, **place}).encode()
     assert len(order) < ORDER_BYTES_MAX, "the command line is too long for the fork server"
     with _lock:

@@ -118,7 +118,11 @@ def _show_command(words: Sequence[str]) -> None:
         memory.write(text.ljust(end - start, b"\0"))
 
 
-def _run(main: Callable[[], object]) -> None:
+def _run_script(path: str) -> None:
+    runpy.run_path(path, run_name="__main__")
+
+
+def _run(main: Callable[[], int | None]) -> None:
     """Runs the program and exits as Python does, but frees no objects: that would copy every shared page."""
     code = 0
 
@@ -130,7 +134,7 @@ def _run(main: Callable[[], object]) -> None:
 
     atexit.register(exit_now)  # runs after threads are joined, and after the program's own handlers
     try:
-        main()
+        sys.exit(main())
     except SystemExit as ended:
         code = 1 if isinstance(ended.code, str) else ended.code or 0
         raise
@@ -142,7 +146,7 @@ def _run(main: Callable[[], object]) -> None:
 if __name__ == "__main__":
     program = sys.argv[1]
     entry = importlib.import_module(program).main
-    for package in filter(None, map(importlib.util.find_spec, PRELOADED[program])):
+    for package in filter(None, map(importlib.util.find_spec, PRELOADED.get(program, ()))):
         for found in pkgutil.iter_modules(
             package.submodule_search_locations or (), f"{package.name}."
         ):
@@ -151,4 +155,4 @@ if __name__ == "__main__":
     received = _serve()
     _prepare(program, received)
     script = received.get("script")
-    _run((lambda: runpy.run_path(script, run_name="__main__")) if script else entry)
+    _run((lambda: _run_script(script)) if script else entry)
