@@ -20,7 +20,7 @@ usage: ./test.sh [all | lint | unit [PYTEST ARGSâ€¦] | integration [PYTEST ARGSâ
                                                   benchmarks; the results never fail the run
        ./test.sh chaos [--rounds N] [--seed S] [--only PART]
                                                   long runs: properties with new examples, simulation, 5,000 simulated agents,
-                                                  kill -9 of a host, faults among managers,
+                                                  the exhaustive forms of integration tests, kill -9 of a host, faults among managers,
                                                   false alarms under CPU load, kill -9 at every step of a start,
                                                   power cuts that lose unflushed writes (power),
                                                   PostgreSQL through updates, faults and volume moves (stateful), 30 pipeline
@@ -41,7 +41,9 @@ die() { printf 'test.sh: %s\n' "$*" >&2; exit 1; }
 . "$here/scripts/requirements.sh"
 unit_needs="$requirements busybox git"
 quick_needs="$unit_needs curl restic"
-integration_needs="$quick_needs chromium crun iptables mkfs.ext4 mkfs.xfs rsync runc skopeo ssh systemd-analyze wireguard-go"
+browser=chromium
+! command -v apt-get >/dev/null || browser=chromium-headless-shell
+integration_needs="$quick_needs $browser crun iptables mkfs.ext4 mkfs.xfs rsync runc skopeo ssh systemd-analyze wireguard-go"
 
 need_python() {
     stamp=$venv/.test
@@ -60,10 +62,10 @@ extract() {
     shift 2
     command -v apt-get >/dev/null || die "missing on this host: ${1##*/}"
     say "extracting ${1##*/} from the Debian package $package into $venv"
-    mkdir -p "$venv/unpacked"
-    update_lists
+    mkdir -p "$venv/unpacked" "$venv/bin"
     (
-        cd "$venv/unpacked" && apt download "$package" 2>/dev/null &&
+        cd "$venv/unpacked" &&
+            { apt download "$package" 2>/dev/null || { update_lists && apt download "$package" 2>/dev/null; }; } &&
             dpkg-deb -x "$package"_*.deb . && mv "$@" "$target"
     ) || die "could not download ${1##*/}"
     rm -rf "$venv/unpacked"
@@ -119,16 +121,10 @@ need_newest_python() {
     fi
     say "installing the newest Python from conda-forge into $venv/newest"
     rm -rf "$venv/newest"
-    { micromamba create -q -y -p "$venv/newest" -c conda-forge python pip && "$venv/newest/bin/pip" install --quiet --editable .; } \
+    { micromamba create -q -y -p "$venv/newest" -c conda-forge python pip && "$venv/newest/bin/pip" install --quiet --no-compile --editable .; } \
         >"$venv/newest.log" 2>&1 && cp pyproject.toml "$venv/newest/.test" && return
     rm -rf "$venv/newest"
     say "the installation failed ($venv/newest.log): skipping the smoke test under the newest Python"
-}
-
-need_conda_packages() {
-    need_newer_clients
-    need_backup_tools
-    need_newest_python
 }
 
 need_sshd() {
@@ -161,16 +157,22 @@ need_linters() {
     need_page_tools
 }
 
-need_integration_tools() {
+need_integration_programs() {
     # shellcheck disable=SC2086 # a list of words
     need $integration_needs
-    need_python
     need_docker_client
     need_debian_client
-    need_conda_packages
+    need_newer_clients
+    need_backup_tools
     need_registry
     need_sshd
     need_prometheus
+}
+
+need_integration_tools() {
+    need_integration_programs
+    need_python
+    need_newest_python
 }
 
 lint() {
@@ -205,6 +207,9 @@ unit() {
     PYTHONHASHSEED=0 "$venv/bin/pytest" -q "$@"
 }
 
+# Beside five other clusters, swarmd would miss this test's deadlines.
+timed=integration/services/test_updates_under_load.py::test_after_a_lost_worker_failures_end_soon_after_it_is_down
+
 integration() {
     need_root integration
     need_integration_tools
@@ -214,18 +219,22 @@ integration() {
         "$venv/bin/pytest" -q "$@"
         return
     fi
-    # Hosts of their own wait most of the time: six files at once, the longest first (integration/conftest.py). What
-    # acts on this host itself then has it alone, as has the test whose deadlines a starved swarmd would miss.
-    timed=integration/services/test_updates_under_load.py::test_after_a_lost_worker_failures_end_soon_after_it_is_down
+    untimed_tests
+    "$venv/bin/pytest" -q "$timed"
+}
+
+# Hosts of their own wait most of the time: six files at once, the longest first (integration/conftest.py). What
+# acts on this host itself then has it alone.
+untimed_tests() {
     "$venv/bin/pytest" -q integration --ignore integration/hosts/test_quickstart.py --deselect "$timed" --numprocesses 6 \
         --dist loadfile --no-loadscope-reorder --durations 15
-    "$venv/bin/pytest" -q "$timed" integration/hosts/test_quickstart.py
+    "$venv/bin/pytest" -q integration/hosts/test_quickstart.py
 }
 
 bench() {
     need_root bench
     # shellcheck disable=SC2086 # a list of words
-    need $integration_needs wrk
+    need $integration_needs chromium wrk
     need_python
     need_docker_client
     need_registry
@@ -243,7 +252,8 @@ chaos() {
     need_newer_clients
     need_backup_tools
     need_registry
-    "$venv/bin/python" -m integration.chaos "$@"
+    need_sshd
+    SWARMD_EXHAUSTIVE=1 "$venv/bin/python" -m integration.chaos "$@"
 }
 
 vm() {
@@ -256,21 +266,38 @@ vm() {
     "$venv/bin/python" -m integration.real_hosts "$@"
 }
 
-# The lint uses one core, so a command runs beside it. Both run to their end; either can fail the run.
-lint_beside() {
-    need_linters
+# Runs a function and a command at once. Both run to their end; either can fail the run.
+together() {
+    foreground=$1
+    shift
     "$@" &
     other=$!
     trap wait EXIT
-    lint
+    "$foreground"
     wait "$other"
+}
+
+need_all_programs() {
+    # shellcheck disable=SC2086 # a list of words
+    need $integration_needs shellcheck # in one run of apt
+    need_integration_programs
+}
+
+# Each of these would leave a core idle.
+serial_steps() {
+    lint
+    need_integration_tools
+    "$venv/bin/pytest" -q "$timed"
 }
 
 all() {
     need_root all
-    lint_beside need_integration_tools
-    unit
-    integration
+    need python3
+    together need_python need_all_programs
+    together unit serial_steps
+    need_integration_tools # for its PATH
+    say "integration tests: real containers, real networks"
+    untimed_tests
     say "passed in $(($(date +%s) - began)) s"
 }
 
@@ -289,7 +316,8 @@ quick() {
     need_python
     selected=$("$venv/bin/python" scripts/affected_tests.py "$@" 2>"$venv/selection") || die "$(cat "$venv/selection")"
     say "$(cat "$venv/selection")"
-    lint_beside main_jobs
+    need_linters
+    together lint main_jobs
     # shellcheck disable=SC2086 # a list of words
     [ -z "$selected" ] || unit $selected
     say "passed in $(($(date +%s) - began)) s. $(cat "$venv/selection")"

@@ -38,7 +38,9 @@ CONFIG = {
     "ExposedPorts": {"80/tcp": {}},
     "StopSignal": "SIGQUIT",
 }
-APT = ("apt-get", "-qq", "-o", "Acquire::Retries=5", "-o", "APT::Sandbox::User=root")
+APT_CACHE = ("-o", f"Dir::Cache::pkgcache={CACHE}/pkgcache.bin")
+"""Container images disable this cache, so each command would parse all lists."""
+APT = ("apt-get", "-qq", *APT_CACHE, "-o", "Acquire::Retries=5", "-o", "APT::Sandbox::User=root")
 APT_SECONDS_MAX = 600.0
 """The archive may be slow."""
 APT_PAUSE_SECONDS = 5.0
@@ -154,7 +156,8 @@ def _update_lists() -> None:
 @functools.cache
 def _libraries(packages: tuple[str, ...]) -> Sequence[str]:
     """The libraries that packages need, and those that these need, as apt's lists say."""
-    show = ("apt-cache", "depends", "--recurse", "--important", *packages)
+    show = ("apt-cache", *APT_CACHE, "depends", "--recurse", "--important", *packages)
+    CACHE.mkdir(exist_ok=True)
     with one_at_a_time("apt"):
         shown = run(*show, check=False)
         if shown.returncode:
