@@ -9,6 +9,7 @@ from pathlib import Path
 
 import pytest
 
+from integration.support.exhaustive import IS_EXHAUSTIVE
 from integration.support.host import Host
 from integration.support.runtime_world import make_root, make_runtime, make_world
 
@@ -18,8 +19,8 @@ __all__ = ["make_root", "make_runtime", "make_world"]
 _numbers = itertools.count(1)
 LONGEST = (
     "test_daemon", "test_dashboard", "test_stateful", "test_migrations", "test_releases", "test_cluster_over_ssh",
-    "test_damaged_files", "test_power_cuts", "test_full_disk",
-    "test_managers", "test_updates_under_load", "test_bench", "test_stack_application", "test_replication",
+    "test_damaged_files", "test_power_cuts", "test_full_disk", "test_lost_host", "test_scripts", "test_volume_moves",
+    "test_managers", "test_updates_under_load", "test_stack_application", "test_replication",
     "test_from_0_2_0", "test_consistency", "test_former_release", "test_leaving_hosts", "test_stacks", "test_addresses",
     "test_monitoring", "test_published_ports", "test_install", "test_volume_upgrade", "test_start_faults",
     "test_services", "test_swarmctl", "test_lose_every_host", "test_image_sharing", "test_through_a_follower",
@@ -32,11 +33,16 @@ LONGEST = (
 """These files come first, so that none of them runs alone at the end of a run with several processes."""
 
 
-def pytest_configure() -> None:
+def pytest_configure(config: pytest.Config) -> None:
+    config.addinivalue_line("markers", "exhaustive: see integration/support/exhaustive.py")
     Host.is_forked = True
 
 
-def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
+def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
+    if not IS_EXHAUSTIVE:
+        long = [item for item in items if item.get_closest_marker("exhaustive")]
+        config.hook.pytest_deselected(items=long)
+        items[:] = [item for item in items if item not in long]
     places = {name: place for place, name in enumerate(LONGEST)}
     items.sort(key=lambda item: places.get(item.path.stem, len(LONGEST)))
     if os.geteuid() != 0:

@@ -31,6 +31,7 @@ from integration.chaos.power import run_power
 from integration.chaos.releases import run_releases
 from integration.chaos.stateful import run_stateful
 from integration.chaos.upgrade import run_upgrades
+from integration.support import exhaustive
 from integration.support.host import REPOSITORY, Host, wait_for
 from integration.support.start_faults import sweep_all
 
@@ -104,6 +105,13 @@ def simulate_agents(seed: int, rounds: int) -> None:
         SWARMD_AGENTS=FLEET_AGENTS,
         SWARMD_FLEET_SEEDS=f"{seed}:{seed + count}",
     )
+
+
+def run_exhaustive_forms(_seed: int, _rounds: int) -> None:
+    """The integration tests of which CI runs a short form."""
+    for path in exhaustive.FILES:
+        print(f"==> exhaustive: {path}", flush=True)
+        run_unit_tests(path, SWARMD_EXHAUSTIVE=1)
 
 
 def kill_for_real(seed: int, rounds: int) -> None:
@@ -226,6 +234,7 @@ PARTS = {
     "properties": check_properties,
     "simulation": simulate,
     "agents": simulate_agents,
+    "exhaustive": run_exhaustive_forms,
     "host": kill_for_real,
     "managers": kill_managers_for_real,
     "heartbeats": keep_busy,

@@ -32,6 +32,7 @@ NAMES = {
 }
 
 
+@pytest.mark.exhaustive
 def test_one_leader_and_its_agents_are_measured() -> None:
     rows = list(measure(QUICK))
     count = QUICK.agents[0]
@@ -41,6 +42,7 @@ def test_one_leader_and_its_agents_are_measured() -> None:
     assert rate > 0
 
 
+@pytest.mark.exhaustive
 def test_the_runtime_is_measured_beside_others(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv(QUICK_VARIABLE, "1")
     rows = list(runtime.measure())
@@ -62,6 +64,7 @@ def test_names_are_measured(monkeypatch: pytest.MonkeyPatch) -> None:
     assert min(rows.values()) > 0
 
 
+@pytest.mark.exhaustive
 def test_images_of_a_registry_are_measured(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv(QUICK_VARIABLE, "1")
     rows = {row.name: row for row in images.measure()}
@@ -86,6 +89,7 @@ def test_commands_are_measured_beside_those_of_docker(monkeypatch: pytest.Monkey
     assert all(row.value > 0 and row.peer == "docker" for row in rows.values())
 
 
+@pytest.mark.exhaustive
 def test_builds_are_measured_although_a_peer_cannot_run(monkeypatch, tmp_path, capsys) -> None:
     monkeypatch.setenv(QUICK_VARIABLE, "1")
     (tmp_path / "buildah").write_text("#!/bin/sh\necho no overlay here >&2; exit 125\n")
@@ -100,6 +104,7 @@ def test_builds_are_measured_although_a_peer_cannot_run(monkeypatch, tmp_path, c
     assert "no overlay here" in reported
 
 
+@pytest.mark.exhaustive
 def test_what_one_more_object_costs_a_manager_is_measured(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv(QUICK_VARIABLE, "1")
     found = {growth.name: growth for growth in growth_manager.measure()}
@@ -110,6 +115,7 @@ def test_what_one_more_object_costs_a_manager_is_measured(monkeypatch: pytest.Mo
     assert min(cost for one in found.values() for cost in (*one.at_few, *one.at_many)) > 0
 
 
+@pytest.mark.exhaustive
 def test_creating_services_is_measured(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv(QUICK_VARIABLE, "1")
     rows = {row.name: row.value for row in api.measure()}
@@ -120,6 +126,7 @@ def test_creating_services_is_measured(monkeypatch: pytest.MonkeyPatch) -> None:
     assert min(rows.values()) > 0
 
 
+@pytest.mark.exhaustive
 def test_jobs_and_idle_schedules_are_measured(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv(QUICK_VARIABLE, "1")
     rows = {row.name: row.value for row in jobs.measure()}
@@ -129,6 +136,7 @@ def test_jobs_and_idle_schedules_are_measured(monkeypatch: pytest.MonkeyPatch) -
     assert rows[job] > 0
 
 
+@pytest.mark.exhaustive
 def test_volume_moves_are_measured_beside_rsync(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv(QUICK_VARIABLE, "1")
     rows = list(volumes.measure())

@@ -1,8 +1,10 @@
 """Empties, truncates and deletes each kind of file below a used data root, and starts swarmd on it.
 
 Kinds that cannot hide each other's damage share a start. With ``ONE_AT_A_TIME=1`` each kind has its own.
+The short form gives each kind one of the three damages, in turn.
 """
 
+import functools
 import itertools
 import os
 import shutil
@@ -15,6 +17,7 @@ import pytest
 from cli.lab.host import HostFailedError
 from cli.swarmd.data_root import RULES, IfDamaged, Rule, rule_of
 from integration.conftest import make_host
+from integration.support.exhaustive import IS_EXHAUSTIVE
 from integration.support.host import Host, run, wait_for
 
 DOCKERFILE = """\
@@ -63,9 +66,13 @@ class Used:
 
     def files(self, rule: Rule | None) -> list[Path]:
         """Relative to the data root."""
+        return [path for path, its_rule in self._rules.items() if its_rule is rule]
+
+    @functools.cached_property
+    def _rules(self) -> dict[Path, Rule | None]:
         found = (path for path in self.copy.rglob("*") if path.is_symlink() or not path.is_dir())
         paths = (path.relative_to(self.copy) for path in found)
-        return [path for path in paths if rule_of(str(path)) is rule]
+        return {path: rule_of(str(path)) for path in paths}
 
     def damage(self, rules: Sequence[Rule], how: str) -> set[str]:
         """Restores the data root and damages it; returns the patterns of the files that have changed."""
@@ -127,13 +134,20 @@ def groups() -> list[Sequence[Rule]]:
     return [survivable, *([rule for rule in pair if rule] for pair in pairs)]
 
 
+def cases(damaged: Sequence[Sequence[Rule]]) -> list[object]:
+    return [
+        pytest.param(group, how, id=f"{group[0].pattern}-{how}")
+        for group, in_turn in zip(damaged, itertools.cycle(DAMAGES))
+        for how in (DAMAGES if IS_EXHAUSTIVE else [in_turn])
+    ]
+
+
 def test_every_file_has_a_rule_and_every_rule_a_file(used: Used) -> None:
     assert used.files(None) == [], "add a rule to cli/swarmd/data_root.py"
     assert {rule.pattern for rule in RULES if not used.files(rule)} <= ABSENT
 
 
-@pytest.mark.parametrize("how", DAMAGES)
-@pytest.mark.parametrize("group", groups(), ids=lambda group: group[0].pattern)
+@pytest.mark.parametrize(("group", "how"), cases(groups()))
 def test_swarmd_starts_and_runs_no_damaged_layer(
     used: Used, group: Sequence[Rule], how: str
 ) -> None:
@@ -163,15 +177,15 @@ def test_swarmd_starts_and_runs_no_damaged_layer(
     assert "Traceback" not in host.log.read_text(), host.tail()
 
 
-@pytest.mark.parametrize("how", DAMAGES)
 @pytest.mark.parametrize(
-    "rule",
-    [rule for rule in rules(IfDamaged.FATAL) if rule.pattern not in ABSENT],
-    ids=lambda rule: rule.pattern,
+    ("group", "how"),
+    cases([[rule] for rule in rules(IfDamaged.FATAL) if rule.pattern not in ABSENT]),
 )
-def test_damaged_raft_data_and_keys_name_the_recovery(used: Used, rule: Rule, how: str) -> None:
+def test_damaged_raft_data_and_keys_name_the_recovery(
+    used: Used, group: Sequence[Rule], how: str
+) -> None:
     host = used.host
-    used.damage([rule], how)
+    used.damage(group, how)
 
     try:
         host.start()

@@ -274,6 +274,22 @@ def test_after_a_change_of_python_the_programs_name_the_repair(root: Path) -> No
     assert "nothing to repair" in run(installer, "repair", "--root", root).stdout
 
 
+def test_repair_rebuilds_the_current_release_in_place(tmp_path: Path) -> None:
+    """The short form of the next test: the build, which the installation has run, is a stand-in."""
+    _upgraded_host(tmp_path, {"opt/swarmd/current/pyvenv.cfg": ""})
+    release = (tmp_path / "opt/swarmd/current").resolve()
+    (release / "share/source").mkdir()
+    (release / "bin/python").symlink_to("/usr/bin/python3.0")
+    assert "install.sh repair" in run(SCRIPT, "status", "--root", tmp_path).stdout
+    stand_in = '\nbuild_environment() { ln -s /bin/true "$directory/bin/python"; }\nrepair\n'
+    script = SCRIPT.read_text().replace('\n"$what"\n', stand_in)
+    assert stand_in in script
+    run("sh", "-c", script, "install.sh", "--root", tmp_path, cwd=REPOSITORY)
+    assert (tmp_path / "opt/swarmd/current").resolve() == release
+    assert "nothing to repair" in run(SCRIPT, "repair", "--root", tmp_path).stdout
+
+
+@pytest.mark.exhaustive
 def test_repair_rebuilds_the_environment_from_the_source_that_it_kept(root: Path) -> None:
     """The interpreter and swarmd's own package are gone; the dependencies stay, to save their download."""
     release = (root / "opt/swarmd/current").resolve()

@@ -12,6 +12,7 @@ import pytest
 
 from cli.swarmctl.client import ApiError
 from integration.support.cluster import Cluster, lab
+from integration.support.exhaustive import IS_EXHAUSTIVE
 from integration.support.faults import FAULTS, Fault, padding_bytes
 from integration.support.host import wait_for
 from integration.support.workload import HISTORIES, LABEL, Registers, Settings, Workload, value_of
@@ -158,7 +159,7 @@ OF_FIVE = ("leader killed", "leader cut off", "leader not heard", "leader paused
 
 
 class TestFiveManagers:
-    @pytest.mark.parametrize("title", OF_FIVE)
+    @pytest.mark.parametrize("title", OF_FIVE if IS_EXHAUSTIVE else OF_FIVE[:2])
     def test_survive_it_with_one_of_them_gone(self, five: Cluster, title: str) -> None:
         gone = min(set(five.hosts) - {five.leader()})
         five.kill(gone)

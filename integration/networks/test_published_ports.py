@@ -19,6 +19,7 @@ from common.model.container_spec import Driver
 from common.model.endpoint import Protocol
 from common.model.network import NetworkSpec
 from common.system.clock import SystemClock
+from integration.support.exhaustive import IS_EXHAUSTIVE
 from integration.support.network_lab import (
     HOST_ADDRESS,
     HOST_ADDRESS6,
@@ -313,7 +314,7 @@ def test_a_rolling_update_fails_no_connection(tmp_path: Path, asked: str) -> Non
             async with asyncio.TaskGroup() as group:
                 for _ in range(8):
                     group.create_task(load())
-                for round_number in range(16):
+                for round_number in range(16 if IS_EXHAUSTIVE else 4):
                     pair = (0, 1) if round_number % 2 else (2, 3)
                     gone = (2, 3) if round_number % 2 else (0, 1)
                     await lab.ports.sync([published(*made.backends(*pair))])

@@ -22,6 +22,8 @@ import threading
 import time
 from typing import Any
 
+from integration.support.exhaustive import IS_EXHAUSTIVE
+
 LONGEST_SECONDS = 120.0
 FIRST_ANSWERS_SECONDS_MAX = 30.0
 """Until each worker has had one."""
@@ -30,6 +32,9 @@ ENDED = "ended"
 """Instead of a page: the connection did."""
 FAILURES_MAX = 100
 """Also of slow requests."""
+FULL_RATE_SECONDS = LONGEST_SECONDS if IS_EXHAUSTIVE else 2.0
+LATER_PAUSE_SECONDS = 0.02
+"""At the full rate, eight workers and their servers use a whole core."""
 REQUEST = b"GET / HTTP/1.1\r\nHost: load\r\nConnection: close\r\n\r\n"
 _LENGTH = re.compile(rb"\r\ncontent-length: *(\d+)", re.IGNORECASE)
 
@@ -49,6 +54,7 @@ class Load:
     def work(self, client: "Fresh | Kept") -> None:
         """Asks until it is told to stop."""
         end = time.monotonic() + LONGEST_SECONDS
+        slows_at = time.monotonic() + FULL_RATE_SECONDS
         is_answered = False
         while not self.stop.is_set() and time.monotonic() < end:
             begun = time.time()
@@ -58,7 +64,8 @@ class Load:
             if not failure and not is_answered:
                 is_answered = True
                 self.answered.release()
-            time.sleep(client.pause_seconds)
+            least = LATER_PAUSE_SECONDS if time.monotonic() > slows_at else 0
+            time.sleep(max(client.pause_seconds, least))
 
     def _note(self, page: str, failure: str, begun: float, ended: float) -> None:
         if page == ENDED and ended - begun > SLOW_SECONDS and len(self._slow) < FAILURES_MAX:

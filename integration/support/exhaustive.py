@@ -1,0 +1,15 @@
+"""Some tests have a short form for CI, and an exhaustive one for ``./test.sh chaos --only exhaustive``."""
+
+import os
+
+IS_EXHAUSTIVE = bool(os.environ.get("SWARMD_EXHAUSTIVE"))
+FILES = (
+    "integration/hosts/test_bench.py",
+    "integration/hosts/test_damaged_files.py",
+    "integration/hosts/test_install.py",
+    "integration/managers/test_replication.py",
+    "integration/networks/test_published_ports.py",
+    # These use the load generator, which slows down in the short form.
+    "integration/services/test_services.py",
+    "integration/services/test_updates_under_load.py",
+)
