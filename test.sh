@@ -220,7 +220,7 @@ integration() {
         return
     fi
     untimed_tests
-    "$venv/bin/pytest" -q "$timed"
+    timed_test
 }
 
 # Hosts of their own wait most of the time: six files at once, the longest first (integration/conftest.py). What
@@ -283,9 +283,7 @@ need_all_programs() {
     need_integration_programs
 }
 
-# Each of these would leave a core idle.
-serial_steps() {
-    lint
+timed_test() {
     need_integration_tools
     "$venv/bin/pytest" -q "$timed"
 }
@@ -294,7 +292,9 @@ all() {
     need_root all
     need python3
     together need_python need_all_programs
-    together unit serial_steps
+    need_linters
+    together lint timed_test # each uses about one core
+    unit
     need_integration_tools # for its PATH
     say "integration tests: real containers, real networks"
     untimed_tests

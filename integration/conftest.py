@@ -20,15 +20,16 @@ _numbers = itertools.count(1)
 LONGEST = (
     "test_daemon", "test_dashboard", "test_stateful", "test_migrations", "test_releases", "test_cluster_over_ssh",
     "test_damaged_files", "test_power_cuts", "test_full_disk", "test_lost_host", "test_scripts", "test_volume_moves",
-    "test_managers", "test_updates_under_load", "test_stack_application", "test_replication",
+    "test_install", "test_managers", "test_updates_under_load", "test_stack_application", "test_replication",
     "test_from_0_2_0", "test_consistency", "test_former_release", "test_leaving_hosts", "test_stacks", "test_addresses",
-    "test_monitoring", "test_published_ports", "test_install", "test_volume_upgrade", "test_start_faults",
+    "test_monitoring", "test_published_ports", "test_volume_upgrade", "test_start_faults",
     "test_services", "test_swarmctl", "test_lose_every_host", "test_image_sharing", "test_through_a_follower",
     "test_real_software", "test_main_jobs", "test_restic", "test_pythons", "test_manual", "test_feature_gate",
     "test_pipeline", "test_runtime", "test_one_writer", "test_unable_nodes", "test_autolock", "test_node_loss",
     "test_lost_hosts", "test_images_survive_kill", "test_local_snapshots", "test_build", "test_lab",
     "test_other_firewalls", "test_from_docker", "test_buildx", "test_registry", "test_compose_model", "test_one_off",
     "test_docker_run", "test_docker_networks", "test_newer_clients", "test_roles", "test_root_rotation", "test_mesh",
+    "test_registry_services", "test_docker_flags", "test_saved_swarm", "test_many_hosts", "test_full_ingress",
 )  # fmt: skip
 """These files come first, so that none of them runs alone at the end of a run with several processes."""
 

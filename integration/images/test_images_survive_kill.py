@@ -10,9 +10,10 @@ import pytest
 
 from common.events import EventLog
 from common.system.clock import SystemClock
+from integration.support.exhaustive import IS_EXHAUSTIVE
 from worker.images.store import ImageStore
 
-ROUNDS = 12
+ROUNDS = 12 if IS_EXHAUSTIVE else 4
 FILES = 40
 WRITER = textwrap.dedent(
     """

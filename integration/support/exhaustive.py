@@ -7,6 +7,7 @@ FILES = (
     "integration/hosts/test_bench.py",
     "integration/hosts/test_damaged_files.py",
     "integration/hosts/test_install.py",
+    "integration/images/test_images_survive_kill.py",
     "integration/managers/test_replication.py",
     "integration/networks/test_published_ports.py",
     # These use the load generator, which slows down in the short form.

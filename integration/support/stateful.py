@@ -35,7 +35,7 @@ STACK, DATABASE, READER, VOLUME = "shop", "shop_db", "shop_reader", "shop_data"
 READER_PORT = 8080
 SWARM_SPEC = {"Dispatcher": {"HeartbeatPeriod": 10**9}}
 WAIT_SECONDS_MAX = 90.0
-POLL_SECONDS = 0.05
+POLL_SECONDS = 0.1
 UNAVAILABLE = 503
 DISK_BYTES = 2 * 1024**3
 
