@@ -115,6 +115,8 @@ def test_each_migration_runs_once_and_before_its_api() -> None:
             leader = swarm.cluster.leader()
             return next(host for name, host in swarm.cluster.hosts.items() if name != leader)
 
+        # If the killed leader were marked down before it is back, connections to its database would be reset.
+        swarm.manager.ctl("swarm", "update", "--dispatcher-heartbeat", "10s")
         deploy(follower(), compose_file(1))
         wait_for("the API to answer", lambda: swarm.cluster["m1"].page(check=False))
         with swarm.cluster["m1"].load(connections=1) as load:
