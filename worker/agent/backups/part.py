@@ -7,17 +7,16 @@ The final snapshots count only if the hold has lasted until restic has read the 
 
 import asyncio
 import logging
-import math
 from collections.abc import Callable
 from contextlib import aclosing
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 from typing import Final
 
 from common.aio.gather import gather_all
 from common.aio.isolated_task import run_isolated
-from common.errors import ConflictError, SwarmdError
+from common.errors import ConflictError
 from common.model.backup import PartDump, PartPhase, PartProgress, PartStage, SavedVolume
 from common.protocol.volume_messages import AssignedPart
 from common.restic.cache import cache_with_room
@@ -26,6 +25,7 @@ from common.restic.layout import DATA_DIRECTORY, DUMP_FILE, state_directory
 from common.restic.manifest import backup_tag
 from worker.agent.backups.dump import dump_output
 from worker.agent.backups.hold import BackupDependencies, hold_volumes
+from worker.volumes.attempt import VolumeAttempt
 from worker.volumes.change_times import settle, touch_suspects
 from worker.volumes.local import Volume
 from worker.volumes.records import on_disk
@@ -35,8 +35,6 @@ RESTICS_AT_ONCE: Final = 4
 FIRST_PASSES_MAX: Final = 3
 SHORT_PASS_SECONDS: Final = 30.0
 """After a longer pass, another one reads what has changed meanwhile."""
-REPORT_SECONDS: Final = 2.0
-"""The shortest time between two reports of the same stage: each is a write to the store."""
 FIRST_PASS_TAG: Final = "first-pass"  # noqa: S105 - not a password
 FILES_TAG: Final = "files"
 DUMP_TAG: Final = "dump"
@@ -76,31 +74,23 @@ class _Window:
         self.is_read.set()
 
 
-class PartSaver:
+class PartSaver(VolumeAttempt[AssignedPart, PartProgress]):
     """One attempt. Cancelling it ends restic and the hold."""
 
+    COUNT_SECONDS = 2.0
+
     def __init__(self, assigned: AssignedPart, deps: BackupDependencies) -> None:
-        self.assigned = assigned
-        """Replace it when the assignments change, then notify ``volumes.changed``."""
-        self.progress = PartProgress()
+        super().__init__(assigned, PartProgress(), deps.volumes, deps.clock)
         self._deps, self._tag = deps, backup_tag(assigned.backup_id)
         self._slots = asyncio.Semaphore(RESTICS_AT_ONCE)
         self._counts: dict[str, Progress] = {}
-        self._reported_at = -math.inf
 
     async def run(self) -> None:
         """Returns once ``progress`` has the outcome."""
-        try:
+        with self._reporting_errors(f"the backup of {', '.join(self.assigned.repositories)}"):
             # Kept throughout, or restic may download its index during the hold.
             async with cache_with_room(self._deps.data_root, self._deps.exec_root) as cache:
                 saved = await run_isolated(self._save(cache))
-        except (SwarmdError, OSError) as error:
-            _log.warning("cannot back up %s: %s", ", ".join(self.assigned.repositories), error)
-            self._report(error=str(error))
-        except Exception as error:  # noqa: BLE001 - a bug here must not end the agent
-            _log.exception("unexpected internal error in a backup")
-            self._report(error=f"unexpected internal error: {type(error).__name__}")
-        else:
             size = sum(one.size_bytes for one in saved)
             names = ", ".join(one.name for one in saved)
             _log.info("backed up %s with a freeze of %.2f s", names, self.progress.frozen_seconds)
@@ -241,13 +231,7 @@ class PartSaver:
 
     def _count(self, name: str, progress: Progress) -> None:
         self._counts[name] = progress
-        if self._deps.clock.monotonic() >= self._reported_at + REPORT_SECONDS:
-            self._report(
-                bytes_done=sum(one.bytes_done for one in self._counts.values()),
-                bytes_total=sum(one.bytes_total for one in self._counts.values()),
-            )
-
-    def _report(self, **changes: object) -> None:
-        self.progress = replace(self.progress, **changes)  # type: ignore[arg-type]
-        self._reported_at = self._deps.clock.monotonic()
-        self._deps.volumes.changed.notify()
+        self._report_counts(
+            bytes_done=sum(one.bytes_done for one in self._counts.values()),
+            bytes_total=sum(one.bytes_total for one in self._counts.values()),
+        )
