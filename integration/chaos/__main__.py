@@ -36,6 +36,7 @@ from integration.support.host import REPOSITORY, Host, wait_for
 from integration.support.start_faults import sweep_all
 
 SEEDS_PER_ROUND = 20
+RECOVERY_SEEDS_PER_ROUND = 100
 IMAGE_NODES = 1000
 FLEET_AGENTS, ROUNDS_PER_FLEET = 5000, 5
 CHANGES_PER_ROUND = 4
@@ -91,6 +92,7 @@ def simulate(seed: int, rounds: int) -> None:
         "tests/simulation",
         "-x",
         SWARMD_SEEDS=f"{seed}:{seed + count}",
+        SWARMD_RECOVERY_SEEDS=f"{seed}:{seed + rounds * RECOVERY_SEEDS_PER_ROUND}",
         SWARMD_IMAGE_NODES=IMAGE_NODES,
     )
 

@@ -18,8 +18,10 @@ SETTLE_SECONDS = 400
 """A stop may take a minute, and slots are updated two at a time."""
 
 
-def seeds() -> range:
-    first, _, end = os.environ.get("SWARMD_SEEDS", "0:6").partition(":")
+def seeds(variable: str = "SWARMD_SEEDS") -> range:
+    first, _, end = (os.environ.get(variable) or os.environ.get("SWARMD_SEEDS", "0:6")).partition(
+        ":"
+    )
     return range(int(first), int(end))
 
 

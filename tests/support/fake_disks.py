@@ -1,5 +1,6 @@
 """The volumes of pretended agents: rows on disks, inventories and moves, through the manager's real messages."""
 
+from collections import defaultdict
 from collections.abc import Iterable
 from dataclasses import dataclass, field, replace
 
@@ -26,6 +27,8 @@ from manager.dispatcher.volume_reports import inventory_updates
 from manager.store.state import State
 from manager.store.verdict import NewId, Verdict
 from manager.store.watch import Changed
+from worker.volumes.assigned import AssignedVolumes
+from worker.volumes.volume import Volume
 
 LOOK_SECONDS = 1.0
 
@@ -38,6 +41,7 @@ class FakeVolume:
     options_digest: str = ""
     is_missing: bool = False
     is_outdated: bool = False
+    restore_id: str = ""
 
 
 class FakeDisks:
@@ -52,6 +56,8 @@ class FakeDisks:
         self.copy_seconds, self.sync_seconds = 10.0, 1.0
         self.errors: dict[str, tuple[MovePhase, str]] = {}
         """By target: its moves fail in this phase."""
+        self.assigned = defaultdict[str, AssignedVolumes](AssignedVolumes)
+        """By node: the agent's real memory of stale marks and lineages."""
         self._nodes: dict[str, Node] = {}
         self._since: dict[tuple[str, MovePhase], float] = {}
 
@@ -67,10 +73,32 @@ class FakeDisks:
             disk.setdefault(volume.name, new)
         return [(volume.name, disk[volume.name]) for volume in volumes]
 
+    def install(self, node_id: str, name: str, volume: FakeVolume, keeps_as: str = "") -> None:
+        """Replaces a volume. With ``keeps_as``, its data is set aside under that name."""
+        disk, assigned = self.of(node_id), self.assigned[node_id]
+        if keeps_as and name in disk and disk[name].rows:
+            assert keeps_as not in disk
+            disk[keeps_as] = FakeVolume(created_at=disk[name].created_at, rows=disk[name].rows)
+            assigned.note_set_aside(keeps_as)
+        disk[name] = volume
+        assigned.note_created(Volume(name=name, created_at=volume.created_at))
+
+    def remove(self, node_id: str, name: str) -> None:
+        self.of(node_id).pop(name, None)
+        self.assigned[node_id].note_removed(name)
+
+    def assign(self, state: State, node_id: str) -> AssignedVolumes:
+        """Delivers the node's assignments."""
+        assigned = self.assigned[node_id]
+        assigned.assign(node_id, volume_assignments(state, node_id), self.of(node_id))
+        return assigned
+
     def keys(self, state: State) -> Iterable[str]:
         return list(state.nodes)
 
     def touched(self, state: State, changed: Changed) -> Iterable[str]:
+        if isinstance(task := changed.new or changed.old, Task):
+            return (task.node_id,)
         return list(state.nodes)
 
     def reconcile(self, state: State, key: str, now: float, new_id: NewId) -> Verdict:
@@ -83,11 +111,10 @@ class FakeDisks:
                 self.mount(task, now)
         if not (tracks_volumes(state) and supports(node, VOLUMES)):
             return Verdict()
-        assigned, disk = volume_assignments(state, key), self.of(key)
-        for volume in assigned.volumes:
-            if volume.is_expired:
-                disk.pop(volume.name, None)
-        moves = [move for move in assigned.moves if move.target_id == key]
+        assigned = self.assign(state, key)
+        for name in assigned.expired():
+            self.remove(key, name)
+        moves = [move for move in assigned.moves.values() if move.target_id == key]
         progress = {move.id: found for move in moves if (found := self._step(state, move, now))}
         updates = inventory_updates(state, key, self._inventory(key))
         updates = updates or move_updates(state, key, progress)
@@ -95,6 +122,7 @@ class FakeDisks:
         return Verdict(changes=changes, look_again_at=now + LOOK_SECONDS if progress else None)
 
     def _inventory(self, node_id: str) -> VolumeInventory:
+        assigned = self.assigned[node_id]
         return VolumeInventory(
             volumes=tuple(
                 VolumeFacts(
@@ -103,8 +131,10 @@ class FakeDisks:
                     has_data=bool(volume.rows),
                     options_digest=volume.options_digest,
                     is_missing=volume.is_missing,
-                    is_outdated=volume.is_outdated,
+                    is_outdated=volume.is_outdated or assigned.is_outdated(name),
                     move_id=volume.move_id,
+                    restore_id=volume.restore_id,
+                    lineage=assigned.lineage(name, volume.created_at),
                 )
                 for name, volume in self.of(node_id).items()
             )
@@ -117,7 +147,7 @@ class FakeDisks:
             for name in installed:
                 disk[name].move_id = ""
                 if move.phase is MovePhase.FAILED:
-                    del disk[name]
+                    self.remove(move.target_id, name)
             return None
         phase, error = self.errors.get(move.target_id, (None, ""))
         if phase is move.phase:
@@ -135,5 +165,9 @@ class FakeDisks:
             source = self.of(move.source_id).get(name)
             if source is None:
                 return MoveProgress(error=f"no such volume: {name}")
-            disk[name] = replace(source, rows=list(source.rows), move_id=move.id)
+            is_taken = name in disk and disk[name].rows
+            if is_taken and not self.assigned[move.target_id].is_replaceable(name):
+                return MoveProgress(error=f"volume {name} already exists and is not empty")
+            moved = replace(source, rows=list(source.rows), move_id=move.id, restore_id="")
+            self.install(move.target_id, name, moved)
         return MoveProgress(stage=TransferStage.INSTALLED)

@@ -100,9 +100,11 @@ class RestoringAgents:
         assert assigned.source.key == f"key of {assigned.source.series}"
         if (assigned.volume_restore_id, node_id) in self.installs:
             return RestoreProgress(stage=RestoreStage.INSTALLED)
-        assert assigned.replaces or not (name in disk and disk[name].rows)
+        assert assigned.replaces or assigned.keeps_as or not (name in disk and disk[name].rows)
         if error := self.errors.get(name) or self.errors.get(node_id):
             return RestoreProgress(error=error)
+        if assigned.source.snapshot_id not in self.rows:
+            return RestoreProgress(error="no such snapshot")
         seconds = now - self._since.setdefault(assigned.id, now)
         if seconds < self.fetch_seconds:
             return RestoreProgress(bytes_done=int(seconds))
@@ -112,7 +114,9 @@ class RestoringAgents:
             return RestoreProgress(stage=RestoreStage.STAGED)
         if error := self.install_errors.get(name):
             return RestoreProgress(error=error)
-        disk[name] = FakeVolume(created_at=now, rows=list(self.rows[assigned.source.snapshot_id]))
+        rows = list(self.rows[assigned.source.snapshot_id])
+        volume = FakeVolume(created_at=now, rows=rows, restore_id=assigned.volume_restore_id)
+        self.world.disks.install(node_id, name, volume, assigned.keeps_as)
         self.installs.append((assigned.volume_restore_id, node_id))
         return RestoreProgress(stage=RestoreStage.INSTALLED)
 

@@ -21,9 +21,12 @@ from manager.api.rollouts import acted, changes_of
 from manager.control.loop import run_together
 from manager.control.registry import run_loops
 from manager.data.moves.drains import with_spec
+from manager.data.restores.rolled_back_state import rolled_back_objects
+from manager.data.volumes.lineage import rolled_back
 from manager.orchestrator import transitions
 from manager.orchestrator.spec_changes import image_of
 from manager.store.changes import Create, Delete, ObserveTask, Update
+from manager.store.snapshot import Copies, pack_snapshot, unpack_snapshot
 from manager.store.state import State
 from manager.store.store import Store, memory_store
 from manager.store.verdict import NewId, Verdict
@@ -156,6 +159,23 @@ class World:
             for t in self.state.tasks_of_node(name)
         ]
         await self.store.propose([*orphans, Delete(table="node", id=name)])
+
+    async def roll_back(self, saved: State, *, has_log: bool = True) -> None:
+        """A snapshot rollback. No node is ready until the test says so."""
+        await self.abdicate()
+        state, now = self.state, self.clock.now()
+        objects = rolled_back_objects(saved, state if has_log else None, now)
+        objects["cluster"] = [rolled_back(saved.cluster(), now)]
+        objects["node"] = [
+            one
+            if one.status.state is NodeState.DOWN
+            else replace(one, status=replace(one.status, state=NodeState.UNKNOWN))
+            for one in saved.nodes.values()
+        ]
+        # The index continues, because the simulated agents keep running.
+        copies = Copies(index=state.index, epoch=0, objects=objects, requests=(), answers=())
+        state.become(unpack_snapshot(pack_snapshot(copies)).state)
+        await self.lead()
 
     async def end(self, task: Task, state: TaskState) -> None:
         """Lets a task come to an end of its own."""
