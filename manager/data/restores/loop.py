@@ -1,7 +1,6 @@
 """The controller of restores: which keys a change touches."""
 
 from collections.abc import Iterable
-from dataclasses import replace
 
 from common.model.backup import BackupPart
 from common.model.node import Node
@@ -50,15 +49,10 @@ class RestoreLoop:
 
     def reconcile(self, state: State, key: str, now: float, new_id: NewId) -> Verdict:  # noqa: ARG002 - a Loop's
         """Decides about one restore."""
-        from manager.data.restores import placement, transitions  # noqa: PLC0415 - most swarms never restore
+        from manager.data.restores.transitions import advance  # noqa: PLC0415 - most swarms never restore
 
         restore = state.restores.get(key)
-        if restore is None:
-            return Verdict()
-        verdict = transitions.advance(state, restore, now)
-        return replace(
-            verdict, changes=verdict.changes or placement.skip_spare_copies(state, restore)
-        )
+        return Verdict() if restore is None else advance(state, restore, now)
 
 
 def _only_counts_bytes(changed: Changed) -> bool:
