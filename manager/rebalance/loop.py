@@ -15,6 +15,7 @@ from common.model.restore import Restore
 from common.model.service import Service
 from common.model.task import ReplaceReason, Task
 from common.services.revisions import current_revision
+from manager.data.volumes.anonymous import current_anonymous_volumes
 from manager.orchestrator.slots import has_ended, has_failed, is_running, is_wanted
 from manager.orchestrator.trials import reason_of
 from manager.rebalance.planner import has_local_data, plan, task_totals
@@ -122,6 +123,9 @@ class RebalanceLoop:
         avoided = young.keys() | failures.node_ids
         service, totals = state.services[key], None
         if self._is_restored(state, service):
+            has_data = not all(one.is_scratch for one in current_anonymous_volumes(state, service))
+            if has_data and service.spec.labels.get(REBALANCE.name) != "auto":
+                return Verdict()  # a VOLUME of its image, which a move would leave behind
             if young:  # nodes join one after the other: move the tasks once, after the last
                 return Verdict(look_again_at=max(young.values()))
             totals = self._totals_at(state)

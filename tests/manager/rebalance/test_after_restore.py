@@ -1,9 +1,12 @@
 """After a swarm restore, stateless tasks spread over the nodes that join."""
 
 from collections import Counter
+from dataclasses import replace
 
 from common.model.node import Role
+from common.model.task import ContainerStatus
 from manager.rebalance.loop import AFTER_RESTORE_SECONDS
+from manager.store.changes import Update
 from tests.support.restoring import Saved, Swarm, restored, swarm
 
 SINGLES = [f"single{number}" for number in range(7)]
@@ -49,3 +52,16 @@ async def test_later_services_and_much_later_nodes_are_left_alone() -> None:
         await new.clock.advance(120)
         assert hosts(new, "later") == {"m1": 2}
         assert set(hosts(new, *new.state.services)) == {"m1", "w1"}
+
+
+async def test_tasks_with_a_volume_of_their_image_stay() -> None:
+    async with restored(await backup()) as new:
+        await new.join("m1", Role.MANAGER)
+        await new.clock.advance(60)
+        container = ContainerStatus(image_volumes=("/data",))
+        for task in list(new.state.tasks_of_service("web")):
+            status = replace(task.status, container_status=container)
+            await new.world.store.propose([Update(object=replace(task, status=status))])
+        await new.join("w1")
+        await new.clock.advance(120)
+        assert hosts(new, "web") == {"m1": 6}
