@@ -13,6 +13,11 @@ def and_more(names: Sequence[str]) -> str:
     return " and ".join(filter(None, (", ".join(names[:-1]), *names[-1:])))
 
 
+def named(noun: str, names: Sequence[str]) -> str:
+    """``volume a``, ``volumes a and b``."""
+    return f"{noun}{'s' * (len(names) > 1)} {and_more(names)}"
+
+
 def abridged(shown: Sequence[str], count: int, separator: str = " and ") -> str:
     """Some of ``count`` names: ``a, b`` if these are all, else ``a, b and 2 more``."""
     more = f"{separator}{count - len(shown)} more" if count > len(shown) else ""

@@ -378,6 +378,15 @@ def test_the_last_upgraded_manager_enables_the_new_features(swarm: Swarm) -> Non
     wait_for("the webhook", lambda: "m1 outdated" in swarm.receiver.changes("cleared"))
 
 
+def test_the_moved_volume_and_its_backups_are_adopted_as_one_history(swarm: Swarm) -> None:
+    (history,) = swarm.cluster["m1"].engine.get("/swarmd/volumes/notes/histories")["Histories"]
+    assert (history["Origin"], history["State"]) == ("adopted", "current")
+    assert (sorted(one["Node"] for one in history["Copies"]), len(history["Backups"])) == (
+        list(HOSTS),
+        2,
+    )
+
+
 def test_each_release_restores_the_snapshot_of_the_other(swarm: Swarm) -> None:
     """Both were saved before the new features were enabled."""
 

@@ -16,7 +16,7 @@ from common.services.jobs import (
     schedules_nothing,
 )
 from common.services.revisions import revisions_of
-from common.text.wording import and_more
+from common.text.wording import named
 from manager.data.volumes.migrations import is_undone
 from manager.health.problem import ObjectType, Problem, Severity, swarmctl
 from manager.orchestrator.slots import age, has_failed, is_running, is_unschedulable, is_wanted
@@ -78,7 +78,7 @@ def _undone(service: Service, status: JobStatus, state: State) -> Iterator[Probl
     ]
     if names and is_undone(service):
         reason = (
-            f"volume {and_more(names)} went back to a time before this migration: run it with "
+            f"{named('volume', names)} went back to a time before this migration: run it with "
             f"`swarmctl service trigger {service.spec.name}`, or deploy again"
         )
         found = _problem(service, "migration-undone", "must run again", reason, "service trigger")

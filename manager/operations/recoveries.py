@@ -57,12 +57,13 @@ def _find(state: State, query: Query) -> Recovery:
 
 
 def _volume_rows(state: State, recovery: Recovery, group: RecoveredGroup) -> list[Row]:
-    if group.is_open and switch.is_restoring(state, group):
+    is_due = group.is_open and not switch.is_restoring(state, group)
+    task = next(switch.writers(state, recovery, group), None) if is_due else None
+    if group.is_open and group.restore_id in state.restores and not task:
         return restore_rows(state, state.restores[group.restore_id])
     if (move := state.moves.get(group.move_id)) is not None and move.is_active:
         return [progress_row(state, move)]
     if group.is_open:
-        task = next(switch.writers(state, recovery, group), None)
         text = f"waiting for {task.service_name} to stop" if task else "switching"
         shown = OperationState.RUNNING
     elif group.error:

@@ -155,7 +155,7 @@ def _cells(volume: dict[str, Any]) -> tuple[str, ...]:
 
 
 def _consequences(plan: Plan) -> Iterator[str]:
-    if any(volume["DataAt"] for volume in plan["Volumes"]):
+    if any(volume["DataAt"] and not volume.get("InPlace") for volume in plan["Volumes"]):
         yield "Writes after that time are lost."
     if empty := [volume["Name"] for volume in plan["Volumes"] if volume["Source"] == "empty"]:
         yield f"No data is recovered for {', '.join(empty)}."

@@ -40,6 +40,7 @@ def _volume(state: State, group: RecoveredGroup, volume: RecoveredVolume) -> Jso
         "BackupID": "" if is_copy else volume.source_id,
         "FromNode": name_of_node(state, volume.source_id) if is_copy else "",
         "DataAt": _time(volume.data_at),
+        "InPlace": bool(group.switched_at),
         "To": name_of_node(state, group.target_id),
     }
 

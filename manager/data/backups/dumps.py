@@ -6,12 +6,12 @@ from itertools import count, islice
 from typing import Final
 
 from common.model.backup import DumpBackup
-from common.model.node import NodeState
 from common.model.service import Replicated, Service
 from common.model.task import Task, TaskState, restarts_after_success, slot_name
 from common.restic.layout import series_name
 from common.services.backup_labels import dump_command
 from manager.data.backups.records import newest_first
+from manager.data.volumes.claims import is_node_lost
 from manager.store.state import State
 
 DUMPS_MAX: Final = 2_000
@@ -64,7 +64,7 @@ def last_of_dumps(state: State) -> Iterator[str]:
         for dump in backup.dumps:
             if dump.error or (dump.volume and dump.series not in volumes):
                 continue
-            is_lost = not dump.volume and _is_lost(state, dump.node_id)
+            is_lost = not dump.volume and is_node_lost(state, dump.node_id)
             key = dump.service, dump.slot, dump.node_id if is_lost else ""
             service = state.service_named(dump.service)
             if key not in seen and (
@@ -97,14 +97,9 @@ def _is_expected(state: State, task: Task) -> bool:
     """Whether a global service should run on the node of its latest task there."""
     has_failed = task.status.state in (TaskState.FAILED, TaskState.REJECTED)
     return task.node_id in state.nodes and (
-        _is_wanted(task) or has_failed or _is_lost(state, task.node_id)
+        _is_wanted(task) or has_failed or is_node_lost(state, task.node_id)
     )
 
 
 def _has_finished(task: Task) -> bool:
     return task.status.state is TaskState.COMPLETE and not restarts_after_success(task)
-
-
-def _is_lost(state: State, node_id: str) -> bool:
-    node = state.nodes.get(node_id)
-    return node is None or node.status.state is NodeState.DOWN

@@ -57,7 +57,6 @@ def expiring(state: State, spec: BackupSpec) -> list[Backup]:
         *within_policy(state, spec),
         *last_copies(state),
         *(backup.id for backup in failed[:FAILED_KEPT]),
-        *last_of_dumps(state),
     }
     return [backup for backup in backups if backup.id not in kept and not backup.is_active]
 
@@ -70,8 +69,8 @@ def within_policy(state: State, spec: BackupSpec) -> set[str]:
 
 
 def last_copies(state: State) -> set[str]:
-    """The ids of the backups that no policy removes: the last of each history, and those that a recovery would use."""
-    found: set[str] = set()
+    """The ids of the backups that no policy removes: the last of each history or dump, and those for a recovery."""
+    found = set(last_of_dumps(state))
     for volume in Inventory(state).backed_up():
         for key, data in volume.histories.items():
             is_needed = data.is_current or any(

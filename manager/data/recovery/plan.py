@@ -8,7 +8,7 @@ from common.errors import ConflictError, InvalidInputError
 from common.model.backup import Backup
 from common.model.node import Node, NodeState, node_name
 from common.model.recovery import RecoveredGroup, RecoveredVolume, Recovery, SourceKind
-from common.text.wording import and_more
+from common.text.wording import and_more, named
 from manager.data.recovery.sources import Sources, check_sources, grouped, in_backup, newest_moment
 from manager.data.recovery.targets import Targets
 from manager.data.volumes.claims import (
@@ -243,13 +243,13 @@ def _name(state: State, node_id: str) -> str:
 
 
 def _warnings(state: State, node_id: str, group: RecoveredGroup) -> Iterator[str]:
-    names = and_more([volume.name for volume in group.volumes])
+    names = named("volume", [volume.name for volume in group.volumes])
     if group.switched_at:
-        yield f"volume {names} is already recovered, and stays as it is"
+        yield f"the data of {names} is already recovered, and stays as it is"
         return
     if not group.target_id:
         yield (
-            f"volume {names} is not restored: each suitable node has its own copy, which "
+            f"the data of {names} is not restored: each suitable node has its own copy, which "
             f"{and_more(sorted(services_of(group)))} will use"
         )
         return
@@ -272,4 +272,4 @@ def _left_behind(state: State, node_id: str, losses: Sequence[Loss]) -> Iterator
         if copy.name not in recovered and has_data(copy) and needs_of_copy(state, copy)
     )
     if names:
-        yield f"volume {and_more(names)} is not recovered, because no service waits for it"
+        yield f"the data of {named('volume', names)} is not recovered, because no service waits for it"

@@ -5,7 +5,7 @@ from collections.abc import Collection, Mapping, Sequence
 from common.errors import ConflictError
 from common.model.backup import Backup
 from common.model.volume import VolumeUser
-from common.text.wording import and_more
+from common.text.wording import NAMED_MAX, and_more, named
 from manager.data.volumes.histories import is_same_copy
 from manager.data.volumes.inventory import InBackup, Inventory, Source
 from manager.data.volumes.losses import Loss
@@ -53,14 +53,16 @@ def check_sources(losses: Sequence[Loss], empty: Collection[str], backup: Backup
     names = [one.copy.name for one in losses if not one.sources and one.copy.name not in empty]
     if not names:
         return
-    accept = f"accept the loss of its data with --empty {names[0]}"
+    accept = "accept the loss of the data with " + " ".join(
+        f"--empty {one}" for one in names[:NAMED_MAX]
+    )
     if backup is not None:
         raise ConflictError(
-            f"backup {backup.id[:12]} does not have volume {and_more(names)}",
+            f"backup {backup.id[:12]} does not have {named('volume', names)}",
             hint=f"choose one from `swarmctl volume history {names[0]}`, or {accept}",
         )
     raise ConflictError(
-        f"there is no backup or other copy of volume {and_more(names)}",
+        f"there is no backup or other copy of {named('volume', names)}",
         hint=f"{accept}, or import it on another node and choose that with `swarmctl volume use`",
     )
 

@@ -11,7 +11,7 @@ from common.model.task import may_run
 from common.model.volume import VolumeCopy
 from common.restic.node_support import restic_obstacle
 from common.text.sizes import size
-from common.text.wording import and_more
+from common.text.wording import and_more, named
 from manager.data.moves.checks import target_obstacle, why_not_ready
 from manager.data.moves.planner import can_use_other_copies, refusals_text
 from manager.data.recovery.sources import Sources
@@ -64,7 +64,8 @@ class Targets:
         if has_own_copy and only is None and can_use_other_copies(group):
             return ""
         raise ConflictError(
-            f"no node can take volume {and_more(group.names)}: {refusals_text(refusals)}",
+            f"cannot recover {named('volume', group.names)} on "
+            f"{'node' if only else 'any node:'} {refusals_text(refusals)}",
             hint="choose another node with --to" if only else _way_out(group, nodes),
         )
 

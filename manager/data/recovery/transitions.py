@@ -14,7 +14,7 @@ from common.model.recovery import RecoveredGroup, Recovery
 from common.model.service import Outcome, Service
 from common.model.task import may_run
 from common.services.jobs import last_run, pending_run
-from common.text.wording import and_more
+from common.text.wording import named
 from manager.data.recovery import switch
 from manager.data.recovery.plan import services_of
 from manager.data.restores.transitions import KEPT_SECONDS, STOPPING_SECONDS_MAX
@@ -159,13 +159,14 @@ def _prerequisites(state: State, recovery: Recovery, migration: Service, now: fl
 def _findings(state: State, recovery: Recovery, now: float) -> Iterator[Finding]:
     """The recovery ends when none is pending: one failure does not keep other services from their data."""
     for group in recovery.groups:
-        names, move = and_more([one.name for one in group.volumes]), state.moves.get(group.move_id)
+        names, move = (
+            named("volume", [one.name for one in group.volumes]),
+            state.moves.get(group.move_id),
+        )
         if group.error:
-            yield Finding(Outcome.FAILED, f"volume {names} was not recovered: {group.error}")
+            yield Finding(Outcome.FAILED, f"failed to recover {names}: {group.error}")
         elif move is not None and move.error:
-            yield Finding(
-                Outcome.FAILED, f"volume {names} is recovered, but has not moved: {move.error}"
-            )
+            yield Finding(Outcome.FAILED, f"failed to move the recovered {names}: {move.error}")
         elif group.is_open:
             yield PENDING
     yield _moves(state, recovery.groups)

@@ -29,6 +29,7 @@ from manager.data.restores.placement import (
     Placement,
     node_wait_ends_at,
     recognize_successors,
+    skip_spare_copies,
 )
 from manager.data.restores.resumed_tasks import resumed_tasks
 from manager.data.volumes.claims import is_missing
@@ -70,7 +71,8 @@ def advance(state: State, restore: Restore, now: float) -> Verdict:
     ):
         return Verdict(changes=again)
     look = _Look(state, restore, volumes, now)
-    return look.decide() if restore.is_swarm else look.decide_together()
+    verdict = look.decide() if restore.is_swarm else look.decide_together()
+    return replace(verdict, changes=verdict.changes or skip_spare_copies(state, restore))
 
 
 def fail(restore: Restore, error: str, now: float) -> Change:

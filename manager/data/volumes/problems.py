@@ -116,6 +116,14 @@ def _lost(state: State, inventory: Inventory, copy: VolumeCopy, now: float) -> V
         advice = "it is being recovered"
     elif copy.node_id in state.nodes:
         advice = f"if {host} is lost for good, {advice}"
+    groups = (
+        each
+        for one in state.recoveries.values()
+        if one.node_id == copy.node_id
+        for each in one.groups
+    )
+    if any(one.error and copy.name in (each.name for each in one.volumes) for one in groups):
+        advice += "; the last recovery failed"
     kind, shown = "volume-lost", f"unavailable on {host}"
     if copy.stale or (copy.former_users and not copy.users):
         kind, shown = "volume-abandoned", f"{'stale' if copy.stale else 'left'} on {host}"

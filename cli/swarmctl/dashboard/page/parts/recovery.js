@@ -58,7 +58,7 @@ const volumeTable = (plan) =>
 /** @param {RecoveryPlan} plan */
 function consequences({ Volumes, Migrations, Remaining }) {
   const sentences = [
-    Volumes.some(({ DataAt }) => DataAt) && "Writes after that time are lost.",
+    Volumes.some(({ DataAt, InPlace }) => DataAt && !InPlace) && "Writes after that time are lost.",
     ...Migrations.map((name) => `The migration ${name} ran later, and will run again.`),
     Remaining > 0 && `Recover the node again afterwards, for ${count(Remaining, "more volume")}.`,
   ];
