@@ -161,6 +161,7 @@ interface RecoveryPlan {
     BackupID: string;
     FromNode: string;
     DataAt: string;
+    InPlace: boolean;
     To: string;
   }[];
   Migrations: string[];
