@@ -92,7 +92,6 @@ def deploy_and_kill_the_leader(swarm: Deployment, manager: Host, release: int) -
             others = list(swarm.cluster.running)
             wait_for("a new leader", lambda: swarm.cluster.leader(others) != leader)
             swarm.cluster.start(leader)
-            # On a busy machine it is marked down meanwhile, and the database may be one of its tasks.
             wait_for("it to be Ready", lambda: leader in swarm.cluster.ready(manager))
             manager.wait_networks()
         deploying.result()
