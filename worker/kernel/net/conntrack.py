@@ -272,6 +272,9 @@ def forget_flows(
     """
     forgotten = 0
     with NetlinkSocket(NETLINK_NETFILTER) as kernel:
+        # A dump walks the table of the whole machine, also for an empty namespace.
+        if not _count(kernel):
+            return 0
         for family, servers in by_family(addresses):
             flows = unpacked(family, entries_to(kernel, family, socket.IPPROTO_UDP, servers))
             for entry in _translated(flows, socket.IPPROTO_UDP, is_stale):
