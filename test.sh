@@ -240,7 +240,7 @@ bench() {
     need_registry
     need_sshd
     need_backup_tools
-    "$venv/bin/python" -m integration.bench "$@"
+    SWARMD_EXHAUSTIVE=1 "$venv/bin/python" -m integration.bench "$@"
 }
 
 chaos() {
