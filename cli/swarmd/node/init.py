@@ -10,7 +10,7 @@ from cli.swarmd.node.lifecycle import Lifecycle, Running
 from cli.swarmd.node.member import Start
 from cli.swarmd.node.member_address import new_membership, refuse_taken_port, with_new_address
 from cli.swarmd.node.state_directory import Membership
-from common.errors import InvalidInputError, UnavailableError
+from common.errors import InvalidInputError, StaleVersionError, UnavailableError
 from common.features import SUPPORTED
 from common.ids import id_source
 from common.model.cluster import (
@@ -41,6 +41,7 @@ from manager.raft.replicated_log import ReplicatedLog
 from manager.store.changes import Change, Create, Update
 from manager.store.state import State
 
+FIRST_ATTEMPTS_MAX = 10
 NODES_PER_ENTRY_MAX = 100
 """Nodes changed in one Raft entry."""
 FirstEntries = Callable[[Manager], Sequence[Sequence[Change]]]
@@ -139,8 +140,9 @@ def only_manager_changes(state: State, own: Node) -> Sequence[Sequence[Change]]:
 
 def _continued_alone(state: State, own: Node, now: float) -> Sequence[Sequence[Change]]:
     """The first entries after a restore or a forced new cluster, whose state may lack changes."""
-    marks = [[Update(object=rolled_back(cluster, now))] for cluster in state.clusters.values()]
-    return [*marks, *only_manager_changes(state, own)]
+    marks = [Update(object=rolled_back(cluster, now)) for cluster in state.clusters.values()]
+    first, *rest = only_manager_changes(state, own)
+    return [[*marks, *first], *rest]
 
 
 async def init(lifecycle: Lifecycle, request: InitRequest) -> str:
@@ -236,13 +238,25 @@ async def _write_first_entries(
     assert manager is not None, "init starts a manager"  # noqa: S101 - our own mistake
     try:
         await manager.log.until_leader()
-        for changes in first_entries(manager):
-            await manager.store.propose(changes)
+        await _propose_first_entries(manager, first_entries)
         await apply_autolock(manager.store, lifecycle.paths.node_keys)
         lifecycle.paths.membership.write(running.member.membership)
     except BaseException:
         await running.end()
         raise
+
+
+async def _propose_first_entries(manager: Manager, first_entries: FirstEntries) -> None:
+    """The new leader is already at work, and may update the cluster or a node first."""
+    for attempt in range(1, FIRST_ATTEMPTS_MAX + 1):
+        try:
+            for changes in first_entries(manager):
+                await manager.store.propose(changes)
+        except StaleVersionError:
+            if attempt == FIRST_ATTEMPTS_MAX:
+                raise
+        else:
+            return
 
 
 async def _force_new_cluster(lifecycle: Lifecycle, before: Membership, request: InitRequest) -> str:
