@@ -69,6 +69,7 @@ RULES: Final = (
         images/index  images/configs/*  images/blobs/*
         images/layers/*/fs/**  images/layers/*/size  images/layers/*/implicit  images/layers/*/summary
         containers/*/record  volumes/*/record  network/networks/*/record  agent/volumes  wireguard-keys
+        volumes/*/record.kept
         """,
     ),
     *_rules(

@@ -29,7 +29,7 @@ EVERY = {
 LISTS = {
     "cli.swarmctl.flags.list_flags",
     "cli.swarmctl.output.columns", "cli.swarmctl.output.formatting", "cli.swarmctl.output.table",
-    "common.system", "common.text.sizes",
+    "common.system", "common.text.sizes", "common.text.spans",
 }  # fmt: skip
 COMMANDS = {
     "--help": {"cli.swarmctl.help_text"},

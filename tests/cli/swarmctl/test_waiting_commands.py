@@ -23,6 +23,7 @@ WAITING = {
     "compose run": "-T --interactive=false api true",
     "compose up": "-d",
     "node drain": "w1",
+    "node recover": "--yes w1",
     "service create": "--no-resolve-image --name web app:1",
     "service pause": "web",
     "service promote": "web",
@@ -94,6 +95,12 @@ ANSWERS: dict[str, Any] = {
     "POST /swarm/update": {},
     "POST /swarmd/backups": {},
     "POST /swarmd/backups/check": Answer(chunks=[b'{"Done": true, "Damaged": false, "Backups": 1}\n']),
+    "POST /swarmd/nodes/w1/recover": {
+        "ID": "r1", "Node": "w1", "Remaining": 0, "Migrations": [], "Warnings": [],
+        "Volumes": [
+            {"Name": "db", "Services": [], "Source": "empty", "BackupID": "", "FromNode": "", "DataAt": "", "To": "w2"},
+        ],
+    },
     "POST /swarmd/releases/r1/fail": RELEASE | {"Outcome": "failed"},
     "POST /swarmd/releases/r1/submit": RELEASE | {"Submitted": True},
     "POST /swarmd/restores": {"ID": "r1", "Swarm": False, "Volumes": [{"Services": ["web"]}]},

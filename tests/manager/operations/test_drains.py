@@ -61,7 +61,8 @@ CASES: dict[str, tuple[list[Any], float, str]] = {
     "the node is down": (
         [task(of=PG), CURRENT, drained(state=NodeState.DOWN)],
         0,
-        "failed: node n1 went down before the drain finished; still there: db.1 and volume data",
+        ("failed: node n1 went down before the drain finished; still there: db.1 and volume data. "
+        "If it is lost for good, run `swarmctl node recover n1`"),
     ),
     "the node is active again": ([task(), new_node("n1")], 0, "superseded: the drain of node n1 was cancelled"),
     "blocked before the wait began": ([BLOCKED], 9, "running: volume data to leave node n1"),

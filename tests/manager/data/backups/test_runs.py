@@ -333,8 +333,10 @@ async def test_the_volume_of_a_removed_service_keeps_its_last_backup_until_given
         await backups.world.poke_disks("n2")
         await backups.back_up()
         assert backups.rows(first.volumes[0]) == ["row"]
-        saved = first.volumes[0]
-        await backups.world.store.propose(give_up(backups.state, saved.name, saved.history.id)[0])
+        for saved in first.volumes:
+            await backups.world.store.propose(
+                give_up(backups.state, saved.name, saved.history.id)[0]
+            )
         assert first.id in (await backups.back_up()).removed
         assert first.id not in backups.state.backups
         assert_only_needed_snapshots(backups)
