@@ -20,6 +20,7 @@ from manager.data.recovery.plan import services_of
 from manager.data.restores.transitions import KEPT_SECONDS, STOPPING_SECONDS_MAX
 from manager.data.volumes.claims import is_node_lost, live_users
 from manager.data.volumes.migrations import is_undone, migrations_of, undone_marks, with_dependents
+from manager.data.volumes.needs import NeedKind, needs_of_copy
 from manager.data.volumes.placed_tasks import placed_tasks
 from manager.orchestrator import runs
 from manager.orchestrator.convergence import PENDING, SUCCEEDED, Finding, Goal, judge, worst
@@ -59,7 +60,7 @@ def advance(state: State, recovery: Recovery, now: float, new_id: NewId) -> Verd
 
 def awaited_services(state: State, recovery: Recovery) -> list[Service]:
     """The services of the switched volumes, their migrations and their dependents, unless they still lack a volume."""
-    names = {name for group in recovery.groups if group.switched_at for name in services_of(group)}
+    names = _switched_services(state, recovery)
     migrations = (one.spec.name for one in migrations_of(state, names))
     lacking = {
         user.claim.service
@@ -83,6 +84,19 @@ def awaited_services(state: State, recovery: Recovery) -> list[Service]:
             or service.spec.name in recovery.migrations
         )
     ]
+
+
+def _switched_services(state: State, recovery: Recovery) -> set[str]:
+    """Those in the plan, and those that were created or renamed since and use the same copies."""
+    names = set[str]()
+    for group in (one for one in recovery.groups if one.switched_at):
+        names |= services_of(group)
+        copies = (state.volumes.claimed(one.name, one.users[0]) for one in group.volumes)
+        needs = (need for copy in filter(None, copies) for need in needs_of_copy(state, copy))
+        names.update(
+            one.service.spec.name for one in needs if one.kind is NeedKind.SERVICE and one.follows
+        )
+    return names
 
 
 def goal_of(state: State, recovery: Recovery) -> Goal:
@@ -140,7 +154,7 @@ def _prerequisites(state: State, recovery: Recovery, migration: Service, now: fl
     """A migration need not declare the service that it connects to."""
     name, goal = migration.spec.name, replace(goal_of(state, recovery), stable_seconds=0.0)
     later = {one.id for one in with_dependents(state, (name,))}
-    users = {user for group in recovery.groups for user in services_of(group)}
+    users = _switched_services(state, recovery)
     findings = [_moves(state, recovery.groups)]
     for other in awaited_services(state, recovery):
         if other.id in later:
