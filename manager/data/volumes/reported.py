@@ -1,5 +1,7 @@
 """The record of a copy after its node has reported it."""
 
+import re
+from datetime import UTC, datetime
 from typing import Final
 
 from common.model.copy import changed
@@ -10,6 +12,16 @@ from manager.data.volumes.lineage import believed_lineage, remembered_history, w
 from manager.store.state import State
 
 INHERITED: Final = Staleness(reason=StaleReason.INHERITED, since=0.0, successor="")
+_KEPT_NAME_CHARS_MAX: Final = 220
+"""Of the original name, so that the suffix fits."""
+_KEPT_SUFFIX: Final = re.compile(r"-replaced-\d{8}-\d{6}$")
+
+
+def kept_name(name: str, now: float) -> str:
+    """The name under which a recovery sets aside the data that it replaces."""
+    return (
+        f"{name[:_KEPT_NAME_CHARS_MAX]}-replaced-{datetime.fromtimestamp(now, UTC):%Y%m%d-%H%M%S}"
+    )
 
 
 def reported_copy(
@@ -42,9 +54,12 @@ def reported_copy(
 def _new_record(state: State, node: Node, facts: VolumeFacts) -> VolumeCopy:
     """Data that a recovery has set aside under this name is stale, so that no prune removes it."""
     copy = VolumeCopy(id=copy_id(facts.name, node.id), name=facts.name, node_id=node.id)
+    reason, host = StaleReason.RECOVERED, node_name(node)
     for volume in state.volume_restores_by_kept_name.of(facts.name):
         if volume.node_id == node.id:
-            reason, host = StaleReason.RECOVERED, node_name(node)
             stale = Staleness(reason=reason, since=volume.created_at, successor=host)
             return changed(copy, stale=stale, history=volume.kept_history)
+    # A rollback has lost the record of the restore.
+    if remembered_history(state, facts) and _KEPT_SUFFIX.search(facts.name):
+        return changed(copy, stale=Staleness(reason=reason, since=0.0, successor=host))
     return changed(copy, stale=INHERITED) if facts.was_stale else copy
