@@ -116,7 +116,8 @@ def branched(copy: VolumeCopy, parent: VolumeCopy | None, data_at: float, now: f
         origin=Origin.COPY if data_at else Origin.EMPTY,
         began_at=now,
         node_name=copy.node_name,
-        parent_id=history_id(parent),
+        # A parent that was never reported may still have had migrations.
+        parent_id=(history_id(parent) or derived_id(parent.id)) if parent else "",
         branched_at=data_at,
     )
 
