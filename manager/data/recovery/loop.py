@@ -2,6 +2,7 @@
 
 from collections.abc import Iterable
 
+from common.model.cluster import Cluster
 from common.model.node import Node
 from common.model.recovery import Recovery
 from common.model.restore import Restore
@@ -17,7 +18,7 @@ class RecoveryLoop:
     """Advances recoveries; its key is the id of a recovery."""
 
     name = "recoveries"
-    kinds = (Node, Service, Task, VolumeCopy, VolumeMove, Restore, Recovery)
+    kinds = (Cluster, Node, Service, Task, VolumeCopy, VolumeMove, Restore, Recovery)
     settle_seconds = 0.05
 
     def keys(self, state: State) -> Iterable[str]:

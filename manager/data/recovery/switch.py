@@ -10,11 +10,13 @@ from common.services.disconnect import is_leased
 from manager.data.volumes.claims import (
     is_missing,
     is_node_lost,
+    is_outdated,
     live_users,
     name_of_node,
 )
 from manager.data.volumes.histories import history_id, made_current, restored
 from manager.data.volumes.holds import held_for_recovery, running_users
+from manager.data.volumes.location import missing_text
 from manager.store.changes import Change, Create, Update
 from manager.store.state import State
 
@@ -40,6 +42,9 @@ def failure(state: State, group: RecoveredGroup) -> str:
     if node_id and is_node_lost(state, node_id):
         return f"node {host} is down"
     for volume in group.volumes if node_id else ():
+        claimed = filter(None, (state.volumes.claimed(volume.name, one) for one in volume.users))
+        if outdated := next(filter(is_outdated, claimed), None):
+            return missing_text(state, outdated)
         if not _has_planned_data(state, group, volume):
             return f"volume {volume.name} on node {host} has changed meanwhile"
     return ""
