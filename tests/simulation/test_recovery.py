@@ -19,7 +19,7 @@ from common.model.node import Availability, NodeState
 from common.model.recovery import Recovery
 from common.model.service import Replicated, ReplicatedJob, ServiceSpec
 from common.model.stack import STACK_LABEL
-from common.model.task import TaskSpec
+from common.model.task import TaskSpec, TaskState
 from manager.control.loop import run_together
 from manager.data.backups import retention
 from manager.data.backups.catalog import later_backups
@@ -97,7 +97,7 @@ class Operator:
             actions += [self.recover] * 10
         if self._recovering():
             actions += (self.lose_target, self.bring_back, self.leader)
-        if self._outdated():
+        if self._undecided():
             actions += [self.choose_copy] * 10
         await self._attempt(self._rng.choice(actions))
         await self.wait(self._rng.choice((0.1, 0.3, 1.0, 3.0, 8.0, 30.0)))
@@ -210,7 +210,7 @@ class Operator:
 
     async def choose_copy(self) -> None:
         model = self._model
-        for name in self._outdated()[:1]:
+        for name in self._undecided()[:1]:
             nodes = [
                 one.node_id
                 for one in self._state.volumes.named(name)
@@ -252,6 +252,11 @@ class Operator:
         model, has_log = self._model, self._rng.random() < 0.5
         self._note(f"roll back the state {'with' if has_log else 'without'} its log")
         await self._world.roll_back(unpack_snapshot(self._snapshot).state, has_log=has_log)
+        for copy in () if has_log else self._state.copies.values():
+            # Only the host with the current data is sure to remember what the log has lost.
+            current = model.acknowledged[copy.name]
+            if copy.users and all(model.rows(key, copy.name) != current for key in self._up()):
+                model.accepted[copy.name].append(model.rows(copy.node_id, copy.name))
         for name in self._rng.sample(self._up(), len(self._up())):
             await self._world.change_node(name, state=NodeState.READY)
             await self.wait(self._rng.choice((0.1, 0.5)))
@@ -359,8 +364,14 @@ class Operator:
     def _recovering(self) -> list[Recovery]:
         return [one for one in self._state.recoveries.values() if one.is_active]
 
-    def _outdated(self) -> list[str]:
-        return [one.name for one in self._state.copies.values() if one.users and is_outdated(one)]
+    def _undecided(self) -> list[str]:
+        """The volumes for which the swarm asks the user to choose a copy."""
+        tasks = self._state.tasks.values()
+        reasons = " ".join(one.status.err for one in tasks if one.status.state is TaskState.PENDING)
+        outdated = {
+            one.name for one in self._state.copies.values() if one.users and is_outdated(one)
+        }
+        return [name for name in VOLUMES if name in outdated or f"volume use {name} " in reasons]
 
 
 async def run(seed: int) -> tuple[str, list[str]]:
@@ -392,3 +403,13 @@ async def test_data_outlasts_lost_hosts(seed: int, caplog: pytest.LogCaptureFixt
     violation, log = await run(seed)
     assert not violation, "\n".join([*log, violation])
     assert not [record for record in caplog.records if record.exc_info], "a loop has failed"
+
+
+async def test_the_model_notices_a_retention_that_ignores_histories(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(retention, "last_copies", lambda _state: set())
+    for seed in range(10):
+        if (await run(seed))[0].startswith("last backup deleted"):
+            return
+    pytest.fail("no seed notices it")

@@ -20,7 +20,7 @@ from common.model.volume import (
 )
 from common.protocol.volume_messages import AssignedMove, VolumeInventory
 from common.services.service_volumes import volumes_on_node
-from manager.data.volumes.assignments import volume_assignments
+from manager.data.volumes.assignments import affected_nodes, volume_assignments
 from manager.data.volumes.claims import tracks_volumes
 from manager.dispatcher.progress_reports import move_updates
 from manager.dispatcher.volume_reports import inventory_updates
@@ -97,9 +97,11 @@ class FakeDisks:
         return list(state.nodes)
 
     def touched(self, state: State, changed: Changed) -> Iterable[str]:
-        if isinstance(task := changed.new or changed.old, Task):
-            return (task.node_id,)
-        return list(state.nodes)
+        match changed.new or changed.old:
+            case Task(node_id=node_id) | VolumeRestore(node_id=node_id) | Node(id=node_id):
+                return (node_id,)
+            case _:
+                return sorted(affected_nodes(state, changed))
 
     def reconcile(self, state: State, key: str, now: float, new_id: NewId) -> Verdict:
         node = state.nodes.get(key)
@@ -161,7 +163,13 @@ class FakeDisks:
             return MoveProgress(
                 stage=TransferStage.INSTALLED if installed else TransferStage.COPIED
             )
-        for name in () if installed else move.volumes:
+        return (
+            MoveProgress(stage=TransferStage.INSTALLED) if installed else self._install_moved(move)
+        )
+
+    def _install_moved(self, move: AssignedMove) -> MoveProgress:
+        disk = self.of(move.target_id)
+        for name in move.volumes:
             source = self.of(move.source_id).get(name)
             if source is None:
                 return MoveProgress(error=f"no such volume: {name}")

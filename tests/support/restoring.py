@@ -101,10 +101,9 @@ class RestoringAgents:
         if (assigned.volume_restore_id, node_id) in self.installs:
             return RestoreProgress(stage=RestoreStage.INSTALLED)
         assert assigned.replaces or assigned.keeps_as or not (name in disk and disk[name].rows)
-        if error := self.errors.get(name) or self.errors.get(node_id):
+        gone = "" if assigned.source.snapshot_id in self.rows else "no such snapshot"
+        if error := self.errors.get(name) or self.errors.get(node_id) or gone:
             return RestoreProgress(error=error)
-        if assigned.source.snapshot_id not in self.rows:
-            return RestoreProgress(error="no such snapshot")
         seconds = now - self._since.setdefault(assigned.id, now)
         if seconds < self.fetch_seconds:
             return RestoreProgress(bytes_done=int(seconds))

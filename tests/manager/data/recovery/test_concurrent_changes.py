@@ -1,0 +1,67 @@
+"""Recoveries that meet renames and snapshot rollbacks."""
+
+from dataclasses import replace
+
+from common.model.node import Availability, NodeState
+from common.model.service import Outcome
+from common.model.stack import STACK_LABEL
+from manager.store.changes import Delete, Update
+from tests.manager.data.recovery.test_node_recovery import OLD, site
+
+SHOP = {STACK_LABEL: "shop"}
+
+
+async def lose_log(one, saved, *connected):
+    await one.world.roll_back(saved.state, has_log=False)
+    for name in connected:
+        await one.set_state(name, NodeState.READY)
+    await one.advance(10)
+
+
+async def test_a_service_that_is_renamed_meanwhile_gets_its_migration():
+    async with site(labels=SHOP) as one:
+        await one.back_up()
+        await one.migrate({**SHOP, "swarmd.migration": "true"})
+        await one.lose()
+        await one.start()
+        await one.world.store.propose([Delete(table="service", id="db")])
+        await one.made.create("postgres", "data", "wal", labels=SHOP)
+        assert (await one.finish(), one.rows("postgres")) == ("", {"1@w2": OLD})
+        assert one.runs() == [Outcome.SUCCEEDED] * 2
+
+
+async def test_data_that_was_set_aside_is_still_stale_after_a_rollback():
+    async with site() as one:
+        saved = await one.back_up()
+        await one.lose(removes=True)
+        await one.made.write("empty")
+        await one.recover()
+        await lose_log(one, saved, "w2")
+        kept = [copy for copy in one.state.copies.values() if "-replaced-" in copy.name]
+        assert [bool(copy.stale) for copy in kept] == [True, True]
+
+
+async def test_a_recovery_in_a_snapshot_does_not_switch_to_old_data_again():
+    async with site() as one:
+        await one.join("w3")
+        await one.back_up()
+        await one.lose()
+        await one.start(to="w2")
+        saved = one.made.back_up()
+        await one.finish()
+        await one.world.change_node(one.ids["w2"], availability=Availability.DRAIN)
+        await one.advance(30)
+        await one.made.write("b")
+        await lose_log(one, saved, "w2", "w3")
+        assert "is outdated" in await one.finish()
+        assert not one.rows()
+
+
+async def test_an_empty_volume_gets_the_migrations_of_one_that_was_never_reported():
+    async with site() as one:
+        await one.migrate()
+        await one.lose()
+        copies = (replace(copy, facts=None, history=None) for copy in one.state.copies.values())
+        await one.world.store.propose([Update(object=copy) for copy in copies])
+        assert await one.recover(empty=("data", "wal")) == ""
+        assert one.runs() == [Outcome.SUCCEEDED] * 2
