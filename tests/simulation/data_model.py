@@ -84,8 +84,10 @@ class DataModel:
             return S.FAILED, None
         elif seen in (S.READY, S.RUNNING):
             assigned = self.world.disks.assign(self.world.state, task.node_id)
-            if any(map(assigned.stale, names_of(task))):
+            missing = self.world.disks.missing(task.node_id)
+            if any(assigned.stale(name) or name in missing for name in names_of(task)):
                 return S.REJECTED, None
+            self.world.disks.mount(task, now)
             if seen is S.RUNNING and not self._start(task):
                 return None, now + 1
         return seen, again

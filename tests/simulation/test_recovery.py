@@ -28,7 +28,7 @@ from manager.data.moves import requests
 from manager.data.recovery.giving_up import give_up
 from manager.data.recovery.plan import Wanted, plan
 from manager.data.recovery.start import start
-from manager.data.volumes.claims import is_outdated
+from manager.data.volumes.claims import has_disappeared, is_missing
 from manager.data.volumes.inventory import Inventory
 from manager.data.volumes.losses import Loss, loss_of
 from manager.data.volumes.upkeep import STALE_SECONDS
@@ -214,8 +214,11 @@ class Operator:
             nodes = [
                 one.node_id
                 for one in self._state.volumes.named(name)
-                if one.node_id in self._state.nodes
+                if one.node_id in self._state.nodes and not has_disappeared(one)
             ]
+            if not nodes:
+                await self._start_without(name)
+                return
             best = max(
                 nodes,
                 key=lambda key: (
@@ -231,6 +234,12 @@ class Operator:
             for change in changes:
                 model.accepted[change.object.name].append(model.rows(best, change.object.name))
             await self._world.store.propose(changes)
+
+    async def _start_without(self, name: str) -> None:
+        self._note(f"volume rm {name}")
+        self._model.accepted[name].append([])
+        copies = list(filter(has_disappeared, self._state.volumes.named(name)))
+        await self._world.store.propose([Delete(table="volume", id=one.id) for one in copies])
 
     async def skip_a_week(self) -> None:
         """The sources of moves expire."""
@@ -368,17 +377,15 @@ class Operator:
         """The volumes for which the swarm asks the user to choose a copy."""
         tasks = self._state.tasks.values()
         reasons = " ".join(one.status.err for one in tasks if one.status.state is TaskState.PENDING)
-        outdated = {
-            one.name for one in self._state.copies.values() if one.users and is_outdated(one)
-        }
-        return [name for name in VOLUMES if name in outdated or f"volume use {name} " in reasons]
+        missing = {one.name for one in self._state.copies.values() if one.users and is_missing(one)}
+        return [name for name in VOLUMES if name in missing or f"volume use {name} " in reasons]
 
 
 async def run(seed: int) -> tuple[str, list[str]]:
     """The first violation, if any, and the log."""
     model, rng = DataModel(), random.Random(f"operator {seed}")
     async with world(seed=seed, nodes=NODES, behaviour=model) as made:
-        model.world, made.disks.copy_seconds = made, 2.0
+        model.world, made.disks.copy_seconds, made.disks.creates_volumes = made, 2.0, False
         await made.upgrade()
         async with with_backups(made, BACKUPS) as model.backups, asyncio.TaskGroup() as group:
             agents = RestoringAgents(made, model.snapshots, fetch_seconds=3.0)

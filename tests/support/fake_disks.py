@@ -58,6 +58,8 @@ class FakeDisks:
         """By target: its moves fail in this phase."""
         self.assigned = defaultdict[str, AssignedVolumes](AssignedVolumes)
         """By node: the agent's real memory of stale marks and lineages."""
+        self.creates_volumes = True
+        """For each task that has a container by its status, which a rollback makes untrue."""
         self._nodes: dict[str, Node] = {}
         self._since: dict[tuple[str, MovePhase], float] = {}
 
@@ -93,6 +95,11 @@ class FakeDisks:
         assigned.assign(node_id, volume_assignments(state, node_id), self.of(node_id))
         return assigned
 
+    def missing(self, node_id: str) -> list[str]:
+        """The volumes that only a rolled back state expects on the node."""
+        held = self.assigned[node_id].held
+        return [name for name in held if not held[name] and name not in self.of(node_id)]
+
     def keys(self, state: State) -> Iterable[str]:
         return list(state.nodes)
 
@@ -108,7 +115,7 @@ class FakeDisks:
         if node is None or node.status.state is not NodeState.READY:
             return Verdict()
         self._nodes[key] = node
-        for task in state.tasks_of_node(key):
+        for task in state.tasks_of_node(key) if self.creates_volumes else ():
             if TaskState.READY <= task.status.state <= TaskState.RUNNING:
                 self.mount(task, now)
         if not (tracks_volumes(state) and supports(node, VOLUMES)):
@@ -125,6 +132,7 @@ class FakeDisks:
 
     def _inventory(self, node_id: str) -> VolumeInventory:
         assigned = self.assigned[node_id]
+        missing = dict.fromkeys(self.missing(node_id), FakeVolume(0.0, is_missing=True))
         return VolumeInventory(
             volumes=tuple(
                 VolumeFacts(
@@ -138,7 +146,7 @@ class FakeDisks:
                     restore_id=volume.restore_id,
                     lineage=assigned.lineage(name, volume.created_at),
                 )
-                for name, volume in self.of(node_id).items()
+                for name, volume in (self.of(node_id) | missing).items()
             )
         )
 
