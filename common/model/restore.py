@@ -151,7 +151,8 @@ class VolumeRestore(Stored):
     keeps_as: str = ""
     """The name under which the node keeps the data that it replaces; "": that data is deleted."""
     kept_history: History | None = None
-    """The history of that data."""
+    kept_data_at: Timestamp = 0.0
+    """The history and the time of that data."""
 
     @property
     def is_finished(self) -> bool:

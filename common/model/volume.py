@@ -102,6 +102,8 @@ class VolumeCopy(Stored):
     """When a move, a recovery or the user last made it the current copy."""
     former_users: tuple[VolumeUser, ...] = ()
     """The slots that continued without it because its node was lost; written by the store. A recovery is for them."""
+    lost_at: Timestamp = 0.0
+    """When its node went down with it, unless it has been in use since. It becomes stale only later."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

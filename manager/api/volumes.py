@@ -31,7 +31,7 @@ from manager.data.volumes.claims import (
     tasks_mounting,
     tracks_volumes,
 )
-from manager.data.volumes.histories import history_id
+from manager.data.volumes.histories import history_id, stale_data_at
 from manager.data.volumes.problems import copy_state, services_of
 from manager.data.volumes.warnings import service_warnings
 from manager.store.changes import Change, Delete
@@ -211,7 +211,7 @@ def _render_copy(state: State, copy: VolumeCopy) -> Json:
         "Blocked": copy.blocked,
         "Move": None if move is None else _render_move(state, move),
         "History": history_id(copy),
-        "DataAt": rfc3339(copy.stale.since) if copy.stale and copy.stale.since else "",
+        "DataAt": rfc3339(at) if (at := stale_data_at(copy)) else "",
     }
 
 

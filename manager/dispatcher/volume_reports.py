@@ -15,6 +15,7 @@ from common.protocol.volume_messages import VolumeInventory
 from common.services.service_volumes import is_volume_name
 from manager.data.volumes.claims import live_users, tasks_mounting, tracks_volumes
 from manager.data.volumes.reported import INHERITED, reported_copy
+from manager.data.volumes.set_aside import set_aside_at
 from manager.dispatcher.status_reports import effective_updates
 from manager.dispatcher.status_writer import StatusUpdate
 from manager.store.changes import Change, Create, Delete, Update
@@ -34,7 +35,8 @@ def inventory_updates(state: State, node_id: str, inventory: VolumeInventory) ->
     for copy in state.volumes.on_node(node_id):
         # Only records that managers have made important outlast a truncated inventory: that bounds their number.
         is_kept = inventory.is_truncated and (
-            bool(copy.users) or copy.stale not in (None, INHERITED)
+            bool(copy.users)
+            or (copy.stale not in (None, INHERITED) and not set_aside_at(copy.name))
         )
         if copy.name not in listed and not is_kept:
             changes[copy_id(copy.name, node_id)] = partial(_forget, copy.id)

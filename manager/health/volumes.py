@@ -14,7 +14,7 @@ from manager.store.filtered import FilteredState
 from manager.store.state import State
 
 _USABLE: Final = ("volume-abandoned", "volume-blocked")
-"""With these problems the service still runs; with the others it waits for its data."""
+"""With these problems the service still runs. They are critical only while its data is on a lost node."""
 
 
 def copy_problems(state: State, services: set[str] | None, now: float) -> Iterator[Problem]:
@@ -27,7 +27,9 @@ def copy_problems(state: State, services: set[str] | None, now: float) -> Iterat
                 name=found.volume,
                 kind=found.kind,
                 state=found.state,
-                severity=Severity.WARNING if found.kind in _USABLE else Severity.CRITICAL,
+                severity=Severity.WARNING
+                if found.kind in _USABLE and not found.is_recoverable
+                else Severity.CRITICAL,
                 command=swarmctl("node recover", found.node_id)
                 if found.is_recoverable
                 else swarmctl("volume inspect", found.volume),

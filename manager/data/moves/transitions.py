@@ -187,7 +187,7 @@ def _switch(state: State, move: VolumeMove, source: VolumeCopy, now: float) -> I
     host = name_of_node(state, move.target_id)
     staying = tuple(user for user in source.users if user.service in move.staying)
     stale = None if staying else Staleness(reason=StaleReason.MOVED, since=now, successor=host)
-    yield Update(object=replace(source, users=staying, stale=stale, move_id=""))
+    yield Update(object=replace(source, users=staying, stale=stale, move_id="", lost_at=0.0))
     replaced = state.volumes.copy(source.name, move.target_id)
     copy = VolumeCopy(
         id=copy_id(source.name, move.target_id),

@@ -1,12 +1,15 @@
 """``volume forget``: the user gives up a history that has ended."""
 
+from collections.abc import Iterator
 from dataclasses import replace
+from itertools import islice
 
 from common.errors import ConflictError, InvalidInputError, NotFoundError
 from common.model.volume import StaleReason
 from manager.data.volumes.claims import host_of
 from manager.data.volumes.holds import refuse_during_recovery
 from manager.data.volumes.inventory import HistoryData, InBackup, Inventory
+from manager.data.volumes.warnings import WARNINGS_MAX
 from manager.store.changes import Change, Delete, Update
 from manager.store.state import State
 
@@ -42,7 +45,21 @@ def give_up(state: State, name: str, reference: str) -> tuple[list[Change], list
         if copy.node_id in state.nodes:
             warnings.append(f"its stale copy stays on {host} until you run {removal}")
     changes += (_marked(one) for one in reversed(data.backups) if not one.volume.is_given_up)
-    return changes, warnings
+    return changes, [*warnings, *islice(_still_kept(state, name, data), WARNINGS_MAX)]
+
+
+def _still_kept(state: State, name: str, data: HistoryData) -> Iterator[str]:
+    """A backup expires as a whole, and may also be the last of other ended histories."""
+    inventory = Inventory(state)
+    for backup in (saved.backup for saved in data.backups[:1]):
+        for other in sorted({volume.name for volume in backup.volumes} - {name}):
+            for key, found in inventory.of(other).histories.items():
+                if (
+                    not found.is_current
+                    and found.last_backup
+                    and found.last_backup.backup is backup
+                ):
+                    yield f"backup {backup.id[:12]} stays until you also run `swarmctl volume forget {other} {key}`"
 
 
 def _find(state: State, name: str, reference: str) -> HistoryData:

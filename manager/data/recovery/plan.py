@@ -15,12 +15,13 @@ from manager.data.volumes.claims import (
     CLAIMS_PER_TASK_MAX,
     has_data,
     host_of,
+    is_left_by_move,
     is_node_lost,
     is_outdated,
     name_of_node,
     same_directory,
 )
-from manager.data.volumes.histories import derived_id
+from manager.data.volumes.histories import derived_id, stale_data_at
 from manager.data.volumes.holds import refuse_during_recovery
 from manager.data.volumes.inventory import InBackup, Inventory, Source
 from manager.data.volumes.location import missing_text
@@ -261,6 +262,25 @@ def _warnings(state: State, node_id: str, group: RecoveredGroup) -> Iterator[str
                 f"what was written to volume {volume.name} on {host_of(state, copy)} since the loss is not "
                 "merged: that node keeps it"
             )
+        yield from _other_histories(state, node_id, volume, group.target_id)
+
+
+def _other_histories(
+    state: State, node_id: str, volume: RecoveredVolume, target_id: str
+) -> Iterator[str]:
+    """A host that has returned after an earlier recovery may have later writes than the source."""
+    for copy in state.volumes.named(volume.name):
+        is_other = copy.node_id != node_id and copy.stale and not is_left_by_move(copy)
+        if not is_other or not has_data(copy) or is_node_lost(state, copy.node_id):
+            continue
+        host = host_of(state, copy)
+        if stale_data_at(copy) > volume.data_at:
+            yield (
+                f"node {host} has newer data from another history of volume {copy.name}: "
+                f"`swarmctl volume use {copy.name} {host}` chooses that instead"
+            )
+        if copy.node_id == target_id:
+            yield f"the stale copy of volume {copy.name} on {host} will be kept under another name"
 
 
 def _left_behind(state: State, node_id: str, losses: Sequence[Loss]) -> Iterator[str]:

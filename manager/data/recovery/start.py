@@ -2,8 +2,6 @@
 
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import replace
-from datetime import UTC, datetime
-from typing import Final
 
 from common.errors import ConflictError
 from common.model.recovery import RecoveredGroup, Recovery
@@ -11,14 +9,13 @@ from common.model.restore import Restore, VolumeRestore
 from manager.data.recovery.plan import Plan, recovery_of, services_of
 from manager.data.restores.requests import source_of
 from manager.data.volumes.claims import is_left_by_move
-from manager.data.volumes.histories import history_of
+from manager.data.volumes.histories import history_of, stale_data_at
 from manager.data.volumes.inventory import InBackup, Inventory
+from manager.data.volumes.set_aside import set_aside_name
 from manager.store.changes import Change, Create, Delete, Update
 from manager.store.state import State
 from manager.store.verdict import NewId
 
-_KEPT_NAME_CHARS_MAX: Final = 220
-"""Of the original name, so that the suffix fits."""
 Keys = tuple[Callable[[str], str], Mapping[str, str]]
 """The key of each series, and the environment of the storage."""
 
@@ -101,6 +98,9 @@ def _keeping_data(
         and not inventory.of(copy.name).is_last_copy(copy)
     ):
         return volume
-    suffix = f"-replaced-{datetime.fromtimestamp(now, UTC):%Y%m%d-%H%M%S}"
-    name = volume.name[:_KEPT_NAME_CHARS_MAX] + suffix
-    return replace(volume, keeps_as=name, kept_history=history_of(copy))
+    return replace(
+        volume,
+        keeps_as=set_aside_name(volume.name, now),
+        kept_history=history_of(copy),
+        kept_data_at=stale_data_at(copy) if copy else 0.0,
+    )

@@ -13,7 +13,7 @@ from manager.data.volumes.claims import (
     live_users,
     name_of_node,
 )
-from manager.data.volumes.histories import history_id, made_current, restored
+from manager.data.volumes.histories import history_id, made_current, restored, stale_data_at
 from manager.data.volumes.holds import held_for_recovery, running_users
 from manager.store.changes import Change, Create, Update
 from manager.store.state import State
@@ -52,7 +52,7 @@ def _has_planned_data(state: State, group: RecoveredGroup, volume: RecoveredVolu
     if is_missing(copy) or copy.move_id:
         return False
     if volume.source is SourceKind.COPY:
-        return copy.stale is not None and copy.stale.since == volume.data_at
+        return copy.stale is not None and stale_data_at(copy) == volume.data_at
     histories = {restored(state, one).id for one in state.restore.volumes_of(group.restore_id)}
     return not copy.stale and (volume.source is SourceKind.EMPTY or history_id(copy) in histories)
 

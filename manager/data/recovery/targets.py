@@ -1,5 +1,6 @@
 """Which node gets a group of recovered volumes."""
 
+import shlex
 from collections import Counter, defaultdict
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
@@ -10,6 +11,7 @@ from common.model.node import Node, node_name
 from common.model.task import may_run
 from common.model.volume import VolumeCopy
 from common.restic.node_support import restic_obstacle
+from common.services.constraints import node_satisfies, parse_constraints
 from common.text.sizes import size
 from common.text.wording import and_more, named
 from manager.data.moves.checks import target_obstacle, why_not_ready
@@ -27,7 +29,7 @@ from manager.data.volumes.groups import VolumeGroup
 from manager.data.volumes.inventory import InBackup, OnNode, Source
 from manager.data.volumes.losses import Loss
 from manager.data.volumes.needs import needs_of_copy
-from manager.data.volumes.obstacles import copy_obstacle
+from manager.data.volumes.obstacles import copy_obstacle, occupied_text
 from manager.store.state import State
 
 
@@ -128,9 +130,7 @@ def _volume_obstacle(state: State, loss: Loss, source: Source | None, node: Node
         return f"{and_more(others)} uses its own copy of volume {name} there"
     if _can_give_way(copy, source, node):
         return ""
-    return (
-        f"it has another copy, which `swarmctl volume rm --node {node_name(node)} {name}` removes"
-    )
+    return occupied_text(state, copy)
 
 
 def _can_give_way(copy: VolumeCopy, source: Source | None, node: Node) -> bool:
@@ -156,9 +156,17 @@ def _way_out(group: VolumeGroup, nodes: Sequence[Node]) -> str:
     for service in group.services:
         spec = service.spec.task_template
         if nodes and spec.placement and not any(suits(spec, node) for node in nodes):
+            name, constraints = service.spec.name, spec.placement.constraints
+            if not constraints:
+                return f"join a node with the platform of service {name}"
+            unmet = min(
+                constraints,
+                key=lambda one: sum(
+                    node_satisfies(parse_constraints((one,)), node) for node in nodes
+                ),
+            )
             return (
-                f"service {service.spec.name} needs {and_more(spec.placement.constraints) or 'its platform'}: "
-                "join or label such a node, or run "
-                f"`swarmctl service update --detach --constraint-rm CONSTRAINT {service.spec.name}`"
+                f"join or label a node for service {name}, or run `swarmctl service update --detach "
+                f"--constraint-rm {shlex.quote(unmet)} {name}` and change its stack file too"
             )
     return "resolve that on one of them, or join another node"

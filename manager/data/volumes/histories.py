@@ -67,6 +67,11 @@ def _existed_at(copy: VolumeCopy, history: History, moment: float) -> bool:
     return history.began_at <= moment
 
 
+def stale_data_at(copy: VolumeCopy) -> float:
+    """The time of the data of a copy that is no longer written; 0.0 if it is unknown."""
+    return copy.lost_at or (copy.stale.since if copy.stale else 0.0)
+
+
 def saved_at(backup: BackupTimes, saved: VolumeBackup) -> float:
     """The time of the data of a volume in a backup."""
     return saved.data_at or backup.started_at
@@ -126,7 +131,7 @@ def made_current(
 ) -> VolumeCopy:
     """The record of a copy that slots use from now on, in place of ``replaced``."""
     facts = copy.facts and replace(copy.facts, is_outdated=False)
-    current = replace(copy, facts=facts, stale=None, is_created=True, former_users=())
+    current = replace(copy, facts=facts, stale=None, is_created=True, former_users=(), lost_at=0.0)
     if not records_histories(state):
         return current
     return replace(current, history=_chosen_history(copy, replaced, now), chosen_at=now)
@@ -138,7 +143,7 @@ def _chosen_history(copy: VolumeCopy, replaced: VolumeCopy | None, now: float) -
         return branched(copy, replaced, 0.0, now)
     if copy.stale or is_outdated(copy):
         # Without the time at which it became stale, only its start is certain.
-        since = copy.stale.since if copy.stale else 0.0
+        since = stale_data_at(copy)
         return branched(copy, copy, since or max(copy.chosen_at, own.began_at), now)
     if copy.users or replaced is None or is_outdated(replaced) or history_id(replaced) == own.id:
         return own

@@ -129,6 +129,12 @@ def being_recovered(state: State) -> Iterator[tuple[Recovery, RecoveredVolume]]:
             yield from ((recovery, volume) for volume in group.volumes if group.is_open)
 
 
+def is_being_recovered(state: State, copy: VolumeCopy) -> bool:
+    """Whether a recovery is about to replace this copy."""
+    places = ((recovery.node_id, volume.name) for recovery, volume in being_recovered(state))
+    return (copy.node_id, copy.name) in places
+
+
 def refuse_during_recovery(state: State, name: str) -> None:
     """Raises ``ConflictError`` if a recovery is about to switch the volume."""
     for recovery, volume in being_recovered(state):

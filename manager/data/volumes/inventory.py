@@ -19,7 +19,13 @@ from manager.data.volumes.claims import (
     is_missing,
     is_node_lost,
 )
-from manager.data.volumes.histories import history_id, history_of, history_of_saved, saved_at
+from manager.data.volumes.histories import (
+    history_id,
+    history_of,
+    history_of_saved,
+    saved_at,
+    stale_data_at,
+)
 from manager.data.volumes.needs import Need, needs_of
 from manager.store.state import State
 
@@ -50,7 +56,7 @@ class OnNode:
     @property
     def data_at(self) -> float:
         """As for a backup; infinite for a current copy, and 0.0 if it is unknown."""
-        return self.copy.stale.since if self.copy.stale else math.inf
+        return stale_data_at(self.copy) if self.copy.stale else math.inf
 
 
 Source = InBackup | OnNode

@@ -4,6 +4,7 @@ A node is believed only about the time before a rollback. Otherwise a hostile on
 history, or keep a service from starting.
 """
 
+import math
 from dataclasses import replace
 from heapq import nlargest
 
@@ -78,9 +79,12 @@ def successor_of(state: State, copy: VolumeCopy) -> VolumeCopy | None:
 
 def with_outdated_mark(state: State, copy: VolumeCopy) -> VolumeCopy:
     """The record, marked as outdated if the copy has a successor."""
-    if copy.facts is None or copy.facts.is_outdated or successor_of(state, copy) is None:
+    successor = successor_of(state, copy)
+    lineage = successor.facts.lineage if successor and successor.facts else None
+    if copy.facts is None or copy.facts.is_outdated or lineage is None:
         return copy
-    return replace(copy, facts=replace(copy.facts, is_outdated=True))
+    lost_at = min(copy.lost_at or math.inf, lineage.replaced[_key(copy)])
+    return replace(copy, facts=replace(copy.facts, is_outdated=True), lost_at=lost_at)
 
 
 def _key(copy: VolumeCopy) -> str:

@@ -5,6 +5,7 @@ from functools import partial
 
 from common.model.cluster import Cluster
 from common.model.node import Node
+from common.model.recovery import Recovery
 from common.model.service import Service
 from common.model.task import Task
 from common.model.volume import VolumeCopy
@@ -68,7 +69,7 @@ class CopyLoop:
     """Keeps the records of copies up to date; its key is the id of a copy."""
 
     name = "volume copies"
-    kinds = (Node, Task, VolumeCopy)
+    kinds = (Node, Task, VolumeCopy, Recovery)
     settle_seconds = 0.0
 
     def keys(self, state: State) -> Iterable[str]:
@@ -86,7 +87,7 @@ class CopyLoop:
                 volumes = state.volumes
                 others = volumes.named(copy.name) if remembers else volumes.on_same_host(copy)
                 return [copy.id, *(other.id for other in others)]
-            case Node(id=node_id):
+            case Node(id=node_id) | Recovery(node_id=node_id):
                 return [copy.id for copy in state.volumes.on_node(node_id)]
             case _:
                 return ()

@@ -8,6 +8,7 @@ from manager.data.volumes.claims import (
     CLAIMS_PER_TASK_MAX,
     has_data,
     has_options,
+    host_of,
     is_left_by_move,
     is_missing,
     pinned_volumes,
@@ -55,11 +56,20 @@ def copy_obstacle(state: State, group: VolumeGroup, target: Node) -> str:
         if copy is None or _is_replaceable(state, copy, arriving):
             continue
         if copy.users or copy.stale or copy.move_id or has_data(copy) or has_options(copy):
-            removal = f"swarmctl volume rm --node {node_name(target)} {name}"
-            return (
-                f"it has {'a stale' if copy.stale else 'its own'} copy, which `{removal}` removes"
-            )
+            return occupied_text(state, copy)
     return ""
+
+
+def occupied_text(state: State, copy: VolumeCopy) -> str:
+    """Why a node with this copy cannot take another, and how to free the name."""
+    where = f"--node {host_of(state, copy)} {copy.name}"
+    if copy.stale and Inventory(state).of(copy.name).is_last_copy(copy):
+        return (
+            "it has a stale copy with writes that exist nowhere else: save them with "
+            f"`swarmctl volume export {where}` before `swarmctl volume rm {where}`"
+        )
+    kind = "a stale" if copy.stale else "its own"
+    return f"it has {kind} copy, which `swarmctl volume rm {where}` removes"
 
 
 def _is_replaceable(state: State, copy: VolumeCopy, arriving: VolumeCopy) -> bool:

@@ -19,7 +19,7 @@ from manager.data.volumes.claims import (
     same_directory,
 )
 from manager.data.volumes.histories import records_histories
-from manager.data.volumes.holds import being_recovered
+from manager.data.volumes.holds import is_being_recovered
 from manager.data.volumes.inventory import Inventory
 from manager.data.volumes.location import missing_text
 from manager.data.volumes.losses import loss_of, recovery_advice
@@ -109,10 +109,7 @@ def _lost(state: State, inventory: Inventory, copy: VolumeCopy, now: float) -> V
     if loss is None or not records_histories(state):
         return None
     advice = recovery_advice(state, loss, now)
-    if any(
-        (one.node_id, each.name) == (copy.node_id, copy.name)
-        for one, each in being_recovered(state)
-    ):
+    if is_being_recovered(state, copy):
         advice = "it is being recovered"
     elif copy.node_id in state.nodes:
         advice = f"if {host} is lost for good, {advice}"

@@ -7,6 +7,7 @@ from common.model.node import Node, node_name
 from common.model.volume import Staleness, StaleReason, VolumeCopy, VolumeFacts, copy_id
 from manager.data.volumes.histories import history_of, records_histories, reported_history
 from manager.data.volumes.lineage import believed_lineage, remembered_history, with_outdated_mark
+from manager.data.volumes.set_aside import set_aside_at
 from manager.store.state import State
 
 INHERITED: Final = Staleness(reason=StaleReason.INHERITED, since=0.0, successor="")
@@ -28,7 +29,7 @@ def reported_copy(
     )
     after = changed(copy, node_name=node_name(node), facts=stored, is_created=True)
     if copy.facts is not None and copy.facts.created_at != facts.created_at:
-        after = changed(after, stale=None, former_users=())
+        after = changed(after, stale=None, former_users=(), lost_at=0.0)
     if not records_histories(state):
         return after
     history, remembered = reported_history(state, copy, facts), remembered_history(state, facts)
@@ -42,9 +43,11 @@ def reported_copy(
 def _new_record(state: State, node: Node, facts: VolumeFacts) -> VolumeCopy:
     """Data that a recovery has set aside under this name is stale, so that no prune removes it."""
     copy = VolumeCopy(id=copy_id(facts.name, node.id), name=facts.name, node_id=node.id)
+    since = 0.0 if facts.is_imported or facts.restore_id else set_aside_at(facts.name)
+    if not (since and records_histories(state)):
+        return changed(copy, stale=INHERITED) if facts.was_stale else copy
     for volume in state.volume_restores_by_kept_name.of(facts.name):
         if volume.node_id == node.id:
-            reason, host = StaleReason.RECOVERED, node_name(node)
-            stale = Staleness(reason=reason, since=volume.created_at, successor=host)
-            return changed(copy, stale=stale, history=volume.kept_history)
-    return changed(copy, stale=INHERITED) if facts.was_stale else copy
+            copy = changed(copy, history=volume.kept_history, lost_at=volume.kept_data_at)
+    stale = Staleness(reason=StaleReason.RECOVERED, since=since, successor=node_name(node))
+    return changed(copy, stale=stale)

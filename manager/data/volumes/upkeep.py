@@ -8,10 +8,14 @@ from manager.data.volumes.claims import (
     has_options,
     is_abandoned,
     is_missing,
+    is_node_lost,
+    is_outdated,
     is_void,
     same_directory,
     tasks_of_users,
 )
+from manager.data.volumes.histories import records_histories
+from manager.data.volumes.holds import is_being_recovered
 from manager.data.volumes.inventory import Inventory
 from manager.data.volumes.lineage import with_outdated_mark
 from manager.data.volumes.losses import slots_of
@@ -45,16 +49,27 @@ def decide(state: State, copy: VolumeCopy, now: float) -> Verdict:
             if is_due
             else Verdict(look_again_at=max(forget_at, now + 1))
         )
-    if (after := with_outdated_mark(state, _with_present_users(state, copy))) is not copy:
+    after = with_outdated_mark(state, _with_present_users(state, _dated(state, copy, now)))
+    if after is not copy:
         return Verdict(changes=(Update(object=after),))
     if marks := tuple(undone_marks(state, copy)):
         return Verdict(changes=marks)
     return _expire(state, copy, now)
 
 
+def _dated(state: State, copy: VolumeCopy, now: float) -> VolumeCopy:
+    """Notes when its node goes down, and forgets the loss when the node is back in time."""
+    if copy.stale or is_outdated(copy) or not records_histories(state):
+        return copy
+    if is_node_lost(state, copy.node_id) and (copy.users or copy.former_users):
+        return copy if copy.lost_at else changed(copy, lost_at=now)
+    was_lost = copy.lost_at or copy.former_users
+    if was_lost and _is_ready(state, copy) and not is_being_recovered(state, copy):
+        return changed(copy, lost_at=0.0, former_users=())
+    return copy
+
+
 def _with_present_users(state: State, copy: VolumeCopy) -> VolumeCopy:
-    if copy.former_users and not copy.stale and _is_ready(state, copy):
-        copy = changed(copy, former_users=())  # its node is back
     former = [user for user in copy.users if state.service_named(user.service) is None]
     dropped = set(copy.users if has_options(copy) else former[:-FORMER_USERS_MAX])
     users = tuple(user for user in copy.users if user not in dropped)
@@ -96,7 +111,11 @@ def _handed_over(old: VolumeCopy, new: VolumeCopy) -> tuple[Change, ...]:
     # A stale copy that is in use again has begun a history of its own.
     if old.facts is not None and (stale or not old.stale):
         heir = changed(
-            heir, history=old.history, chosen_at=old.chosen_at, former_users=old.former_users
+            heir,
+            history=old.history,
+            chosen_at=old.chosen_at,
+            former_users=old.former_users,
+            lost_at=old.lost_at,
         )
     return _delete(old), Update(object=heir)
 

@@ -10,6 +10,7 @@ from common.model.node import Availability, NodeState
 from common.model.service import Outcome, Replicated
 from common.operation import OperationState
 from manager.data.moves import requests as moves
+from manager.data.recovery.giving_up import give_up
 from manager.data.recovery.plan import (
     Wanted,
     find_lost_node,
@@ -299,3 +300,21 @@ async def test_a_restore_names_the_migration_that_it_undoes_and_the_next_deploy_
             await one.world.change_spec("migrate")
             await one.advance(10)
             assert (one.problems(), len(one.runs())) == ({}, 2)
+
+
+async def test_the_copy_of_a_returned_host_has_the_age_of_the_loss_and_is_not_discarded_unawares():
+    async with site() as one:
+        await one.back_up()
+        await one.lose()
+        await one.advance(300)
+        await one.recover()
+        await one.set_state("w1", NodeState.READY)
+        assert "data as of 5 minutes ago" in one.problems()["volume-last-copy"].reasons[0]
+        old, new = (one.state.volumes.copy("data", one.ids[name]) for name in ("w1", "w2"))
+        with pytest.raises(ConflictError, match="writes that exist nowhere else"):
+            moves.move(one.state, new, one.state.find_node("w1"), "move")
+        assert "volume forget wal" in give_up(one.state, "data", old.history.id)[1][-1]
+        await one.advance(1)
+        await one.lose("w2")
+        newer, renamed, *_ = one.plan("w2").warnings
+        assert ("volume use data w1" in newer, "under another name" in renamed) == (True, True)

@@ -197,3 +197,12 @@ def test_after_a_rollback_tasks_wait_for_the_reports_of_all_nodes(other, now, co
     )
     state = state_of([rolled_back(TRACKING, 100.0), *nodes, copy("n1", DB)])
     assert bool(adoption.adopt_all(state, now).changes) is continues
+
+
+@pytest.mark.parametrize(
+    ("name", "is_kept"),
+    [("data-replaced-20260301-120000", True), ("data-replaced-20269999-120000", False)],
+)
+def test_data_that_was_set_aside_is_not_pruned_even_if_its_recovery_is_forgotten(name, is_kept):
+    reported = reported_copy(tracking(), new_node("n1"), None, replace(RECREATED, name=name))
+    assert bool(volume_assignments(tracking(reported), "n1").volumes) is is_kept

@@ -1,0 +1,23 @@
+"""The names under which a recovery keeps the data that it replaces."""
+
+import re
+from datetime import UTC, datetime
+from typing import Final
+
+_STEM_CHARS_MAX: Final = 220
+"""Of the original name, so that the suffix fits."""
+_SUFFIX: Final = re.compile(r"-replaced-(2[0-9]{7})-([0-9]{6})$")
+
+
+def set_aside_name(name: str, now: float) -> str:
+    """The name for the present data of a volume."""
+    return f"{name[:_STEM_CHARS_MAX]}-replaced-{datetime.fromtimestamp(now, UTC):%Y%m%d-%H%M%S}"
+
+
+def set_aside_at(name: str) -> float:
+    """The time in such a name; 0.0 for any other. It outlasts the records that a rollback of the swarm loses."""
+    found = _SUFFIX.search(name)
+    try:
+        return datetime.fromisoformat(f"{found[1]}T{found[2]}Z").timestamp() if found else 0.0
+    except ValueError:  # the digits are no date
+        return 0.0
