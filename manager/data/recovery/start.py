@@ -9,9 +9,9 @@ from common.model.restore import Restore, VolumeRestore
 from manager.data.recovery.plan import Plan, recovery_of, services_of
 from manager.data.restores.requests import source_of
 from manager.data.volumes.claims import is_left_by_move
-from manager.data.volumes.histories import history_of
+from manager.data.volumes.histories import history_of, stale_data_at
 from manager.data.volumes.inventory import InBackup, Inventory
-from manager.data.volumes.reported import kept_name
+from manager.data.volumes.set_aside import set_aside_name
 from manager.store.changes import Change, Create, Delete, Update
 from manager.store.state import State
 from manager.store.verdict import NewId
@@ -98,4 +98,9 @@ def _keeping_data(
         and not inventory.of(copy.name).is_last_copy(copy)
     ):
         return volume
-    return replace(volume, keeps_as=kept_name(volume.name, now), kept_history=history_of(copy))
+    return replace(
+        volume,
+        keeps_as=set_aside_name(volume.name, now),
+        kept_history=history_of(copy),
+        kept_data_at=stale_data_at(copy) if copy else 0.0,
+    )

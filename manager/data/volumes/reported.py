@@ -1,7 +1,5 @@
 """The record of a copy after its node has reported it."""
 
-import re
-from datetime import UTC, datetime
 from typing import Final
 
 from common.model.copy import changed
@@ -9,19 +7,10 @@ from common.model.node import Node, node_name
 from common.model.volume import Staleness, StaleReason, VolumeCopy, VolumeFacts, copy_id
 from manager.data.volumes.histories import history_of, records_histories, reported_history
 from manager.data.volumes.lineage import believed_lineage, remembered_history, with_outdated_mark
+from manager.data.volumes.set_aside import set_aside_at
 from manager.store.state import State
 
 INHERITED: Final = Staleness(reason=StaleReason.INHERITED, since=0.0, successor="")
-_KEPT_NAME_CHARS_MAX: Final = 220
-"""Of the original name, so that the suffix fits."""
-_KEPT_SUFFIX: Final = re.compile(r"-replaced-\d{8}-\d{6}$")
-
-
-def kept_name(name: str, now: float) -> str:
-    """The name under which a recovery sets aside the data that it replaces."""
-    return (
-        f"{name[:_KEPT_NAME_CHARS_MAX]}-replaced-{datetime.fromtimestamp(now, UTC):%Y%m%d-%H%M%S}"
-    )
 
 
 def reported_copy(
@@ -40,7 +29,7 @@ def reported_copy(
     )
     after = changed(copy, node_name=node_name(node), facts=stored, is_created=True)
     if copy.facts is not None and copy.facts.created_at != facts.created_at:
-        after = changed(after, stale=None, former_users=())
+        after = changed(after, stale=None, former_users=(), lost_at=0.0)
     if not records_histories(state):
         return after
     history, remembered = reported_history(state, copy, facts), remembered_history(state, facts)
@@ -54,12 +43,11 @@ def reported_copy(
 def _new_record(state: State, node: Node, facts: VolumeFacts) -> VolumeCopy:
     """Data that a recovery has set aside under this name is stale, so that no prune removes it."""
     copy = VolumeCopy(id=copy_id(facts.name, node.id), name=facts.name, node_id=node.id)
-    reason, host = StaleReason.RECOVERED, node_name(node)
+    since = 0.0 if facts.is_imported or facts.restore_id else set_aside_at(facts.name)
+    if not (since and records_histories(state)):
+        return changed(copy, stale=INHERITED) if facts.was_stale else copy
     for volume in state.volume_restores_by_kept_name.of(facts.name):
         if volume.node_id == node.id:
-            stale = Staleness(reason=reason, since=volume.created_at, successor=host)
-            return changed(copy, stale=stale, history=volume.kept_history)
-    # A rollback has lost the record of the restore.
-    if remembered_history(state, facts) and _KEPT_SUFFIX.search(facts.name):
-        return changed(copy, stale=Staleness(reason=reason, since=0.0, successor=host))
-    return changed(copy, stale=INHERITED) if facts.was_stale else copy
+            copy = changed(copy, history=volume.kept_history, lost_at=volume.kept_data_at)
+    stale = Staleness(reason=StaleReason.RECOVERED, since=since, successor=node_name(node))
+    return changed(copy, stale=stale)
