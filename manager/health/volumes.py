@@ -31,7 +31,7 @@ def copy_problems(state: State, services: set[str] | None, now: float) -> Iterat
                 if found.kind in _USABLE and not found.is_recoverable
                 else Severity.CRITICAL,
                 command=swarmctl("node recover", found.node_id)
-                if found.is_recoverable
+                if found.is_recoverable and not isinstance(state, FilteredState)
                 else swarmctl("volume inspect", found.volume),
                 reasons=(found.reason,),
             )

@@ -22,6 +22,7 @@ from manager.data.backups.records import failures_of, find_backup, size_of
 from manager.data.backups.transitions import volume_results
 from manager.data.volumes.anonymous import backup_warnings
 from manager.data.volumes.claims import name_of_node
+from manager.data.volumes.warnings import unrecovered_warnings
 from manager.operations.kind import OperationKind, Query
 from manager.operations.volume_moves import with_bytes
 from manager.store.state import State
@@ -55,7 +56,8 @@ def backup_status(state: State, query: Query, _now: float) -> Status:
         return status
     if backup.is_restorable:
         notes = tuple(map(_not_included, backup.excluded))
-        status = status._replace(notes=notes, warnings=tuple(backup_warnings(state)))
+        warnings = *unrecovered_warnings(state, state.copies.values()), *backup_warnings(state)
+        status = status._replace(notes=notes, warnings=warnings)
     if backup.removed:
         removed = ", ".join(key[:12] for key in backup.removed)
         note = f"Removed {_counted(len(backup.removed), 'old backup')}: {removed}"

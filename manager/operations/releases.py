@@ -18,7 +18,7 @@ from common.operation import OperationState, Row, Status
 from common.services.depends_on import known_dependencies
 from common.services.jobs import Kind, is_per_node, kind_of, last_run
 from common.services.revisions import is_rollback
-from manager.data.volumes.anonymous import deploy_warnings
+from manager.data.volumes.warnings import data_warnings
 from manager.operations import runs, services
 from manager.operations.kind import Deployed, OperationKind, Query
 from manager.orchestrator.convergence import Goal, is_down, moved_at, tasks_of_last_run
@@ -64,7 +64,7 @@ def status(state: State, query: Query, now: float) -> Status:
     warnings = release.warnings
     if verdict is not OperationState.RUNNING:  # only now are the images known
         members = filter(None, (state.services.get(one.service_id) for one in release.members))
-        warnings += tuple(text for one in members for text in deploy_warnings(state, one))
+        warnings += tuple(text for one in members for text in data_warnings(state, one))
     return Status(
         "release",
         release.id,

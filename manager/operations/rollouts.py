@@ -15,7 +15,7 @@ from common.services.revisions import (
     is_rollback,
     is_under_way,
 )
-from manager.data.volumes.anonymous import deploy_warnings
+from manager.data.volumes.warnings import data_warnings
 from manager.operations import services
 from manager.operations.kind import Deployed, OperationKind, Query
 from manager.orchestrator.convergence import Goal, judge
@@ -62,7 +62,7 @@ def status(state: State, query: Query, now: float) -> Status:
         elif reason:
             reason += f"; {rollout}"
     if goal.revision is not None and verdict is OperationState.SUCCEEDED:
-        warnings += tuple(deploy_warnings(state, service))  # only now is the image known
+        warnings += tuple(data_warnings(state, service))  # only now is the image known
     text = f"{'rolling back update: ' * is_back}{progress.done} out of {progress.total} tasks"
     logs = services.log_tasks(services.troubled_tasks(state, service, goal))
     overall = Row(OVERALL, text, verdict, progress.done, progress.total, log_tasks=logs)

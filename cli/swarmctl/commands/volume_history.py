@@ -48,7 +48,9 @@ def _row(found: dict[str, Any]) -> dict[str, str]:
         **{name: found[name] for name in _FIELDS},
         "Copies": ",".join(one["Node"] for one in found["Copies"]),
         "Backups": ",".join(backups),
-        "_Origin": " of ".join(filter(None, (found["Origin"], found["ParentID"]))),
+        "_Origin": (" of " if found["BranchedAt"] else " after ").join(
+            filter(None, (found["Origin"], found["ParentID"]))
+        ),
         "_BeganAt": _ago(found["BeganAt"]),
         "_DataAt": _ago(found["DataAt"]),
         "_Copies": ", ".join(map(_copy, found["Copies"])),

@@ -14,7 +14,7 @@ from common.model.engine_json import render, rfc3339
 from common.restic.storage import public_location
 from manager.data.backups.dump_parts import dump_results
 from manager.data.backups.dumps import planned_dumps
-from manager.data.backups.exclusions import exclusions
+from manager.data.backups.exclusions import excluded_mounts
 from manager.data.backups.last_good import last_good
 from manager.data.backups.records import failures_of, newest_first, saved_by_nodes, size_of
 from manager.data.backups.transitions import volume_results
@@ -39,7 +39,7 @@ def config(state: State, found: BackupConfig) -> Json:
         "Paused": found.is_paused,
         "CheckedAt": rfc3339(found.checked_at),
         "CheckError": found.check_error,
-        "Excluded": render(exclusions(state)),
+        "Excluded": render(excluded_mounts(state)),
     }
 
 

@@ -21,18 +21,18 @@ PATH_CHARS_MAX: Final = 256
 """These two bound the list in the record of a backup."""
 
 
-def exclusions(state: State) -> list[Excluded]:
-    """What a backup started now would leave out."""
+def excluded_mounts(state: State) -> list[Excluded]:
+    """What backups leave out of each service."""
     services = sorted(state.services.values(), key=lambda one: one.spec.name)
-    mounts = [one for service in services for one in _of_service(state, service)]
-    return [*mounts, *_other_copies(state, {one.source for one in mounts})]
+    return [one for service in services for one in _of_service(state, service)]
 
 
 def recorded_exclusions(state: State) -> tuple[Excluded, ...]:
-    """The same for the record and the manifest. If there are too many, the last entry counts the rest."""
-    found = exclusions(state)
+    """All that a backup started now leaves out. If there are too many, the last entry counts the rest."""
+    found = excluded_mounts(state)
+    found += _other_copies(state, {one.source for one in found})
     if (more := len(found) - RECORDED_MAX) > 0:
-        reason = f"{more} more, which `swarmctl backup status` lists"
+        reason = f"{more} more, which `swarmctl backup status` or `volume ls --all-nodes` lists"
         found[RECORDED_MAX:] = [Excluded(service="", source="", target="", reason=reason)]
     return tuple(replace(one, source=_cut(one.source), target=_cut(one.target)) for one in found)
 

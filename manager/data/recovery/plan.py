@@ -132,6 +132,11 @@ def plan(state: State, wanted: Wanted, free_bytes: Mapping[str, float]) -> Plan:
         count += len(together)
     groups += _unfinished(state, wanted.node_id, losses)
     warnings = [text for group in groups for text in _warnings(state, wanted.node_id, group)]
+    warnings += (
+        f"volume {one.copy.name} has a backup or a copy, which --empty leaves unused"
+        for one in losses
+        if one.sources and one.copy.name in wanted.empty
+    )
     return Plan(
         node_id=wanted.node_id,
         node_name=_name(state, wanted.node_id),

@@ -5,8 +5,9 @@ from collections.abc import Collection, Mapping, Sequence
 from common.errors import ConflictError
 from common.model.backup import Backup
 from common.model.volume import VolumeUser
-from common.text.wording import NAMED_MAX, and_more, named
-from manager.data.volumes.histories import is_same_copy
+from common.text.wording import and_more, named
+from manager.data.volumes.claims import CLAIMS_PER_TASK_MAX
+from manager.data.volumes.histories import history_of, is_same_copy
 from manager.data.volumes.inventory import InBackup, Inventory, Source
 from manager.data.volumes.losses import Loss
 
@@ -36,11 +37,15 @@ def grouped(losses: Sequence[Loss]) -> list[list[Loss]]:
 
 
 def in_backup(inventory: Inventory, loss: Loss, backup: Backup) -> tuple[Source, ...]:
-    """The volume in a backup that the user has chosen, which may be of another history."""
-    copy = loss.copy
+    """The volume in a backup that the user has chosen, which may be of an earlier history.
+
+    A later history is that of the volume with which the services have continued after the loss.
+    """
+    copy, lost = loss.copy, history_of(loss.copy)
     others = (
         one
         for data in inventory.of(copy.name).histories.values()
+        if lost is None or data.history.began_at <= lost.began_at
         for one in data.backups
         if is_same_copy(one.volume, copy.name, copy.node_id, loss.users)
     )
@@ -54,11 +59,11 @@ def check_sources(losses: Sequence[Loss], empty: Collection[str], backup: Backup
     if not names:
         return
     accept = "accept the loss of the data with " + " ".join(
-        f"--empty {one}" for one in names[:NAMED_MAX]
+        f"--empty {one}" for one in sorted((*empty, *names))[:CLAIMS_PER_TASK_MAX]
     )
     if backup is not None:
         raise ConflictError(
-            f"backup {backup.id[:12]} does not have {named('volume', names)}",
+            f"backup {backup.id[:12]} does not have {named('volume', names)} of that node",
             hint=f"choose one from `swarmctl volume history {names[0]}`, or {accept}",
         )
     raise ConflictError(

@@ -116,9 +116,8 @@ def _switch(
     if switch.is_restoring(state, group):
         return Verdict()  # the restore has its own deadlines
     if not all(cluster.has_adopted_volumes for cluster in state.clusters.values()):
-        return (
-            Verdict()
-        )  # after a rollback, a node may report that this switch has already happened
+        # After a rollback, a node may report that this switch has already happened.
+        return Verdict()
     error = switch.failure(state, group)
     if not error and (task := next(switch.writers(state, recovery, group), None)):
         if now < recovery.created_at + STOPPING_SECONDS_MAX:

@@ -97,6 +97,9 @@ class Locator:
             return Located(location=_waiting("the swarm is recording where its volumes are"))
         affinities = [self._affinity(service, task, volume) for volume in volumes]
         located = _combine(state, service, task, affinities)
+        if located.location.excluded and (host := _abandoned_host(state, task, volumes)):
+            reason = f"`swarmctl node recover {host}` restores its data; {located.location.reason}"
+            located = replace(located, location=replace(located.location, reason=reason))
         claims = {
             volume.name: _claim(state, service, task, volume)
             for volume, affinity in zip(volumes, affinities, strict=True)
@@ -130,6 +133,12 @@ class Locator:
         if key not in self._unclaimed:
             self._unclaimed[key] = affinity_without_claim(state, service, task.spec, volume)
         return self._unclaimed[key]
+
+
+def _abandoned_host(state: State, task: Task, volumes: Sequence[NamedVolume]) -> str:
+    """The name of the node with the task's data, if the user has given that up."""
+    claimed = (state.volumes.claimed(one.name, user_of(task, one)) for one in volumes)
+    return next((host_of(state, one) for one in claimed if one and is_abandoned(state, one)), "")
 
 
 def _joins_others(located: Located, affinity: Affinity) -> bool:

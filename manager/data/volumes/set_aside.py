@@ -6,7 +6,7 @@ from typing import Final
 
 _STEM_CHARS_MAX: Final = 220
 """Of the original name, so that the suffix fits."""
-_SUFFIX: Final = re.compile(r"-replaced-(2[0-9]{7})-([0-9]{6})$")
+_SUFFIX: Final = re.compile(r"-replaced-([12][0-9]{7})-([0-9]{6})$")
 
 
 def set_aside_name(name: str, now: float) -> str:

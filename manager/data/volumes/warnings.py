@@ -1,5 +1,6 @@
 """Warnings about volumes for the user who creates or updates a service, or gives up a node."""
 
+import shlex
 from collections.abc import Iterable, Iterator
 
 from common.model.node import Node, node_name
@@ -18,6 +19,7 @@ from manager.data.volumes.claims import (
     has_options,
     host_of,
     is_abandoned,
+    is_node_lost,
     is_single,
     live_users,
     pinned_volume,
@@ -42,7 +44,7 @@ def service_warnings(state: State, service: Service) -> list[str]:
     if volumes and not tracks_volumes(state):
         volumes = []
     found = [text for volume in volumes for text in _about_volume(state, service, volume)]
-    anonymous = [*deploy_warnings(state, service), *_about_anonymous(state, service)]
+    anonymous = [*data_warnings(state, service), *_about_anonymous(state, service)]
     return [*anonymous, *found][:WARNINGS_MAX]
 
 
@@ -73,11 +75,38 @@ def abandonment_warnings(state: State, node: Node, now: float) -> list[str]:
             found.append(f"{_loss(state, copy)} {start}{advice}")
         elif loss is not None:
             found.append(f"the data of volume {copy.name} stays on {node_name(node)}{advice}")
+        elif (
+            copy.stale
+            and not is_node_lost(state, node.id)
+            and inventory.of(copy.name).is_last_copy(copy)
+        ):
+            found.append(
+                f"the stale copy of volume {copy.name} on {node_name(node)} has writes that exist nowhere else"
+            )
     if len(found) > WARNINGS_MAX:
         found[WARNINGS_MAX:] = [
             f"{len(found) - WARNINGS_MAX} more volumes stay on {node_name(node)}"
         ]
     return found
+
+
+def unrecovered_warnings(state: State, copies: Iterable[VolumeCopy]) -> list[str]:
+    """For a deploy or a backup: of these copies, those without which services have started elsewhere."""
+    left = (
+        one for one in copies if one.stale and one.former_users and is_node_lost(state, one.node_id)
+    )
+    return [
+        f"volume {copy.name} lacks the data that it had on node {host_of(state, copy)}: see "
+        f"`swarmctl node recover --dry-run {shlex.quote(host_of(state, copy))}`"
+        for copy in left
+    ][:WARNINGS_MAX]
+
+
+def data_warnings(state: State, service: Service) -> list[str]:
+    """What a deploy says about the service's data, even if it changes nothing."""
+    names = sorted({copy.name for copy in state.volumes.of_service(service.spec.name)})
+    copies = (copy for name in names for copy in state.volumes.named(name))
+    return [*unrecovered_warnings(state, copies), *deploy_warnings(state, service)]
 
 
 def _loss(state: State, copy: VolumeCopy) -> str:

@@ -21,6 +21,7 @@ from manager.data.recovery.plan import (
 from manager.data.recovery.start import start
 from manager.data.restores.assignments import restore_assignments
 from manager.data.volumes.histories import history_of
+from manager.data.volumes.warnings import service_warnings
 from manager.health.survey import Survey
 from manager.operations.kind import Query
 from manager.operations.recoveries import recovery_status
@@ -165,8 +166,16 @@ async def test_it_works_after_an_empty_start_and_repeats_no_migration_that_the_b
         await one.back_up()
         await one.lose(removes=True)
         await one.made.write("empty")
-        await one.back_up()
-        assert set(one.problems()) == {"volume-abandoned"}
+        later = await one.back_up()
+        assert [(kind, each.severity) for kind, each in one.problems().items()] == [
+            ("volume-abandoned", "critical")
+        ]
+        assert (
+            "lacks the data that it had on node w1"
+            in service_warnings(one.state, one.state.services["db"])[0]
+        )
+        with pytest.raises(ConflictError, match="does not have volumes data and wal of that node"):
+            one.plan(backup=later.record)
         assert migrations_to_repeat(one.state, one.plan().groups) == []
         await one.start()
         await one.advance(1)
@@ -219,8 +228,9 @@ async def test_a_volume_without_a_source_must_be_given_up_by_name():
         with pytest.raises(ConflictError, match="w1 is ready, not down"):
             one.plan()
         await one.lose()
-        with pytest.raises(ConflictError, match="--empty wal"):
-            one.plan()
+        with pytest.raises(ConflictError, match="--empty data --empty wal"):
+            one.plan(empty=["data"])
+        assert "volume data has a backup" in one.plan(empty=["data", "wal"]).warnings[0]
         assert (await one.recover(empty=["wal"]), one.rows()) == ("", {"1@w2": OLD[:1]})
 
 

@@ -95,5 +95,5 @@ async def test_the_paths_of_a_hostile_image_or_node_are_bounded_plain_text(monke
         assert [text.isprintable() and len(text) < 1500 for text in texts] == [True] * 4
         assert [one.reason for one in exclusions.recorded_exclusions(cluster.state)] == [
             *["VOLUME of the image"] * 2,
-            f"{IMAGE_VOLUMES_MAX - 2} more, which `swarmctl backup status` lists",
+            f"{IMAGE_VOLUMES_MAX - 2} more, which `swarmctl backup status` or `volume ls --all-nodes` lists",
         ]
