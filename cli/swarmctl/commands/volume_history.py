@@ -48,7 +48,7 @@ def _row(found: dict[str, Any]) -> dict[str, str]:
         **{name: found[name] for name in _FIELDS},
         "Copies": ",".join(one["Node"] for one in found["Copies"]),
         "Backups": ",".join(backups),
-        "_Origin": (" of " if found["BranchedAt"] else " after ").join(
+        "_Origin": (" of " if found["Origin"] in ("restore", "copy") else " after ").join(
             filter(None, (found["Origin"], found["ParentID"]))
         ),
         "_BeganAt": _ago(found["BeganAt"]),

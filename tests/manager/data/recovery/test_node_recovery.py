@@ -8,6 +8,7 @@ import pytest
 from common.errors import ConflictError
 from common.model.node import Availability, NodeState
 from common.model.service import Outcome, Replicated
+from common.model.task import TaskState
 from common.operation import OperationState
 from manager.data.moves import requests as moves
 from manager.data.recovery.giving_up import give_up
@@ -26,7 +27,7 @@ from manager.health.survey import Survey
 from manager.operations.kind import Query
 from manager.operations.recoveries import recovery_status
 from manager.store.changes import Create
-from tests.support.restoring import swarm
+from tests.support.restoring import is_running, swarm
 
 OLD = ["a data 1", "a wal 1"]
 NEW = ["a data 1", "b data 1", "a wal 1", "b wal 1"]
@@ -328,3 +329,36 @@ async def test_the_copy_of_a_returned_host_has_the_age_of_the_loss_and_is_not_di
         await one.lose("w2")
         newer, renamed, *_ = one.plan("w2").warnings
         assert ("volume use data w1" in newer, "under another name" in renamed) == (True, True)
+
+
+async def test_more_volumes_than_one_recovery_takes_need_a_second_one(monkeypatch):
+    monkeypatch.setattr("manager.data.recovery.plan.VOLUMES_MAX", 4)
+    async with swarm() as made:
+        one = Site(made)
+        await one.join("w1")
+        await made.create("db", "data{{.Task.Slot}}", mode=6)
+        await one.join("w2")
+        await made.write("a")
+        await one.back_up()
+        await one.lose()
+        assert one.plan().remaining == 2
+        await one.start()
+        await one.advance(1)
+        assert len(restore_assignments(one.state, one.ids["w2"])) == 2
+        assert (await one.finish(), await one.recover()) == ("", "")
+        assert one.rows() == {f"{slot}@w2": [f"a data{slot} {slot}"] for slot in range(1, 7)}
+
+
+async def test_a_migration_that_fails_fails_it_and_runs_again_with_the_next_attempt():
+    async with site() as one:
+        await one.back_up()
+        await one.made.create("migrate", image="exit:8", labels=MIGRATION)
+        await one.lose()
+        await one.start()
+        await one.advance(10)
+        [task] = filter(is_running, one.state.tasks_of_service("migrate"))
+        await one.world.end(task, TaskState.FAILED)
+        assert "the migration migrate failed" in await one.finish()
+        await one.made.write("b")
+        assert (await one.recover(), one.rows(), one.problems()) == ("", {"1@w2": NEW}, {})
+        assert one.runs() == [Outcome.SUCCEEDED, Outcome.FAILED, Outcome.SUCCEEDED]
