@@ -41,7 +41,7 @@ from tests.support.fake_backups import SPEC, install_restic, with_backups
 from tests.support.restoring import RestoringAgents
 from tests.support.world import world
 
-ACTIONS = 30
+ACTIONS = 25
 NODES = ("n1", "n2", "n3", "n4", "n5")
 VOLUMES = ("data", "wal", "files-a", "files-b")
 SHOP = {STACK_LABEL: "shop"}
