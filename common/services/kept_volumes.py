@@ -1,6 +1,6 @@
 """The specs with volumes that a rollback can return to, and the keys under which indexes find them. Pure."""
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Container, Iterable, Iterator
 from typing import Final
 
 from common.model.service import Service
@@ -19,10 +19,10 @@ def earlier_services(service: Service) -> Iterator[Service]:
             yield Service(id=service.id, spec=revision.spec)
 
 
-def released_services(release: Release) -> Iterator[Service]:
-    """The services that a rollback to the release restores. They may have been removed since."""
+def released_services(release: Release, skipped: Container[str] = ()) -> Iterator[Service]:
+    """The services that a rollback to the release restores, without the ``skipped`` names."""
     for member in release.members:
-        if member.spec is not None and mounts_volumes(member.spec.task_template):
+        if member.name not in skipped and member.spec and mounts_volumes(member.spec.task_template):
             yield Service(id=member.service_id, spec=member.spec)
 
 

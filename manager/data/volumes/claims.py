@@ -144,8 +144,8 @@ def single_slots(state: State, name: str) -> Iterator[tuple[Service, VolumeUser]
     for service in state.volumes.services_mounting(name):
         own_slot, volume = slot_of_volume(service, name), mounted_volume(service, name)
         if volume and is_single(service, volume):
-            numbers = {user_of(task, volume).slot for task in state.tasks_of_service(service.id)}
-            for number in (own_slot,) if own_slot else sorted(numbers or {1}):
+            tasks = () if own_slot else state.tasks_of_service(service.id)
+            for number in sorted({user_of(task, volume).slot for task in tasks} or {own_slot or 1}):
                 yield service, VolumeUser(service=service.spec.name, slot=number)
 
 

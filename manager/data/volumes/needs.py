@@ -1,6 +1,6 @@
 """Who needs a volume: current services, and the revisions and releases that a rollback can return to."""
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Container, Iterable, Iterator
 from dataclasses import dataclass
 from enum import StrEnum
 
@@ -57,7 +57,7 @@ class Need:
 def needs_of(state: State, name: str, node_id: str = "") -> list[Need]:
     """One for each service, by its newest spec with the volume. A node also resolves names that depend on it."""
     found: dict[str, Need] = {}
-    for kind, service in _candidates(state, (name, *slot_keys(name), NAMED_AFTER_NODE)):
+    for kind, service in _candidates(state, (name, *slot_keys(name), NAMED_AFTER_NODE), found):
         if service.spec.name not in found and (
             mount := _mount(service, name, state.nodes.get(node_id))
         ):
@@ -105,7 +105,10 @@ def _changed_keys(state: State, changed: Changed) -> Iterator[str]:
                     yield from release_volume_keys(state.releases[key])
 
 
-def _candidates(state: State, keys: Iterable[str]) -> Iterator[tuple[NeedKind, Service]]:
+def _candidates(
+    state: State, keys: Iterable[str], found: Container[str]
+) -> Iterator[tuple[NeedKind, Service]]:
+    """Skips the earlier specs of the services in ``found``, which the caller extends meanwhile."""
     services: dict[str, Service] = {}
     releases: dict[str, Release] = {}
     for key in keys:
@@ -113,10 +116,11 @@ def _candidates(state: State, keys: Iterable[str]) -> Iterator[tuple[NeedKind, S
         releases.update((one.id, one) for one in state.releases_by_volume.of(key))
     for service in services.values():
         yield NeedKind.SERVICE, service
-        yield from ((NeedKind.REVISION, one) for one in earlier_services(service))
+        if service.spec.name not in found:
+            yield from ((NeedKind.REVISION, one) for one in earlier_services(service))
     for release in sorted(releases.values(), key=lambda one: -one.number):
         if not _is_removed(state, release.stack):
-            yield from ((NeedKind.RELEASE, one) for one in released_services(release))
+            yield from ((NeedKind.RELEASE, one) for one in released_services(release, found))
 
 
 def _service_count(state: State, stack: str) -> int:
