@@ -9,7 +9,7 @@ from common.model.restore import Restore, VolumeRestore
 from manager.data.recovery.plan import Plan, recovery_of, services_of
 from manager.data.restores.requests import source_of
 from manager.data.volumes.claims import is_left_by_move
-from manager.data.volumes.histories import history_of, stale_data_at
+from manager.data.volumes.histories import history_id, history_of, stale_data_at
 from manager.data.volumes.inventory import InBackup, Inventory
 from manager.data.volumes.set_aside import set_aside_name
 from manager.store.changes import Change, Create, Delete, Update
@@ -90,14 +90,15 @@ def _exclusive(state: State, plan: Plan) -> Iterator[Change]:
 def _keeping_data(
     state: State, inventory: Inventory, volume: VolumeRestore, now: float
 ) -> VolumeRestore:
-    """Whatever the target has under that name is set aside, unless it is known to be an outdated source of a move."""
+    """Whatever the target has under that name is set aside, unless it is the source of a move with a later backup.
+
+    A later copy on a node does not count: that host may be lost during the download.
+    """
     copy = state.volumes.copy(volume.name, volume.node_id)
-    if (
-        copy is not None
-        and is_left_by_move(copy)
-        and not inventory.of(copy.name).is_last_copy(copy)
-    ):
-        return volume
+    if copy is not None and is_left_by_move(copy):
+        saved = inventory.of(copy.name).newest_backup(history_id(copy))
+        if saved is not None and saved.data_at > stale_data_at(copy):
+            return volume
     return replace(
         volume,
         keeps_as=set_aside_name(volume.name, now),

@@ -1,4 +1,4 @@
-"""Recoveries that meet renames and snapshot rollbacks."""
+"""Recoveries that meet renames, snapshot rollbacks and further losses."""
 
 from dataclasses import replace
 
@@ -65,3 +65,19 @@ async def test_an_empty_volume_gets_the_migrations_of_one_that_was_never_reporte
         await one.world.store.propose([Update(object=copy) for copy in copies])
         assert await one.recover(empty=("data", "wal")) == ""
         assert one.runs() == [Outcome.SUCCEEDED] * 2
+
+
+async def test_the_source_of_a_move_is_kept_if_only_another_host_has_its_data():
+    async with site() as one:
+        await one.back_up()
+        await one.lose(removes=True)
+        await one.made.write("empty")
+        await one.join("w3")
+        for availability in (Availability.DRAIN, Availability.ACTIVE):
+            await one.world.change_node(one.ids["w2"], availability=availability)
+            await one.advance(30)
+        await one.start(to="w2")
+        await one.lose("w3")
+        assert await one.finish() == ""
+        disk = one.world.disks.of(one.ids["w2"])
+        assert ["empty data 1"] in [volume.rows for volume in disk.values()]
