@@ -7,6 +7,7 @@ import itertools
 import socket
 import tarfile
 import threading
+import time
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from pathlib import Path
@@ -90,6 +91,13 @@ class Client:
         self._hosts = itertools.cycle(hosts)
         self._ids = itertools.count(1)
         self.acknowledged: list[int] = []
+        self._acknowledged_at: dict[int, float] = {}
+        self._lost: set[int] = set()
+
+    def accept_loss(self, since: float, until: float) -> None:
+        """Stops expecting the rows that were acknowledged between these times."""
+        times = self._acknowledged_at.copy()
+        self._lost |= {row for row, at in times.items() if since <= at <= until}
 
     @contextlib.contextmanager
     def writing(self) -> Iterator[None]:
@@ -110,6 +118,7 @@ class Client:
                 while not stop.wait(INSERT_PAUSE_SECONDS):
                     row = next(self._ids)
                     connection.run(f"insert into inserts values ({row})")
+                    self._acknowledged_at[row] = time.time()
                     self.acknowledged.append(row)
 
     def verify(self) -> Server | None:
@@ -118,7 +127,7 @@ class Client:
         Raises:
             DataLossError: rows are missing.
         """
-        expected = set(self.acknowledged)
+        expected = set(self.acknowledged) - self._lost
         try:
             with self.connect() as connection:
                 [[node, revision, started_at, has_table]] = connection.run(

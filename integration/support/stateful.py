@@ -28,16 +28,23 @@ from integration.support import postgres
 from integration.support.cluster import Cluster, lab
 from integration.support.host import TODAY, Host, Release
 from integration.support.postgres import Client, Server
+from integration.support.volume_histories import STARTS_FILE, Histories
 
 T = TypeVar("T")
 MANAGERS = ("m1", "m2", "m3")
-STACK, DATABASE, READER, VOLUME = "shop", "shop_db", "shop_reader", "shop_data"
+STACK, READER, VOLUME = "shop", "shop_reader", "shop_data"
 READER_PORT = 8080
 SWARM_SPEC = {"Dispatcher": {"HeartbeatPeriod": 10**9}}
 WAIT_SECONDS_MAX = 90.0
 POLL_SECONDS = 0.1
 UNAVAILABLE = 503
 DISK_BYTES = 2 * 1024**3
+IMAGE_FILE = "postgres.tar"
+START = f"""set -e; cd {postgres.DATA}; read now _ </proc/uptime; echo $$now >>{STARTS_FILE}
+busybox sync {STARTS_FILE} .; exec /entrypoint"""
+MIGRATE = """until for n in $$(busybox seq $$SCHEMA); do echo "create table if not exists schema_$$n ();"; done |
+/usr/lib/postgresql/15/bin/pgbench -nt1 -f- -U postgres postgres; do sleep 0.2; done"""
+"""The image has no psql."""
 
 
 def wait_for(what: str, look: Callable[[], T | None], *, pause: float = POLL_SECONDS) -> T:
@@ -63,6 +70,15 @@ class Stack:
     constraint: str = ""
     has_reader: bool = False
     """Whether a second service mounts the volume read-only and serves its files over HTTP."""
+    service: str = "db"
+    volume: str = "data"
+    schema: int = 0
+    """A migration creates the tables ``schema_1`` up to this number; 0: there is no migration."""
+
+    @property
+    def database(self) -> str:
+        """The full name of the database's service."""
+        return f"{STACK}_{self.service}"
 
     def allows(self, node: str) -> bool:
         """Whether the constraint permits the database on a node."""
@@ -80,12 +96,13 @@ class Stack:
         update = {"order": self.order, "monitor": "100ms"}
         placement = {"constraints": [self.constraint] if self.constraint else []}
         services = {
-            "db": {
+            self.service: {
                 "image": postgres.IMAGE,
                 "pull_policy": "never",
+                "command": ["sh", "-c", START],
                 "environment": {"NODE": "{{.Node.Hostname}}", "REVISION": str(self.revision)},
                 "ports": [f"{postgres.PORT}:{postgres.PORT}"],
-                "volumes": [f"data:{postgres.DATA}"],
+                "volumes": [f"{self.volume}:{postgres.DATA}"],
                 "deploy": {**deploy, "update_config": update, "placement": placement},
             }
         }
@@ -96,10 +113,24 @@ class Stack:
                 "command": ["busybox", "httpd", "-f", "-p", str(READER_PORT), "-h", postgres.DATA],
                 "stop_signal": "SIGKILL",
                 "ports": [f"{READER_PORT}:{READER_PORT}"],
-                "volumes": [f"data:{postgres.DATA}:ro"],
+                "volumes": [f"{self.volume}:{postgres.DATA}:ro"],
                 "deploy": deploy,
             }
-        return json.dumps({"services": services, "volumes": {"data": {}}})
+        if self.schema:
+            services["migrate"] = {
+                "image": postgres.IMAGE,
+                "pull_policy": "never",
+                "command": ["sh", "-c", MIGRATE],
+                "environment": {
+                    "SCHEMA": str(self.schema),
+                    "PGHOST": self.service,
+                    "PGCONNECT_TIMEOUT": "2",
+                },
+                "stop_signal": "SIGKILL",
+                "depends_on": [self.service],
+                "deploy": {"mode": "replicated-job", "labels": {"swarmd.migration": "true"}},
+            }
+        return json.dumps({"services": services, "volumes": {self.volume: {}}})
 
 
 class Deployment:
@@ -109,6 +140,8 @@ class Deployment:
         self.cluster = cluster
         self.client = Client(list(cluster.hosts.values()))
         self.stack = Stack()
+        self.managers = list(MANAGERS)
+        self.histories = Histories(cluster, VOLUME)
         self.rng = random.Random(0)
         self.has_volume_api = True
         """False while a manager runs a release that does not track volumes."""
@@ -120,7 +153,9 @@ class Deployment:
     @property
     def manager(self) -> Host:
         """A random manager whose swarmd is running."""
-        return self.cluster[self.rng.choice([m for m in MANAGERS if m in self.cluster.running])]
+        return self.cluster[
+            self.rng.choice([m for m in self.managers if m in self.cluster.running])
+        ]
 
     def note(self, text: str) -> None:
         """Appends a line to the operation log."""
@@ -169,12 +204,29 @@ class Deployment:
         """Waits for the first answer of the database, which must have every acknowledged row."""
         return wait_for("the database to answer", self.client.verify)
 
-    def containers(self, node: str, service: str = DATABASE) -> list[dict[str, Any]]:
-        """The running containers of a service, according to the node's own engine."""
-        filters = json.dumps({"label": [f"com.docker.swarm.service.name={service}"]})
+    def query(self, sql: str) -> Any:
+        """Waits for the single value of a query, whatever rows the database has."""
+
+        def attempt() -> Any:
+            with contextlib.suppress(*postgres.UNAVAILABLE), self.client.connect() as connection:
+                return connection.run(sql)
+            return None
+
+        return wait_for("the database to answer", attempt)[0][0]
+
+    def has_schema(self) -> bool:
+        """Whether the database has the table that the running release needs."""
+        schema = self.stack.schema
+        return not schema or self.query(f"select to_regclass('schema_{schema}') is not null")
+
+    def containers(self, node: str, service: str = "") -> list[dict[str, Any]]:
+        """The running containers of a service (default: the database), according to the node's own engine."""
+        filters = json.dumps(
+            {"label": [f"com.docker.swarm.service.name={service or self.stack.database}"]}
+        )
         return self.cluster[node].engine.get("/containers/json", filters=filters)
 
-    def nodes_of(self, service: str = DATABASE) -> list[str]:
+    def nodes_of(self, service: str = "") -> list[str]:
         """The node of each running container of a service."""
         return [node for node in self.cluster.running for _ in self.containers(node, service)]
 
@@ -215,6 +267,7 @@ class Deployment:
             raise AssertionError(f"the swarm did not converge: {'; '.join(differences)}") from None
         count = len(self.client.acknowledged)
         wait_for("an insert to succeed", lambda: len(self.client.acknowledged) > count)
+        self.histories.check()
         return self.server()
 
     def _differences(self) -> Iterator[str]:
@@ -225,12 +278,14 @@ class Deployment:
         if server is None:
             yield "the database does not answer"
             return
-        for name in MANAGERS:
+        for name in self.managers:
             if absent := self.cluster.hosts.keys() - self.cluster.ready(self.cluster[name]):
                 yield f"{name} reports {sorted(absent)} as not ready"
         if server.revision != self.stack.revision or not self.stack.allows(server.node):
             yield f"{server} does not match {self.stack}"
-        yield from self._task_differences(DATABASE, server.node)
+        if not self.has_schema():
+            yield f"the database lacks schema {self.stack.schema}"
+        yield from self._task_differences(self.stack.database, server.node)
         if self.stack.has_reader:
             yield from self._task_differences(READER, server.node)
             if not self._reader_sees(server):
@@ -274,15 +329,26 @@ class Deployment:
         for name, host in self.cluster.hosts.items():
             if host.log.exists():
                 shutil.copy(host.log, directory / f"{name}.log")
-        for host in [self.cluster[name] for name in MANAGERS if self.cluster[name].is_alive()][:1]:
-            for path in ("/nodes", "/services", "/tasks", "/swarmd/volumes"):
+        for host in [self.cluster[name] for name in self.managers if self.cluster[name].is_alive()][
+            :1
+        ]:
+            for path in (
+                "/nodes",
+                "/services",
+                "/tasks",
+                "/swarmd/volumes",
+                "/swarmd/backups",
+                f"/swarmd/volumes/{VOLUME}/histories",
+            ):
                 state = json.dumps(host.api("GET", path, "--max-time", "30"), indent=1)
                 (directory / f"{Path(path).name}.json").write_text(state)
         return directory
 
 
 @contextlib.contextmanager
-def deployment(name: str, workers: Sequence[str], release: Release = TODAY) -> Iterator[Deployment]:
+def deployment(
+    name: str, workers: Sequence[str], release: Release = TODAY, options: Sequence[str] = ()
+) -> Iterator[Deployment]:
     """A swarm of three managers and these workers that all have the image; the stack is not deployed yet."""
     with lab(
         f"swarmd-{name}{os.getpid()}",
@@ -293,12 +359,12 @@ def deployment(name: str, workers: Sequence[str], release: Release = TODAY) -> I
         swarm = Deployment(cluster)
         try:
             for host in cluster.hosts.values():
-                host.release = release
+                host.release, host.options = release, [*host.options, *options]
             with ThreadPoolExecutor(2) as pool:
                 image = pool.submit(postgres.image_archive)
                 cluster.start()
                 cluster.form(MANAGERS, workers, SWARM_SPEC)
-                archive = cluster.directory / "postgres.tar"
+                archive = cluster.directory / IMAGE_FILE
                 archive.write_bytes(image.result())
                 list(pool.map(lambda h: postgres.import_image(h, archive), cluster.hosts.values()))
             yield swarm

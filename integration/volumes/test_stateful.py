@@ -1,6 +1,7 @@
 """The short form of ``./test.sh chaos --only stateful``: PostgreSQL keeps every acknowledged row."""
 
-from integration.chaos import stateful as chaos
+from integration.chaos import stateful_operations as chaos
+from integration.chaos.stateful import run_operations
 
 OPERATIONS = {
     "update, stop-first": chaos.update_stop_first,
@@ -19,4 +20,4 @@ OPERATIONS = {
 
 
 def test_no_acknowledged_row_is_lost() -> None:
-    chaos.run_operations(seed=1, operations=OPERATIONS.items())
+    run_operations(seed=1, operations=OPERATIONS.items())
