@@ -8,7 +8,6 @@ import time
 from datetime import datetime
 
 from integration.chaos import stateful_operations as ops
-from integration.support import postgres
 from integration.support.stateful import (
     IMAGE_FILE,
     MANAGERS,
@@ -178,7 +177,7 @@ def _replace_host(swarm: Deployment, node: str) -> None:
     host.disk.image.unlink()
     swarm.histories.lose_disk(node)
     swarm.cluster.start(node)
-    postgres.import_image(host, swarm.cluster.directory / IMAGE_FILE)
+    host.ctl("image", "load", "-i", str(swarm.cluster.directory / IMAGE_FILE))
     _join(swarm, node)
 
 

@@ -26,7 +26,8 @@ from cli.lab import wait
 from common.engine_client.client import ApiError
 from integration.support import postgres
 from integration.support.cluster import Cluster, lab
-from integration.support.host import TODAY, Host, Release
+from integration.support.host import NO_LEADER, TODAY, Host, Release
+from integration.support.links import checked
 from integration.support.postgres import Client, Server
 from integration.support.volume_histories import STARTS_FILE, Histories
 
@@ -164,10 +165,16 @@ class Deployment:
     def ctl(
         self, *arguments: str, check: bool = True, text: str | None = None
     ) -> subprocess.CompletedProcess[str]:
-        """Runs swarmctl through a random manager."""
+        """Runs swarmctl through a random manager; again if a busy machine has caused an election."""
         manager = self.manager
-        self.note(f"  {manager.hostname}$ swarmctl {' '.join(arguments)}")
-        return manager.ctl(*arguments, check=check, text=text)
+
+        def attempt() -> subprocess.CompletedProcess[str] | None:
+            self.note(f"  {manager.hostname}$ swarmctl {' '.join(arguments)}")
+            done = manager.ctl(*arguments, check=False, text=text)
+            return None if check and done.returncode and NO_LEADER in done.stderr else done
+
+        done = wait_for("a leader", attempt)
+        return checked(done) if check else done
 
     def deploy(
         self, *flags: str, check: bool = True, **changes: Any
@@ -267,6 +274,7 @@ class Deployment:
             raise AssertionError(f"the swarm did not converge: {'; '.join(differences)}") from None
         count = len(self.client.acknowledged)
         wait_for("an insert to succeed", lambda: len(self.client.acknowledged) > count)
+        wait_for(f"schema {self.stack.schema}", self.has_schema)
         self.histories.check()
         return self.server()
 
@@ -283,8 +291,6 @@ class Deployment:
                 yield f"{name} reports {sorted(absent)} as not ready"
         if server.revision != self.stack.revision or not self.stack.allows(server.node):
             yield f"{server} does not match {self.stack}"
-        if not self.has_schema():
-            yield f"the database lacks schema {self.stack.schema}"
         yield from self._task_differences(self.stack.database, server.node)
         if self.stack.has_reader:
             yield from self._task_differences(READER, server.node)
@@ -366,7 +372,11 @@ def deployment(
                 cluster.form(MANAGERS, workers, SWARM_SPEC)
                 archive = cluster.directory / IMAGE_FILE
                 archive.write_bytes(image.result())
-                list(pool.map(lambda h: postgres.import_image(h, archive), cluster.hosts.values()))
+                # Each import would give another image ID, and backups would save them all.
+                first, *others = cluster.hosts.values()
+                postgres.import_image(first, archive)
+                first.ctl("image", "save", "-o", str(archive), postgres.IMAGE)
+                list(pool.map(lambda host: host.ctl("image", "load", "-i", str(archive)), others))
             yield swarm
         except Exception as error:
             print("---- operations:", *swarm.log, sep="\n", file=sys.stderr)
