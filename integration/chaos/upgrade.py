@@ -8,7 +8,7 @@ import itertools
 import random
 from collections.abc import Callable, Sequence
 
-from integration.chaos.stateful import WORKERS, update_stop_first
+from integration.chaos.stateful_operations import WORKERS, update_stop_first
 from integration.support import former_release, postgres
 from integration.support.former_release import V0_1_0, V0_2_0
 from integration.support.host import NOT_PULLED, TODAY
