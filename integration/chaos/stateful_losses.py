@@ -230,6 +230,10 @@ def roll_back_snapshot(swarm: Deployment) -> None:
             lambda: not swarm.ctl("volume", "use", VOLUME, last, check=False).returncode,
         )
     swarm.check()
+    ops.prune_volumes(swarm)
+    if loses_log and change == "move":
+        # The managers no longer know it as the source of a move, so no move may overwrite it.
+        ops.remove_volume(swarm, first, VOLUME)
     for node in others:
         swarm.ctl("node", "promote", node)
         _wait_for_manager(swarm, node)
