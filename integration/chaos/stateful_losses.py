@@ -201,6 +201,8 @@ def roll_back_snapshot(swarm: Deployment) -> None:
     change = swarm.rng.choice(("update", "move", "recovery", "recovery"))
     loses_log = swarm.rng.random() < 0.3
     print(f"    rolling back past the {change}{', without the Raft log' if loses_log else ''}")
+    if "node.role" in swarm.stack.constraint:  # the roles are about to change
+        ops.remove_constraint(swarm)
     _prepare_loss(swarm)
     first = swarm.server().node
     survivor = swarm.cluster[swarm.rng.choice([node for node in MANAGERS if node != first])]
