@@ -81,9 +81,11 @@ def with_outdated_mark(state: State, copy: VolumeCopy) -> VolumeCopy:
     """The record, marked as outdated if the copy has a successor."""
     successor = successor_of(state, copy)
     lineage = successor.facts.lineage if successor and successor.facts else None
-    if copy.facts is None or copy.facts.is_outdated or lineage is None:
+    if copy.facts is None or lineage is None:
         return copy
     lost_at = min(copy.lost_at or math.inf, lineage.replaced[_key(copy)])
+    if copy.facts.is_outdated and lost_at == copy.lost_at:
+        return copy
     return replace(copy, facts=replace(copy.facts, is_outdated=True), lost_at=lost_at)
 
 

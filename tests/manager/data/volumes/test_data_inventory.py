@@ -206,3 +206,12 @@ def test_after_a_rollback_tasks_wait_for_the_reports_of_all_nodes(other, now, co
 def test_data_that_was_set_aside_is_not_pruned_even_if_its_recovery_is_forgotten(name, is_kept):
     reported = reported_copy(tracking(), new_node("n1"), None, replace(RECREATED, name=name))
     assert bool(volume_assignments(tracking(reported), "n1").volumes) is is_kept
+
+
+@pytest.mark.parametrize(("replaced_at", "continues"), [(20.0, True), (10.0, False)])
+def test_a_copy_continues_its_history_if_a_rollback_has_lost_the_move_back(replaced_at, continues):
+    lineage = Lineage(created_at=50.0, history=FIRST, replaced={"c" * 12: replaced_at})
+    back = copy("n1", history=FIRST, stale=MOVED, facts=replace(RECREATED, lineage=lineage))
+    state = tracking(mounting("data"), back, copy("n2", DB, history=FIRST))
+    changes, _ = moves.use(state, "data", new_node("n1"), 300.0, may_be_empty=False)
+    assert (changes[-1].object.history == FIRST) is continues
