@@ -25,10 +25,11 @@ class Promise:
     """What the plan of a recovery has said about a volume."""
 
     at_least: list[str]
-    at_most: list[str]
+    lost: list[str]
+    """A backup can have more, if a rollback has forgotten that the volume moved on."""
 
     def is_kept_by(self, rows: list[str]) -> bool:
-        return len(rows) >= len(self.at_least) and rows == self.at_most[: len(rows)]
+        return len(rows) >= len(self.at_least) and rows[: len(self.lost)] == self.lost[: len(rows)]
 
 
 class DataModel:

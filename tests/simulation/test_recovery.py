@@ -265,7 +265,8 @@ class Operator:
             # Only the host with the current data is sure to remember what the log has lost.
             current = model.acknowledged[copy.name]
             if copy.users and all(model.rows(key, copy.name) != current for key in self._up()):
-                model.accepted[copy.name].append(model.rows(copy.node_id, copy.name))
+                others = filter(None, (model.rows(key, copy.name) for key in NODES))
+                model.accepted[copy.name] += (model.rows(copy.node_id, copy.name), *others)
         for name in self._rng.sample(self._up(), len(self._up())):
             await self._world.change_node(name, state=NodeState.READY)
             await self.wait(self._rng.choice((0.1, 0.5)))
