@@ -11,6 +11,7 @@ from manager.data.restores.requests import source_of
 from manager.data.volumes.claims import is_left_by_move
 from manager.data.volumes.histories import history_id, history_of, stale_data_at
 from manager.data.volumes.inventory import InBackup, Inventory
+from manager.data.volumes.lineage import rolled_back_at
 from manager.data.volumes.set_aside import set_aside_name
 from manager.store.changes import Change, Create, Delete, Update
 from manager.store.state import State
@@ -92,12 +93,13 @@ def _keeping_data(
 ) -> VolumeRestore:
     """Whatever the target has under that name is set aside, unless it is the source of a move with a later backup.
 
-    A later copy on a node does not count: that host may be lost during the download.
+    A later copy on a node does not count: that host may be lost during the download. Nor does a move from before a
+    rollback of the swarm: the copy may have become current again.
     """
     copy = state.volumes.copy(volume.name, volume.node_id)
     if copy is not None and is_left_by_move(copy):
         saved = inventory.of(copy.name).newest_backup(history_id(copy))
-        if saved is not None and saved.data_at > stale_data_at(copy):
+        if saved is not None and saved.data_at > stale_data_at(copy) > rolled_back_at(state):
             return volume
     return replace(
         volume,

@@ -5,6 +5,7 @@ from dataclasses import replace
 
 from common.features import is_enabled
 from common.model.backup import Backup, BackupPhase
+from common.model.restore import Restore
 from common.model.volume import VolumeCopy, VolumeFacts
 from manager.data.restores.swarm_state import rescheduled
 from manager.data.volumes.claims import is_outdated
@@ -20,6 +21,8 @@ def rolled_back_objects(
     objects = saved.objects()
     objects["service"] = [rescheduled(one, now) for one in saved.services.values()]
     if present is None or present.cluster() is None:
+        if saved.restores:
+            objects["restore"] = [_without_recovery(one, now) for one in saved.restores.values()]
         return objects | {"volume": [*map(_unconfirmed, saved.copies.values())]}
     moves = {
         move.id: move
@@ -48,6 +51,13 @@ def rolled_back_objects(
     return objects | {
         table: [replace(row, version=saved.index) for row in rows] for table, rows in kept.items()
     }
+
+
+def _without_recovery(restore: Restore, now: float) -> Restore:
+    """A recovery may have completed since, and its restore would then overwrite the current data."""
+    if not (restore.recovery_id and restore.is_active):
+        return restore
+    return replace(restore, ended_at=now, error="the swarm was rolled back", environment={})
 
 
 def _unconfirmed(copy: VolumeCopy) -> VolumeCopy:

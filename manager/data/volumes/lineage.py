@@ -40,7 +40,7 @@ def assigned_lineage(state: State, copy: VolumeCopy) -> Lineage | None:
 
 def believed_lineage(state: State, facts: VolumeFacts) -> Lineage | None:
     """The reported stale marks that the state may have lost; None if there are none."""
-    lineage, until = facts.lineage, _rolled_back_at(state)
+    lineage, until = facts.lineage, rolled_back_at(state)
     if lineage is None or remembered_history(state, facts) is None:
         return None
     marks = (
@@ -54,7 +54,7 @@ def remembered_history(state: State, facts: VolumeFacts) -> History | None:
     """The history that a node reports, if it is valid and began before a rollback."""
     if facts.lineage is None or facts.lineage.created_at != facts.created_at:
         return None
-    history, until = facts.lineage.history, _rolled_back_at(state)
+    history, until = facts.lineage.history, rolled_back_at(state)
     ids = (history.id, history.parent_id or history.id)
     is_valid = (
         all(len(key) == ID_LENGTH and key.isascii() and key.isalnum() for key in ids)
@@ -66,7 +66,7 @@ def remembered_history(state: State, facts: VolumeFacts) -> History | None:
 
 def successor_of(state: State, copy: VolumeCopy) -> VolumeCopy | None:
     """Another copy whose node remembers that this claimed one became stale, which the state has lost."""
-    if not copy.users or not _rolled_back_at(state):
+    if not copy.users or not rolled_back_at(state):
         return None
     key, own = _key(copy), copy.facts and copy.facts.lineage
     current_at = max((copy.chosen_at, *(own.replaced.values() if own else ())))
@@ -94,6 +94,7 @@ def _key(copy: VolumeCopy) -> str:
     return derived_id(copy.name, copy.node_name, copy.facts.created_at if copy.facts else 0.0)
 
 
-def _rolled_back_at(state: State) -> float:
+def rolled_back_at(state: State) -> float:
+    """The time before which the state may lack changes; 0.0 if it lacks none."""
     cluster = state.cluster()
     return cluster.rolled_back_at if cluster else 0.0

@@ -2,6 +2,9 @@
 
 from dataclasses import replace
 
+import pytest
+
+from common.errors import ConflictError
 from common.model.node import Availability, NodeState
 from common.model.service import Outcome
 from common.model.stack import STACK_LABEL
@@ -53,7 +56,10 @@ async def test_a_recovery_in_a_snapshot_does_not_switch_to_old_data_again():
         await one.advance(30)
         await one.made.write("b")
         await lose_log(one, saved, "w2", "w3")
-        assert "is outdated" in await one.finish()
+        assert "the swarm was rolled back" in await one.finish()
+        await one.advance(5)
+        with pytest.raises(ConflictError, match="is outdated"):
+            one.plan()
         assert not one.rows()
 
 

@@ -21,6 +21,7 @@ from manager.data.recovery.plan import (
 )
 from manager.data.recovery.start import start
 from manager.data.restores.assignments import restore_assignments
+from manager.data.restores.rolled_back_state import rolled_back_objects
 from manager.data.volumes.histories import history_of
 from manager.data.volumes.warnings import service_warnings
 from manager.health.survey import Survey
@@ -362,3 +363,12 @@ async def test_a_migration_that_fails_fails_it_and_runs_again_with_the_next_atte
         await one.made.write("b")
         assert (await one.recover(), one.rows(), one.problems()) == ("", {"1@w2": NEW}, {})
         assert one.runs() == [Outcome.SUCCEEDED, Outcome.FAILED, Outcome.SUCCEEDED]
+
+
+async def test_a_snapshot_does_not_revive_the_download_of_a_recovery():
+    async with site() as one:
+        await one.back_up()
+        await one.lose()
+        await one.start()
+        [restore] = rolled_back_objects(one.state, None, one.made.clock.now())["restore"]
+        assert (restore.is_active, restore.error) == (False, "the swarm was rolled back")
