@@ -65,7 +65,7 @@ def occupied_text(state: State, copy: VolumeCopy) -> str:
     where = f"--node {host_of(state, copy)} {copy.name}"
     if copy.stale and Inventory(state).of(copy.name).is_last_copy(copy):
         return (
-            "it has a stale copy with writes that exist nowhere else: save them with "
+            "it has a stale copy with writes that may exist nowhere else: save them with "
             f"`swarmctl volume export {where}` before `swarmctl volume rm {where}`"
         )
     kind = "a stale" if copy.stale else "its own"

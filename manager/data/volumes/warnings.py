@@ -81,7 +81,7 @@ def abandonment_warnings(state: State, node: Node, now: float) -> list[str]:
             and inventory.of(copy.name).is_last_copy(copy)
         ):
             found.append(
-                f"the stale copy of volume {copy.name} on {node_name(node)} has writes that exist nowhere else"
+                f"the stale copy of volume {copy.name} on {node_name(node)} has writes that may exist nowhere else"
             )
     if len(found) > WARNINGS_MAX:
         found[WARNINGS_MAX:] = [
