@@ -54,6 +54,15 @@ def _give_up(swarm: Deployment, history: History) -> None:
     if history.node:
         ops.remove_volume(swarm, history.node, swarm.histories.kept_as(history))
     history.is_given_up = True
+    _remove_move_sources(swarm)
+
+
+def _remove_move_sources(swarm: Deployment) -> None:
+    """A move refuses to overwrite them after ``volume use``, or once their history has no later copy."""
+    current = swarm.server().node
+    for node in swarm.histories.free_nodes():
+        if node != current and (swarm.cluster[node].data_root / "volumes" / VOLUME).exists():
+            ops.remove_volume(swarm, node, VOLUME)
 
 
 # -------------------------------------------------------------------------------- lost hosts
@@ -233,9 +242,8 @@ def roll_back_snapshot(swarm: Deployment) -> None:
         )
     swarm.check()
     ops.prune_volumes(swarm)
-    if loses_log and change == "move":
-        # The managers no longer know it as the source of a move, so no move may overwrite it.
-        ops.remove_volume(swarm, first, VOLUME)
+    if loses_log and last != first:
+        _remove_move_sources(swarm)
     for node in others:
         swarm.ctl("node", "promote", node)
         _wait_for_manager(swarm, node)
