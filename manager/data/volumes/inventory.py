@@ -124,6 +124,11 @@ class VolumeData:
             key = data.history.parent_id
         return False
 
+    def is_continued_by(self, copy: VolumeCopy, current: VolumeCopy) -> bool:
+        """Whether a current copy has all writes of the source of a move, even if its history has branched since."""
+        earlier = () if current.stale else self.sources(history_id(current))
+        return any(isinstance(one, OnNode) and one.copy.id == copy.id for one in earlier)
+
     def is_last_copy(self, copy: VolumeCopy) -> bool:
         """Whether deleting the copy would lose data: no later state of its history is available."""
         if not has_data(copy):

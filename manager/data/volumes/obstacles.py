@@ -76,8 +76,10 @@ def _is_replaceable(state: State, copy: VolumeCopy, arriving: VolumeCopy) -> boo
     """Whether a move may overwrite a copy: only the source of an earlier move, if a later state of it exists."""
     if not is_left_by_move(copy):
         return False
-    is_continued = not arriving.stale and history_id(copy) == history_id(arriving)
-    return is_continued or not Inventory(state).of(copy.name).is_last_copy(copy)
+    if not arriving.stale and history_id(copy) == history_id(arriving):
+        return True
+    volume = Inventory(state).of(copy.name)
+    return volume.is_continued_by(copy, arriving) or not volume.is_last_copy(copy)
 
 
 def _arrives(move: VolumeMove, group: VolumeGroup, target: Node) -> bool:

@@ -95,6 +95,12 @@ def test_a_move_does_not_overwrite_the_last_copy_of_another_history():
     assert moves.move(tracking(*objects, backup(20, FIRST)), current, new_node("n1"), "m")
 
 
+def test_a_move_overwrites_a_copy_from_before_its_history_branched():
+    current = copy("n2", DB, history=replace(RESTORED, branched_at=MOVED.since + 1))
+    state = tracking(mounting("data"), copy("n1", history=FIRST, stale=MOVED), current)
+    assert moves.move(state, current, new_node("n1"), "m")
+
+
 def test_a_current_history_cannot_be_given_up():
     with pytest.raises(ConflictError, match="has not ended"):
         give_up(tracking(copy("n1", DB, history=FIRST), backup(10, FIRST)), "data", "aaa")
