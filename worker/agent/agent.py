@@ -45,7 +45,7 @@ from worker.agent.reporter import Reporter
 from worker.agent.secrets_and_configs import SecretsAndConfigs
 from worker.agent.session import Connect, SessionDependencies, SessionLoop
 from worker.agent.state_file import StateFile
-from worker.agent.task_machine import is_container_gone
+from worker.agent.task_machine import is_container_gone, may_have_run
 from worker.agent.task_runner import TaskDependencies, TaskRunner
 from worker.containers.record import Container
 
@@ -152,9 +152,13 @@ class Agent:
                 group.create_task(self._follow_containers())
                 await asyncio.sleep(0)  # from here on every change of a container is seen
                 self._running = group
+                boot = BootMark(self._deps.state_path.parent)
+                self._is_first_since_boot = not boot.is_current()
                 restoring = self._restore(group)
                 while not self._take_turn(restoring):  # noqa: ASYNC110 - works between the pauses
                     await asyncio.sleep(0)
+                await asyncio.sleep(0)  # the runners save which tasks were lost with the host
+                boot.renew()
                 assignments = AssignmentSet(
                     tasks=self._assigned, records=self._state_file.records()
                 )
@@ -176,9 +180,6 @@ class Agent:
         """
         yield from self._state_file.load()
         self._lease.load()
-        boot = BootMark(self._deps.state_path.parent)
-        self._is_first_since_boot = not boot.is_current()
-        boot.renew()
         remembered, records = self._state_file.tasks(), self._state_file.records()
         self._assigned = {entry.task.id: entry.task for entry in remembered}
         self._dataplane_sync.set_records(records, records.keys(), 0)
@@ -187,8 +188,10 @@ class Agent:
             self._task_deps.exclusion.add(container)
             yield
         for entry in remembered:
-            task = entry.task
-            self._add_runner(task.id, task, entry.status, self._present.get(task.id))
+            task, container = entry.task, self._present.get(entry.task.id)
+            runner = self._add_runner(task.id, task, entry.status, container)
+            if self._is_first_since_boot and may_have_run(entry.status, container):
+                runner.is_lost_with_host = True
             yield
         self._present = {}
         for runner in [*self._runners.values()]:

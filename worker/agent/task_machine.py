@@ -150,7 +150,7 @@ class TaskView:
     is_cut_off: bool = False
     """No manager has answered this node for longer than the task may run without one."""
     is_lost_with_host: bool = False
-    """Its container was gone when the host restarted: the records of tasks are not flushed."""
+    """It was assigned before the host restarted, and no started container of it is left."""
     may_have_files: bool = True
     """Whether the secrets and configs of the task are here, or are known to be deleted. False: wait for a manager."""
     conflict: Conflict | None = None
@@ -178,6 +178,8 @@ def decide(view: TaskView) -> Decision:
 
 
 def _advance(view: TaskView, task: Task) -> Decision:
+    if view.is_lost_with_host and not is_failing(view.status):
+        return _lost_with_host(view)
     match view.status.state:
         case TaskState.NEW | TaskState.PENDING | TaskState.ASSIGNED:
             return _become(view, TaskState.ACCEPTED, "accepted")
@@ -258,13 +260,21 @@ def is_container_gone(status: TaskStatus, container: Container | None) -> bool:
     return status.state is TaskState.RUNNING and container.state is ContainerState.CREATED
 
 
+def may_have_run(status: TaskStatus, container: Container | None) -> bool:
+    """Whether nothing shows what became of a task in the state file of an earlier boot, which was not flushed.
+
+    It may have run and been replaced long ago: started again, it would be a second writer, or use outdated data.
+    """
+    return not is_final(status) and (container is None or container.state is ContainerState.CREATED)
+
+
 def _run(view: TaskView) -> Decision:
     """STARTING or RUNNING: follow the container."""
     status, container = view.status, view.container
     if is_failing(status):
         return _stop_if_running(view) or _with_output(view, _fail(view, status.err))
     if container is None or is_container_gone(status, container):
-        return _lost_with_host(view) if view.is_lost_with_host else _fail(view, CONTAINER_GONE)
+        return _fail(view, CONTAINER_GONE)
     match container.state:
         case ContainerState.CREATED:
             start = _attempt(view, Start(container_id=container.id))

@@ -18,6 +18,7 @@ from tests.support.agent_world import NODE, World
 from tests.support.builders import network, secret, template_with
 from tests.support.fake_clock import settle
 from tests.support.log_lines import copy
+from worker.agent.task_machine import LOST_WITH_NODE
 from worker.agent.task_runner import WORK_AT_ONCE
 from worker.api.render.container import render_container_summary
 from worker.containers.logs import LogRecord
@@ -249,6 +250,31 @@ async def test_a_new_agent_needs_no_manager_to_go_on(world: World) -> None:
             world.reachable = True
             await world.clock.advance(8.0)
             assert world.state("t1") is TaskState.FAILED
+
+
+@pytest.mark.parametrize("has_rebooted", [False, True])
+async def test_a_task_from_the_state_file_of_an_earlier_boot_is_not_started(
+    world: World, tmp_path: Path, has_rebooted: bool
+) -> None:
+    """The file is not flushed: the task may have run since, and its volume may have moved."""
+    async with world.running():
+        async with world.agent():
+            world.containers.gate.clear()
+            await world.assign("t1")
+        world.containers.gate.set()
+        world.reachable = False
+        if has_rebooted:
+            (tmp_path / "boot-id").write_text("an earlier boot")
+        async with world.agent():
+            await settle()
+        async with world.agent():
+            world.reachable = True
+            await world.clock.advance(8.0)
+        status = world.store.state.tasks["t1"].status
+        assert ("start t1" in world.calls) is not has_rebooted
+        assert (status.state, status.err) == (
+            (TaskState.SHUTDOWN, LOST_WITH_NODE) if has_rebooted else (TaskState.RUNNING, "")
+        )
 
 
 async def test_a_rejected_task_is_not_tried_again_by_a_new_agent(world: World) -> None:
