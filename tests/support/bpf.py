@@ -17,10 +17,9 @@ def answer(program: bytes, architecture: int, number: int, *arguments: int) -> i
     """What a filter says to a system call."""
     six = (*arguments, 0, 0, 0, 0, 0, 0)[:6]
     data = struct.pack("<IIQ6Q", number, architecture, 0, *six)
-    code = list(struct.iter_unpack("<HBBI", program))
     accumulator = place = 0
     while True:
-        operation, when_true, when_false, value = code[place]
+        operation, when_true, when_false, value = struct.unpack_from("<HBBI", program, place * 8)
         place += 1
         if operation == LOAD:
             (accumulator,) = struct.unpack_from("<I", data, value)

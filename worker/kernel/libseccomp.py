@@ -8,7 +8,7 @@ import errno
 import os
 import platform
 import struct
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from enum import IntEnum
 
@@ -37,6 +37,8 @@ _DATA_MASK = 0xFFFF
 _ATTRIBUTE_OPTIMIZE = 8
 _BINARY_TREE = 2
 _UNKNOWN_SYSCALL = -1
+_MULTIPLEXED = range(-9999, _UNKNOWN_SYSCALL)
+"""The library's numbers for calls that go through socketcall or ipc; lower ones are of calls that do not exist."""
 _X32_BIT = 0x40000000
 _AUDIT_64_BIT = 0x80000000
 
@@ -46,6 +48,8 @@ _IF_EQUAL = 0x15
 _IF_GREATER = 0x25
 _IF_AT_LEAST = 0x35
 _RETURN = 0x06
+_RANGES_PER_RETURN = 100
+"""A conditional jump skips at most 255 instructions."""
 _NUMBER_OFFSET = 0
 _ARCHITECTURE_OFFSET = 4
 
@@ -126,9 +130,11 @@ def compile_filter(wanted: Filter) -> bytes:
     try:
         tokens = _set_architectures(library, context, wanted.architectures)
         _check(library.seccomp_attr_set(context, _ATTRIBUTE_OPTIMIZE, _BINARY_TREE), "optimize")
+        allowed = _always_allowed(library, tokens, wanted)
         for rule in wanted.rules:
-            _add(library, context, rule, wanted.default_action)
-        program = _export(library, context)
+            if rule.name not in allowed:
+                _add(library, context, rule, wanted.default_action)
+        program = _allowed_ranges(library, tokens, allowed) + _export(library, context)
     finally:
         library.seccomp_release(context)
     if not _is_permissive(wanted.default_action):
@@ -207,14 +213,69 @@ def _check(code: int, what: str) -> None:
         raise InvalidInputError(f"seccomp profile: {what}: {os.strerror(-code)}")
 
 
+# -- calls that are always allowed -----------------------------------------------------------------
+
+
+def _always_allowed(library: ctypes.CDLL, tokens: Iterable[int], wanted: Filter) -> frozenset[str]:
+    """The calls that are allowed by their number alone.
+
+    The library compares each number, where ranges take less than half of the instructions. The kernel compiles a
+    filter for every process that loads it, such as each healthcheck.
+    """
+    if wanted.default_action == ALLOW:
+        return frozenset()
+    others = {rule.name for rule in wanted.rules if rule.action != ALLOW or rule.conditions}
+    return frozenset(
+        name
+        for name in {rule.name for rule in wanted.rules} - others
+        if all(_number(library, token, name) not in _MULTIPLEXED for token in tokens)
+    )
+
+
+def _allowed_ranges(library: ctypes.CDLL, tokens: Iterable[int], names: Collection[str]) -> bytes:
+    """Instructions that go before a program: they allow these calls, and pass all others on."""
+    blocks = b""
+    for token in tokens if names else ():
+        numbers = {_number(library, token, name) for name in names}
+        is_x32 = max(numbers) >= _X32_BIT
+        body = _instruction(_LOAD, _NUMBER_OFFSET)
+        ranges = list(_ranges(number for number in numbers if number >= 0))
+        for start in range(0, len(ranges), _RANGES_PER_RETURN):
+            body += _allow_if_in(ranges[start : start + _RANGES_PER_RETURN])
+        blocks += _instruction(_LOAD, _ARCHITECTURE_OFFSET)
+        blocks += _instruction(_IF_EQUAL, token | _AUDIT_64_BIT if is_x32 else token, 1, 0)
+        blocks += _instruction(_JUMP, len(body) // 8) + body
+    return blocks
+
+
+def _allow_if_in(ranges: Sequence[tuple[int, int]]) -> bytes:
+    """Allows the call if its loaded number is in one of the ranges."""
+    tests = _instruction(_JUMP, 1)
+    for first, last in ranges:
+        to_return = len(tests) // 8
+        tests = _instruction(_IF_AT_LEAST, first, to_return, 0) + tests
+        tests = _instruction(_IF_GREATER, last, 1, 0) + tests
+    return tests + _instruction(_RETURN, ALLOW)
+
+
+def _ranges(numbers: Iterable[int]) -> Iterator[tuple[int, int]]:
+    """The first and the last of each run of consecutive numbers."""
+    present = set(numbers)
+    firsts = sorted(number for number in present if number - 1 not in present)
+    lasts = sorted(number for number in present if number + 1 not in present)
+    return zip(firsts, lasts, strict=True)
+
+
+def _number(library: ctypes.CDLL, token: int, name: str) -> int:
+    """The number of a call on an architecture; negative if it has none there."""
+    return int(library.seccomp_syscall_resolve_name_arch(token, name.encode()))
+
+
 # -- calls of the future ---------------------------------------------------------------------------
 
 
 def _newest(library: ctypes.CDLL, token: int, names: Iterable[str]) -> int:
-    return max(
-        (library.seccomp_syscall_resolve_name_arch(token, name.encode()) for name in names),
-        default=_UNKNOWN_SYSCALL,
-    )
+    return max((_number(library, token, name) for name in names), default=_UNKNOWN_SYSCALL)
 
 
 def _unknown_as_missing(newest: dict[int, int]) -> bytes:

@@ -8,6 +8,7 @@ import pytest
 
 from common.errors import InvalidInputError
 from tests.support.bpf import answer
+from worker.kernel import libseccomp
 from worker.kernel.libseccomp import (
     ALLOW,
     INSTRUCTIONS_MAX,
@@ -166,3 +167,22 @@ def test_a_program_that_the_kernel_would_not_take_is_refused() -> None:
     )
     with pytest.raises(InvalidInputError, match="more than the kernel's limit of 4096"):
         compile_filter(replace(FILTER, rules=rules))
+
+
+@pytest.mark.parametrize(("more", "per_return"), [((), 100), (("CAP_SYS_ADMIN",), 20)])
+def test_ranges_of_calls_decide_as_the_library_alone_does(
+    monkeypatch: pytest.MonkeyPatch, more: tuple[str, ...], per_return: int
+) -> None:
+    monkeypatch.setattr(libseccomp, "_RANGES_PER_RETURN", per_return)
+    short = default_for(*more)
+    monkeypatch.setattr(libseccomp, "_always_allowed", lambda *_: frozenset())
+    long = default_for(*more)
+    assert len(short) < len(long) / 2
+    calls = [
+        (architecture, base + number, first)
+        for architecture, base in ((X86_64, 0), (X86_64, X32_BIT), (X86, 0))
+        for number in range(560)
+        for first in ((*range(26), 40) if number in (102, 117, 359) else (NEW_USER,))
+    ]
+    calls += [(X86_64, 0xFFFFFFFF, 0), (X86, X32_BIT, 0), (0xC00000B7, 0, 0), (0x4000003E, 0, 0)]
+    assert [answer(short, *call) for call in calls] == [answer(long, *call) for call in calls]
