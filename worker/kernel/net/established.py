@@ -36,13 +36,22 @@ class Established:
         return True
 
     def _count(self, pid: int) -> int:
-        lines: list[str] = []
-        for name in ("tcp", "tcp6"):
-            try:
-                lines += (self._proc / str(pid) / "net" / name).read_text().splitlines()
-            except OSError:  # the process has ended, or the kernel has no IPv6
-                continue
-        return incoming(lines)
+        # Listing the sockets walks the table of the whole machine, which takes 10 ms.
+        if _has_no_connection(self._lines(pid, "snmp")):
+            return 0
+        return incoming([*self._lines(pid, "tcp"), *self._lines(pid, "tcp6")])
+
+    def _lines(self, pid: int, name: str) -> list[str]:
+        try:
+            return (self._proc / str(pid) / "net" / name).read_text().splitlines()
+        except OSError:  # the process has ended, or the kernel has no IPv6
+            return []
+
+
+def _has_no_connection(snmp: Iterable[str]) -> bool:
+    """Whether ``/proc/net/snmp`` counts no established TCP connection, of IPv4 or IPv6."""
+    rows = [line.split() for line in snmp if line.startswith("Tcp:")]
+    return ("CurrEstab", "0") in zip(*rows, strict=False)
 
 
 def incoming(lines: Iterable[str]) -> int:

@@ -62,6 +62,18 @@ async def test_a_process_without_clients_is_drained_at_once(tmp_path: Path) -> N
     assert clock.monotonic() == before
 
 
+@pytest.mark.parametrize(("established", "is_drained"), [(0, True), (1, False)])
+async def test_sockets_are_listed_only_if_the_kernel_counts_a_connection(
+    tmp_path: Path, established: int, is_drained: bool
+) -> None:
+    process = Process(tmp_path)
+    process.shows(CLIENT)
+    (process.net / "snmp").write_text(
+        f"Tcp: EstabResets CurrEstab InSegs\nTcp: 0 {established} 0\nUdp: NoPorts\nUdp: 0\n"
+    )
+    assert await Established(FakeClock(), tmp_path).drained(7, limit_seconds=0) is is_drained
+
+
 async def test_clients_are_waited_for_up_to_the_limit(tmp_path: Path) -> None:
     process, clock = Process(tmp_path), FakeClock()
     process.shows(CLIENT)
