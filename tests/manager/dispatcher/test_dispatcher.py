@@ -45,6 +45,7 @@ from common.protocol.messages import (
     TaskReport,
 )
 from common.protocol.network_records import EndpointRecord, Record, ServiceRecord, record_key
+from manager.dispatcher.assignments.record_batches import PAUSE_SECONDS_MAX, pause_seconds
 from manager.dispatcher.dispatcher import DESCRIPTION_BYTES_MAX, Dispatcher
 from manager.dispatcher.drain_rounds import DRAIN_SECONDS_MAX
 from manager.dispatcher.session import STATUSES_BURST, UNASKED_BURST
@@ -1069,6 +1070,7 @@ async def test_what_a_node_has_not_confirmed_for_long_it_confirms_at_once(
         await world.want("t1", TaskState.SHUTDOWN)
         first = last_number(await other.hear())
         await world.want("t2", TaskState.SHUTDOWN)
+        await world.clock.advance(PAUSE_SECONDS_MAX)
         both = last_number(await other.hear())
         await own.channel.send(Applied(number=last_number(await own.hear())))
         await other.channel.send(Applied(number=first))
@@ -1076,6 +1078,27 @@ async def test_what_a_node_has_not_confirmed_for_long_it_confirms_at_once(
         await other.channel.send(Applied(number=both))
         assert tasks(await own.hear()) == [("t1", TaskState.SHUTDOWN)]
         assert tasks(await other.hear()) == [("t2", TaskState.SHUTDOWN)]
+
+
+async def test_changes_of_a_rollout_reach_other_nodes_in_batches_and_a_crash_at_once(
+    world: World,
+) -> None:
+    await with_network(world)
+    await world.store.propose([placed(f"t{number}", "n1") for number in (3, 4, 5)])
+    async with world.leading():
+        other = await world.knock("n2", protocol=4)
+        await other.hear()
+        await world.want("t1", TaskState.SHUTDOWN)
+        assert records(await other.hear()).keys() == {"endpoint/net/t1"}
+        for task_id in ("t3", "t4"):
+            await world.want(task_id, TaskState.SHUTDOWN)
+            assert await other.hear() == []
+        await world.clock.advance(pause_seconds(len(world.store.state.nodes)))
+        [batch] = await other.hear()
+        assert records([batch]).keys() == {"endpoint/net/t3", "endpoint/net/t4"}
+        await world.store.propose([Delete(table="task", id="t5")])
+        [crash] = await other.hear()
+        assert crash.removed_records == ("endpoint/net/t5",)
 
 
 async def test_a_node_may_give_all_of_its_places_back_at_once(world: World) -> None:
