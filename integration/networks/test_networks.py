@@ -250,20 +250,24 @@ TELLS_ITS_CLIENT = (
 
 def test_a_port_of_every_node_shows_the_client_where_it_is_asked_to(cluster: Cluster) -> None:
     manager = cluster["m1"]
-    for name, port, *options in (
-        ("hidden", "8091"),
-        ("kept", "8092", "--label", "swarmd.publish.client-address=preserve"),
-    ):
+    preserve, client = "swarmd.publish.client-address=preserve", cluster.switch.address
+
+    def create(name: str, port: int, *options: str) -> None:
         manager.docker(
             "service", "create", "-d", "--name", name, "-p", f"{port}:80", *options,
             "--constraint", "node.hostname==w2", "--no-healthcheck", "hello:1", "sh", "-c", TELLS_ITS_CLIENT,
         )  # fmt: skip
         manager.wait_running(name)
-    client = cluster.switch.address
+
+    create("hidden", 8091)
+    create("changed", 8093)
+    manager.ctl("service", "update", "--label-add", preserve, "changed")
+    create("kept", 8092, "--label", preserve)
     for host in cluster.hosts.values():
         assert seen_by(host, 8092) == client
+        assert seen_by(host, 8093) == client
         assert seen_by(host, 8091) not in ("", client)
-    manager.ctl("service", "rm", "hidden", "kept")
+    manager.ctl("service", "rm", "hidden", "changed", "kept")
 
 
 def seen_by(host: Host, port: int) -> str:

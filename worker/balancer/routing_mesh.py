@@ -30,10 +30,6 @@ class RoutingMesh:
         self._faults: tuple[PortFault, ...] = ()
         self._lock = asyncio.Lock()
 
-    def is_ingress(self, network_id: str) -> bool:
-        """Whether the mesh's connections come by this network."""
-        return network_id in self._ports.ingress_networks
-
     async def sync(self, records: Mapping[str, Record], changed: Collection[str]) -> None:
         """Publishes the ports that the records name.
 

@@ -10,7 +10,7 @@ This needs the nftables egress hook (Linux 5.16). Without it, tasks can only rep
 import asyncio
 import ipaddress
 import sys
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Collection, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from functools import cache
@@ -21,6 +21,7 @@ from common.errors import SystemFailureError, os_errors
 from common.model.endpoint import ClientAddress, PortConfig, PublishMode
 from common.model.task import Task
 from common.network.data_path import NODE_NUMBER_MAX, mesh_address
+from common.protocol.network_records import EndpointRecord, Record, ServiceRecord
 from common.services.service_labels import client_address_of
 from worker.kernel.namespaces import in_network_namespace
 from worker.kernel.net import links, neighbours, policy_routes
@@ -170,26 +171,74 @@ def _is_complete(netfilter: Netfilter, interface: str) -> bool:
     )
 
 
-class ReturnPathHook:
-    """Implements ``worker.network.drivers.SandboxHook``."""
+class ReturnPaths:
+    """Gives tasks a return path while any published port preserves client addresses; it costs more than their links.
 
-    def __init__(self, is_ingress: Callable[[str], bool]) -> None:
-        """``is_ingress`` returns whether a network carries the routing mesh."""
-        self._is_ingress = is_ingress
+    Implements ``worker.network.drivers.SandboxHook`` and ``worker.dataplane.reconciler.Part``.
+    """
+
+    def __init__(self, ensure: Callable[[Path, str], None] = ensure_return_path) -> None:
+        self._ensure = ensure
+        self._preserving: dict[str, str] = {}
+        """The ingress network of each record with such a port, by key."""
+        self._without: dict[str, Sandbox] = {}
+        """The sandboxes that have got no return path, by container."""
+        self._lock = asyncio.Lock()
+        """Keeps a sandbox from being removed while it is set up."""
 
     async def prepare(self, container_id: str, sandbox: Sandbox) -> None:
-        """The container's answers find their way back.
+        """Sets up the container's return path if it is needed now.
 
         Raises:
             SystemFailureError: the kernel refused.
         """
-        del container_id
-        for found in sandbox.attachments:
-            if self._is_ingress(found.network_id):
-                # nftables' own socket takes the kernel 10 ms to close.
-                await asyncio.to_thread(
-                    ensure_return_path, Path(sandbox.namespace), found.interface
-                )
+        self._without[container_id] = sandbox
+        await self._set_up(container_id)
 
     async def release(self, container_id: str) -> None:
         """Everything is removed with the sandbox."""
+        async with self._lock:
+            self._without.pop(container_id, None)
+
+    async def sync(self, records: Mapping[str, Record], changed: Collection[str]) -> None:
+        """Sets up the return paths of running tasks: a label can change a port without replacing them.
+
+        Raises:
+            SystemFailureError: the kernel refused for some; all others have theirs.
+        """
+        has_new = False
+        for key in changed:
+            record = records.get(key)
+            if isinstance(record, ServiceRecord | EndpointRecord) and any(
+                port.client_address is ClientAddress.PRESERVED for port in record.ports or ()
+            ):
+                self._preserving[key], has_new = record.network_id, True
+            else:
+                self._preserving.pop(key, None)
+        failure: SystemFailureError | None = None
+        for container_id in tuple(self._without) if has_new else ():
+            try:
+                await self._set_up(container_id)
+            except SystemFailureError as error:
+                failure = error
+        if failure is not None:
+            raise failure
+
+    async def check(self) -> None:
+        """Nothing to do: a failed ``sync`` is repeated."""
+
+    async def differences(self) -> Sequence[tuple[str, str]]:
+        """Always empty: a failed ``sync`` is reported by the reconciler."""
+        return ()
+
+    async def _set_up(self, container_id: str) -> None:
+        ingress = next(reversed(self._preserving.values()), None)  # A swarm has only one.
+        async with self._lock:
+            sandbox = self._without.get(container_id)
+            if sandbox is None:
+                return
+            for found in sandbox.attachments:
+                if found.network_id == ingress:
+                    # nftables' own socket takes the kernel 10 ms to close.
+                    await asyncio.to_thread(self._ensure, Path(sandbox.namespace), found.interface)
+                    del self._without[container_id]

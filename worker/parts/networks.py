@@ -16,7 +16,7 @@ from worker.dataplane.cluster_networks import ClusterNetworks
 from worker.dataplane.dns_standby import DnsStandby
 from worker.dataplane.dns_sync import DnsHook, DnsSync
 from worker.dataplane.network_events import NetworkEvents
-from worker.dataplane.return_path import ReturnPathHook
+from worker.dataplane.return_path import ReturnPaths
 from worker.dns.name_servers import NameServers
 from worker.kernel.nft.nftables import Netfilter
 from worker.network.encryption.encryption import Encryption
@@ -59,19 +59,20 @@ class NetworkParts:
         self.task_ports = self.port_owners.owner(lambda _: "a task of this node")
         self.mesh_ports = self.port_owners.owner(lambda _: "a service of the swarm")
         self.mesh = RoutingMesh(self.mesh_ports.sync, self.published.is_complete)
+        return_paths = ReturnPaths()
         self.cluster = ClusterNetworks(
             options.exec_root,
             netfilter,
             clock,
             self.encryption,
             self.local,
-            {"names": DnsSync(self.names), "mesh": self.mesh},
+            {"names": DnsSync(self.names), "return paths": return_paths, "mesh": self.mesh},
         )
         self.local.add(self.cluster.driver)
         self.events = NetworkEvents(events, self.local.get)
         for hook in (
             DnsHook(self.names, self._nameservers_of),
-            ReturnPathHook(self.mesh.is_ingress),
+            return_paths,
             self.events,
         ):
             self.local.add_hook(hook)

@@ -227,4 +227,4 @@ async def test_outside_a_swarm_nothing_is_published() -> None:
     await mesh.sync(told, told.keys())
     await mesh.clear()
     assert ports.asked[-1] == ()
-    assert not mesh.is_ingress("ing")
+    assert await mesh.differences() == []

@@ -2,14 +2,17 @@
 
 import sys
 from dataclasses import replace
+from pathlib import Path
 
 import pytest
 
 from common.errors import SystemFailureError
 from common.model.endpoint import ClientAddress, PortConfig
+from common.protocol.network_records import ServiceRecord
 from tests.support.builders import task
 from worker.dataplane import return_path
-from worker.dataplane.return_path import GATEWAY, return_rules
+from worker.dataplane.return_path import GATEWAY, ReturnPaths, return_rules
+from worker.network.attachment import Attachment, Sandbox
 
 
 def test_the_gateway_is_no_node() -> None:
@@ -43,3 +46,51 @@ def test_without_the_egress_hook_only_preserved_addresses_are_rejected(
     for preserved in (by_option, by_label):
         with pytest.raises(SystemFailureError, match="port 8080: preserve-source-ip needs"):
             return_path.check_client_addresses(preserved)
+
+
+def sandbox(name: str, *networks: str) -> Sandbox:
+    attachments = tuple(
+        Attachment(network=one, network_id=one, interface=f"eth{number}")
+        for number, one in enumerate(networks)
+    )
+    return Sandbox(namespace=name, attachment=attachments[0], attachments=attachments)
+
+
+def published(address: ClientAddress) -> dict[str, ServiceRecord]:
+    port = PortConfig(target_port=80, published_port=8080, client_address=address)
+    return {"web": ServiceRecord(service_id="web", network_id="ing", name="web", ports=(port,))}
+
+
+async def test_tasks_get_a_return_path_only_while_a_port_preserves_client_addresses() -> None:
+    done = []
+    paths = ReturnPaths(lambda namespace, interface: done.append(f"{namespace} {interface}"))
+    await paths.sync(published(ClientAddress.HIDDEN), ["web"])
+    await paths.prepare("running", sandbox("running", "app", "ing"))
+    await paths.prepare("private", sandbox("private", "app"))
+    await paths.prepare("ended", sandbox("ended", "ing"))
+    await paths.release("ended")
+    assert done == []
+    for _ in range(2):
+        await paths.sync(published(ClientAddress.PRESERVED), ["web"])
+    await paths.prepare("new", sandbox("new", "ing"))
+    await paths.sync({}, ["web"])
+    await paths.prepare("later", sandbox("later", "ing"))
+    assert done == ["running eth1", "new eth0"]
+
+
+async def test_a_return_path_that_fails_is_tried_again_and_blocks_no_other() -> None:
+    done, broken = [], {"a"}
+
+    def ensure(namespace: Path, _interface: str) -> None:
+        if namespace.name in broken:
+            raise SystemFailureError("refused")
+        done.append(namespace.name)
+
+    paths = ReturnPaths(ensure)
+    for name in "ab":
+        await paths.prepare(name, sandbox(name, "ing"))
+    with pytest.raises(SystemFailureError, match="refused"):
+        await paths.sync(published(ClientAddress.PRESERVED), ["web"])
+    broken.clear()
+    await paths.sync(published(ClientAddress.PRESERVED), ["web"])
+    assert done == ["b", "a"]
