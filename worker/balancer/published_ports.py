@@ -18,10 +18,11 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
 from functools import partial
 from types import TracebackType
-from typing import Self, TypeVar
+from typing import NamedTuple, Self, TypeVar
 
 from common.aio.background import BackgroundTasks
 from common.aio.backoff import backoff_seconds, doubling
+from common.aio.doorbell import Doorbell
 from common.errors import SwarmdError, os_errors
 from common.model.endpoint import Protocol
 from common.network.host_ports import port_text
@@ -59,6 +60,8 @@ Renew = Callable[[], Awaitable[None]]
 DRAIN_POLL_SECONDS = 0.01
 DRAIN_POLL_SECONDS_MAX = 0.25
 """The pause between two checks for open connections grows up to this."""
+TCP_CLEANUP_SECONDS = 0.9
+"""Pause after a search for unanswered TCP connections. Their clients retry after a second, so they lose little."""
 RENEW_SECONDS = 0.1
 """Pause between two attempts to restore deleted rules."""
 RENEW_TRIES_MAX = 5
@@ -103,6 +106,8 @@ class PublishedPorts:
             ()
         )
         self._cleanup_due = asyncio.Event()
+        self._cleanup_urgent = Doorbell(clock)
+        """Ends the pause after a search."""
         self._in_kernel: Table | None = None
         """None: unknown, so that all rules are written again."""
         self._lock = asyncio.Lock()
@@ -284,8 +289,7 @@ class PublishedPorts:
             self._stale_connections.add(None, ())  # Some of it may be in force.
             raise
         self._previous = wanted
-        self._stale_connections.add(None if before is None else former, _lost(wanted))
-        self._cleanup_due.set()
+        self._request_cleanup(None if before is None else former, changed)
         return [_fault(key, error) for key, error in refused.items()]
 
     async def _apply_part(
@@ -304,9 +308,20 @@ class PublishedPorts:
             raise
         self._previous = wanted
         former = [before[key] for key in keys if key in before and before[key] != new.get(key)]
-        self._stale_connections.add(_forwardings(former), _lost(wanted))
-        self._cleanup_due.set()
+        self._request_cleanup(_forwardings(former), former)
         return [_fault(key, error) for key, error in refused.items()]
+
+    def _request_cleanup(
+        self, former: Collection[Forwarding] | None, changed: Iterable[PublishedPort]
+    ) -> None:
+        """``former`` are the forwardings that the changed ports had; None: unknown."""
+        lost = _lost(self._wanted)
+        self._stale_connections.add(former, lost)
+        self._cleanup_due.set()
+        # A UDP client loses every datagram until its flow is deleted.
+        has_udp = any(port.protocol is Protocol.UDP for port in changed)
+        if former is None or has_udp or self._stale_connections.newly(lost):
+            self._cleanup_urgent.ring()
 
     async def _write(self, table: Table) -> None:
         present = self._in_kernel
@@ -351,17 +366,20 @@ class PublishedPorts:
             select = partial(_stale_flows, wanted, stale_connections)
             is_large = len(stale_connections.forwardings) > INLINE_BACKENDS_MAX
             is_large = is_large or has_many_backends(wanted.values())
-            is_stale, addresses = await asyncio.to_thread(select) if is_large else select()
-            if addresses is None or addresses:
+            stale = await asyncio.to_thread(select) if is_large else select()
+            if stale.protocols:
+                forget = partial(
+                    conntrack.forget_flows,
+                    stale.is_stale,
+                    stale.addresses,
+                    suspected.__contains__,
+                    stale.protocols,
+                )
                 await best_effort(
-                    self._in_thread(
-                        partial(
-                            conntrack.forget_flows, is_stale, addresses, suspected.__contains__
-                        ),
-                        self._conntrack_thread,
-                    ),
+                    self._in_thread(forget, self._conntrack_thread),
                     "cannot delete conntrack entries of removed backends",
                 )
+                await self._cleanup_urgent.wait(TCP_CLEANUP_SECONDS)
 
     async def _end_connections(self, servers: Collection[conntrack.Server]) -> None:
         """Resets connections to lost backends: their clients would wait for a timeout."""
@@ -415,25 +433,38 @@ def _sorted_unique(known: tuple[Backend, ...], more: tuple[Backend, ...]) -> tup
     return tuple(sorted(dict.fromkeys((*known, *more))))  # Fast if they are sorted already.
 
 
+class _StaleFlows(NamedTuple):
+    """The flows to removed backends."""
+
+    is_stale: conntrack.FlowPredicate
+    addresses: Collection[bytes] | None
+    """Of the backends; None: any."""
+    protocols: Collection[int]
+    """Empty if no backend was removed."""
+
+
 def _stale_flows(
     wanted: Table, stale_connections: StaleConnections[Forwarding, conntrack.Server]
-) -> tuple[conntrack.FlowPredicate, Collection[bytes] | None]:
-    """Selects the flows to removed backends: a predicate, and the addresses of the backends (None: any)."""
+) -> _StaleFlows:
     ports = {port for port, _ in stale_connections.forwardings}
     former = stale_connections.former(
         _forwardings(port for port in wanted.values() if port.port in ports)
     )
     if former is not None:
-        addresses = {address for _, (_, address, _) in former}
-        return lambda asked, server: (asked[2], server) in former, addresses
+        return _StaleFlows(
+            lambda asked, server: (asked[2], server) in former,
+            {address for _, (_, address, _) in former},
+            {protocol for _, (protocol, _, _) in former},
+        )
     forwardings = _forwardings(wanted.values())
     ours = {(_NUMBERS.get(protocol), port) for protocol, port, _ in wanted}
     ours |= {(server[0], port) for port, server in stale_connections.forwardings}
-    return (
+    return _StaleFlows(
         lambda asked, server: (
             (asked[0], asked[2]) in ours and (asked[2], server) not in forwardings
         ),
         None,
+        tuple(_NUMBERS.values()),
     )
 
 

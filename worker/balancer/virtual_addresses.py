@@ -125,8 +125,9 @@ class VirtualAddresses:
             self._records = records
             for key in changed:
                 kind, _, rest = key.partition("/")
-                if kind != "node":
-                    self._pending.setdefault(rest.partition("/")[0], set()).add(key)
+                network_id = rest.partition("/")[0]
+                if kind == "network" or (kind != "node" and self._needs_table(network_id)):
+                    self._pending.setdefault(network_id, set()).add(key)
             await self._reconcile()
 
     async def run(self) -> Never:
@@ -137,12 +138,13 @@ class VirtualAddresses:
             changed, self._changed = self._changed, set()
             work = [(one, walk) for one in sorted(changed) if (walk := self._cleanup_of(one))]
             # Clients of lost tasks come first, in all networks.
-            for step in (ConnectionCleanup.end_connections, ConnectionCleanup.forget_flows):
-                for network_id, walk in work:
-                    await best_effort(
-                        self._in_thread(partial(step, walk), self._conntrack_thread),
-                        f"cannot update the tracked connections of network {network_id}",
-                    )
+            steps = [(one, walk.end_connections) for one, walk in work if walk.has_lost]
+            steps += [(one, walk.forget_flows) for one, walk in work if walk.has_former]
+            for network_id, step in steps:
+                await best_effort(
+                    self._in_thread(step, self._conntrack_thread),
+                    f"cannot update the tracked connections of network {network_id}",
+                )
 
     def _cleanup_of(self, network_id: str) -> "ConnectionCleanup | None":
         """The cleanup of a network's stale connections, or None."""
@@ -236,10 +238,10 @@ class VirtualAddresses:
             if self._is_known(network_id) and not table.is_empty:
                 raise SystemFailureError("it has no namespace on this node")
             return
-        if was_made:
-            await self._in_thread(partial(_change, opened, present, wanted))
-        else:
+        if not was_made:
             await self._in_thread(partial(_make, opened, table.rows))
+        elif present != wanted:
+            await self._in_thread(partial(_change, opened, present, wanted))
         opened.is_made = True
         stale_connections = self._stale_connections.setdefault(network_id, StaleConnections(()))
         stale_connections.add(frozenset(forwardings_of(present)) if was_made else None, table.lost)
@@ -281,6 +283,12 @@ class VirtualAddresses:
             and self._can_be(record.network)
         )
 
+    def _needs_table(self, network_id: str) -> bool:
+        """Not on the ingress network, where nodes choose a task themselves, and tasks only reply."""
+        record = self._records.get(f"network/{network_id}")
+        is_ingress = isinstance(record, NetworkRecord) and record.network.spec.ingress
+        return not is_ingress or network_id in self._tables
+
     def _has_new_namespace(self, network_id: str) -> bool:
         """Whether the network's namespace was created again since it was programmed."""
         path, opened = self._namespace(network_id), self._opened.get(network_id)
@@ -302,8 +310,7 @@ def _make(opened: _OpenNamespace, rows: Rows) -> None:
 
 
 def _change(opened: _OpenNamespace, present: Rows, wanted: Rows) -> None:
-    if commands := difference(TABLE, present, wanted):
-        opened.run(commands)
+    opened.run(difference(TABLE, present, wanted))
 
 
 def _faults(opened: _OpenNamespace, table: VirtualTable) -> list[str]:
@@ -328,12 +335,14 @@ class ConnectionCleanup:
         self._namespace, self._table, self._lost = namespace, table, lost
         self._stale_connections = stale_connections
         self._former_addresses = {asked for asked, _ in stale_connections.forwardings}
+        self.has_lost = bool(lost)
+        self.has_former = stale_connections.former(()) != frozenset()
+        """Whether any task may have been removed."""
 
     def end_connections(self) -> None:
         """Resets connections to lost tasks: their clients would wait for a timeout."""
-        if self._lost:
-            with in_network_namespace_at(self._namespace):
-                conntrack.end_connections(_packed(self._lost), self._is_lost)
+        with in_network_namespace_at(self._namespace):
+            conntrack.end_connections(_packed(self._lost), self._is_lost)
 
     def forget_flows(self) -> None:
         """Forgets flows to removed tasks that are not answered, so that they reach another task."""

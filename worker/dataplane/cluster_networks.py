@@ -41,6 +41,7 @@ class NodeNetworks:
     def __init__(self, own: OwnNetworks) -> None:
         self._own = own
         self._networks: dict[str, Network] = {}
+        self._has_synced = False
 
     def known(self) -> Collection[Network]:
         """The networks of this kind."""
@@ -48,15 +49,15 @@ class NodeNetworks:
 
     async def sync(self, records: Mapping[str, Record], changed: Collection[str]) -> None:
         """Takes in what has changed."""
-        for key in changed:
-            if not key.startswith("network/"):
-                continue
+        keys = [key for key in changed if key.startswith("network/")]
+        for key in keys:
             record, network_id = records.get(key), key.removeprefix("network/")
             self._networks.pop(network_id, None)
             if isinstance(record, NetworkRecord) and not record.network.is_overlay:
                 self._networks[network_id] = record.network
-        if records:  # Without records the networks stay as they are.
+        if records and (keys or not self._has_synced):  # Without records the networks stay.
             await self._own.follow_cluster(self._networks)
+            self._has_synced = True
 
     async def check(self) -> None:
         """Removes networks that were still in use when the managers deleted them."""

@@ -60,6 +60,8 @@ def test_what_goes_on_to_who_was_taken_out(
     stale_connections.add(_forwardings([tcp(A, B), replace(tcp(B), port=82)]), ())
     if not is_known:  # as after a start
         stale_connections.add(None, ())
-    is_stale, addresses = _stale_flows(now, stale_connections)
+    is_stale, addresses, protocols = _stale_flows(now, stale_connections)
     assert is_stale(asked, server) == expected
     assert addresses == ({socket.inet_aton(B.address)} if is_known else None)
+    assert (socket.IPPROTO_UDP in protocols) is not is_known, "no UDP port has changed"
+    assert socket.IPPROTO_TCP in protocols

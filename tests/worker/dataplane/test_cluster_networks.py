@@ -36,5 +36,6 @@ async def test_those_that_are_no_overlays_as_long_as_they_are_told_of() -> None:
     records = by_key(HERE, network("lan", "macvlan"), network("app", "overlay"))
     await part.sync(records, set(records))
     assert [one.id for one in part.known()] == ["lan"]
+    await part.sync(records, {"endpoint/app/t1"})
     await part.sync(by_key(HERE), {"network/lan"})
     assert own.configured == [["lan"], []]

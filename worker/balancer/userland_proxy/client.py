@@ -49,6 +49,8 @@ class UserlandProxy(ShimProcess):
         self._suspected: frozenset[wire.Backend] = frozenset()
         self._led: Link | None = None
         """The connection to the process that was told of all ports."""
+        self._bound: Collection[Key] = ()
+        """The ports that this process has bound for certain."""
         self._has_table = asyncio.Event()
 
     @override
@@ -61,7 +63,10 @@ class UserlandProxy(ShimProcess):
 
         The kernel may send some here while it changes the rules that forward them.
         """
-        wanted = [_wire_key(key) for key in ports if key[0] in _HELD]
+        bound = self._bound if self._led is not None and not self._led.lost.is_set() else ()
+        wanted = [_wire_key(key) for key in ports if key[0] in _HELD and key not in bound]
+        if bound and not wanted:
+            return {}
         return await self._request(wire.HOLD, wanted)
 
     async def lead(self, ports: Mapping[Key, PublishedPort]) -> Refused:
@@ -77,8 +82,9 @@ class UserlandProxy(ShimProcess):
         )
         is_large = has_many_backends(ports.values())
         table = await asyncio.to_thread(_wire_table, ports) if is_large else _wire_table(ports)
+        self._bound = ()
         refused = await self._request(wire.LEAD, table)
-        self._led = self._link
+        self._led, self._bound = self._link, ports.keys() - refused.keys()
         if self._led is None:
             self._has_table.clear()
         else:
@@ -107,6 +113,7 @@ class UserlandProxy(ShimProcess):
         if self._led is None or self._led is not self._link:
             return None
         keys = [_wire_key(key) for key in released if key[0] in _HELD]
+        self._bound = ()
         try:
             answer = await self._led.ask(wire.CHANGE, (_wire_table(ports), keys), REQUEST_SECONDS)
         except (ProcessLostError, InvalidInputError):

@@ -260,10 +260,11 @@ def forget_flows(
     is_stale: FlowPredicate,
     addresses: Collection[bytes] | None = None,
     is_suspected: Callable[[Server], bool] = lambda _: False,
+    protocols: Collection[int] = (socket.IPPROTO_UDP, socket.IPPROTO_TCP),
 ) -> int:
     """Deletes flows to former backends in the calling thread's network namespace; returns their number.
 
-    ``addresses`` are the packed addresses of the servers in question; None: any.
+    ``addresses`` are the packed addresses of the servers in question; None: any. Each of ``protocols`` costs a walk.
 
     UDP: all flows, since their clients would otherwise stay with the old backend as long as they send; flows that a
     suspected server has answered stay. TCP: only connections without a reply, so that the client's retry reaches
@@ -276,22 +277,30 @@ def forget_flows(
         if not _count(kernel):
             return 0
         for family, servers in by_family(addresses):
-            flows = unpacked(family, entries_to(kernel, family, socket.IPPROTO_UDP, servers))
-            for entry in _translated(flows, socket.IPPROTO_UDP, is_stale):
-                if not (entry.is_answered and is_suspected(entry.server)):
-                    forgotten += _forget(kernel, family, entry)
-            waiting = unpacked(family, kernel.dump(unanswered(family, socket.IPPROTO_TCP)))
-            silent = [
-                entry
-                for entry in _translated(waiting, socket.IPPROTO_TCP, is_stale)
-                if not entry.is_answered
-            ]
-            if silent:
-                time.sleep(ANSWER_SECONDS)
-            for entry in silent:
-                if _is_silent_still(kernel, family, entry):
-                    forgotten += _forget(kernel, family, entry)
+            if socket.IPPROTO_UDP in protocols:
+                flows = unpacked(family, entries_to(kernel, family, socket.IPPROTO_UDP, servers))
+                for entry in _translated(flows, socket.IPPROTO_UDP, is_stale):
+                    if not (entry.is_answered and is_suspected(entry.server)):
+                        forgotten += _forget(kernel, family, entry)
+            if socket.IPPROTO_TCP in protocols:
+                forgotten += _forget_unanswered(kernel, family, is_stale)
     return forgotten
+
+
+def _forget_unanswered(kernel: NetlinkSocket, family: bytes, is_stale: FlowPredicate) -> int:
+    waiting = unpacked(family, kernel.dump(unanswered(family, socket.IPPROTO_TCP)))
+    silent = [
+        entry
+        for entry in _translated(waiting, socket.IPPROTO_TCP, is_stale)
+        if not entry.is_answered
+    ]
+    if silent:
+        time.sleep(ANSWER_SECONDS)
+    return sum(
+        _forget(kernel, family, entry)
+        for entry in silent
+        if _is_silent_still(kernel, family, entry)
+    )
 
 
 def end_connections(addresses: Collection[bytes], is_lost: FlowPredicate) -> int:

@@ -62,13 +62,15 @@ class Overlays:
         self._underlay: tuple[str, Underlay] | None = None
         self._last_mtu = 0
         self._peers: Mapping[str, int] | None = None
+        self._applied_plans: Mapping[str, Plan] | None = None
+        """The plans for which the firewall is set; None after a change of nodes or networks."""
         self.own_address = ""
         """The data path address if it belongs to an interface of this host, even one that is down now."""
 
     def set_node_id(self, node_id: str) -> None:
         """Sets the id of this node; to be called before the first ``sync``."""
         self._desired, self._peers = DesiredEntries(node_id), None
-        self._targets = LocalTargets(node_id)
+        self._targets, self._applied_plans = LocalTargets(node_id), None
 
     def peers(self) -> Mapping[str, int]:
         """The nodes to probe, with their numbers; none without an ingress network."""
@@ -88,7 +90,7 @@ class Overlays:
             self._desired.update(records, changed)
             self._targets.update(records, changed)
             if any(key.startswith(("node/", "network/")) for key in changed):
-                self._peers = None
+                self._peers = self._applied_plans = None
             await self._reconcile()
 
     async def check(self) -> None:
@@ -98,7 +100,7 @@ class Overlays:
             SystemFailureError: as with ``sync``.
         """
         async with self._lock:
-            self._underlay = None
+            self._underlay = self._applied_plans = None
             with os_errors(_CANNOT_CONFIGURE):
                 await asyncio.to_thread(self._firewall.renew)
             for segment in self._segments.values():
@@ -138,8 +140,8 @@ class Overlays:
     def namespace(self, network_id: str) -> Path | None:
         """The path of the network's namespace; None if it has none here."""
         self._find()
-        path = self._directory / network_id
-        return path if network_id in self._segments and path.exists() else None
+        segment = self._segments.get(network_id)
+        return segment.path if segment is not None and segment.path.exists() else None
 
     def record(self, network_id: str) -> Network | None:
         """The managers' record of the network; None if there is none."""
@@ -196,6 +198,7 @@ class Overlays:
             segment.close()
         self._segments.clear()
         self._ingress_rules.clear()
+        self._applied_plans = None
         if self._host is not None:
             self._host.close()
             self._host = None
@@ -203,13 +206,16 @@ class Overlays:
     async def _reconcile(self) -> None:
         if self._desired.own is None:  # Without records everything stays as it is.
             return
-        with os_errors(_CANNOT_CONFIGURE):
-            self._find()
-            plans = self._plans()
-            self._set_firewall()
+        plans = self._applied_plans
+        if plans is None:
+            with os_errors(_CANNOT_CONFIGURE):
+                self._find()
+                plans = self._plans()
+                self._set_firewall()
+            if plans:
+                await load_bridge_filter()
+            self._applied_plans = plans
         failures = self._leave_all_but(plans)
-        if plans:
-            await load_bridge_filter()
         self._faults.clear()
         for network_id, plan in plans.items():
             try:
@@ -219,15 +225,16 @@ class Overlays:
                 self._faults[network_id] = str(error)
                 failures.append(f"network {network_id}: {error}")
         if failures:
+            self._applied_plans = None
             raise SystemFailureError(
                 f"cannot set up {len(failures)} overlay networks: {failures[0]}"
             )
 
     def _find(self) -> None:
         """Takes in what an earlier swarmd has left."""
-        self._directory.mkdir(mode=0o700, parents=True, exist_ok=True)
         if self._segments:
             return
+        self._directory.mkdir(mode=0o700, parents=True, exist_ok=True)
         for path in self._directory.iterdir():
             self._segments[path.name] = Segment(path)
 
@@ -261,7 +268,9 @@ class Overlays:
     async def _have(self, network_id: str, plan: Plan) -> None:
         if any(gateway.version == _IPV6 for gateway in plan.gateways):
             require_ipv6()
-        segment = self._segments.setdefault(network_id, Segment(self._directory / network_id))
+        segment = self._segments.get(network_id)
+        if segment is None:
+            segment = self._segments[network_id] = Segment(self._directory / network_id)
         needs_check = segment.plan != plan or segment.needs_check
         if needs_check:
             segment.plan = None
