@@ -76,8 +76,8 @@ def last_copies(state: State) -> set[str]:
             is_needed = data.is_current or any(
                 one.copy.users or one.copy.former_users for one in data.copies
             )
-            if last := volume.newest_backup(key) if is_needed else data.last_backup:
-                found.add(last.backup.id)
+            kept = data.last_backup, volume.newest_backup(key) if is_needed else None
+            found.update(one.backup.id for one in kept if one is not None)
     return found
 
 

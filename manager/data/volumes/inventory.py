@@ -136,7 +136,7 @@ class VolumeData:
         data = self.histories.get(history_id(copy))
         if data is None or copy.stale is None:
             return True
-        others = (one for one in data.copies if is_left_by_move(one.copy) or not one.copy.stale)
+        others = (one for one in data.copies if _is_vouched_for(one.copy, copy.stale.since))
         later: list[Source] = [*(one for one in others if one.is_available), *data.backups]
         return not any(one.data_at > copy.stale.since for one in later)
 
@@ -169,6 +169,13 @@ class Inventory:
         return found
 
 
+def _is_vouched_for(copy: VolumeCopy, since: float) -> bool:
+    """Whether the managers know that it continues its history. After a rollback, any node may claim one."""
+    if copy.stale:
+        return is_left_by_move(copy)
+    return bool(copy.users) or copy.chosen_at >= since or copy.history is None
+
+
 def _volume_data(state: State, name: str, backups: Sequence[InBackup]) -> VolumeData:
     histories: dict[str, HistoryData] = {}
     for copy in state.volumes.named(name):
@@ -178,5 +185,12 @@ def _volume_data(state: State, name: str, backups: Sequence[InBackup]) -> Volume
             data.copies.append(OnNode(copy, history, is_available))
             data.is_current |= not copy.stale and copy.node_id in state.nodes
     for saved in sorted(backups, key=lambda one: (one.data_at, one.backup.id), reverse=True):
-        histories.setdefault(saved.history.id, HistoryData(saved.history)).backups.append(saved)
+        data = histories.setdefault(saved.history.id, HistoryData(saved.history))
+        data.backups.append(saved)
+        if _branch_point(data.history) != _branch_point(saved.history):
+            data.history = saved.history  # it never changes, so a node has misreported it since
     return VolumeData(state, name, histories)
+
+
+def _branch_point(history: History) -> tuple[str, float] | None:
+    return (history.parent_id, history.branched_at) if history.branched_at else None

@@ -41,7 +41,7 @@ def assigned_lineage(state: State, copy: VolumeCopy) -> Lineage | None:
 def believed_lineage(state: State, facts: VolumeFacts) -> Lineage | None:
     """The reported stale marks that the state may have lost; None if there are none."""
     lineage, until = facts.lineage, rolled_back_at(state)
-    if lineage is None or remembered_history(state, facts) is None:
+    if lineage is None or _remembered_history(state, facts) is None:
         return None
     marks = (
         one for one in lineage.replaced.items() if len(one[0]) == ID_LENGTH and 0 < one[1] <= until
@@ -50,7 +50,21 @@ def believed_lineage(state: State, facts: VolumeFacts) -> Lineage | None:
     return replace(lineage, replaced=replaced) if replaced else None
 
 
-def remembered_history(state: State, facts: VolumeFacts) -> History | None:
+def later_history(
+    state: State, copy: VolumeCopy, facts: VolumeFacts, recorded: History
+) -> History | None:
+    """The history that a copy has entered in a change that the state has lost.
+
+    Its node cannot redefine one that another copy has: where it branched decides which backups are its sources.
+    """
+    remembered = _remembered_history(state, facts)
+    if remembered is None or remembered.began_at <= recorded.began_at:
+        return None
+    others = (history_of(one) for one in state.volumes.named(copy.name) if one.id != copy.id)
+    return next((one for one in others if one and one.id == remembered.id), remembered)
+
+
+def _remembered_history(state: State, facts: VolumeFacts) -> History | None:
     """The history that a node reports, if it is valid and began before a rollback."""
     if facts.lineage is None or facts.lineage.created_at != facts.created_at:
         return None

@@ -5,8 +5,9 @@ from typing import Final
 from common.model.copy import changed
 from common.model.node import Node, node_name
 from common.model.volume import Staleness, StaleReason, VolumeCopy, VolumeFacts, copy_id
+from manager.data.volumes.claims import is_left_by_move
 from manager.data.volumes.histories import history_of, records_histories, reported_history
-from manager.data.volumes.lineage import believed_lineage, remembered_history, with_outdated_mark
+from manager.data.volumes.lineage import believed_lineage, later_history, with_outdated_mark
 from manager.data.volumes.set_aside import set_aside_at
 from manager.store.state import State
 
@@ -18,23 +19,30 @@ def reported_copy(
 ) -> VolumeCopy:
     """A report changes no claim, and ends a stale mark only if the volume was recreated."""
     copy = known or _new_record(state, node, facts)
+    # The record of a missing volume is gone with its directory.
+    described = copy.facts if facts.is_missing and copy.facts else facts
     stored = changed(
         facts,
+        created_at=described.created_at,
+        stack=described.stack,
         move_id="",
         restore_id="",
         is_imported=False,
         lineage=believed_lineage(state, facts),
-        # The record of a missing volume is gone with its directory.
-        stack=copy.facts.stack if facts.is_missing and copy.facts else facts.stack,
     )
     after = changed(copy, node_name=node_name(node), facts=stored, is_created=True)
-    if copy.facts is not None and copy.facts.created_at != facts.created_at:
+    if copy.facts is not None and copy.facts.created_at != stored.created_at:
         after = changed(after, stale=None, former_users=(), lost_at=0.0)
     if not records_histories(state):
         return after
-    history, remembered = reported_history(state, copy, facts), remembered_history(state, facts)
-    if remembered is not None and remembered.began_at > history.began_at:
-        history = remembered
+    history = reported_history(state, copy, facts)
+    if (later := later_history(state, copy, facts, history)) is not None:
+        if later.id != history.id and after.stale and is_left_by_move(after):
+            # It has been written since, so it is no earlier state of another copy.
+            after = changed(
+                after, stale=changed(after.stale, reason=StaleReason.REPLACED, is_expired=False)
+            )
+        history = later
     if history != history_of(after):
         after = changed(after, history=history)
     return with_outdated_mark(state, after)
