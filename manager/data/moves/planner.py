@@ -112,14 +112,14 @@ def plan(state: State, group: VolumeGroup, cause: MoveCause, now: float) -> Plan
         return Plan()
     obstacle = source_obstacle(state, group)
     failures: list[str] = []
-    refusals: list[tuple[bool, str]] = []
+    refusals: list[Refusal] = []
     has_room = False
     for node in _by_load(state, group):
         why = why_not_ready(node) or target_obstacle(state, group, node, staying)
         has_room = has_room or (not why and _has_usable_copies(state, group, node))
-        is_unsuitable = bool(why)  # the nodes that would do but for a copy are named first
+        is_unsuitable = bool(why)
         if why := why or copy_obstacle(state, group, node) or obstacle:
-            refusals.append((is_unsuitable, f"{node_name(node)}: {why}"))
+            refusals.append(Refusal.of(group, node, why, is_unsuitable=is_unsuitable))
         elif failure := _recent_failure(state, group, node, now):
             failures.append(failure)
         else:
@@ -131,9 +131,26 @@ def plan(state: State, group: VolumeGroup, cause: MoveCause, now: float) -> Plan
     return Plan(blocked=obstacle or f"no other node can take it ({refusals_text(refusals)})")
 
 
-def refusals_text(refusals: Sequence[tuple[bool, str]]) -> str:
-    """The reasons of some nodes. Each comes with whether the node is unsuitable for the services; those come last."""
-    shown = "; ".join(text for _, text in sorted(refusals)[:REASONS_MAX])
+@dataclass(frozen=True, slots=True, order=True)
+class Refusal:
+    """Why a node cannot take a group. Those that come closest to taking it sort first."""
+
+    is_excluded: bool
+    """By constraints or platforms."""
+    is_unsuitable: bool
+    """For the services, whatever data it has."""
+    text: str
+
+    @classmethod
+    def of(cls, group: VolumeGroup, node: Node, why: str, *, is_unsuitable: bool) -> "Refusal":
+        """The refusal of a node for that reason."""
+        is_excluded = is_unsuitable and not suits_all(group.services, node)
+        return cls(is_excluded, is_unsuitable, f"{node_name(node)}: {why}")
+
+
+def refusals_text(refusals: Sequence[Refusal]) -> str:
+    """The reasons of the first few nodes."""
+    shown = "; ".join(one.text for one in sorted(refusals)[:REASONS_MAX])
     more = f"; {len(refusals) - REASONS_MAX} more" if len(refusals) > REASONS_MAX else ""
     return shown + more or "there is no other node"
 

@@ -267,12 +267,21 @@ def _warnings(state: State, node_id: str, group: RecoveredGroup) -> Iterator[str
                 f"what was written to volume {volume.name} on {host_of(state, copy)} since the loss is not "
                 "merged: that node keeps it"
             )
-        yield from _other_histories(state, node_id, volume, group.target_id)
+        yield from _other_histories(state, node_id, volume)
+        yield from _set_aside(state, volume, group.target_id)
 
 
-def _other_histories(
-    state: State, node_id: str, volume: RecoveredVolume, target_id: str
-) -> Iterator[str]:
+def _set_aside(state: State, volume: RecoveredVolume, target_id: str) -> Iterator[str]:
+    """Data on the target that no service has claimed."""
+    copy = state.volumes.copy(volume.name, target_id)
+    if volume.source is not SourceKind.BACKUP or copy is None or not has_data(copy):
+        return
+    if not (copy.users or is_left_by_move(copy)):
+        kind, host = "stale" if copy.stale else "unused", host_of(state, copy)
+        yield f"the {kind} copy of volume {copy.name} on {host} will be kept under another name"
+
+
+def _other_histories(state: State, node_id: str, volume: RecoveredVolume) -> Iterator[str]:
     """A host that has returned after an earlier recovery may have later writes than the source."""
     for copy in state.volumes.named(volume.name):
         is_other = copy.node_id != node_id and copy.stale and not is_left_by_move(copy)
@@ -284,8 +293,6 @@ def _other_histories(
                 f"node {host} has newer data from another history of volume {copy.name}: "
                 f"`swarmctl volume use {copy.name} {host}` chooses that instead"
             )
-        if copy.node_id == target_id:
-            yield f"the stale copy of volume {copy.name} on {host} will be kept under another name"
 
 
 def _left_behind(state: State, node_id: str, losses: Sequence[Loss]) -> Iterator[str]:

@@ -15,7 +15,7 @@ from common.services.constraints import node_satisfies, parse_constraints
 from common.text.sizes import size
 from common.text.wording import and_more, named
 from manager.data.moves.checks import target_obstacle, why_not_ready
-from manager.data.moves.planner import can_use_other_copies, refusals_text
+from manager.data.moves.planner import Refusal, can_use_other_copies, refusals_text
 from manager.data.recovery.sources import Sources
 from manager.data.volumes.claims import (
     LiveUser,
@@ -61,7 +61,7 @@ class Targets:
                 self._users[node.id] = arriving.users
                 self._bytes[node.id] += _size(sources)
                 return node.id
-            refusals.append((bool(unsuitable), f"{node_name(node)}: {why}"))
+            refusals.append(Refusal.of(group, node, why, is_unsuitable=bool(unsuitable)))
             has_own_copy |= not unsuitable and all(_other_users(state, one, node) for one in losses)
         if has_own_copy and only is None and can_use_other_copies(group):
             return ""
