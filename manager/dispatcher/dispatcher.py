@@ -31,7 +31,7 @@ from common.protocol.messages import (
 from common.system.clock import Clock
 from manager.dispatcher.assignments.exchange import AssignmentKind
 from manager.dispatcher.assignments.network_records import RecordTable, Touched
-from manager.dispatcher.assignments.record_batches import can_wait
+from manager.dispatcher.assignments.record_batches import urgency_of
 from manager.dispatcher.assignments.registry import KINDS
 from manager.dispatcher.confirmations import NodeConfirmations
 from manager.dispatcher.endpoint_drain import EndpointDrain
@@ -218,9 +218,9 @@ class Dispatcher:
         if not touched:
             return
         for network_id, before in touched.items():
-            is_urgent = not can_wait(before, self.records.of(network_id))
+            urgency = urgency_of(before, self.records.of(network_id))
             for session in self._networks_of.in_any((network_id,)):
-                session.records_changed(network_id, before, is_urgent=is_urgent)
+                session.records_changed(network_id, before, urgency)
         tasks = map(self._store.state.tasks.get, self.records.withdrawn(touched))
         self._endpoint_drain.begin(task for task in tasks if task is not None)
 

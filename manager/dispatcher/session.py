@@ -51,7 +51,7 @@ from common.system.clock import Clock
 from manager.dispatcher.assignments.assignment_set import AssignmentSet, AssignmentSource
 from manager.dispatcher.assignments.exchange import AssignmentKind, Exchange
 from manager.dispatcher.assignments.network_records import Before
-from manager.dispatcher.assignments.record_batches import pause_seconds
+from manager.dispatcher.assignments.record_batches import LATER_SECONDS, Urgency, pause_seconds
 from manager.dispatcher.confirmation_rounds import Probe
 from manager.dispatcher.log_streams import LogStreams
 from manager.dispatcher.network_attachments import Attachments, is_attachment, refusal
@@ -193,7 +193,11 @@ class Session:
         }
         self._dirty_kinds = set(owner.kinds)
         self._has_messages, self._has_writes = asyncio.Event(), asyncio.Event()
-        self._has_records = asyncio.Event()
+        self._has_records = {
+            Urgency.LATER: asyncio.Event(),
+            Urgency.SOON: asyncio.Event(),
+            Urgency.NOW: self._has_messages,
+        }
         self.logs = LogStreams(self.node_id, self.touch, self._post)
 
     async def run(self) -> Never:
@@ -209,6 +213,7 @@ class Session:
             async with asyncio.TaskGroup() as group:
                 group.create_task(self._send_messages())
                 group.create_task(self._batch_records())
+                group.create_task(self._flush_records())
                 group.create_task(self._write())
                 for exchange in self._exchanges.values():
                     group.create_task(exchange.commit_reports(self._owner.write, self._clock))
@@ -234,18 +239,26 @@ class Session:
         self._assignments.touch(task_ids)
         self._has_messages.set()
 
-    def records_changed(self, network_id: str, before: Before, *, is_urgent: bool) -> None:
+    def records_changed(self, network_id: str, before: Before, urgency: Urgency) -> None:
         """Marks records of a followed network as changed; ``before`` holds their former values."""
         self._assignments.records_changed(network_id, before)
-        (self._has_messages if is_urgent else self._has_records).set()
+        self._has_records[urgency].set()
 
     async def _batch_records(self) -> Never:
         """Sends the first change at once, and those that follow it in batches."""
         while True:
-            await self._has_records.wait()
-            self._has_records.clear()
+            await self._has_records[Urgency.SOON].wait()
+            self._has_records[Urgency.SOON].clear()
             self._has_messages.set()
             await self._clock.sleep(pause_seconds(len(self._owner.state.nodes)))
+
+    async def _flush_records(self) -> Never:
+        """Sends the changes that no other message has taken along."""
+        while True:
+            await self._has_records[Urgency.LATER].wait()
+            await self._clock.sleep(LATER_SECONDS)
+            self._has_records[Urgency.LATER].clear()
+            self._has_messages.set()
 
     def wake(self) -> None:
         """The ingress network may have changed, or a confirmation round has begun."""

@@ -175,6 +175,12 @@ class _TargetPorts:
         own = endpoint.ports
         if own is None:
             return port.target_port
+        if (
+            own
+            and own[0].published_port == port.published_port
+            and own[0].protocol is port.protocol
+        ):
+            return own[0].target_port  # Most services have one port, and need no index.
         if id(own) not in self._indexes:
             self._indexes[id(own)] = (
                 {(one.protocol, one.published_port): one.target_port for one in reversed(own)},

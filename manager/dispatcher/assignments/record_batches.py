@@ -4,6 +4,7 @@ Every message costs each node an update of its data path, and a rollout changes 
 """
 
 from collections.abc import Mapping
+from enum import IntEnum
 from typing import Final
 
 from common.protocol.network_records import EndpointRecord, Record
@@ -11,6 +12,17 @@ from common.protocol.network_records import EndpointRecord, Record
 PAUSE_SECONDS_PER_NODE: Final = 0.0125
 PAUSE_SECONDS_MAX: Final = 0.25
 """The pause between two batches to one node. It delays each step of a rollout, so small swarms have a short one."""
+LATER_SECONDS: Final = 1.0
+
+
+class Urgency(IntEnum):
+    """When a change is sent at the latest. Any message takes all waiting changes along."""
+
+    LATER = 0
+    """After ``LATER_SECONDS``: it affects no connection."""
+    SOON = 1
+    """With the next batch: it changes where connections go, but none fails meanwhile."""
+    NOW = 2
 
 
 def pause_seconds(nodes: int) -> float:
@@ -18,21 +30,26 @@ def pause_seconds(nodes: int) -> float:
     return min(nodes * PAUSE_SECONDS_PER_NODE, PAUSE_SECONDS_MAX)
 
 
-def can_wait(before: Mapping[str, Record | None], now: Mapping[str, Record]) -> bool:
-    """Whether no connection fails while a node lacks these changes; ``before`` has the former values."""
-    return all(_can_wait(record, now.get(key)) for key, record in before.items())
+def urgency_of(before: Mapping[str, Record | None], now: Mapping[str, Record]) -> Urgency:
+    """The highest urgency of some changes; ``before`` has the former values."""
+    changes = (_urgency(record, now.get(key)) for key, record in before.items())
+    return max(changes, default=Urgency.LATER)
 
 
-def _can_wait(before: Record | None, now: Record | None) -> bool:
+def _urgency(before: Record | None, now: Record | None) -> Urgency:
     match before, now:
-        case None, EndpointRecord(ports=ports):
-            # A new task may connect to others at once, and needs their replies; not on the ingress network.
-            return ports is not None
-        case EndpointRecord(is_serving=is_serving), None:
-            return not is_serving  # A serving task has crashed.
-        case EndpointRecord() as old, EndpointRecord() as new:
+        case None, EndpointRecord(ports=None) | EndpointRecord(is_serving=True):
+            # A new task may connect to others at once, and needs their replies.
+            return Urgency.NOW
+        case (None, EndpointRecord()) | (EndpointRecord(is_serving=False, is_lost=False), None):
+            # On the ingress network a task opens no connection, and a drained task gets none.
+            return Urgency.LATER
+        case EndpointRecord() as old, EndpointRecord() as new if _place(old) == _place(new):
             # A task that stops serving keeps running until all nodes have acknowledged that.
-            is_in_place = (old.node_id, old.addresses) == (new.node_id, new.addresses)
-            return is_in_place and old.is_lost == new.is_lost
+            return Urgency.SOON
         case _:
-            return before == now
+            return Urgency.NOW
+
+
+def _place(endpoint: EndpointRecord) -> tuple[str, tuple[str, ...], bool]:
+    return endpoint.node_id, endpoint.addresses, endpoint.is_lost

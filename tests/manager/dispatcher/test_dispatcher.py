@@ -45,7 +45,11 @@ from common.protocol.messages import (
     TaskReport,
 )
 from common.protocol.network_records import EndpointRecord, Record, ServiceRecord, record_key
-from manager.dispatcher.assignments.record_batches import PAUSE_SECONDS_MAX, pause_seconds
+from manager.dispatcher.assignments.record_batches import (
+    LATER_SECONDS,
+    PAUSE_SECONDS_MAX,
+    pause_seconds,
+)
 from manager.dispatcher.dispatcher import DESCRIPTION_BYTES_MAX, Dispatcher
 from manager.dispatcher.drain_rounds import DRAIN_SECONDS_MAX
 from manager.dispatcher.session import STATUSES_BURST, UNASKED_BURST
@@ -1099,6 +1103,12 @@ async def test_changes_of_a_rollout_reach_other_nodes_in_batches_and_a_crash_at_
         await world.store.propose([Delete(table="task", id="t5")])
         [crash] = await other.hear()
         assert crash.removed_records == ("endpoint/net/t5",)
+        await world.store.propose([Delete(table="task", id="t4")])
+        await world.clock.advance(LATER_SECONDS / 2)
+        assert await other.hear() == []
+        await world.clock.advance(LATER_SECONDS / 2)
+        [ended] = await other.hear()
+        assert ended.removed_records == ("endpoint/net/t4",)
 
 
 async def test_a_node_may_give_all_of_its_places_back_at_once(world: World) -> None:
