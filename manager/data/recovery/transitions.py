@@ -10,7 +10,7 @@ from collections.abc import Iterable, Iterator
 from dataclasses import replace
 from typing import Final
 
-from common.model.recovery import RecoveredGroup, Recovery
+from common.model.recovery import RecoveredGroup, RecoveredVolume, Recovery
 from common.model.service import Outcome, Service
 from common.model.task import may_run
 from common.services.jobs import last_run, pending_run
@@ -20,7 +20,7 @@ from manager.data.recovery.plan import services_of
 from manager.data.restores.transitions import KEPT_SECONDS, STOPPING_SECONDS_MAX
 from manager.data.volumes.claims import is_node_lost, live_users
 from manager.data.volumes.migrations import is_undone, migrations_of, undone_marks, with_dependents
-from manager.data.volumes.needs import NeedKind, needs_of_copy
+from manager.data.volumes.needs import Need, NeedKind, needs_of, needs_of_copy
 from manager.data.volumes.placed_tasks import placed_tasks
 from manager.orchestrator import runs
 from manager.orchestrator.convergence import PENDING, SUCCEEDED, Finding, Goal, judge, worst
@@ -91,12 +91,17 @@ def _switched_services(state: State, recovery: Recovery) -> set[str]:
     names = set[str]()
     for group in (one for one in recovery.groups if one.switched_at):
         names |= services_of(group)
-        copies = (state.volumes.claimed(one.name, one.users[0]) for one in group.volumes)
-        needs = (need for copy in filter(None, copies) for need in needs_of_copy(state, copy))
+        needs = (need for volume in group.volumes for need in _needs(state, volume))
         names.update(
             one.service.spec.name for one in needs if one.kind is NeedKind.SERVICE and one.follows
         )
     return names
+
+
+def _needs(state: State, volume: RecoveredVolume) -> list[Need]:
+    """An empty volume that no task has created yet loses its record when its service is renamed."""
+    copy = state.volumes.claimed(volume.name, volume.users[0])
+    return needs_of_copy(state, copy) if copy else needs_of(state, volume.name)
 
 
 def goal_of(state: State, recovery: Recovery) -> Goal:
@@ -136,9 +141,9 @@ def _switch(
 def _mark(state: State, group: RecoveredGroup) -> Verdict:
     """The upkeep of copies does the same, but the recovery must not end before it."""
     for volume in group.volumes if group.switched_at else ():
-        copy = state.volumes.claimed(volume.name, volume.users[0])
-        if copy is not None and (marks := tuple(undone_marks(state, copy))):
-            return Verdict(changes=marks)
+        for copy in state.volumes.named(volume.name):
+            if copy.users and (marks := tuple(undone_marks(state, copy))):
+                return Verdict(changes=marks)
     return Verdict()
 
 

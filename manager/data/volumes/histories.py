@@ -9,7 +9,7 @@ from common.features import RECOVERY, is_enabled
 from common.model.backup import BackupTimes, VolumeBackup
 from common.model.history import History, Origin
 from common.model.restore import VolumeRestore
-from common.model.volume import VolumeCopy, VolumeFacts
+from common.model.volume import StaleReason, VolumeCopy, VolumeFacts
 from manager.data.volumes.claims import is_outdated, name_of_node
 from manager.store.state import State
 
@@ -88,18 +88,29 @@ def reported_history(state: State, copy: VolumeCopy, facts: VolumeFacts) -> Hist
         return known
     if restore is not None and (restore.name, restore.node_id) == (copy.name, copy.node_id):
         return restored(state, restore)
-    left = (
-        other
-        for other in (state.volumes.named(copy.name) if copy.users else ())
-        if not set(other.former_users).isdisjoint(copy.users)
-    )
-    parent = copy if copy.facts else max(left, key=lambda one: one.updated_at, default=None)
     return History(
         id=derived_id(copy.name, copy.node_id, facts.created_at),
         origin=Origin.IMPORT if facts.is_imported else Origin.EMPTY,
         node_name=name_of_node(state, copy.node_id),
-        parent_id=history_id(parent),
+        parent_id=_parent_id(copy if copy.facts else _predecessor(state, copy)),
     )
+
+
+def _predecessor(state: State, copy: VolumeCopy) -> VolumeCopy | None:
+    """The lost copy in whose place slots have claimed a new one.
+
+    The record of a recovery's empty volume lasts only as long as its services, so a renamed one makes another.
+    """
+    others = [one for one in state.volumes.named(copy.name) if copy.users and one.id != copy.id]
+    left = [one for one in others if not set(one.former_users).isdisjoint(copy.users)]
+    if not left and not any(one.users for one in others):
+        left = [one for one in others if one.stale and one.stale.reason is StaleReason.RECOVERED]
+    return max(left, key=lambda one: one.updated_at, default=None)
+
+
+def _parent_id(parent: VolumeCopy | None) -> str:
+    """A parent that was never reported may still have had migrations."""
+    return (history_id(parent) or derived_id(parent.id)) if parent else ""
 
 
 def restored(state: State, volume: VolumeRestore) -> History:
@@ -121,8 +132,7 @@ def branched(copy: VolumeCopy, parent: VolumeCopy | None, data_at: float, now: f
         origin=Origin.COPY if data_at else Origin.EMPTY,
         began_at=now,
         node_name=copy.node_name,
-        # A parent that was never reported may still have had migrations.
-        parent_id=(history_id(parent) or derived_id(parent.id)) if parent else "",
+        parent_id=_parent_id(parent),
         branched_at=data_at,
     )
 

@@ -87,3 +87,27 @@ async def test_the_source_of_a_move_is_kept_if_only_another_host_has_its_data():
         assert await one.finish() == ""
         disk = one.world.disks.of(one.ids["w2"])
         assert ["empty data 1"] in [volume.rows for volume in disk.values()]
+
+
+@pytest.mark.parametrize("seconds", [0, 0.1], ids=["before the switch", "after it"])
+async def test_an_empty_volume_gets_the_migration_of_a_service_that_is_renamed_meanwhile(seconds):
+    async with site(labels=SHOP) as one:
+        await one.migrate({**SHOP, "swarmd.migration": "true"})
+        await one.lose()
+        await one.start(empty=("data", "wal"))
+        await one.advance(seconds)
+        await one.world.store.propose([Delete(table="service", id="db")])
+        await one.made.create("postgres", "data", "wal", labels=SHOP)
+        assert (await one.finish(), one.runs()) == ("", [Outcome.SUCCEEDED] * 2)
+
+
+async def test_an_empty_volume_lacks_the_migration_if_its_service_is_created_after_the_recovery():
+    async with site(labels=SHOP) as one:
+        await one.migrate({**SHOP, "swarmd.migration": "true"})
+        await one.lose()
+        await one.start(empty=("data", "wal"))
+        await one.world.store.propose([Delete(table="service", id="db")])
+        assert await one.finish() == ""
+        await one.made.create("postgres", "data", "wal", labels=SHOP)
+        await one.advance(10)
+        assert one.state.service_named("migrate").job_status.undone_by == ("data", "wal")
