@@ -47,6 +47,8 @@ class DataModel:
         """By volume: the rows that its next writer must find."""
         self.accepted = defaultdict[str, list[list[str]]](list)
         """By volume: what it may find instead, because of a decision of the user."""
+        self._forgotten: set[str] = set()
+        """The volumes that only hosts that are off know of."""
         self.promises: dict[tuple[str, str], Promise] = {}
         """By recovery and volume, until the switch."""
         self.snapshots: dict[str, list[str]] = {}
@@ -133,6 +135,9 @@ class DataModel:
     def _write(self, task: Task, text: str = "row") -> None:
         now = self.world.clock.now()
         for name, volume in self.world.disks.mount(task, now):
+            if name in self._forgotten and self._is_first_record(name, task.node_id):
+                self.accepted[name].append([])
+            self._forgotten.discard(name)
             if volume.rows not in (self.acknowledged[name], *self.accepted.pop(name, ())):
                 self.fault(
                     f"other data: {name} on {task.node_id} ends with {volume.rows[-1:]}, "
@@ -141,6 +146,25 @@ class DataModel:
             volume.rows.append(f"{text} {name} {len(self._written_at)}")
             self._written_at[volume.rows[-1]] = now
             self.acknowledged[name] = list(volume.rows)
+
+    def note_lost_log(self) -> None:
+        """Nothing tells a volume from a new one if no record, no backup and no host that is up has it."""
+        disks, saved = (
+            self.world.disks.disks,
+            {row for rows in self._read_backups() for row in rows},
+        )
+        self._forgotten = {
+            name
+            for name, rows in self.acknowledged.items()
+            if not self.world.state.volumes.named(name)
+            and saved.isdisjoint(rows)
+            and not any(self.rows(key, name) for key in disks if key not in self.off)
+        }
+
+    def _is_first_record(self, name: str, node_id: str) -> bool:
+        """Whether the copy was claimed before a host that has returned reported another."""
+        copies = sorted(self.world.state.volumes.named(name), key=lambda one: one.created_at)
+        return [one.node_id for one in copies[:1]] == [node_id]
 
     def switch_off(self, node_id: str) -> None:
         self.off.add(node_id)

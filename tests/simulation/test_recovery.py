@@ -261,6 +261,8 @@ class Operator:
         model, has_log = self._model, self._rng.random() < 0.5
         self._note(f"roll back the state {'with' if has_log else 'without'} its log")
         await self._world.roll_back(unpack_snapshot(self._snapshot).state, has_log=has_log)
+        if not has_log:
+            model.note_lost_log()
         for copy in () if has_log else self._state.copies.values():
             # Only the host with the current data is sure to remember what the log has lost.
             current = model.acknowledged[copy.name]
