@@ -13,7 +13,7 @@ from cli.swarmctl.client import (
     on_unknown_route,
 )
 from cli.swarmctl.commands.node import node_id
-from cli.swarmctl.errors import CommandError, failure
+from cli.swarmctl.errors import CommandError, failure, wrong_usage
 from cli.swarmctl.failover import Failover
 from cli.swarmctl.flags.declaration import argument, command, option, repeatable, switch
 from cli.swarmctl.follow import Operation, follow
@@ -61,6 +61,9 @@ def recover(
     the data run again. The exit code is 0 once the services are healthy. The recovery continues if this command is
     interrupted.
     """
+    for flag, value in (("--to", to), ("--from", backup)):
+        if value == "":  # as from an unset shell variable
+            raise wrong_usage(f"{flag} must not be empty: give a value, or omit the option")
     run = _RecoverCommand(current_client(), node)
     choices = {"To": node_id(to or ""), "From": backup or "", "Empty": empty}
     while True:

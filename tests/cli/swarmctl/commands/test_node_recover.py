@@ -55,6 +55,13 @@ def test_a_dry_run_only_shows_the_plan(api: UnixApi, run: Run) -> None:
     assert api.sent(RECOVER).json["DryRun"]
 
 
+@pytest.mark.parametrize("flag", ["--to", "--from"])
+def test_an_empty_choice_is_refused(run: Run, flag: str) -> None:
+    code, out, err = run("node", "recover", "w2", "--yes", flag, "")
+    assert (code, out) == (2, "")
+    assert f"{flag} must not be empty" in err
+
+
 def test_the_plan_that_was_shown_is_started_across_elections(api: UnixApi, run: Run) -> None:
     warned = plan(Warnings=["careful"])
     api.answer(RECOVER, NO_LEADER, warned, NO_LEADER, warned | {"ID": "r1"})
