@@ -11,9 +11,13 @@ from functools import cached_property
 
 from common.model.backup import Backup, VolumeBackup
 from common.model.history import History
+from common.model.task import may_run
 from common.model.volume import StaleReason, VolumeCopy
+from common.services.service_volumes import mounts_volumes, volumes_of_task
 from manager.data.volumes.claims import (
+    follows_volumes,
     has_data,
+    has_had_container,
     has_options,
     is_left_by_move,
     is_missing,
@@ -26,7 +30,8 @@ from manager.data.volumes.histories import (
     saved_at,
     stale_data_at,
 )
-from manager.data.volumes.needs import Need, needs_of
+from manager.data.volumes.needs import Need, NeedKind, needs_of, needs_of_copy
+from manager.data.volumes.node_volumes import node_volumes
 from manager.store.state import State
 
 
@@ -60,6 +65,8 @@ class OnNode:
 
 
 Source = InBackup | OnNode
+Place = tuple[str, str]
+"""The name of a volume, and the id of its node."""
 
 
 @dataclass(slots=True)
@@ -169,6 +176,42 @@ class Inventory:
         return found
 
 
+def needed_volumes(state: State) -> Iterator[tuple[Place, Need]]:
+    """The volumes on nodes that services or rollbacks need. One may occur several times."""
+    yield from _needed_copies(state)
+    yield from _mounted_by_tasks(state)
+    for one in node_volumes(state):
+        yield (one.name, one.node_id), Need(NeedKind.SERVICE, one.service, one.mount)
+
+
+def _needed_copies(state: State) -> Iterator[tuple[Place, Need]]:
+    """One that is unavailable counts only if a service would wait for it."""
+    for copy in state.copies.values():
+        for need in needs_of_copy(state, copy) if copy.is_created else ():
+            is_current = need.kind is NeedKind.SERVICE
+            is_used = has_data(copy) or bool(copy.users) or (is_current and not need.follows)
+            if is_used and (_is_available(state, copy) or (is_current and need.follows)):
+                yield (copy.name, copy.node_id), need
+
+
+def _mounted_by_tasks(state: State) -> Iterator[tuple[Place, Need]]:
+    """Also finds volumes that their node has not reported: it is too old, or has only just created them."""
+    for service in state.services.values():
+        if not mounts_volumes(service.spec.task_template):
+            continue
+        for task in state.tasks_of_service(service.id):
+            has_claims = not may_run(task) and follows_volumes(service)
+            if has_claims or task.node_id not in state.nodes or not has_had_container(task):
+                continue
+            for volume in volumes_of_task(task):
+                if may_run(task) or state.volumes.copy(volume.name, task.node_id):
+                    yield (volume.name, task.node_id), Need(NeedKind.SERVICE, service, volume)
+
+
+def _is_available(state: State, copy: VolumeCopy) -> bool:
+    return not (is_node_lost(state, copy.node_id) or is_missing(copy))
+
+
 def _is_vouched_for(copy: VolumeCopy, since: float) -> bool:
     """Whether the managers know that it continues its history. After a rollback, any node may claim one."""
     if copy.stale:
@@ -181,8 +224,7 @@ def _volume_data(state: State, name: str, backups: Sequence[InBackup]) -> Volume
     for copy in state.volumes.named(name):
         if (history := history_of(copy)) is not None and not has_options(copy):
             data = histories.setdefault(history.id, HistoryData(history))
-            is_available = not (is_node_lost(state, copy.node_id) or is_missing(copy))
-            data.copies.append(OnNode(copy, history, is_available))
+            data.copies.append(OnNode(copy, history, _is_available(state, copy)))
             data.is_current |= not copy.stale and copy.node_id in state.nodes
     for saved in sorted(backups, key=lambda one: (one.data_at, one.backup.id), reverse=True):
         data = histories.setdefault(saved.history.id, HistoryData(saved.history))
