@@ -60,7 +60,7 @@ def stale_text(stale: Staleness) -> str:
         case StaleReason.REPLACED:
             return f"the copy on {stale.successor} was chosen instead"
         case StaleReason.INHERITED:
-            return "it was stale when its host last left a swarm"
+            return "it was replaced before its host joined the swarm"
         case StaleReason.RECOVERED:
             return f"a recovery replaced it with the copy on {stale.successor}"
 

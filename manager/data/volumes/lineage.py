@@ -41,7 +41,7 @@ def assigned_lineage(state: State, copy: VolumeCopy) -> Lineage | None:
 def believed_lineage(state: State, facts: VolumeFacts) -> Lineage | None:
     """The reported stale marks that the state may have lost; None if there are none."""
     lineage, until = facts.lineage, rolled_back_at(state)
-    if lineage is None or _remembered_history(state, facts) is None:
+    if lineage is None or remembered_history(facts, until) is None:
         return None
     marks = (
         one for one in lineage.replaced.items() if len(one[0]) == ID_LENGTH and 0 < one[1] <= until
@@ -57,18 +57,18 @@ def later_history(
 
     Its node cannot redefine one that another copy has: where it branched decides which backups are its sources.
     """
-    remembered = _remembered_history(state, facts)
+    remembered = remembered_history(facts, rolled_back_at(state))
     if remembered is None or remembered.began_at <= recorded.began_at:
         return None
     others = (history_of(one) for one in state.volumes.named(copy.name) if one.id != copy.id)
     return next((one for one in others if one and one.id == remembered.id), remembered)
 
 
-def _remembered_history(state: State, facts: VolumeFacts) -> History | None:
-    """The history that a node reports, if it is valid and began before a rollback."""
+def remembered_history(facts: VolumeFacts, until: float) -> History | None:
+    """The history that a node reports, if it is valid and began by that time."""
     if facts.lineage is None or facts.lineage.created_at != facts.created_at:
         return None
-    history, until = facts.lineage.history, rolled_back_at(state)
+    history = facts.lineage.history
     ids = (history.id, history.parent_id or history.id)
     is_valid = (
         all(len(key) == ID_LENGTH and key.isascii() and key.isalnum() for key in ids)

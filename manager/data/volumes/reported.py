@@ -8,6 +8,7 @@ from common.model.volume import Staleness, StaleReason, VolumeCopy, VolumeFacts,
 from manager.data.volumes.claims import is_left_by_move
 from manager.data.volumes.histories import history_of, records_histories, reported_history
 from manager.data.volumes.lineage import believed_lineage, later_history, with_outdated_mark
+from manager.data.volumes.rejoined import ended_history
 from manager.data.volumes.set_aside import set_aside_at
 from manager.store.state import State
 
@@ -49,11 +50,12 @@ def reported_copy(
 
 
 def _new_record(state: State, node: Node, facts: VolumeFacts) -> VolumeCopy:
-    """Data that a recovery has set aside under this name is stale, so that no prune removes it."""
+    """Data that was replaced, or that a recovery has set aside, is stale: no task uses it, and no prune removes it."""
     copy = VolumeCopy(id=copy_id(facts.name, node.id), name=facts.name, node_id=node.id)
     since = 0.0 if facts.is_imported or facts.restore_id else set_aside_at(facts.name)
     if not (since and records_histories(state)):
-        return changed(copy, stale=INHERITED) if facts.was_stale else copy
+        ended = ended_history(state, node, facts) if records_histories(state) else None
+        return changed(copy, stale=INHERITED, history=ended) if ended or facts.was_stale else copy
     for volume in state.volume_restores_by_kept_name.of(facts.name):
         if volume.node_id == node.id:
             copy = changed(copy, history=volume.kept_history, lost_at=volume.kept_data_at)

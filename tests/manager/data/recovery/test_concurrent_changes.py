@@ -8,6 +8,7 @@ from common.errors import ConflictError
 from common.model.node import Availability, NodeState
 from common.model.service import Outcome
 from common.model.stack import STACK_LABEL
+from manager.data.volumes.inventory import Inventory
 from manager.store.changes import Delete, Update
 from tests.manager.data.recovery.test_node_recovery import OLD, site
 
@@ -111,3 +112,29 @@ async def test_an_empty_volume_lacks_the_migration_if_its_service_is_created_aft
         await one.made.create("postgres", "data", "wal", labels=SHOP)
         await one.advance(10)
         assert one.state.service_named("migrate").job_status.undone_by == ("data", "wal")
+
+
+@pytest.mark.parametrize("empty", [(), ("data", "wal")])
+async def test_the_copy_of_a_host_that_rejoins_after_its_record_was_removed_is_stale(empty):
+    async with site() as one:
+        await one.back_up()
+        await one.made.write("b")
+        old, disks = one.ids["w1"], one.world.disks
+        history = one.state.volumes.copy("data", old).history
+        await one.lose()
+        await one.recover(empty=empty)
+        await one.world.remove_node(old)
+        records = one.state.volumes.on_node(old)
+        await one.world.store.propose([Delete(table="volume", id=copy.id) for copy in records])
+
+        disks.assigned[old].leave(disks.of(old), is_removed=True)
+        await one.join("w1")
+        new = one.ids["w1"]
+        disks.disks[new], disks.assigned[new] = disks.disks.pop(old), disks.assigned.pop(old)
+        await one.advance(5)
+        returned = one.state.volumes.copy("data", new)
+        assert (bool(returned.stale), returned.history) == (True, history)
+        assert not Inventory(one.state).of("data").histories[history.id].is_current
+
+        await one.made.create("other", "data", on="node.hostname==w1")
+        assert not one.rows("other")
