@@ -16,7 +16,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import FIRST_EXCEPTION, ThreadPoolExecutor, wait
 from typing import Any, Generic, TypeVar
 
-from cli.lab.host import Host
+from cli.lab.host import Host, kill_programs
 from cli.lab.links import Switch
 from cli.lab.wait import wait_for
 from common.engine_client.client import ApiError, CannotConnectError
@@ -96,6 +96,8 @@ class Cluster(Generic[H]):
 
     def erase(self) -> None:
         """Removes the cluster completely, also one that another process has left."""
+        # First, or the remaining hosts would take over the tasks of the removed ones, and starve this process.
+        kill_programs(self.hosts.values())
         self._in_parallel(host.erase for host in self.hosts.values())
         self.switch.erase()
 

@@ -11,7 +11,7 @@ import shutil
 import signal
 import subprocess
 import sys
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import BinaryIO
@@ -30,7 +30,8 @@ PIECE_BYTES = 64 * 1024
 LOOK_AGAIN_SECONDS = 0.1
 ANSWER_SECONDS_MAX = 180.0
 STOP_SECONDS_MAX = 60.0
-KILL_SECONDS_MAX = 10.0
+KILL_SECONDS_MAX = 120.0
+"""The kernel tears down hundreds of killed containers one after the other."""
 TAIL_LINES = 20
 PAUSE_SECONDS = 0.05
 EMPTY_SCANS_MIN = 3
@@ -114,6 +115,18 @@ class HostPaths:
     cgroup_parent: str
     compiled: Path
     """Python's bytecode cache, if it cannot be written beside the source."""
+
+
+def kill_programs(hosts: Iterable["Host"]) -> None:
+    """Kills swarmd and its detached programs on all of these hosts, in one scan, and does not wait for them."""
+    roots = [host.exec_root for host in hosts]
+
+    def is_ours(pid: int) -> bool:
+        arguments = processes.arguments_of(pid)
+        return any(processes.is_program_of(arguments, root) for root in roots)
+
+    for pid in filter(is_ours, processes.all_pids()):
+        processes.kill(pid, is_ours)
 
 
 class Host:
@@ -279,10 +292,7 @@ class Host:
         return processes.is_daemon(processes.arguments_of(pid), self.exec_root)
 
     def _is_ours(self, pid: int) -> bool:
-        arguments = processes.arguments_of(pid)
-        return processes.is_daemon(arguments, self.exec_root) or processes.is_detached_program(
-            arguments, self.exec_root
-        )
+        return processes.is_program_of(processes.arguments_of(pid), self.exec_root)
 
     # -------------------------------------------------------------------- stop and faults
 

@@ -13,7 +13,7 @@ from typing_extensions import override
 
 from cli.lab import disk, images, processes, programs
 from cli.lab.cluster import PARALLEL_MAX, Cluster, interrupted_by_signals, signals_ignored
-from cli.lab.host import Host, HostPaths, Power
+from cli.lab.host import Host, HostPaths, Power, kill_programs
 from cli.lab.lab_files import Plan, Records
 from cli.lab.links import Cuts, Switch
 from common.engine_client.client import ApiError, CannotConnectError, Client
@@ -161,8 +161,7 @@ class Lab(Cluster[Host]):
 
     def kill_daemons(self) -> None:
         """Kills every swarmd, so that pending requests fail at once."""
-        for host in self.hosts.values():
-            host.kill_daemon()
+        kill_programs(self.hosts.values())
 
     def remove_all(self) -> None:
         """Removes the hosts and the switch, and verifies that nothing is left.

@@ -9,7 +9,7 @@ from cli.lab.processes import kill
 from cli.lab.programs import run
 from common.system.stopwatch import Stopwatch
 
-CGROUP_SECONDS_MAX = 5.0
+CGROUP_SECONDS_MAX = 60.0
 """How long removing a cgroup is retried after its processes were killed."""
 _MOUNTS = Path("/proc/self/mounts")
 _UMOUNTS_AT_ONCE = 200

@@ -48,6 +48,11 @@ def is_detached_program(arguments: Sequence[str], exec_root: Path) -> bool:
     return root in arguments and any(word.endswith(DETACHED_PROGRAMS) for word in arguments)
 
 
+def is_program_of(arguments: Sequence[str], exec_root: Path) -> bool:
+    """Whether this is the swarmd of an exec root, or one of its detached programs."""
+    return is_daemon(arguments, exec_root) or is_detached_program(arguments, exec_root)
+
+
 def all_pids() -> Iterator[int]:
     """All pids of the machine."""
     for path in _PROC.iterdir():
