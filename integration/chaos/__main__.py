@@ -27,6 +27,7 @@ from integration.chaos.heartbeats import keep_busy
 from integration.chaos.managers import kill_managers_for_real
 from integration.chaos.networks import hunt_stale_networks
 from integration.chaos.operations import work_a_week
+from integration.chaos.overload import run_overload
 from integration.chaos.power import run_power
 from integration.chaos.releases import run_releases
 from integration.chaos.stateful import run_stateful
@@ -240,6 +241,7 @@ PARTS = {
     "host": kill_for_real,
     "managers": kill_managers_for_real,
     "heartbeats": keep_busy,
+    "overload": run_overload,
     "starts": sweep_all,
     "networks": hunt_stale_networks,
     "addresses": change_addresses,
