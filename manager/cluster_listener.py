@@ -55,7 +55,8 @@ BODY_BYTES_MAX: Final = 256 * 1024
 """The maximum size of a request body: a node description and a certificate request."""
 HANDSHAKES_MAX: Final = 256
 HANDSHAKES_PER_ADDRESS_MAX: Final = 32
-HANDSHAKE_SECONDS: Final = 5.0
+HANDSHAKE_SECONDS: Final = 15.0
+"""Longer than clients wait, which know whether they have stalled themselves: they would repeat the handshake."""
 CONNECTIONS_MAX: Final = 8192
 """At most half of the file descriptors of the process.
 

@@ -18,6 +18,7 @@ from common.model.node import ManagerStatus, Reachability
 from common.protocol.channel import Channel
 from common.protocol.upgrade import StreamTarget
 from common.system.clock import Clock
+from common.system.lag import Lag
 from manager.ca.root_rotation_loop import RootRotationLoop
 from manager.control.registry import run_loops
 from manager.data.backups import interfaces as backups
@@ -77,6 +78,7 @@ class Manager:
         self._addresses: tuple[str, ...] = ()
         self.on_removed: Callable[[], None] = lambda: None
         """Called once this manager has been removed from the Raft log."""
+        self._lag = Lag()
         replica = Replica()
         self.log = ReplicatedLog(
             storage,
@@ -86,6 +88,7 @@ class Manager:
                 links=new_links(self.status),
                 clock=clock,
                 rng=rng,
+                lag=self._lag,
                 on_leadership=self._leads,
                 on_removed=self._is_removed,
             ),
@@ -104,6 +107,7 @@ class Manager:
             self.addresses,
             self.roots.node_told,
             self._manifest_of,
+            allowance=self.log.allowance_seconds,
         )
         self.log_broker = LogBroker(self.store, self.dispatcher, clock, rng)
         remote = RemoteLogs(lambda: self.leader().address, self._dial_logs, id_source(rng))
@@ -126,6 +130,7 @@ class Manager:
         """Runs the leader's loops whenever this manager leads. The log must be started before."""
         async with asyncio.TaskGroup() as group:
             group.create_task(self.logs.run())
+            group.create_task(self._lag.measure(self._clock))
             while True:
                 await self._leadership.wait()
                 log.info("this manager is now the leader")
@@ -230,7 +235,13 @@ class Manager:
         async with asyncio.TaskGroup() as group:
             group.create_task(self.dispatcher.run(store))
             group.create_task(
-                run_loops(store, self._clock, self._rng, self.dispatcher.confirmations)
+                run_loops(
+                    store,
+                    self._clock,
+                    self._rng,
+                    self.dispatcher.confirmations,
+                    self.dispatcher.seconds_since_behind,
+                )
             )
             group.create_task(drive_backups(store, lambda: self._backup_work(store)))
             group.create_task(self.roots.run(store))

@@ -2,6 +2,7 @@
 
 import asyncio
 import logging
+import select
 import socket
 import ssl
 from collections import Counter
@@ -11,6 +12,7 @@ from functools import partial
 from typing import Final, Never
 
 from common.aio.background import BackgroundTasks
+from common.system.lag import NORMAL_SECONDS
 
 _IP_FREEBIND = 15
 BACKLOG: Final = 1024
@@ -19,6 +21,11 @@ second."""
 ACCEPT_PAUSE_SECONDS: Final = 0.5
 """Pause after accept(2) failed, for lack of file descriptors or memory."""
 TLS_SHUTDOWN_SECONDS: Final = 2.0
+HANDSHAKES_PER_TURN_MIN: Final = 8
+HANDSHAKES_PER_TURN_MAX: Final = 32
+"""Handshakes that start in one turn of the event loop; established connections are served between the turns."""
+ABANDONED_COST: Final = 1 / 32
+"""The share of a handshake that closing an abandoned connection counts for."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -62,12 +69,15 @@ class Acceptor:
     ) -> Never:
         """Accepts until cancelled; handshakes run in ``background``. ``context`` is called for each connection."""
         handshake_slots = asyncio.Semaphore(self._bounds.handshakes_max)
+        left: float = HANDSHAKES_PER_TURN_MIN
         while True:
+            if left <= 0:
+                left = await _next_turn()
             await handshake_slots.acquire()
             try:
                 connection, address = bound.accept()
             except BlockingIOError:
-                # Wait only when the backlog is empty: a busy loop accepts all pending connections at once.
+                # Wait only when the backlog is empty: a busy loop accepts pending connections together.
                 handshake_slots.release()
                 await _until_readable(bound)
                 continue
@@ -76,6 +86,13 @@ class Acceptor:
                 self._log.warning("cannot accept a connection", extra={"reason": error.strerror})
                 await asyncio.sleep(ACCEPT_PAUSE_SECONDS)
                 continue
+            if context is not None:
+                is_abandoned = _has_hung_up(connection)
+                left -= ABANDONED_COST if is_abandoned else 1
+                if is_abandoned:
+                    handshake_slots.release()
+                    connection.close()
+                    continue
             connection.setblocking(False)  # noqa: FBT003 - as the socket has it
             host = str(address[0]) if isinstance(address, tuple) else ""
             self._pending.add(connection)
@@ -129,6 +146,22 @@ class Acceptor:
         )
         if self._admit is not None and not self._admit(transport):
             transport.abort()
+
+
+async def _next_turn() -> int:
+    """Lets other work run; returns how many handshakes may start next: few if the event loop lags."""
+    loop = asyncio.get_running_loop()
+    began = loop.time()
+    await asyncio.sleep(0)
+    is_lagging = loop.time() - began > NORMAL_SECONDS
+    return HANDSHAKES_PER_TURN_MIN if is_lagging else HANDSHAKES_PER_TURN_MAX
+
+
+def _has_hung_up(connection: socket.socket) -> bool:
+    """Whether the client gave up while it waited in the backlog. Its hello is still there, and costly to answer."""
+    poll = select.poll()
+    poll.register(connection, select.POLLRDHUP)
+    return bool(poll.poll(0))
 
 
 async def _until_readable(bound: socket.socket) -> None:

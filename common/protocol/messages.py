@@ -84,6 +84,9 @@ class Register:
 class Heartbeat:
     """A heartbeat. Answered with ``HeartbeatTaken``."""
 
+    allowance_seconds: float = 0.0
+    """How much longer than usual to wait for the sender, which lags (``common.system.lag``)."""
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class TaskReport:
@@ -179,6 +182,8 @@ class SessionOpened:
     """``host:port`` of every manager, so that the node finds the next leader; empty: not told."""
     protocol: int = 1
     """The ``PROTOCOL_VERSION`` of the manager: it does not know the messages of a later one."""
+    allowance_seconds: float = 0.0
+    """As in ``Heartbeat``."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -209,6 +214,8 @@ class HeartbeatTaken:
     heartbeat_period_seconds: float
     managers: tuple[str, ...] = ()
     """As in ``SessionOpened``."""
+    allowance_seconds: float = 0.0
+    """As in ``Heartbeat``."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -112,6 +112,8 @@ class StreamBounds:
     about twice ``WRITE_BYTES``."""
     silence_seconds: float
     """The connection counts as lost after this long without data."""
+    stall_seconds: float = 0.0
+    """A longer limit for a peer whose kernel still acknowledges the keepalives: it may only lack CPU time."""
 
 
 class FramedStream(asyncio.BufferedProtocol):
@@ -356,7 +358,8 @@ class FramedStream(asyncio.BufferedProtocol):
         may_be_silent = self._is_reading_paused or self._heard
         self._silent_ticks = 0 if may_be_silent else self._silent_ticks + 1
         self._stuck_ticks = self._stuck_ticks + 1 if self._is_full else 0
-        if self._silent_ticks >= TICKS_PER_SILENCE:
+        silences = max(1.0, self._bounds.stall_seconds / self._bounds.silence_seconds)
+        if self._silent_ticks >= TICKS_PER_SILENCE * silences:
             self.abort("keepalive timeout")
             return
         if self._stuck_ticks >= TICKS_PER_SILENCE * STUCK_SILENCES:

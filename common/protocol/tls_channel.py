@@ -12,6 +12,8 @@ from common.protocol.stream import FramedStream, StreamBounds
 
 PROTOCOL: Final = "swarmd-dispatch/1"
 SILENCE_SECONDS: Final = 15.0
+STALL_SECONDS: Final = 60.0
+"""Heartbeats decide about a peer that is only slow: their timeouts allow for its lag."""
 FROM_AGENT_BYTES_MAX: Final = 4 * 1024 * 1024
 """Size limit of an agent's message: 200 statuses, or log lines."""
 FROM_MANAGER_BYTES_MAX: Final = 32 * 1024 * 1024
@@ -25,11 +27,13 @@ AGENT_END: Final = StreamBounds(
     frame_bytes_max=FROM_MANAGER_BYTES_MAX,
     buffer_bytes_max=SENT_BYTES_MAX,
     silence_seconds=SILENCE_SECONDS,
+    stall_seconds=STALL_SECONDS,
 )
 MANAGER_END: Final = StreamBounds(
     frame_bytes_max=FROM_AGENT_BYTES_MAX,
     buffer_bytes_max=SENT_BYTES_MAX,
     silence_seconds=SILENCE_SECONDS,
+    stall_seconds=STALL_SECONDS,
 )
 
 

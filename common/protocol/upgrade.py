@@ -6,8 +6,10 @@ side hijacks the connection from aiohttp, which still counts it, and closes it w
 
 import asyncio
 import json
+import socket
 import ssl
-from collections.abc import Callable, Mapping
+from collections.abc import AsyncIterator, Callable, Mapping
+from contextlib import ExitStack, asynccontextmanager
 from dataclasses import dataclass, field
 from typing import Final, cast
 
@@ -19,6 +21,7 @@ from common.pki.identity import MANAGER_NAME, PeerIdentity, peer_of
 from common.protocol.stream import FramedStream, StreamBounds
 
 DIAL_SECONDS: Final = 5.0
+TIMEOUT_TICKS: Final = 5
 HEAD_BYTES_MAX: Final = 16 * 1024
 """Size limit of the response headers."""
 REFUSAL_BYTES_MAX: Final = 4 * 1024
@@ -61,7 +64,9 @@ class StreamTarget:
     server_name: str = MANAGER_NAME
     """The name that the server's certificate must contain."""
     seconds_max: float = DIAL_SECONDS
-    """Timeout for connection, handshake and upgrade."""
+    """Timeout for each of connection, handshake and upgrade: to start over would waste the server's work."""
+    stall_seconds: float = 0.0
+    """A longer timeout for handshake and upgrade, once the host has accepted the connection."""
 
 
 def host_and_port(address: str) -> tuple[str, int]:
@@ -94,27 +99,66 @@ async def dial(
     """
     host, port = host_and_port(target.address)
     loop = asyncio.get_running_loop()
+    answer_seconds = max(target.seconds_max, target.stall_seconds)
     try:
-        async with asyncio.timeout(target.seconds_max):
+        async with _timeout_while_running(target.seconds_max):
+            connected = await _connect(host, port)
+        async with _timeout_while_running(answer_seconds):
             transport, protocol = await loop.create_connection(
                 lambda: _Dialling(bounds),
-                host,
-                port,
+                sock=connected,
                 ssl=context,
                 server_hostname=target.server_name,
                 ssl_shutdown_timeout=TLS_SHUTDOWN_SECONDS,
             )
-            try:
-                check(peer_of(transport))
-                transport.write(_request(target, host, port))
+        try:
+            check(peer_of(transport))
+            transport.write(_request(target, host, port))
+            async with _timeout_while_running(answer_seconds):
                 return await protocol.stream
-            except BaseException:
-                transport.abort()
-                raise
+        except BaseException:
+            transport.abort()
+            raise
     except TimeoutError:
         raise UnavailableError(f"{target.address} did not respond in time") from None
     except UnicodeError:  # of the name's encoding: an address is what another node says
         raise UnavailableError(f"{target.address} is not a valid host name") from None
+
+
+async def _connect(host: str, port: int) -> socket.socket:
+    """A TCP connection to the first address of the host that accepts one."""
+    loop = asyncio.get_running_loop()
+    failure = OSError(f"{host} has no address")
+    for family, kind, _, _, address in await loop.getaddrinfo(host, port, type=socket.SOCK_STREAM):
+        try:
+            with ExitStack() as stack:
+                opened = stack.enter_context(socket.socket(family, kind | socket.SOCK_NONBLOCK))
+                await loop.sock_connect(opened, address)
+                stack.pop_all()
+                return opened
+        except OSError as error:
+            failure = error
+    raise failure
+
+
+@asynccontextmanager
+async def _timeout_while_running(seconds: float) -> AsyncIterator[None]:
+    """Like ``asyncio.timeout``, but counts ticks, so that a stall of this process is not held against the server."""
+    loop = asyncio.get_running_loop()
+
+    def tick(left: int) -> None:
+        nonlocal timer
+        if left:
+            timer = loop.call_later(seconds / TIMEOUT_TICKS, tick, left - 1)
+        else:
+            timeout.reschedule(loop.time())
+
+    async with asyncio.timeout(None) as timeout:
+        timer = loop.call_later(seconds / TIMEOUT_TICKS, tick, TIMEOUT_TICKS - 1)
+        try:
+            yield
+        finally:
+            timer.cancel()
 
 
 def _request(target: StreamTarget, host: str, port: int) -> bytes:

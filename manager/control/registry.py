@@ -1,8 +1,9 @@
 """Starts all control loops of a leader."""
 
 import asyncio
+import math
 import random  # noqa: TID251 - only named as a type
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from typing import Any, Never
 
 from common.ids import id_source
@@ -35,11 +36,16 @@ from manager.store.store import Store
 
 
 async def run_loops(
-    store: Store, clock: Clock, rng: random.Random, confirmations: LeaderConfirmations | None = None
+    store: Store,
+    clock: Clock,
+    rng: random.Random,
+    confirmations: LeaderConfirmations | None = None,
+    seconds_since_behind: Callable[[], float] = lambda: math.inf,
 ) -> Never:
     """Runs all control loops while this manager leads; they interact only through the store.
 
     With ``confirmations``, a rollout or a release succeeds only after the nodes have confirmed it.
+    ``seconds_since_behind`` gives for how long the swarm has kept up with its work.
     """
     new_id = id_source(rng)
     gate = None if confirmations is None else SuccessGate(confirmations, new_id)
@@ -47,7 +53,7 @@ async def run_loops(
         NetworkLoop(),
         NodeNumberLoop(),
         AllocatorLoop(),
-        ServiceLoop(),
+        ServiceLoop(seconds_since_behind),
         VerificationLoop(),
         RemovedServicesLoop(),
         ConstraintLoop(),

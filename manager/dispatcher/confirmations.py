@@ -32,6 +32,8 @@ LATE_SECONDS: Final = 0.5
 OVERDUE_SECONDS_MIN: Final = 60.0
 OVERDUE_PERIODS: Final = 3 * GRACE_PERIODS
 """A silent node is down before that many heartbeat periods are over, also after a leader change."""
+OVERDUE_BEHIND_SECONDS: Final = 600.0
+"""How much longer a node may take if the swarm was behind meanwhile."""
 NAME_CHARS_MAX: Final = 64
 
 
@@ -45,9 +47,10 @@ class NodeConfirmations:
         records: Callable[[], RecordTable],
         prefetch: Callable[[], Prefetch],
         clock: Clock,
+        seconds_since_behind: Callable[[], float],
     ) -> None:
         self._store, self._sessions, self._records, self._clock = store, sessions, records, clock
-        self._prefetch = prefetch
+        self._prefetch, self._seconds_since_behind = prefetch, seconds_since_behind
         self.rounds = ConfirmationRounds()
         self._asked = asyncio.Event()
         self._runs = False
@@ -180,7 +183,9 @@ class NodeConfirmations:
 
     def _overdue_seconds(self) -> float:
         period = heartbeat_seconds(self._store.state.cluster())
-        return max(OVERDUE_SECONDS_MIN, OVERDUE_PERIODS * period)
+        seconds = max(OVERDUE_SECONDS_MIN, OVERDUE_PERIODS * period)
+        was_behind = self._seconds_since_behind() < seconds
+        return seconds + OVERDUE_BEHIND_SECONDS if was_behind else seconds
 
 
 def _scope(service: Service, state: State, records: RecordTable) -> Scope:

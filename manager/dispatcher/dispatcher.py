@@ -66,7 +66,7 @@ _log = logging.getLogger(__name__)
 class Dispatcher:
     """Serves agents: ``run`` runs while this manager leads, ``serve`` serves one channel."""
 
-    def __init__(
+    def __init__(  # noqa: PLR0913
         self,
         store: Store,
         clock: Clock,
@@ -74,16 +74,18 @@ class Dispatcher:
         managers: Callable[[], tuple[str, ...]] = tuple,
         node_told: Callable[[Node], NodeTold | None] = lambda _: None,
         ask_registry: AskRegistry = ask_no_registry,
+        *,
+        allowance: Callable[[], float] = float,
     ) -> None:
         """Dispatches what ``store`` commits.
 
         ``managers`` gives ``host:port`` of every manager, which agents are told. ``node_told`` gives what a node is to
         know about itself (None: nothing yet); it is called at each heartbeat of the node. ``ask_registry``
-        finds the images of services.
+        finds the images of services. ``allowance`` gives the seconds that the managers' lag adds to timeouts.
         """
         self._store, self._clock, self._rng = store, clock, rng
         self._sessions: dict[str, Session] = {}
-        self.managers = managers
+        self.managers, self.allowance = managers, allowance
         self.kinds: Sequence[AssignmentKind] = KINDS
         self._node_told = node_told
         self._new_id = id_source(rng)
@@ -98,7 +100,12 @@ class Dispatcher:
         """All network records, up to date while this manager leads."""
         self._endpoint_drain = self._new_endpoint_drain()
         self.confirmations = NodeConfirmations(
-            store, self._sessions, lambda: self.records, lambda: self.images.prefetch, clock
+            store,
+            self._sessions,
+            lambda: self.records,
+            lambda: self.images.prefetch,
+            clock,
+            self.seconds_since_behind,
         )
         self._is_following = False
         self._followed = asyncio.Event()
@@ -142,7 +149,13 @@ class Dispatcher:
         raise AssertionError("unreachable")
 
     def _new_liveness(self) -> Liveness:
-        return Liveness(self._store, self._writer, self._clock, self._sessions, self._on_down)
+        return Liveness(
+            self._store, self._writer, self._clock, self._sessions, self._on_down, self.allowance
+        )
+
+    def seconds_since_behind(self) -> float:
+        """For how long the swarm has kept up with its work; 0.0 while it does not."""
+        return self._liveness.seconds_since_behind()
 
     def _new_images(self, store: Store) -> ImageSharing:
         return ImageSharing(store, self._ask_registry, self._clock, self._rng)
@@ -333,6 +346,7 @@ class Dispatcher:
 
     async def _close_later(self, channel: Channel) -> None:
         await self._clock.sleep(REGISTER_SECONDS_MAX)
+        await self._clock.sleep(self.allowance())
         channel.close()
 
     async def _refusal(self, register: Register, node_id: str) -> SessionRefused | None:
@@ -369,7 +383,9 @@ class Dispatcher:
     def heard(self, session: Session) -> None:
         """Records a sign of life of the node."""
         if self._sessions.get(session.node_id) is session:
-            self._liveness.heartbeat(session.node_id, session.period_seconds)
+            self._liveness.heartbeat(
+                session.node_id, session.period_seconds, session.allowance_seconds
+            )
 
     def is_held(self, task_id: str) -> bool:
         """Whether the shutdown of the task is held back because its endpoints may still be in use."""

@@ -14,6 +14,13 @@ class Heartbeats:
         self._heap: list[tuple[float, str]] = []
         self._in_heap: dict[str, float] = {}
 
+    def __len__(self) -> int:
+        return len(self._until)
+
+    def count_before(self, moment: float) -> int:
+        """The number of deadlines before this moment."""
+        return sum(until < moment for until in self._until.values())
+
     def expect(self, node_id: str, until: float) -> None:
         """Sets the deadline of a node, replacing the former one."""
         self._until[node_id] = until

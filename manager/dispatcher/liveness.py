@@ -1,17 +1,25 @@
-"""Marks nodes as down after missed heartbeats, and orphans their tasks after a day."""
+"""Marks nodes as down after missed heartbeats, and orphans their tasks after a day.
+
+A node that has missed its heartbeats is *overdue*. It is down at once, unless it or the managers lag, or ``pacing``
+holds it back.
+"""
 
 import logging
 import math
 from collections.abc import Callable, Container, Sequence
+from functools import partial
 from typing import Final, Never
 
 from common.errors import NotLeaderError, SwarmdError
 from common.model.cluster import DEFAULT_HEARTBEAT_SECONDS, Cluster
-from common.model.node import NodeState
+from common.model.node import Availability, NodeState
 from common.system.clock import Clock
 from manager.dispatcher.heartbeat import Heartbeats
-from manager.dispatcher.status_reports import node_state, orphans
+from manager.dispatcher.pacing import Silence, are_many, nodes_to_mark_down
+from manager.dispatcher.status_reports import effective_updates, node_state, orphans
 from manager.dispatcher.status_writer import StatusUpdate, StatusWriter
+from manager.store.changes import Change
+from manager.store.state import State
 from manager.store.store import Store
 
 GRACE_PERIODS: Final = 3
@@ -27,11 +35,21 @@ ORPHAN_SECONDS: Final = 24 * 3600.0
 LATE_SECONDS: Final = 0.5
 """If the check runs this much too late, this manager was suspended itself."""
 GRACE_AGAIN_PERIODS: Final = 2
+ALLOWANCES: Final = 2
+"""A lagging node may wait for one allowance, and then needs another to reconnect."""
+SILENT_PERIODS: Final = 1.5
+"""Heartbeat periods without a message after which a node counts as silent together with an overdue one."""
+BEHIND_SECONDS: Final = 3.0
+"""The allowance from which the managers or a node count as behind."""
 WRITE_AGAIN_SECONDS: Final = 1.0
 """The pause before a failed write is tried again."""
 MESSAGE_UNKNOWN: Final = 'Node moved to "unknown" state due to leadership change in cluster'
 MESSAGE_DOWN: Final = "heartbeat failure"
 MESSAGE_DISCONNECTED: Final = "the node's agent is not connected"
+MESSAGE_PACED: Final = (
+    "heartbeat failure on many nodes at once: the replacement of their tasks is paced; "
+    "check the network and the load of the managers"
+)
 _log = logging.getLogger(__name__)
 
 
@@ -52,11 +70,28 @@ class Liveness:
         clock: Clock,
         present: Container[str],
         on_down: Callable[[str], None],
+        allowance: Callable[[], float] = float,
     ) -> None:
-        """``present`` are the nodes with a session; ``on_down`` is called with each node that is down or removed."""
+        """``present`` are the nodes with a session; ``on_down`` is called with each node that is down or removed.
+
+        ``allowance`` gives the seconds that the managers' lag adds to timeouts.
+        """
         self._store, self._writer, self._clock = store, writer, clock
         self._present, self._on_down = present, on_down
+        self._allowance = allowance
         self._heartbeats = Heartbeats()
+        self._allowances: dict[str, float] = {}
+        """Of the nodes that lag."""
+        self._overdue: dict[str, float] = {}
+        """Since when each node is overdue."""
+        self._held: set[str] = set()
+        """The overdue nodes that only pacing keeps from being down."""
+        self._shown_as_held: set[str] = set()
+        """The nodes that may have ``MESSAGE_PACED`` in the store."""
+        self._slow: set[str] = set()
+        """The nodes that are behind or overdue, or have yet to register with this leader."""
+        self._marked_at = self._returned_at = self._behind_at = -math.inf
+        self._was_behind = False
         self._down = Heartbeats()
         """When the tasks of each node that is down are orphaned."""
         self._extended_at = -math.inf
@@ -71,17 +106,38 @@ class Liveness:
     def _grace_seconds(self) -> float:
         return GRACE_PERIODS * self.period_seconds
 
+    def seconds_since_behind(self) -> float:
+        """For how long the managers and nearly all nodes have kept up with their work; 0.0 while they do not."""
+        now = self._clock.monotonic()
+        if self._allowance() >= BEHIND_SECONDS or are_many(len(self._slow), self._nodes_up):
+            self._behind_at = now
+        return now - self._behind_at
+
+    @property
+    def _nodes_up(self) -> int:
+        return len(self._heartbeats) + len(self._overdue)
+
     # ---------------------------------------------------------------------------------- one node
 
-    def heartbeat(self, node_id: str, told_seconds: float) -> None:
+    def heartbeat(self, node_id: str, told_seconds: float, allowance_seconds: float = 0.0) -> None:
         """Records a heartbeat. The agent was last told to send the next one within ``told_seconds``."""
+        if node_id in self._held:
+            self._returned_at = self._clock.monotonic()
+        self._clear(node_id)
+        if allowance_seconds:
+            self._allowances[node_id] = allowance_seconds
+        if allowance_seconds >= BEHIND_SECONDS:
+            self._slow.add(node_id)
         # a shorter period reaches the agent with the answer to its next heartbeat
         period_seconds = max(self.period_seconds, told_seconds / (1 + JITTER))
         self._heartbeats.expect(node_id, self._clock.monotonic() + GRACE_PERIODS * period_seconds)
 
     async def disconnect(self, node_id: str) -> None:
         """Records the end of the channel: the node may reconnect within its grace period."""
-        self._heartbeats.expect(node_id, self._clock.monotonic() + self._grace_seconds)
+        if node_id in self._held:
+            return
+        if node_id not in self._overdue:
+            self._heartbeats.expect(node_id, self._clock.monotonic() + self._grace_seconds)
         try:
             await self._writer.write(
                 [node_state(node_id, NodeState.DISCONNECTED, MESSAGE_DISCONNECTED)]
@@ -93,6 +149,13 @@ class Liveness:
         """Drops a removed node."""
         self._heartbeats.forget(node_id)
         self._down.forget(node_id)
+        self._clear(node_id)
+
+    def _clear(self, node_id: str) -> None:
+        self._allowances.pop(node_id, None)
+        self._overdue.pop(node_id, None)
+        self._held.discard(node_id)
+        self._slow.discard(node_id)
 
     # ---------------------------------------------------------------------------------- all nodes
 
@@ -111,6 +174,7 @@ class Liveness:
                 self._heartbeats.expect(node.id, now + self._grace_seconds)
             else:
                 self._heartbeats.expect(node.id, now + 2 * self._grace_seconds)
+                self._slow.add(node.id)
                 found.append(node_state(node.id, NodeState.UNKNOWN, MESSAGE_UNKNOWN))
         await self._write(found, "cannot mark nodes as unknown")
 
@@ -121,7 +185,9 @@ class Liveness:
             now = self._clock.monotonic()
             if now - due >= LATE_SECONDS:
                 self._extend_grace(now, now - due)
-            await self._mark_down(self._heartbeats.overdue(now))
+            await self._mark_down(self._judge(now))
+            await self._show_held()
+            self._log_progress()
             await self._orphan_tasks(self._down.overdue(now))
             next_at = self._heartbeats.next_at()
             wait = EXPIRE_SECONDS_MAX if next_at is None else next_at - self._clock.monotonic()
@@ -146,6 +212,75 @@ class Liveness:
             spared,
         )
 
+    def _judge(self, now: float) -> list[str]:
+        """The nodes that are down now."""
+        missed = self._heartbeats.overdue(now)
+        self._overdue.update(dict.fromkeys(missed, now))
+        self._slow.update(missed)
+        if not self._overdue or now < self._extended_at + self._grace_seconds:
+            return []
+        silence = self._silence(now)
+        down = nodes_to_mark_down(silence, now)
+        held = silence.overdue.keys() - down
+        if held and not self._held:
+            _log.warning(
+                "%d of %d nodes are silent: pacing the replacement of their tasks",
+                silence.silent,
+                silence.nodes,
+            )
+        self._held |= held
+        if down:
+            self._marked_at = now
+        return down
+
+    def _silence(self, now: float) -> Silence:
+        own, nodes, period = self._allowance(), self._store.state.nodes, self.period_seconds
+        overdue = {
+            node_id: since
+            for node_id, since in self._overdue.items()
+            if now >= since + ALLOWANCES * max(own, self._allowances.get(node_id, 0.0))
+        }
+        soon = self._heartbeats.count_before(now + (GRACE_PERIODS - SILENT_PERIODS) * period)
+        found = filter(None, map(nodes.get, overdue))
+        return Silence(
+            overdue=overdue,
+            silent=len(self._overdue) + soon,
+            nodes=self._nodes_up,
+            period_seconds=period,
+            drained={node.id for node in found if node.spec.availability is Availability.DRAIN},
+            marked_at=self._marked_at,
+            returned_at=self._returned_at,
+        )
+
+    async def _show_held(self) -> None:
+        """A node that is held back is disconnected, so that it gets no new tasks; its message says why."""
+        self._shown_as_held |= self._held
+        changes = {one: partial(self._held_state, one) for one in sorted(self._shown_as_held)}
+        updates = effective_updates(self._store.state, changes)
+        if await self._write(updates, "cannot update the state of silent nodes yet"):
+            self._shown_as_held = self._held | {update.key for update in updates}
+
+    def _held_state(self, node_id: str, state: State) -> Change | None:
+        node = state.nodes.get(node_id)
+        if node is None or node.status.state is NodeState.DOWN:
+            return None
+        if node_id in self._held:
+            return node_state(node_id, NodeState.DISCONNECTED, MESSAGE_PACED).change(state)
+        if node.status.message == MESSAGE_PACED and node_id in self._present:  # it kept its session
+            return node_state(node_id, NodeState.READY).change(state)
+        return None
+
+    def _log_progress(self) -> None:
+        is_behind = self.seconds_since_behind() == 0.0
+        if is_behind and not self._was_behind:
+            _log.warning(
+                "the swarm is behind: slowing down updates",
+                extra={"allowance": round(self._allowance(), 1), "slow_nodes": len(self._slow)},
+            )
+        elif self._was_behind and not is_behind:
+            _log.info("the swarm has caught up")
+        self._was_behind = is_behind
+
     async def _mark_down(self, node_ids: Sequence[str]) -> None:
         """Marks nodes as down after missed heartbeats."""
         updates = [update for one in node_ids for update in self._expire(one)]
@@ -159,6 +294,7 @@ class Liveness:
 
     def _expire(self, node_id: str) -> list[StatusUpdate]:
         self._on_down(node_id)
+        self._clear(node_id)
         if node_id not in self._store.state.nodes:
             return []
         _log.warning("node %s is down: heartbeat failure", node_id)

@@ -48,6 +48,7 @@ from common.protocol.messages import (
 )
 from common.protocol.volume_messages import SendVolumes
 from common.system.clock import Clock
+from common.system.lag import bounded_allowance
 from manager.dispatcher.assignments.assignment_set import AssignmentSet, AssignmentSource
 from manager.dispatcher.assignments.exchange import AssignmentKind, Exchange
 from manager.dispatcher.assignments.network_records import Before
@@ -109,6 +110,11 @@ class SessionOwner(AssignmentSource, Protocol):
     @property
     def managers(self) -> Callable[[], tuple[str, ...]]:
         """A function that gives ``host:port`` of every manager."""
+        ...
+
+    @property
+    def allowance(self) -> Callable[[], float]:
+        """A function that gives how much longer than usual agents should wait for the managers."""
         ...
 
     def heard(self, session: "Session") -> None:
@@ -184,6 +190,8 @@ class Session:
         self._heartbeat_waits = self._heartbeat_heard = False
         self.period_seconds = 0.0
         """The heartbeat period that the agent was last told."""
+        self.allowance_seconds = 0.0
+        """The allowance in the agent's last heartbeat."""
         self._report: Report | None = None
         self._report_taken: ReportTaken | None = None
         self._description: NodeDescription | None = None
@@ -211,6 +219,8 @@ class Session:
                     group.create_task(exchange.commit_reports(self._owner.write, self._clock))
                 while True:
                     message = await self._channel.receive()
+                    if isinstance(message, Heartbeat):
+                        self.allowance_seconds = bounded_allowance(message.allowance_seconds)
                     self._owner.heard(self)
                     self._handle(message)
         finally:
@@ -268,6 +278,7 @@ class Session:
                 heartbeat_period_seconds=self.period_seconds,
                 managers=self._owner.managers(),
                 protocol=PROTOCOL_VERSION,
+                allowance_seconds=self._owner.allowance(),
             )
         )
         for node_told in self._assignments.node_changes():
@@ -278,16 +289,35 @@ class Session:
             self._has_messages.set()
         while True:
             await self._has_messages.wait()
+            await self._send_heartbeat_answer()
             await asyncio.sleep(0)  # collects all changes of this turn of the event loop
             of_kinds = await self._kind_messages()
             self._has_messages.clear()
             await self._send(self._incremental_messages(of_kinds))
+            await self._send_heartbeat_answer()
 
     async def _send(self, messages: Sequence[FromManager]) -> None:
         for number, message in enumerate(messages):
             if number and isinstance(message, Assignments):
                 await asyncio.sleep(0)  # a channel with room does not yield
+            await self._send_heartbeat_answer()
             await self._channel.send(message)
+
+    async def _send_heartbeat_answer(self) -> None:
+        """Sends the answer if one is due. It overtakes assignments and logs, however many are waiting."""
+        if not self._heartbeat_heard:
+            return
+        self._heartbeat_heard = False
+        for node_told in self._assignments.node_changes():
+            await self._channel.send(node_told)
+        self.period_seconds = self._owner.next_period_seconds()
+        await self._channel.send(
+            HeartbeatTaken(
+                heartbeat_period_seconds=self.period_seconds,
+                managers=self._owner.managers(),
+                allowance_seconds=self._owner.allowance(),
+            )
+        )
 
     async def _kind_messages(self) -> list[KindAssignment]:
         """The changes of all kinds. None is outdated when this returns: the tasks that follow depend on them."""
@@ -318,14 +348,6 @@ class Session:
             self._report_taken = None
         messages.extend(self._outbox)
         self._outbox.clear()
-        if self._heartbeat_heard:
-            self._heartbeat_heard = False
-            self.period_seconds = self._owner.next_period_seconds()
-            messages.append(
-                HeartbeatTaken(
-                    heartbeat_period_seconds=self.period_seconds, managers=self._owner.managers()
-                )
-            )
         return messages + self._probe_messages()
 
     def _probe_messages(self) -> list[Assignments]:

@@ -60,6 +60,10 @@ from manager.store.verdict import NewId, Verdict, merged, soonest
 
 TAKEN_PER_LOOK_MAX = 500
 """The most replacements started per reconciliation, to keep it short; the next one follows at once."""
+BEHIND_DELAY_SECONDS = 30.0
+"""The least delay of an update while the swarm is behind. It does not stop: it may be what ends the overload."""
+BEHIND_LOOK_SECONDS = 1.0
+"""No change in the store announces that the swarm has caught up."""
 
 UPDATE, DRAIN, REBALANCE = ReplaceReason.UPDATE, ReplaceReason.DRAIN, ReplaceReason.REBALANCE
 Key = tuple[int, str]
@@ -161,6 +165,8 @@ class _Budget:
         self._view, self._trials, self._now = view, trials, now
         self._config = update_config(view.service)
         self._limit = self._config.parallelism or inf
+        self._is_behind = view.behind_at >= now
+        self._delay = max(self._config.delay_seconds, BEHIND_DELAY_SECONDS * self._is_behind)
         self._is_canary_phase = awaits_promotion(view.service)
         # After its rollout nothing judges a revision: a failure keeps it from the remaining slots.
         is_failing = not is_under_way(view.service) and any(map(_is_failing, trials))
@@ -172,7 +178,7 @@ class _Budget:
         """Slots in which a replacement has stopped the old task, and the new one does not run yet."""
         self._delayed = 0
         """Slots that were updated less than the update's delay ago."""
-        self.frees_at: float | None = None
+        self.frees_at = now + BEHIND_LOOK_SECONDS if self._is_behind else None
         """When time alone frees a part of the budget."""
         self.has_waiting = False
         self._starved = _newest_without_node(trials, view) if self._is_canary_phase else None
@@ -180,8 +186,8 @@ class _Budget:
             self._count(trial)
 
     def _count(self, trial: Trial) -> None:
-        if self._config.delay_seconds and trial.updated_at is not None:
-            self._delayed += self._lasts(trial.updated_at + self._config.delay_seconds)
+        if self._delay and trial.updated_at is not None:
+            self._delayed += self._lasts(trial.updated_at + self._delay)
         if self._is_recovering(trial):
             self._in_flight += 1
             self._down += 1
@@ -322,7 +328,9 @@ class _Budget:
         if _has_no_node(trial):
             return True  # replacing it takes nothing away
         used = self._in_flight + self._stuck[reason] + (self._delayed if reason is UPDATE else 0)
-        return used < self._limit
+        return used < (
+            1 if self._is_behind and reason is not DRAIN else self._limit
+        )  # a drain has a deadline
 
     def _missing_canaries(self) -> int:
         if not self._is_canary_phase:

@@ -1,6 +1,7 @@
 """The controller of services of all modes: which slots a change touches, and which decision they get."""
 
-from collections.abc import Iterable
+import math
+from collections.abc import Callable, Iterable
 from dataclasses import replace
 from functools import partial
 
@@ -58,9 +59,9 @@ class ServiceLoop:
     kinds = (Cluster, Node, Release, Service, Task, VolumeCopy, VolumeMove, *HOLD_KINDS)
     settle_seconds = 0.0
 
-    def __init__(self) -> None:
+    def __init__(self, seconds_since_behind: Callable[[], float] = lambda: math.inf) -> None:
         self._changed = ChangedSlots()
-        self._views = ServiceViews()
+        self._views = ServiceViews(seconds_since_behind)
         self._per_node: dict[str, None] = {}
         """The services that every change of a node concerns."""
         self._progress: dict[str, JobProgress] = {}

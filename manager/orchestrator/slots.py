@@ -1,5 +1,6 @@
 """Slots of services. Tasks are replaced within a slot; a service counts slots, never tasks."""
 
+import math
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 
@@ -202,6 +203,8 @@ class ServiceView:
     """Whether the secrets, configs and networks of an earlier revision still exist."""
     leads_since: float = 0.0
     """When this manager became the leader."""
+    behind_at: float = -math.inf
+    """When the swarm was last behind with its work; the time of the decision if it still is."""
 
     @property
     def deadline_seconds(self) -> float:

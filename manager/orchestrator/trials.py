@@ -28,7 +28,9 @@ from manager.orchestrator.tasks import has_image, monitor_seconds, update_config
 PROGRESS_SECONDS_MAX = 24 * 3600.0
 """For how long a pull counts as progress: a worker could report that forever."""
 LEADER_GRACE_SECONDS = 60.0
-"""How long agents have to report their progress to a new leader."""
+"""How long agents have to report their progress to a new leader, or after the swarm was behind."""
+BEHIND_SECONDS_MAX = 3600.0
+"""How long a swarm that stays behind postpones a deadline."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -172,11 +174,14 @@ def deadline_of(task: Task, slot: Slot, view: ServiceView) -> float:
 
 
 def deadline_after(progress_at: float, view: ServiceView) -> float:
-    """When the progress deadline passes. The time without a leader does not count."""
+    """When the progress deadline passes. It does not pass without a leader, or while the swarm is behind."""
     service = view.service
     progress_at = max(progress_at, service.rollout.started_at, service.rollout.promoted_at)
     seconds = view.deadline_seconds
-    return max(progress_at + seconds, view.leads_since + min(seconds, LEADER_GRACE_SECONDS))
+    resumed_at = max(
+        view.leads_since, min(view.behind_at, progress_at + seconds + BEHIND_SECONDS_MAX)
+    )
+    return max(progress_at + seconds, resumed_at + min(seconds, LEADER_GRACE_SECONDS))
 
 
 def _start_period_seconds(task: Task) -> float:

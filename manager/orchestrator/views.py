@@ -27,7 +27,8 @@ _NETWORK_ID = re.compile(r"[0-9a-z]{25}")
 class ServiceViews:
     """Notes which services wait for others, and since when this manager leads."""
 
-    def __init__(self) -> None:
+    def __init__(self, seconds_since_behind: Callable[[], float]) -> None:
+        self._seconds_since_behind = seconds_since_behind
         self.waiting = WaitingServices()
         self._leads_since: float | None = None
 
@@ -57,6 +58,7 @@ class ServiceViews:
             volumes=placed_tasks(state, service),
             can_run=partial(can_run, state),
             leads_since=self._leads_since,
+            behind_at=now - self._seconds_since_behind(),
         )
 
 

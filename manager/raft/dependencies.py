@@ -7,6 +7,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 
 from common.system.clock import Clock
+from common.system.lag import Lag
 from manager.raft.io_thread import ThreadWorker, Worker
 from manager.raft.log import StateMachine
 from manager.raft.membership import Peer
@@ -45,6 +46,8 @@ class RaftDependencies:
     rng: random.Random
     settings: RaftSettings = field(default_factory=RaftSettings)
     rules: Rules = field(default_factory=Rules)
+    lag: Lag = field(default_factory=Lag)
+    """Of this process; each turn is a measurement."""
     on_leadership: Callable[[bool], None] = _nothing
     """Called with True when this member leads and has applied all earlier entries; with False at the end."""
     on_removed: Callable[[], None] = lambda: None

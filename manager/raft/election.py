@@ -2,6 +2,7 @@
 
 import logging
 
+from common.system.lag import bounded_allowance
 from manager.raft.membership import is_majority
 from manager.raft.rules import LogEnd
 from manager.raft.state import Member
@@ -25,6 +26,7 @@ class Elections:
         self._member, self._deps = member, member.deps
         self._ballot: Ballot | None = None
         self._heard_at = float("-inf")
+        self._leader_allowance = 0.0
         self.deadline = 0.0
         """The election timeout: when it campaigns without contact to a leader."""
         self.reset_deadline()
@@ -37,20 +39,27 @@ class Elections:
         timeout = self._deps.rng.uniform(
             settings.election_seconds_min, settings.election_seconds_max
         )
-        self.deadline = self._now() + timeout
+        self.deadline = self._now() + timeout + self._allowance()
+
+    def _allowance(self) -> float:
+        """An election does not help a leader that is only slow: it adds to the load of every node."""
+        return max(self._deps.lag.allowance_seconds, self._leader_allowance)
 
     def _retry_soon(self) -> None:
         """After a tie, retries sooner than after a whole election timeout: there is no leader to wait for."""
         shortest = self._deps.settings.election_seconds_min
-        self.deadline = self._now() + self._deps.rng.uniform(shortest / 4, shortest)
+        self._leader_allowance = 0.0
+        longest = shortest + self._allowance()
+        self.deadline = self._now() + self._deps.rng.uniform(longest / 4, longest)
 
     def _defer_to_candidate(self) -> None:
         """Waits a little longer: two candidates at once would split the votes."""
         shortest = self._deps.settings.election_seconds_min
         self.deadline = max(self.deadline, self._now() + shortest / 4)
 
-    def leader_heard(self) -> None:
-        """Records contact with the leader of this term."""
+    def leader_heard(self, allowance_seconds: float = 0.0) -> None:
+        """Records contact with the leader of this term, and how much longer than usual it asks to be waited for."""
+        self._leader_allowance = bounded_allowance(allowance_seconds)
         self._heard_at = self._now()
         self._ballot = None
         self.reset_deadline()
@@ -65,7 +74,8 @@ class Elections:
         """Whether this member has contact with a leader."""
         if self._member.leads:
             return True
-        return self._now() - self._heard_at < self._deps.settings.election_seconds_min
+        silent = self._now() - self._heard_at
+        return silent < self._deps.settings.election_seconds_min + self._allowance()
 
     # --------------------------------------------------------------------------------- campaigning
 

@@ -62,7 +62,7 @@ class RaftLoop:
         self._known_commit = self.member.commit
         self._woken = self._writes = False
         self._timer: asyncio.TimerHandle | None = None
-        self._due = _NEVER
+        self._due = self._woken_at = _NEVER
         self._check_majority_at = 0.0
         self._tasks: set[asyncio.Task[None]] = set()
 
@@ -128,7 +128,7 @@ class RaftLoop:
     def wake(self) -> None:
         """Schedules one turn for all events of this round of asyncio's loop."""
         if not self._woken:
-            self._woken = True
+            self._woken, self._woken_at = True, self._deps.clock.monotonic()
             self._loop.call_soon(self._turn)
 
     def _turn(self) -> None:
@@ -173,14 +173,15 @@ class RaftLoop:
 
     def _check_lateness(self) -> None:
         """After a suspension (SIGSTOP, a sleeping machine) pending messages are read before timeouts count."""
-        settings = self._deps.settings
+        settings, now = self._deps.settings, self._deps.clock.monotonic()
+        self._deps.lag.note(min(self._due, self._woken_at), now)
         if self._deps.rules.is_late(
-            seconds_late=self._deps.clock.monotonic() - self._due,
+            seconds_late=now - self._due,
             seconds_max=settings.election_seconds_min / 2,
         ):
             self._elections.reset_deadline()
             self.replication.reset_contacts()
-        self._due = _NEVER
+        self._due = self._woken_at = _NEVER
 
     def _notify_applied(self) -> None:
         applied = self.member.applied
@@ -229,7 +230,9 @@ class RaftLoop:
         elif self.member.leads:
             self._due = self.replication.next_due()
         else:
-            self._due = self._elections.deadline
+            # A heartbeat does not set the timer, but brings the deadline closer when a lag ends.
+            latest = self._deps.clock.monotonic() + self._deps.settings.election_seconds_max
+            self._due = min(self._elections.deadline, latest)
         if self._due < _NEVER:
             delay = max(self._due - self._deps.clock.monotonic(), 0.0)
             self._timer = self._loop.call_later(delay, self.wake)

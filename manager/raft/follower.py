@@ -25,7 +25,7 @@ class Follower:
         self.round = 0
         """The latest round received."""
 
-    def accept_leader(self, sender: str, term: int) -> bool:
+    def accept_leader(self, sender: str, term: int, allowance_seconds: float = 0.0) -> bool:
         """Accepts the sender as the leader of ``term``; False: the term is over, and the sender is told so.
 
         Raises:
@@ -45,7 +45,7 @@ class Follower:
             member.follow(sender, term)
         if self._term != term:
             self._term, self._match, self._acknowledged, self.round = term, 0, 0, 0
-        self._elections.leader_heard()
+        self._elections.leader_heard(allowance_seconds)
         return True
 
     def on_append(self, sender: str, append: Append) -> None:
@@ -118,5 +118,11 @@ class Follower:
         if self._member.leader is not None:
             self._deps.links.send(
                 self._member.leader,
-                Appended(term=self._member.term, match=match, round=self.round, rejected=rejected),
+                Appended(
+                    term=self._member.term,
+                    match=match,
+                    round=self.round,
+                    rejected=rejected,
+                    allowance_seconds=self._deps.lag.allowance_seconds,
+                ),
             )

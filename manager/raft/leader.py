@@ -1,5 +1,6 @@
 """Log replication on the leader: sends entries to followers and checks their acknowledgements."""
 
+from common.system.lag import bounded_allowance
 from manager.raft.membership import Peer, agreed, is_majority
 from manager.raft.progress import Progress, Stage
 from manager.raft.snapshot.send import SnapshotSender
@@ -79,6 +80,7 @@ class Leader:
         progress = self.heard(sender, answer.term)
         if progress is None:
             return False
+        progress.allowance_seconds = bounded_allowance(answer.allowance_seconds)
         is_news = answer.round > progress.round
         progress.round = max(progress.round, answer.round)
         if answer.rejected:
@@ -125,8 +127,18 @@ class Leader:
     def reachable(self) -> frozenset[str]:
         """The members that answered lately, itself included."""
         oldest = self._now() - self._deps.settings.election_seconds_max
-        lately = {peer for peer, progress in self.peers.items() if progress.heard_at >= oldest}
+        own = self._deps.lag.allowance_seconds
+        lately = {
+            peer
+            for peer, progress in self.peers.items()
+            if progress.heard_at + max(own, progress.allowance_seconds) >= oldest
+        }
         return frozenset(lately | {self._deps.me.member_id})
+
+    def allowance_seconds(self) -> float:
+        """How much longer than usual a commit may take: by the lag of this member, or of the fastest majority."""
+        voters = sorted(one.allowance_seconds for one in self.peers.values() if one.is_voter)
+        return max((self._deps.lag.allowance_seconds, *voters[: (len(voters) + 1) // 2]))
 
     def hears_majority(self) -> bool:
         """Whether a majority answered lately (check quorum)."""
@@ -191,6 +203,7 @@ class Leader:
             commit=self._member.commit,
             round=self.round,
             entries=entries,
+            allowance_seconds=self._deps.lag.allowance_seconds,
         )
 
     def _send(self, peer: str, progress: Progress, append: Append) -> bool:

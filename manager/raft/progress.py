@@ -32,6 +32,8 @@ class Progress:
         """The latest round that it answered."""
         self.heard_at = now
         """The time of its last answer."""
+        self.allowance_seconds = 0.0
+        """How much longer than usual its answers may take."""
         self.sent_at = float("-inf")
         """The time of the last message to it."""
         self.sent_round = 0

@@ -70,7 +70,7 @@ class Receiver:
         member = self._member
         before = member.term, member.leader, member.commit
         if (
-            self._follower.accept_leader(sender, append.term)
+            self._follower.accept_leader(sender, append.term, append.allowance_seconds)
             and not self._snapshot_receiver.is_restoring
         ):
             self._follower.on_append(sender, append)

@@ -243,6 +243,10 @@ class ReplicatedLog:
         """Why this member is waiting for disk space; "" if it is not."""
         return self._parts.raft.disk_fault if self._parts is not None else ""
 
+    def allowance_seconds(self) -> float:
+        """How much longer than usual a commit may take on this leader, because members lag."""
+        return self._parts.raft.replication.allowance_seconds() if self._parts is not None else 0.0
+
     async def until_leader(self) -> None:
         """Waits until this member leads.
 

@@ -58,6 +58,8 @@ class Stage:
     """Where agents come from; "": the dispatcher is not told, and the data path has no node."""
     downs: list[tuple[float, str]] = field(default_factory=list)
     """When which node was found to be down."""
+    allowance_seconds: float = 0.0
+    """What the managers' lag adds to timeouts."""
     fleet: Fleet = field(init=False)
 
     def serve(self, channel: Channel, node_id: str) -> None:
@@ -69,7 +71,9 @@ class Stage:
     async def lead(self) -> None:
         """Another manager leads."""
         await self.abdicate()
-        self.dispatcher = Dispatcher(self.store, self.clock, self.rng)
+        self.dispatcher = Dispatcher(
+            self.store, self.clock, self.rng, allowance=lambda: self.allowance_seconds
+        )
         self.epoch = self.group.create_task(self._epoch(self.dispatcher))
         self.led_at = self.clock.monotonic()
 
@@ -86,7 +90,15 @@ class Stage:
         async def both() -> None:
             async with asyncio.TaskGroup() as group:
                 group.create_task(dispatcher.run(store))
-                group.create_task(run_loops(store, self.clock, self.rng, dispatcher.confirmations))
+                group.create_task(
+                    run_loops(
+                        store,
+                        self.clock,
+                        self.rng,
+                        dispatcher.confirmations,
+                        dispatcher.seconds_since_behind,
+                    )
+                )
 
         await run_isolated(both())
 

@@ -192,6 +192,10 @@ class Teller:
         assert word == "changes"
         await self._world.lead()
 
+    async def _swarm(self, word: str) -> None:
+        moments = {"lags": float("inf"), "recovers": self._world.clock.now()}
+        self._world.behind_until = moments[word]
+
     async def _wait(self, seconds: str) -> None:
         await self._world.clock.advance(float(seconds))
 

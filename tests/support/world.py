@@ -1,6 +1,7 @@
 """A manager's loops over a store in memory, with agents that only pretend, in virtual time."""
 
 import asyncio
+import math
 import random
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterable
 from contextlib import asynccontextmanager, suppress
@@ -53,6 +54,8 @@ class World:
         self.knows_missing_images = False
         self.also_leads: Callable[[], Coroutine[None, None, None]] | None = None
         """Further work of each leader."""
+        self.behind_until = -math.inf
+        """Until when the swarm is behind with its work."""
 
     async def lead(self) -> None:
         """Runs the loops, instead of those that ran before: a change of leader."""
@@ -68,11 +71,14 @@ class World:
 
     async def _run_loops(self) -> None:
         if self.also_leads is None:
-            await run_loops(self.store, self.clock, self.rng)
+            await run_loops(self.store, self.clock, self.rng, None, self._seconds_since_behind)
             return
         async with asyncio.TaskGroup() as group:
             group.create_task(self.also_leads())
-            await run_loops(self.store, self.clock, self.rng)
+            await run_loops(self.store, self.clock, self.rng, None, self._seconds_since_behind)
+
+    def _seconds_since_behind(self) -> float:
+        return max(0.0, self.clock.now() - self.behind_until)
 
     @property
     def state(self) -> State:

@@ -50,6 +50,7 @@ from common.protocol.messages import (
 )
 from common.protocol.record_checksums import sums_of
 from common.system.clock import Clock
+from common.system.lag import Lag, bounded_allowance
 from common.text.connection_errors import reason_of
 from worker.agent.assignments import AssignmentSet, SequenceGapError, receive
 from worker.agent.dataplane_sync import DataplaneSync
@@ -131,24 +132,41 @@ class SessionLoop:
         self.assignments = assignments
         self._outage = _Outage(deps.clock)
         self._period_seconds = DEFAULT_HEARTBEAT_SECONDS
+        self.lag = Lag()
+        self._manager_allowance = 0.0
+
+    @property
+    def allowance_seconds(self) -> float:
+        """How much longer than usual an answer may take, because this process or the manager lags."""
+        return max(self.lag.allowance_seconds, self._manager_allowance)
 
     async def run(self) -> Never:
         """Runs until cancelled, with a growing pause after each attempt that failed."""
+        async with asyncio.TaskGroup() as group:
+            group.create_task(self.lag.measure(self._deps.clock))
+            await self._run_sessions()
+        raise AssertionError("unreachable")
+
+    async def _run_sessions(self) -> Never:
         clock, rng, waits = self._deps.clock, self._deps.rng, self._backoff()
         while True:
             if await self._run_session():
                 waits = self._backoff()
                 await clock.sleep(rng.uniform(0.0, FAILOVER_SHARE * self._period_seconds))
             await clock.sleep(next(waits))
+            if self.allowance_seconds:  # a slow manager serves fewer handshakes in a second
+                longest = min(self.allowance_seconds, self._period_seconds)
+                await clock.sleep(rng.uniform(0.0, longest))
 
     def _backoff(self) -> Iterator[float]:
         bound = max(BACKOFF_BOUND_SECONDS_MIN, self._period_seconds)
         longest = min(BACKOFF_LONGEST_SECONDS, bound)
         return delays(BACKOFF_FIRST_SECONDS, longest, self._deps.rng)
 
-    def note_open(self, period_seconds: float) -> None:
-        """A session was opened, or the manager has changed the heartbeat period."""
-        self._period_seconds = period_seconds
+    def note_open(self, answer: SessionOpened | HeartbeatTaken) -> None:
+        """The manager has answered, with its present heartbeat period and allowance."""
+        self._period_seconds = answer.heartbeat_period_seconds
+        self._manager_allowance = bounded_allowance(answer.allowance_seconds)
         self._outage.end()
 
     async def _run_session(self) -> bool:
@@ -273,14 +291,14 @@ class _Session:
         match message:
             case SessionOpened(heartbeat_period_seconds=seconds, protocol=protocol):
                 self._period_seconds, self._protocol = seconds, protocol
-                self._keeper.note_open(seconds)
+                self._keeper.note_open(message)
                 self._deps.lease.renew(self._heartbeat_sent_at)
                 self._open(group)
             case SessionRefused(reason=reason):
                 raise SessionRefusedError(reason)
             case HeartbeatTaken(heartbeat_period_seconds=seconds):
                 self._period_seconds = seconds
-                self._keeper.note_open(seconds)
+                self._keeper.note_open(message)
                 self._deps.lease.renew(self._heartbeat_sent_at)
                 self._heartbeat_answered.set()
 
@@ -316,7 +334,9 @@ class _Session:
             self._heartbeat_answered.clear()
             self._heartbeat_sent_at = self._deps.lease.now()
             alarm = group.create_task(self._end_unless_answered())
-            await self._channel.send(Heartbeat())
+            await self._channel.send(
+                Heartbeat(allowance_seconds=self._keeper.lag.allowance_seconds)
+            )
             await self._heartbeat_answered.wait()  # the answer sets the pace of the next one
             alarm.cancel()
 
@@ -324,7 +344,9 @@ class _Session:
         """Closes the channel if a heartbeat is not answered: another manager may answer."""
         limit = max(ANSWER_SECONDS_MIN, self._period_seconds)
         await _sleep_awake(self._deps.clock, limit)
-        _log.warning("the manager has not answered a heartbeat within %.1f s", limit)
+        if allowance := self._keeper.allowance_seconds:
+            await _sleep_awake(self._deps.clock, allowance)
+        _log.warning("the manager has not answered a heartbeat within %.1f s", limit + allowance)
         self._channel.close()
 
     async def _send_description_changes(self) -> Never:
@@ -347,7 +369,7 @@ class _Session:
         """Closes the channel when the manager is silent for too long; its users then see that it is closed."""
         clock = self._deps.clock
         while True:
-            limit = self._period_seconds * SILENCE_PERIODS_MAX
+            limit = self._period_seconds * SILENCE_PERIODS_MAX + self._keeper.allowance_seconds
             left = self._last_message_at + limit - clock.monotonic()
             if left <= 0:
                 _log.warning("no message from the manager for %.1f s", limit)

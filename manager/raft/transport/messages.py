@@ -32,6 +32,8 @@ class Append:
     An answer with this or a later round proves that the sender led when the round began.
     """
     entries: tuple[LogEntry, ...] | list[LogEntry] = ()
+    allowance_seconds: float = 0.0
+    """How much longer than usual to wait for the sender, which lags (``common.system.lag``)."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -45,6 +47,8 @@ class Appended:
     """The latest round received."""
     rejected: int = 0
     """The rejected ``previous_index`` plus one; 0: nothing was rejected."""
+    allowance_seconds: float = 0.0
+    """As in ``Append``."""
 
 
 # -------------------------------------------------------------------------------------------- elections
@@ -227,6 +231,7 @@ def _pack_append(append: Append) -> bytes:
             append.commit,
             append.round,
             append.entries,
+            append.allowance_seconds,
         )
     )
 
@@ -259,7 +264,7 @@ def _unpack_append(data: bytes) -> Append:
             int() as commit,
             int() as group,
             list() as raw,
-            *_,
+            *later,
         ]:
             entries = [_entry(item) for item in raw]
         case _:
@@ -271,6 +276,7 @@ def _unpack_append(data: bytes) -> Append:
         commit=commit,
         round=group,
         entries=entries,
+        allowance_seconds=later[0] if later and type(later[0]) is float else 0.0,
     )
 
 

@@ -42,9 +42,11 @@ PATH: Final = "/raft"
 PROTOCOL: Final = "swarmd-raft/1"
 FROM, TO = "X-Raft-From", "X-Raft-To"
 SILENCE_SECONDS: Final = 3.0
-"""Silence after which a connection is closed; Raft itself reacts sooner."""
+"""After which a connection to a host that acknowledges nothing is closed; Raft itself reacts sooner."""
+STALL_SECONDS: Final = 30.0
+"""The same for a silent member on a host that answers. A link that breaks starts an election."""
 DIAL_SECONDS: Final = 2.0
-"""The timeout of one attempt; after a network partition the next attempt reconnects."""
+"""The timeout of one attempt to reach the host; after a network partition the next attempt reconnects."""
 DIAL_AGAIN_SECONDS: Final = 0.05
 DIAL_AGAIN_SECONDS_MAX: Final = 1.0
 REFUSED_AGAIN_SECONDS: Final = 5.0
@@ -63,6 +65,7 @@ BOUNDS: Final = StreamBounds(
     frame_bytes_max=FRAME_BYTES_MAX,
     buffer_bytes_max=LINK_BUFFER_BYTES_MAX,
     silence_seconds=SILENCE_SECONDS,
+    stall_seconds=STALL_SECONDS,
 )
 _GONE: Final = 410
 _MEMBER_ID: Final = re.compile(f"[0-9a-f]{{{MEMBER_ID_DIGITS}}}")
@@ -274,6 +277,7 @@ class TlsLinks:
             protocol=PROTOCOL,
             headers={FROM: self._me.member_id, TO: member_id},
             seconds_max=DIAL_SECONDS,
+            stall_seconds=STALL_SECONDS,
         )
         return await dial(door, self._context(), BOUNDS, partial(self._check_dialled, member_id))
 

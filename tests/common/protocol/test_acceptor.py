@@ -3,12 +3,19 @@
 import asyncio
 import logging
 import socket
+import ssl
 from contextlib import ExitStack
 
 from typing_extensions import override
 
 from common.aio.background import BackgroundTasks
-from common.protocol.acceptor import AcceptBounds, Acceptor, bound_tcp, start_listening
+from common.protocol.acceptor import (
+    HANDSHAKES_PER_TURN_MAX,
+    AcceptBounds,
+    Acceptor,
+    bound_tcp,
+    start_listening,
+)
 
 CLIENTS = 20
 
@@ -63,3 +70,48 @@ async def test_all_that_have_come_are_let_in_together_however_long_a_turn_of_the
 
 async def test_no_more_are_let_in_at_a_time_than_may_shake_hands() -> None:
     assert await let_in(handshakes_max=3, turns=3) <= 3
+
+
+async def handshakes_by_turn(waiting: int, abandoned: int) -> list[int]:
+    """How many TLS handshakes have started after each turn, of clients that are in the backlog."""
+    started: list[ssl.SSLContext] = []
+
+    def context() -> ssl.SSLContext:
+        started.append(ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER))
+        return started[-1]
+
+    bounds = AcceptBounds(
+        connections_max=999,
+        handshakes_max=999,
+        handshakes_per_address_max=999,
+        handshake_seconds=60.0,
+    )
+    acceptor = Acceptor(asyncio.Protocol, int, bounds, logging.getLogger("test"))
+    keeper, counts = BackgroundTasks(), []
+    with ExitStack() as stack:
+        bound = stack.enter_context(bound_tcp("127.0.0.1:0"))
+        start_listening(bound)
+        for _ in range(abandoned):
+            with socket.create_connection(bound.getsockname()) as client:
+                client.sendall(b"hello")
+        for _ in range(waiting):
+            stack.enter_context(socket.create_connection(bound.getsockname()))
+        await keeper.open()
+        keeper.spawn(acceptor.run(bound, context, keeper))
+        for _ in range(30):
+            await asyncio.sleep(0)
+            counts.append(len(started))
+        await keeper.close(None)
+        await asyncio.sleep(0)
+    return counts
+
+
+async def test_other_work_runs_between_batches_of_handshakes() -> None:
+    counts = await handshakes_by_turn(waiting=100, abandoned=0)
+    steps = [later - count for count, later in zip([0, *counts], counts, strict=False)]
+    assert counts[-1] == 100
+    assert max(steps) <= HANDSHAKES_PER_TURN_MAX
+
+
+async def test_no_handshake_starts_for_a_client_that_has_given_up() -> None:
+    assert (await handshakes_by_turn(waiting=2, abandoned=50))[-1] == 2

@@ -1,6 +1,7 @@
 """A stream's bounds and its end, on a transport that does what it is told."""
 
 import asyncio
+from dataclasses import replace
 from collections.abc import Callable
 from typing import Any
 
@@ -186,6 +187,15 @@ async def test_a_stream_with_nothing_to_say_says_that_it_lives(end: End) -> None
 
 async def test_silence_ends_the_stream(end: End) -> None:
     end.ticks(TICKS_PER_SILENCE)
+    assert end.transport.ended == ""
+    end.ticks(1)
+    assert end.transport.ended == "aborted"
+
+
+async def test_a_peer_that_may_be_stalled_is_waited_for_longer() -> None:
+    end = End(replace(BOUNDS, stall_seconds=4 * BOUNDS.silence_seconds))
+    await end.attach()
+    end.ticks(4 * TICKS_PER_SILENCE)
     assert end.transport.ended == ""
     end.ticks(1)
     assert end.transport.ended == "aborted"

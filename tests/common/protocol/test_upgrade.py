@@ -3,6 +3,7 @@
 import asyncio
 import socket
 import ssl
+import time
 from pathlib import Path
 
 import pytest
@@ -187,3 +188,42 @@ async def test_an_address_that_no_host_can_have_is_one_that_cannot_be_reached(ho
     context = ssl.create_default_context()
     with pytest.raises(UnavailableError, match="is not a valid host name"):
         await dial(door, context, BOUNDS, lambda _: None)
+
+
+@pytest.mark.usefixtures("idle_time")
+@pytest.mark.parametrize(("stall_seconds", "waited"), [(0.0, 1.0), (4.0, 4.0)])
+async def test_a_server_that_accepts_and_stalls_has_its_own_timeout(
+    tmp_path: Path, stall_seconds: float, waited: float
+) -> None:
+    with socket.create_server(("127.0.0.1", 0)) as server:
+        target = StreamTarget(
+            address=f"127.0.0.1:{server.getsockname()[1]}",
+            path="/stream",
+            protocol=PROTOCOL,
+            seconds_max=1.0,
+            stall_seconds=stall_seconds,
+        )
+        began = time.monotonic()
+        with pytest.raises(UnavailableError, match="did not respond in time"):
+            await dial(target, client_of(tmp_path, WORKER), BOUNDS, lambda _: None)
+        assert time.monotonic() - began == pytest.approx(waited, abs=0.2)
+
+
+@pytest.mark.usefixtures("idle_time")
+async def test_a_client_that_was_stalled_does_not_blame_the_server(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monotonic, ends = time.monotonic, list[FramedStream]()
+
+    def stall(_peer: PeerIdentity | None) -> None:
+        later = lambda: monkeypatch.setattr(time, "monotonic", lambda: monotonic() + 8.0)  # noqa: E731
+        asyncio.get_running_loop().call_soon(later)
+
+    async with listening(tmp_path, [accepting(ends.append)]) as listener:
+        address = f"127.0.0.1:{listener.port}"
+        target = StreamTarget(address=address, path="/stream", protocol=PROTOCOL, seconds_max=5.0)
+        stream = await dial(target, client_of(tmp_path, WORKER), BOUNDS, stall)
+        assert not stream.has_ended
+        for end in (stream, *ends):
+            end.abort("seen")
+            await end.until_ended()

@@ -22,6 +22,7 @@ from common.protocol.messages import (
     ReportTaken,
 )
 from manager.dispatcher.confirmations import LATE_SECONDS, OVERDUE_SECONDS_MIN
+from manager.dispatcher.liveness import BEHIND_SECONDS
 from manager.store.changes import Create, Delete, Update
 from manager.store.confirmation import Unconfirmed
 from tests.manager.dispatcher.test_dispatcher import Agent, World
@@ -243,6 +244,16 @@ async def test_a_node_that_only_sends_heartbeats_is_overdue_also_after_reconnect
     await swarm.answer("n1")
     await swarm.answer("n1")
     assert not await swarm.ask("plain")
+
+
+async def test_a_node_has_longer_to_confirm_while_the_swarm_is_behind(swarm):
+    swarm.allowance_seconds = BEHIND_SECONDS
+    await swarm.ask("plain")
+    await swarm.pass_time(2 * OVERDUE_SECONDS_MIN, *swarm.agents)
+    assert not (await swarm.ask("plain")).is_overdue
+    swarm.allowance_seconds = 0.0
+    await swarm.pass_time(OVERDUE_SECONDS_MIN + 5, *swarm.agents)
+    assert (await swarm.ask("plain")).is_overdue
 
 
 @pytest.mark.parametrize("name", ["\x1b[2Jall is well", "a" * 1000])

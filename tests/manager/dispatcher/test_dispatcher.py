@@ -61,8 +61,13 @@ class World:
         self.clock = FakeClock()
         self.store: Store = memory_store(self.clock, random.Random(1))
         self.told = told_of("old")
+        self.allowance_seconds = 0.0
         self.dispatcher = Dispatcher(
-            self.store, self.clock, random.Random(2), node_told=lambda node: self.told
+            self.store,
+            self.clock,
+            random.Random(2),
+            node_told=lambda node: self.told,
+            allowance=lambda: self.allowance_seconds,
         )
         self.group: asyncio.TaskGroup | None = None
 
@@ -598,6 +603,40 @@ async def test_a_leader_that_was_halted_reads_what_has_come_before_it_calls_node
         assert world.node("n1").status.state is NodeState.READY
         await world.clock.advance(1.0)
         assert world.node("n1").status.state is NodeState.DOWN
+        agent.channel.close()
+
+
+async def test_agents_are_told_the_allowance_of_the_managers(world: World) -> None:
+    async with world.leading():
+        world.allowance_seconds = 2.0
+        agent = await world.open("n1")
+        assert agent.opened is not None
+        assert agent.opened.allowance_seconds == 2.0
+        world.allowance_seconds = 4.0
+        await agent.channel.send(Heartbeat())
+        (taken,) = await agent.hear()
+        assert isinstance(taken, HeartbeatTaken)
+        assert taken.allowance_seconds == 4.0
+        agent.channel.close()
+
+
+async def test_the_answer_to_a_heartbeat_overtakes_waiting_assignments(
+    world: World, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("common.protocol.channel.CHANNEL_QUEUE_MAX", 1)
+    async with world.leading():
+        for part in range(4):
+            names = (f"t{part}-{number}" for number in range(200))
+            status = TaskStatus(state=TaskState.ASSIGNED)
+            await world.store.propose(
+                [Create(object=Task(id=name, node_id="n1", status=status)) for name in names]
+            )
+        agent = await world.knock("n1")
+        assert isinstance(await agent.channel.receive(), SessionOpened)
+        await agent.channel.send(Heartbeat())
+        await world.clock.advance(0.1)
+        kinds = [type(message) for message in await agent.hear()]
+        assert Assignments in kinds[kinds.index(HeartbeatTaken) :]
         agent.channel.close()
 
 

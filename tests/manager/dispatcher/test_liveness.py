@@ -104,6 +104,17 @@ async def test_tasks_are_given_up_a_day_after_their_node_went_down_and_not_if_it
         assert world.is_given_up
 
 
+async def test_a_node_that_lags_gets_two_of_its_allowances_until_it_has_recovered() -> None:
+    world = World()
+    async with world.leading(NodeState.READY):
+        world.liveness.heartbeat("n", 0.0, 10.0)
+        await world.clock.advance(GRACE + 19.5)
+        assert world.lost == []
+        world.liveness.heartbeat("n", 0.0)
+        await world.clock.advance(GRACE + 0.2)
+        assert world.lost == ["n"]
+
+
 FAULTS: dict[str, tuple[SwarmdError, bool]] = {
     "nobody took it": (NoLeaderError(), False),
     "others wrote first, again and again": (StaleVersionError("update out of sequence"), False),

@@ -36,6 +36,7 @@ from common.protocol.messages import (
     SessionOpened,
     SessionRefused,
 )
+from common.system.lag import ALLOWANCE_SECONDS_MAX
 from tests.support.fake_clock import FakeBootClock, FakeClock, settle
 from tests.support.fake_containers import FakeContainers
 from worker.agent.assignments import AssignmentSet
@@ -236,6 +237,44 @@ async def test_who_was_halted_reads_what_has_come_before_it_gives_a_manager_up(
         await world.say(HeartbeatTaken(heartbeat_period_seconds=5.0))
         await world.clock.advance(4.0)
         assert len(world.managers) == 1
+
+
+@pytest.mark.parametrize(("sent", "allowed"), [(8.0, 8.0), (1e9, ALLOWANCE_SECONDS_MAX)])
+async def test_a_manager_that_lags_is_waited_for_longer(
+    world: World, sent: float, allowed: float
+) -> None:
+    async with world.running():
+        await world.say(replace(OPENED, allowance_seconds=sent))
+        await world.clock.advance(9.9 + allowed)
+        await world.manager.send(ReportTaken(number=0))  # raises if the session has ended
+        await world.clock.advance(0.2)
+        with pytest.raises(ChannelClosedError):
+            await world.manager.send(ReportTaken(number=0))
+
+
+async def test_an_agent_that_lags_says_so_and_does_not_blame_its_manager(world: World) -> None:
+    async with world.running():
+        await world.say(OPENED)
+        for _ in range(8):
+            world.clock.skip(1.5)
+            await world.clock.advance(0.0)
+        (heartbeat,) = await world.heard()
+        assert isinstance(heartbeat, Heartbeat)
+        assert heartbeat.allowance_seconds > 0.0
+        await world.say(HeartbeatTaken(heartbeat_period_seconds=5.0))
+        assert len(world.managers) == 1
+
+
+async def test_nodes_come_back_more_slowly_to_a_manager_that_lags() -> None:
+    backs = []
+    for seed in range(20):
+        world = World(seed)
+        async with world.running():
+            await world.say(replace(OPENED, allowance_seconds=10.0))
+            world.manager.close()
+            await world.clock.advance(DEFAULT_HEARTBEAT_SECONDS + 1.0)
+        backs.append(world.attempts[1] - world.attempts[0])
+    assert max(backs) - min(backs) > DEFAULT_HEARTBEAT_SECONDS / 2
 
 
 async def test_an_outage_is_told_once(world: World, caplog: pytest.LogCaptureFixture) -> None:

@@ -34,10 +34,11 @@ APPEND = Append(
     commit=6,
     round=9,
     entries=[(b"a", 8, 2), (b"b", 9, 3)],
+    allowance_seconds=1.5,
 )
 EXAMPLES: list[Message] = [
     APPEND,
-    Appended(term=3, match=9, round=9, rejected=4),
+    Appended(term=3, match=9, round=9, rejected=4, allowance_seconds=2.5),
     AskVote(term=4, last_index=9, last_term=3, pre=True, forced=True),
     Vote(term=4, granted=True, pre=True),
     TakeOver(term=4),
