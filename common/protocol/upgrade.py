@@ -145,6 +145,7 @@ async def _connect(host: str, port: int) -> socket.socket:
 async def _timeout_while_running(seconds: float) -> AsyncIterator[None]:
     """Like ``asyncio.timeout``, but counts ticks, so that a stall of this process is not held against the server."""
     loop = asyncio.get_running_loop()
+    timer: asyncio.TimerHandle
 
     def tick(left: int) -> None:
         nonlocal timer

@@ -169,7 +169,13 @@ class Dispatcher:
         self._endpoint_drain.acknowledge(node_id)
 
     def _new_endpoint_drain(self) -> EndpointDrain:
-        return EndpointDrain(self._sessions, self._networks_of.in_any, self._clock, self._touch)
+        return EndpointDrain(
+            self._sessions,
+            self._networks_of.in_any,
+            self._clock,
+            self._touch,
+            self._liveness.extra_seconds,
+        )
 
     async def _follow(self, watch: Watch) -> Never:
         while True:

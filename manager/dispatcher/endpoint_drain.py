@@ -3,7 +3,7 @@
 import asyncio
 import logging
 from collections.abc import Callable, Iterable, Mapping
-from typing import Never
+from typing import Final, Never
 
 from common.model.node import NodeState
 from common.model.task import Task, TaskState
@@ -12,6 +12,8 @@ from manager.dispatcher.drain_rounds import DrainRounds
 from manager.dispatcher.session import Session
 from manager.store.state import State
 
+LOOK_SECONDS: Final = 1.0
+"""How often a round is checked while lag postpones its timeout."""
 _log = logging.getLogger(__name__)
 
 
@@ -24,10 +26,14 @@ class EndpointDrain:
         followers: Callable[[Iterable[str]], Iterable[Session]],
         clock: Clock,
         free: Callable[[str], None],
+        extra_seconds: Callable[[], float],
     ) -> None:
-        """``followers`` gives the sessions that use some networks; ``free`` is called with tasks that may stop."""
+        """``followers`` gives the sessions that use some networks; ``free`` is called with tasks that may stop.
+
+        ``extra_seconds`` gives how much longer than usual nodes may take, because they or the managers lag.
+        """
         self._sessions, self._followers = sessions, followers
-        self._clock, self._free = clock, free
+        self._clock, self._free, self._extra_seconds = clock, free, extra_seconds
         self._table = DrainRounds()
         self._begun = asyncio.Event()
 
@@ -82,13 +88,16 @@ class EndpointDrain:
                 await self._begun.wait()
                 continue
             await self._clock.sleep(max(0.0, next_at - self._clock.monotonic()))
-            late = self._table.overdue(self._clock.monotonic())
+            extra = self._extra_seconds()
+            late = self._table.overdue(self._clock.monotonic() - extra)
             if late:
                 _log.info(
                     "stopping %d tasks although some nodes have not confirmed that they drained them",
                     len(late),
                 )
             self._free_all(late)
+            if extra:
+                await self._clock.sleep(LOOK_SECONDS)
 
     def _free_all(self, task_ids: Iterable[str]) -> None:
         for task_id in task_ids:

@@ -113,6 +113,10 @@ class Liveness:
             self._behind_at = now
         return now - self._behind_at
 
+    def extra_seconds(self) -> float:
+        """How much longer than usual the slowest node may take to answer."""
+        return ALLOWANCES * max((self._allowance(), *self._allowances.values()))
+
     @property
     def _nodes_up(self) -> int:
         return len(self._heartbeats) + len(self._overdue)

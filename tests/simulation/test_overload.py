@@ -3,6 +3,7 @@
 from collections import Counter
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
+from itertools import pairwise
 
 import pytest
 
@@ -91,7 +92,7 @@ async def test_a_lost_zone_is_replaced_one_node_at_a_time() -> None:
         await cluster.clock.advance(GRACE_SECONDS + 7 * STEP_PERIODS * PERIOD)
         assert {name for _, name in cluster.downs} == {agent.node_id for agent in lost}
         moments = [at for at, _ in cluster.downs[:5]]  # the last two are no longer many
-        pauses = [later - at for at, later in zip(moments, moments[1:], strict=False)]
+        pauses = [later - at for at, later in pairwise(moments)]
         assert min(pauses) >= STEP_PERIODS * PERIOD
 
 

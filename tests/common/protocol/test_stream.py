@@ -1,8 +1,8 @@
 """A stream's bounds and its end, on a transport that does what it is told."""
 
 import asyncio
-from dataclasses import replace
 from collections.abc import Callable
+from dataclasses import replace
 from typing import Any
 
 import pytest

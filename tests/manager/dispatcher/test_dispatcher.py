@@ -949,6 +949,19 @@ async def test_a_node_that_does_not_answer_holds_no_task_for_long(world: World) 
         assert tasks(await own.hear()) == [("t1", TaskState.SHUTDOWN)]
 
 
+async def test_a_node_that_lags_holds_a_task_for_two_allowances_longer(world: World) -> None:
+    await with_network(world)
+    async with world.leading():
+        own, other = await world.knock("n1", protocol=4), await world.knock("n2", protocol=4)
+        await other.channel.send(Heartbeat(allowance_seconds=3.0))
+        await own.hear(), await other.hear()
+        await world.want("t1", TaskState.SHUTDOWN)
+        await world.clock.advance(DRAIN_SECONDS_MAX + 5.5)
+        assert tasks(await own.hear()) == []
+        await world.clock.advance(1.0)
+        assert tasks(await own.hear()) == [("t1", TaskState.SHUTDOWN)]
+
+
 async def test_a_node_that_is_gone_holds_no_task(world: World) -> None:
     await with_network(world)
     async with world.leading():
