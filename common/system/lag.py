@@ -12,7 +12,8 @@ from common.system.clock import Clock
 NORMAL_SECONDS: Final = 0.1
 """Lag that the ordinary timeouts cover."""
 DECAY_PER_SECOND: Final = 0.04
-"""How fast the lag falls while the process is on time."""
+DECAY_SHARE_PER_SECOND: Final = 0.1
+"""How fast the lag falls while the process is on time: by the larger of the two."""
 TURNS: Final = 10
 """The turns of a lagging event loop that a peer allows for."""
 ALLOWANCE_SECONDS_MAX: Final = 20.0
@@ -40,7 +41,8 @@ class Lag:
         """Records that a callback ran at ``now`` instead of ``due``. A stall counts once, for the first to note it."""
         late = max(0.0, now - max(due, self._noted_at))
         on_time = max(0.0, now - late - self._noted_at)
-        before = max(0.0, self._seconds - DECAY_PER_SECOND * on_time)
+        decay = max(DECAY_PER_SECOND, DECAY_SHARE_PER_SECOND * self._seconds)
+        before = max(0.0, self._seconds - decay * on_time)
         # One delay at most doubles the lag: a process that was suspended once is not overloaded.
         highest = min(before + max(before, NORMAL_SECONDS), _LAG_SECONDS_MAX)
         self._seconds, self._noted_at = max(before, min(late, highest)), now

@@ -15,8 +15,8 @@ CASES = {  # (seconds on time, then seconds late) …: allowance
     "each stall in a row at most doubles the lag": ([(0.0, 2.0)] * 4, 7.0),
     "it settles at ten times the excess": ([(0.1, 0.5)] * 20, 4.0),
     "it is bounded": ([(0.0, 60.0)] * 100, ALLOWANCE_SECONDS_MAX),
-    "it outlasts a short calm": ([(0.1, 0.5)] * 20 + [(5.0, 0.0)], 2.0),
-    "the largest is gone within a minute": ([(0.0, 60.0)] * 100 + [(1.0, 0.0)] * 51, 0.0),
+    "it outlasts a short calm": ([(0.1, 0.5)] * 20 + [(5.0, 0.0)], 1.5),
+    "the largest is gone within half a minute": ([(0.0, 60.0)] * 100 + [(1.0, 0.0)] * 30, 0.0),
 }
 
 

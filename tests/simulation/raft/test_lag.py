@@ -70,7 +70,7 @@ def test_a_slow_leader_that_is_lost_is_replaced() -> None:
     assert seconds_to_replace(stage, leader) < ALLOWANCE_SECONDS_MAX
 
 
-@pytest.mark.parametrize(("stalls", "calm_seconds"), [((0.3,), 0.0), (STALLS, 60.0)])
+@pytest.mark.parametrize(("stalls", "calm_seconds"), [((0.3,), 0.0), (STALLS, 30.0)])
 def test_failover_is_fast_after_one_stall_and_after_an_overload(
     stalls: tuple[float, ...], calm_seconds: float
 ) -> None:
