@@ -5,23 +5,29 @@ than the machine can serve at once. Each runs once, whatever ``--rounds`` says.
 """
 
 import contextlib
+import json
 import os
+import sys
 import time
 from collections import Counter
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator
 from dataclasses import replace
 from pathlib import Path
-from typing import Self
+from typing import Any, Self
 
 from cli.lab import images, leftovers
+from cli.lab.host import Host
+from cli.lab.lab import down, up
+from cli.lab.lab_files import Plan, Records
+from cli.lab.programs import run
 from common.engine_client.client import ApiError
 from integration.support.cluster import Cluster, lab
-from integration.support.host import Host, wait_for
+from integration.support.host import wait_for
 
-MANAGERS = ("m1", "m2", "m3")
+MANAGERS, WORKERS = ("m1", "m2", "m3"), ("w1", "w2", "w3")
 STEADY_PORT, WEB_PORT = 8081, 8080
 
-STARVED_HOSTS, STARVED_TASKS, STARVED_PARALLELISM = 6, 30, 10
+STEADY_TASKS, STARVED_TASKS, STARVED_PARALLELISM = 6, 30, 10
 STARVED_SECONDS, RECOVERY_SECONDS = 120.0, 60.0
 PERIOD_MICROSECONDS, QUOTA_MICROSECONDS = 100_000, 4_000
 """For all daemons and containers together."""
@@ -53,15 +59,19 @@ def run_overload(_seed: int, _rounds: int) -> None:
 def starve() -> None:
     """Two minutes with a CPU quota: running tasks keep running, and within a minute the swarm has recovered."""
     name = f"swarmd-o{os.getpid()}"
-    with CpuQuota(name) as quota, lab(name, _names(STARVED_HOSTS)) as cluster:
+    with CpuQuota(name) as quota, lab(name, (*MANAGERS, *WORKERS)) as cluster:
         for hostname, host in cluster.hosts.items():
             host.paths = replace(host.paths, cgroup_parent=f"/{name}/{hostname}")
         with quota.inherited():
             cluster.start()
-        manager = _form(cluster)
-        _create(manager, "steady", STARVED_HOSTS, STEADY_PORT, *STARVED_FLAGS)
+        cluster.form(MANAGERS, WORKERS)
+        images.import_all([host.engine for host in cluster.hosts.values()], images.archive())
+        manager = cluster[cluster.leader()]
+        _ctl(manager, "network", "create", "--driver", "overlay", "app")
+        _create(manager, "steady", STEADY_TASKS, STEADY_PORT, *STARVED_FLAGS)
         _create(manager, "web", STARVED_TASKS, WEB_PORT, *STARVED_FLAGS)
-        steady, log = _processes(manager, "steady"), LogCounts(cluster)
+        wait_for("the networks", lambda: _ctl(manager, "network", "verify", check=False) == 0)
+        steady, log = _processes(manager, "steady"), LogCounts(cluster.hosts.values())
         _start_update(manager, STARVED_PARALLELISM, "--update-deadline", PROGRESS_DEADLINE)
         with quota.limited():
             requests = _request_from_all(cluster, STARVED_SECONDS)
@@ -77,57 +87,61 @@ def starve() -> None:
 
 def update_fleet() -> None:
     """An update on 40 hosts completes, with no node marked down and no election."""
-    with lab(f"swarmd-f{os.getpid()}", _names(FLEET_HOSTS)) as cluster:
-        began = time.monotonic()
-        cluster.start()
-        manager = _form(cluster)
+    workers = FLEET_HOSTS - len(MANAGERS)
+    plan = Plan(name=f"overload{os.getpid()}", managers=len(MANAGERS), workers=workers, network="")
+    began, records = time.monotonic(), Records()
+    fleet = up(records, plan, lambda _: None)
+    try:
+        manager = fleet[fleet.leader(MANAGERS)]
+        _ctl(manager, "network", "create", "--driver", "overlay", "app")
         print(f"==> {FLEET_HOSTS} hosts ready in {time.monotonic() - began:.0f} s", flush=True)
-        began, log = time.monotonic(), LogCounts(cluster)
+        began, log = time.monotonic(), LogCounts(fleet.hosts.values())
         _create(manager, "web", FLEET_TASKS, WEB_PORT)
         print(f"==> {FLEET_TASKS} tasks in {time.monotonic() - began:.0f} s; {log}", flush=True)
-        began = time.monotonic()
+        began, log = time.monotonic(), LogCounts(fleet.hosts.values())
         _start_update(manager, FLEET_PARALLELISM)
         _wait_for_update(manager, FLEET_TASKS)
         print(f"==> updated in {time.monotonic() - began:.0f} s; {log}", flush=True)
         counts = log.counts()
         assert not counts[ELECTION], f"there was an election: {log}"
         assert not counts[NODE_DOWN], f"a node was marked down: {log}"
+    finally:
+        began = time.monotonic()
+        down(records, plan.name)
+        print(f"==> lab removed in {time.monotonic() - began:.0f} s", flush=True)
 
 
 # ------------------------------------------------------------------------------------------- steps
 
 
-def _names(hosts: int) -> Sequence[str]:
-    return (*MANAGERS, *(f"w{number}" for number in range(1, hosts - len(MANAGERS) + 1)))
+def _ctl(host: Host, *arguments: str, check: bool = True) -> int:
+    swarmctl = (sys.executable, "-m", "cli.swarmctl.main", "-H", host.socket)
+    return run(*swarmctl, *arguments, check=check).returncode
 
 
-def _form(cluster: Cluster) -> Host:
-    """Forms the swarm, with the lab's images and an overlay network; returns the leader."""
-    cluster.form(MANAGERS, [name for name in cluster.hosts if name not in MANAGERS])
-    images.import_all([host.engine for host in cluster.hosts.values()], images.archive())
-    manager = cluster[cluster.leader(MANAGERS)]
-    manager.ctl("network", "create", "--driver", "overlay", "app")
-    return manager
+def _running(manager: Host, service: str) -> list[dict[str, Any]]:
+    wanted = json.dumps({"service": [service], "desired-state": ["running"]})
+    tasks = manager.engine.get("/tasks", filters=wanted)
+    return [task for task in tasks if task["Status"]["State"] == "running"]
 
 
 def _create(manager: Host, name: str, replicas: int, port: int, *flags: str) -> None:
-    manager.ctl(
-        "service", "create", "--detach", "--name", name, "--replicas", str(replicas), "--network", "app",
+    _ctl(
+        manager, "service", "create", "--detach", "--name", name, "--replicas", str(replicas), "--network", "app",
         "--publish", f"{port}:80", "--pull", "never", "--no-resolve-image",
         "--update-order", "start-first", "--update-monitor", "1s", *flags, "hello:1",
     )  # fmt: skip
 
     def all_run() -> bool:
         time.sleep(LOOK_SECONDS)
-        return len(manager.running(name)) == replicas
+        return len(_running(manager, name)) == replicas
 
     wait_for(f"the tasks of {name}", all_run, seconds=ROLLOUT_SECONDS)
-    manager.wait_networks()
 
 
 def _start_update(manager: Host, parallelism: int, *flags: str) -> None:
-    manager.ctl(
-        "service", "update", "--detach", "--env-add", "UPDATED=1",
+    _ctl(
+        manager, "service", "update", "--detach", "--env-add", "UPDATED=1",
         "--update-parallelism", str(parallelism), *flags, "web",
     )  # fmt: skip
 
@@ -141,7 +155,7 @@ def _update_state(manager: Host) -> str:
 
 
 def _updated_tasks(manager: Host) -> int:
-    specs = (task["Spec"]["ContainerSpec"] for task in manager.running("web"))
+    specs = (task["Spec"]["ContainerSpec"] for task in _running(manager, "web"))
     return sum("UPDATED=1" in spec.get("Env", ()) for spec in specs)
 
 
@@ -170,7 +184,7 @@ def _wait_for_recovery(cluster: Cluster, manager: Host) -> None:
 
 def _processes(manager: Host, service: str) -> dict[int, str]:
     """The first process of each running task, with its start time from the kernel."""
-    pids = (task["Status"]["ContainerStatus"]["PID"] for task in manager.running(service))
+    pids = (task["Status"]["ContainerStatus"]["PID"] for task in _running(manager, service))
     return {
         pid: Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[19] for pid in pids
     }
@@ -194,8 +208,8 @@ def _request_from_all(cluster: Cluster, seconds: float) -> int:
 class LogCounts:
     """Counts events in the daemons' logs from now on: an overloaded API would miss short ones."""
 
-    def __init__(self, cluster: Cluster) -> None:
-        self._logs = [host.log for host in cluster.hosts.values()]
+    def __init__(self, hosts: Iterable[Host]) -> None:
+        self._logs = [host.log for host in hosts]
         self._before: Counter[str] = Counter()
         self._before = self.counts()
         assert self._before[ELECTION], "the first election is not in the logs"

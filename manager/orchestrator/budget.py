@@ -60,8 +60,12 @@ from manager.store.verdict import NewId, Verdict, merged, soonest
 
 TAKEN_PER_LOOK_MAX = 500
 """The most replacements started per reconciliation, to keep it short; the next one follows at once."""
-BEHIND_DELAY_SECONDS = 30.0
-"""The least delay of an update while the swarm is behind. It does not stop: it may be what ends the overload."""
+BEHIND_DELAY_SECONDS = 5.0
+BEHIND_DIVISOR = 4
+"""While the swarm is behind, an update has at least this delay, and this fraction of its parallelism.
+
+It does not stop: it may be what ends the overload, and some swarms are always slow.
+"""
 BEHIND_LOOK_SECONDS = 1.0
 """No change in the store announces that the swarm has caught up."""
 
@@ -166,6 +170,7 @@ class _Budget:
         self._config = update_config(view.service)
         self._limit = self._config.parallelism or inf
         self._is_behind = view.behind_at >= now
+        self._behind_limit = max(1, (self._config.parallelism or len(trials)) // BEHIND_DIVISOR)
         self._delay = max(self._config.delay_seconds, BEHIND_DELAY_SECONDS * self._is_behind)
         self._is_canary_phase = awaits_promotion(view.service)
         # After its rollout nothing judges a revision: a failure keeps it from the remaining slots.
@@ -328,9 +333,8 @@ class _Budget:
         if _has_no_node(trial):
             return True  # replacing it takes nothing away
         used = self._in_flight + self._stuck[reason] + (self._delayed if reason is UPDATE else 0)
-        return used < (
-            1 if self._is_behind and reason is not DRAIN else self._limit
-        )  # a drain has a deadline
+        is_slowed = self._is_behind and reason is not DRAIN  # a drain has a deadline
+        return used < (self._behind_limit if is_slowed else self._limit)
 
     def _missing_canaries(self) -> int:
         if not self._is_canary_phase:
