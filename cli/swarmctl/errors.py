@@ -1,7 +1,10 @@
-"""Errors that end a command, for modules that are loaded without click, which takes long."""
+"""Errors that end a command."""
 
 from collections.abc import Iterator
 from contextlib import contextmanager
+
+from cli.swarmctl.output.display import echo
+from common.text.plain_text import plain
 
 
 class CommandError(Exception):
@@ -12,19 +15,33 @@ class CommandError(Exception):
         self.message, self.exit_code = message, exit_code
 
 
-def failure(message: str) -> Exception:
+class FailureError(Exception):
+    """The command, or its work on one object, has failed. A command with several objects may continue."""
+
+    exit_code = 1
+
+    def __init__(self, message: str) -> None:
+        super().__init__(message)
+        self.message = message
+
+    def show(self) -> None:
+        """Prints the error. It may quote a container's log, whose colours would clutter the log of a CI job."""
+        echo(f"Error: {plain(self.message)}", err=True)
+
+
+class UsageError(FailureError):
+    """The command line is invalid; the usage of the command is printed first."""
+
+
+def failure(message: str) -> FailureError:
     """Exit code 1 with this message."""
-    import click  # noqa: PLC0415 - only when something is wrong
-
-    return click.ClickException(message)
+    return FailureError(message)
 
 
-def wrong_usage(message: str, flag: str | None = None, *, exit_code: int = 2) -> Exception:
+def wrong_usage(message: str, flag: str | None = None, *, exit_code: int = 2) -> UsageError:
     """Wrong usage with this message, after the usage of the command."""
-    import click  # noqa: PLC0415 - only when something is wrong
-
-    error = click.BadParameter(message, param_hint=flag) if flag else click.UsageError(message)
-    error.exit_code = exit_code  # type: ignore[misc]  # of this error only
+    error = UsageError(f"Invalid value for {flag}: {message}" if flag else message)
+    error.exit_code = exit_code
     return error
 
 
@@ -37,8 +54,6 @@ def usage_errors() -> Iterator[None]:
         raise wrong_usage(str(error)) from None
 
 
-def exit_with(code: int) -> Exception:
+def exit_with(code: int) -> CommandError:
     """This exit code, without a message."""
-    import click  # noqa: PLC0415 - only when something is wrong
-
-    return click.exceptions.Exit(code)
+    return CommandError(exit_code=code)

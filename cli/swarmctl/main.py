@@ -6,7 +6,7 @@ from contextlib import suppress
 from contextvars import copy_context
 
 from cli.swarmctl.client import ApiError, CannotConnectError, error_line
-from cli.swarmctl.errors import CommandError
+from cli.swarmctl.errors import CommandError, FailureError, UsageError
 from cli.swarmctl.output.display import echo, protect_terminal
 from cli.swarmctl.parser import HELP, Level, bind, split
 
@@ -79,26 +79,25 @@ def _help(level: Level) -> str:
 
 
 def _exit_code(error: Exception, words: Sequence[str]) -> int:
-    """Prints an error of click or of swarmd's own code, and returns the exit code; raises any other error again."""
-    import click  # noqa: PLC0415 - slow to load
+    """Prints an expected error, and returns the exit code; raises any other error again."""
+    if isinstance(error, UsageError):
+        from cli.swarmctl.help_text import usage  # noqa: PLC0415 - only here
 
-    from cli.swarmctl.help_text import usage  # noqa: PLC0415 - only here
-    from common.errors import SwarmdError  # noqa: PLC0415 - slow to load
-
-    if isinstance(error, click.exceptions.Exit):
-        return error.exit_code
-    if isinstance(error, click.exceptions.Abort):
-        return 130
-    if isinstance(error, click.UsageError):
         last = split(words)[-1]
         name = " ".join(["swarmctl", *last.path])
         echo(f"{usage(last.path, last.command)}\nTry '{name} --help' for help.\n", err=True)
-    if isinstance(error, click.ClickException):
+    if isinstance(error, FailureError):
         error.show()
         return error.exit_code
+    from common.errors import SwarmdError  # noqa: PLC0415 - only here
+
     if isinstance(error, SwarmdError):  # an invalid file or argument, found before the request
         echo(f"Error: {error}", err=True)
         return 1
+    import click  # noqa: PLC0415 - slow to load
+
+    if isinstance(error, click.Abort):  # at a prompt
+        return 130
     raise error
 
 

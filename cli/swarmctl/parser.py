@@ -100,7 +100,7 @@ def bind(level: Level) -> Callable[[], None]:
     """Checks and converts the values of a level; returns the call of its command.
 
     Raises:
-        click.UsageError: the command line is invalid.
+        UsageError: the command line is invalid.
     """
     command = level.command
     try:

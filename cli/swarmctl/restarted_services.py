@@ -5,10 +5,8 @@ from functools import partial
 from http import HTTPStatus
 from typing import Final
 
-import click
-
 from cli.swarmctl.client import ApiError, CannotConnectError, Client
-from cli.swarmctl.errors import failure
+from cli.swarmctl.errors import FailureError, failure
 from cli.swarmctl.failover import Failover
 from cli.swarmctl.service_wait import wait_for_convergence
 from common.system.stopwatch import Stopwatch
@@ -36,5 +34,5 @@ def wait_for_restart(client: Client, names: Collection[str], done: str, *, quiet
                 raise failure(
                     f"{done}, but the state of service {name} is unknown: {error}"
                 ) from None
-        except click.ClickException as error:
+        except FailureError as error:
             raise failure(f"{done}, but service {name} is not running: {error.message}") from None

@@ -3,10 +3,10 @@
 from collections.abc import Mapping
 from typing import Any, Final, NamedTuple
 
-import click
-
 from cli.swarmctl.client import ApiError, Client, LostConnectionError
+from cli.swarmctl.errors import failure
 from cli.swarmctl.flags.flag_tables import Spec
+from cli.swarmctl.output.display import echo
 from common.aio.backoff import doubling
 from common.error_codes import ErrorCode
 from common.errors import InvalidInputError
@@ -55,7 +55,7 @@ def pin(client: Client, spec: Spec, insistence: Insistence | None = None) -> "Re
     If the lookup fails, the spec keeps its tag, and the error is returned for ``warn_if_unpinned``.
 
     Raises:
-        click.ClickException: as ``insist``.
+        FailureError: as ``insist``.
     """
     task = spec["TaskTemplate"]
     try:
@@ -86,9 +86,9 @@ def warn_if_unpinned(error: "RegistryError | None", spec: Spec, revision: int) -
     if error is None:
         return
     if not revision or PULL.name in (spec.get("Labels") or {}):
-        click.echo(error.docker_warning, err=True)
+        echo(error.docker_warning, err=True)
     elif "@" in error.image:  # the manager does not look up a digest
-        click.echo(f"WARNING: {error}", err=True)
+        echo(f"WARNING: {error}", err=True)
 
 
 class RegistryError(Exception):
@@ -115,12 +115,12 @@ def insist(client: Client, error: RegistryError, insistence: Insistence) -> Regi
 
     Raises:
         RegistryError: ``error``, if it would not.
-        click.ClickException: the registry stays unavailable.
+        FailureError: the registry stays unavailable.
     """
     if not _would_fall_back(client, error):
         raise error
     seconds = min(RETRY_SECONDS_MAX, insistence.wait_seconds or RETRY_SECONDS_MAX)
-    click.echo(f"WARNING: {error}; retrying for {seconds:g} seconds", err=True)
+    echo(f"WARNING: {error}; retrying for {seconds:g} seconds", err=True)
     stopwatch, pauses = Stopwatch(), doubling(*RETRY_PAUSES)
     until = stopwatch.read() + seconds
     while (left := until - stopwatch.read()) > 0:
@@ -129,7 +129,7 @@ def insist(client: Client, error: RegistryError, insistence: Insistence) -> Regi
             return registry_facts(client, error.image)
         except RegistryError as again:
             error = again
-    raise click.ClickException(
+    raise failure(
         f"{error}\nNothing was deployed, because the cached image may be outdated. "
         f"Try again, or accept it with {insistence.option}"
     )
@@ -165,7 +165,7 @@ def registry_facts(client: Client, image: str) -> RegistryFacts:
     except LostConnectionError as error:
         raise RegistryError(image, str(error), ErrorCode.REGISTRY_UNAVAILABLE) from None
     for warning in found.get("SwarmdWarnings") or ():
-        click.echo(f"WARNING: {warning}", err=True)
+        echo(f"WARNING: {warning}", err=True)
     return RegistryFacts(pinned.familiar, tuple(map(_platform, found.get("Platforms") or [])))
 
 

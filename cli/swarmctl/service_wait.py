@@ -50,7 +50,7 @@ def wait_for_convergence(
     """Returns when the service has converged; without ``timeout_seconds``, the progress deadline is the limit.
 
     Raises:
-        click.ClickException: it failed, was paused, rolled back, superseded or removed, or timed out. Exit code 1.
+        FailureError: it failed, was paused, rolled back, superseded or removed, or timed out. Exit code 1.
     """
     revision, replicas, ends_at_canaries, is_rollback = submission
     numbers = {"revision": revision, "replicas": replicas, "canaries": int(ends_at_canaries)}
@@ -84,7 +84,7 @@ def wait_for_run(
     """Returns when the run has succeeded. ``quiet`` hides the progress, but not the tasks that fail.
 
     Raises:
-        click.ClickException: it failed, was superseded or removed, made no progress, or timed out. Exit code 1.
+        FailureError: it failed, was superseded or removed, made no progress, or timed out. Exit code 1.
     """
     fallback = partial(run_status, client, service_id, name, number)
     operation = Operation("run", service_id, {"run": str(number)}, "", fallback)

@@ -3,8 +3,6 @@
 from collections.abc import Callable, Mapping
 from typing import Any, Final, NamedTuple
 
-import click
-
 from cli.swarmctl.client import (
     ApiError,
     CannotConnectError,
@@ -13,6 +11,7 @@ from cli.swarmctl.client import (
     current_client,
     is_unknown_route,
 )
+from cli.swarmctl.errors import FailureError, failure
 from cli.swarmctl.failover import FAILOVER_SECONDS, RETRY_SECONDS, UNAVAILABLE, Failover
 from cli.swarmctl.flags.flag_tables import Spec
 from cli.swarmctl.output.job_text import job_kind, last_run
@@ -152,7 +151,7 @@ def write(
         repeats_on_change: Whether the request is still right after another client has changed the service.
 
     Raises:
-        click.ClickException: other clients keep changing the service, or the outcome is unknown.
+        FailureError: other clients keep changing the service, or the outcome is unknown.
     """
     before: Json = current_client().get(f"/services/{name}")
     check = f"swarmctl service history {name}"
@@ -180,7 +179,7 @@ def write(
         before = after
     if interruption is not None:
         raise _unknown_outcome(interruption, check)
-    raise click.ClickException(
+    raise failure(
         f"update out of sequence: service {name} was modified concurrently, so this command changed nothing; "
         f"see `{check}`"
     )
@@ -210,7 +209,7 @@ def restored_revision(service: Json) -> int:
 def require_route(error: ApiError, command: str) -> None:
     """Explains the 404 of a manager that lacks a route of rollouts or jobs; does nothing for other errors."""
     if is_unknown_route(error):
-        raise click.ClickException(
+        raise failure(
             f"`swarmctl service {command}` is not supported by this manager, which runs an older release of "
             "swarmd: upgrade all managers"
         ) from None
@@ -283,7 +282,7 @@ def _created_anyway(spec: Spec, interruption: Exception) -> Json | None:
     return found if is_own else None
 
 
-def _unknown_outcome(error: Exception, check: str) -> click.ClickException:
-    return click.ClickException(
+def _unknown_outcome(error: Exception, check: str) -> FailureError:
+    return failure(
         f"the request was interrupted and may or may not have been applied ({error}); check `{check}`"
     )

@@ -5,8 +5,7 @@ from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import IO
 
-import click
-
+from cli.swarmctl.errors import failure
 from cli.swarmctl.output import formatting
 from cli.swarmctl.output.live import LiveLines
 from common.encoding.saved_cluster import SavedCluster, SavedHead
@@ -22,7 +21,7 @@ def save(path: Path, pieces: Iterable[bytes]) -> tuple[SavedHead, int]:
     """Writes a snapshot to a temporary file, checks it and renames it; returns its header and size.
 
     Raises:
-        click.ClickException: the data is damaged or incomplete; an existing file is unchanged.
+        FailureError: the data is damaged or incomplete; an existing file is unchanged.
         OSError: the disk refused.
     """
     with replacing(path) as file:
@@ -35,13 +34,13 @@ def check(file: IO[bytes]) -> tuple[SavedHead, int]:
     """Reads a snapshot to its end; returns its header and size.
 
     Raises:
-        click.ClickException: it is none, or is damaged.
+        FailureError: it is none, or is damaged.
     """
     try:
         saved = SavedCluster(file)
         saved.check()
     except SwarmdError as error:
-        raise click.ClickException(str(error)) from None
+        raise failure(str(error)) from None
     return saved.head, saved.bytes
 
 

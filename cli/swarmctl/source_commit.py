@@ -24,7 +24,7 @@ def find_commit(environment: Mapping[str, str], directory: Path | None) -> str:
     """The commit that a variable names, else git's HEAD in ``directory``, else "".
 
     Raises:
-        click.ClickException: SWARM_COMMIT is invalid.
+        FailureError: SWARM_COMMIT is invalid.
     """
     if own := environment.get("SWARM_COMMIT", "").strip():
         if not _COMMIT.fullmatch(own):

@@ -26,7 +26,7 @@ def file_output(output: str, *, as_base64: bool) -> Iterator[Callable[[Credentia
     That function raises ``OSError``. If it is not called, the context must end with an exception.
 
     Raises:
-        click.ClickException: the destination cannot be written.
+        FailureError: the destination cannot be written.
     """
     with ExitStack() as stack:
         target = _stdout() if output == "-" else _reserved(output, stack)

@@ -8,9 +8,8 @@ from collections.abc import Iterator, Mapping, Sequence
 from contextlib import ExitStack
 from dataclasses import dataclass, field, replace
 from pathlib import Path
-from typing import IO, Any, Final
+from typing import Any, Final
 
-import click
 from typing_extensions import override
 
 from cli.swarmctl.build.context import DOCKERFILE, OUTSIDE, LocalContext, local_context
@@ -18,6 +17,8 @@ from cli.swarmctl.build.display import Display, Quiet, Step, Steps, excerpt
 from cli.swarmctl.build.outputs import Output, receiving
 from cli.swarmctl.build.secrets import BuildSecrets, SecretSession
 from cli.swarmctl.credentials.store import CredentialStore
+from cli.swarmctl.errors import FailureError, wrong_usage
+from cli.swarmctl.output.display import echo
 from common.engine_client.client import ApiError, Client
 from common.error_codes import ErrorCode
 from common.errors import SwarmdError
@@ -58,7 +59,7 @@ class Build:
     """Without any, the result is an image."""
 
 
-class BuildFailedError(click.ClickException):
+class BuildFailedError(FailureError):
     """The build failed; ``where`` shows the place in the Dockerfile and what the command said."""
 
     def __init__(self, message: str, where: str = "") -> None:
@@ -66,10 +67,10 @@ class BuildFailedError(click.ClickException):
         self.where = where
 
     @override
-    def show(self, file: IO[Any] | None = None) -> None:
+    def show(self) -> None:
         if self.where:
-            click.echo(self.where, file=file, err=file is None)
-        super().show(file)
+            echo(self.where, err=True)
+        super().show()
 
 
 def build_image(client: Client, build: Build, display: Display | None = None) -> str:
@@ -136,12 +137,12 @@ def _query(build: Build, sent: _Sent) -> dict[str, str | Sequence[str]]:
 
 def _sent(build: Build) -> _Sent:
     if build.directories and (build.context == STDIN or _ADDRESS.fullmatch(build.context)):
-        raise click.UsageError(
+        raise wrong_usage(
             "--build-context: a local directory requires the main context to be a local directory too"
         )
     is_inline = build.dockerfile_text is not None or build.dockerfile == STDIN
     if is_inline and _ADDRESS.fullmatch(build.context):
-        raise click.UsageError("the Dockerfile of a remote context must be a file in that context")
+        raise wrong_usage("the Dockerfile of a remote context must be a file in that context")
     if build.context == STDIN:
         return _from_stdin(build)
     if _ADDRESS.fullmatch(build.context):
@@ -170,9 +171,7 @@ def _of_directory(found: LocalContext, path: str) -> _Sent:
 def _from_stdin(build: Build) -> _Sent:
     """An archive as it comes; anything else is a Dockerfile without other files."""
     if build.dockerfile == STDIN:
-        raise click.UsageError(
-            "invalid argument: can't use stdin for both build context and dockerfile"
-        )
+        raise wrong_usage("invalid argument: can't use stdin for both build context and dockerfile")
     head = sys.stdin.buffer.read(_READ_BYTES)
     if head.startswith(_COMPRESSED) or head[_TAR_MAGIC_END - 5 : _TAR_MAGIC_END] == b"ustar":
         named = {"dockerfile": build.dockerfile} if build.dockerfile else {}
@@ -203,7 +202,7 @@ def _with_registries(client: Client) -> Client:
     try:
         found = CredentialStore.of_user().all()
     except (SwarmdError, OSError) as error:
-        click.echo(f"WARNING: Continuing without credentials: {error}", err=True)
+        echo(f"WARNING: Continuing without credentials: {error}", err=True)
         return client
     if not found:
         return client
@@ -234,7 +233,8 @@ def _followed(answers: Iterator[dict[str, Any]], display: Display) -> str:
             failed = next((step for step in display.steps.all.values() if step.reason), None)
             raise _FailedError(text, failed)
         if message.get("stream") and not display.steps.all and not isinstance(display, Quiet):
-            click.echo(plain(str(message["stream"])), nl=False, err=True)  # of a dockerd
+            sys.stderr.write(plain(str(message["stream"])))  # of a dockerd
+            sys.stderr.flush()
         display.show(message)
         result |= message.get("aux") or {}
     if not result.get("ID") and not result.get("Exported"):

@@ -46,7 +46,7 @@ def own_release() -> Release:
     """Reads the release of this program.
 
     Raises:
-        click.ClickException: the installer is not part of this installation.
+        FailureError: the installer is not part of this installation.
     """
     top = _PACKAGES if (_PACKAGES / "install.sh").is_file() else _installed_data()
     settings = tomllib.loads((top / "pyproject.toml").read_text("utf-8"))["tool"]["setuptools"]

@@ -5,11 +5,9 @@ import os
 from collections.abc import Callable, Sequence
 from typing import Any, NamedTuple
 
-import click
-
 from cli.swarmctl.client import Client, current_client
 from cli.swarmctl.commands import service_rollouts
-from cli.swarmctl.errors import CommandError, failure, usage_errors, wrong_usage
+from cli.swarmctl.errors import CommandError, FailureError, failure, usage_errors, wrong_usage
 from cli.swarmctl.flags import service_flags
 from cli.swarmctl.flags.declaration import (
     argument,
@@ -248,7 +246,7 @@ def scale(targets: tuple[str, ...], *, detach: bool, quiet: bool, wait_seconds: 
     for name, written in scaled:
         try:
             waiting.wait(written, name, replicas=wanted[name], any_revision=True)
-        except click.ClickException as error:
+        except FailureError as error:
             echo(f"{name}: {error.message}", err=True)
             failures += 1
     exit_on_failure(failed, named=True)

@@ -5,11 +5,9 @@ from collections.abc import Mapping, Sequence
 from functools import partial
 from typing import Any, Final, NamedTuple
 
-import click
-
 from cli.swarmctl import legacy_status
 from cli.swarmctl.client import ApiError, current_client
-from cli.swarmctl.errors import CommandError, failure, wrong_usage
+from cli.swarmctl.errors import CommandError, FailureError, failure, wrong_usage
 from cli.swarmctl.flags.declaration import argument, command, switch
 from cli.swarmctl.flags.list_flags import query
 from cli.swarmctl.flags.shared_flags import WAITING
@@ -62,7 +60,7 @@ def rebalance(
     for plan in [] if dry_run or detach else plans:
         try:
             _wait(plan, quiet=quiet, wait_seconds=wait_seconds)
-        except (click.ClickException, ApiError) as error:
+        except (FailureError, ApiError) as error:
             echo(f"{plan.name}: {error}", err=True)
             is_unfinished = True
     exit_on_failure(failed, named=True)

@@ -23,7 +23,7 @@ def request_body(words: Sequence[str], given: Mapping[str, Any]) -> dict[str, An
     """The body of the request that creates a one-off command.
 
     Raises:
-        click.UsageError: a value is invalid.
+        UsageError: a value is invalid.
     """
     entrypoint = given["entrypoint"]
     with usage_errors():

@@ -3,8 +3,6 @@
 from pathlib import Path
 from typing import Any
 
-import click
-
 from cli.swarmctl.client import current_client
 from cli.swarmctl.compose.cluster import in_stack
 from cli.swarmctl.compose.files import load_project, named_files, request_of, show_warnings
@@ -15,7 +13,7 @@ from cli.swarmctl.compose.run import Options, Planner, Waiting, roll_back
 from cli.swarmctl.compose.run import deploy as deploy_plan
 from cli.swarmctl.compose.screen import Screen
 from cli.swarmctl.compose.text import model_text, plan_json, plan_text, project_text
-from cli.swarmctl.errors import CommandError, failure
+from cli.swarmctl.errors import CommandError, FailureError, failure
 from cli.swarmctl.flags.declaration import argument, command, integer, option, repeatable, switch
 from cli.swarmctl.flags.log_flags import LOGS
 from cli.swarmctl.flags.moments import moment
@@ -177,7 +175,7 @@ def rm(stacks: tuple[str, ...], *, detach: bool) -> None:
         try:
             if not remove_stack(current_client(), name, Screen(), waits=not detach):
                 echo(f"Nothing found in stack: {name}", err=True)
-        except click.ClickException as error:
+        except FailureError as error:
             failed.append(error.message)
     if failed:
         raise failure("\n".join(failed))
@@ -210,7 +208,7 @@ def services_of(stack: str, names: tuple[str, ...]) -> dict[str, str]:
     """The ids of a stack's services, by the names that its files give them.
 
     Raises:
-        click.ClickException: there is no such stack, or no such service in it.
+        FailureError: there is no such stack, or no such service in it.
     """
     found = {
         service["Spec"]["Name"].removeprefix(f"{stack}_"): str(service["ID"])

@@ -3,8 +3,6 @@
 import sys
 from typing import Any
 
-import click
-
 from cli.swarmctl.client import Client, current_client
 from cli.swarmctl.errors import failure
 from cli.swarmctl.flags.declaration import command, switch
@@ -82,6 +80,8 @@ def unlock() -> None:
 def read_key() -> str:
     """Prompts for the unlock key, or reads it from STDIN if that is not a terminal."""
     if sys.stdin.isatty():
+        import click  # noqa: PLC0415 - slow to load
+
         key: str = click.prompt("Enter unlock key", hide_input=True, err=True)
         return key.strip()
     return sys.stdin.readline(KEY_CHARACTERS_MAX).strip()

@@ -9,8 +9,6 @@ from enum import StrEnum
 from pathlib import Path
 from typing import Any, Final
 
-import click
-
 from cli.swarmctl.build.build import Build, build_image
 from cli.swarmctl.build.display import Display, PlainLines, Quiet, Screen
 from cli.swarmctl.build.secrets import BuildSecrets, build_secrets
@@ -21,7 +19,9 @@ from cli.swarmctl.compose.local_tags import image_id
 from cli.swarmctl.compose.project import Project, build_contexts
 from cli.swarmctl.compose.service_spec import ulimit
 from cli.swarmctl.compose.shared_volumes import constraints
+from cli.swarmctl.errors import failure
 from cli.swarmctl.flags.list_flags import query
+from cli.swarmctl.output.display import echo
 from cli.swarmctl.output.live import can_redraw
 from common.images.reference import parse_reference
 from common.services.file_targets import SECRETS_DIRECTORY
@@ -98,7 +98,7 @@ def build_images(
         is_forced = project.services[name].get("pull_policy") == "build" and when is not When.NEVER
         if (ids[name] or when is When.NEVER) and not is_forced:
             continue
-        click.echo(f"Building {image}", err=True)
+        echo(f"Building {image}", err=True)
         ids[name] = build_image(client, build_of(project, name, options), _display(options))
     return ids
 
@@ -107,13 +107,13 @@ def check_builds(client: Client, project: Project, names: Iterable[str]) -> None
     """For a plan: refuses a build that a deploy would need, and could not start.
 
     Raises:
-        click.ClickException: its context, a secret or a further context is not available.
+        FailureError: its context, a secret or a further context is not available.
     """
     for name in names:
         if is_due(client, project, name, When.MISSING):
             context = build_of(project, name).context
             if Path(context).is_absolute() and not os.path.exists(context):  # noqa: PTH110 - never raises
-                raise click.ClickException(f"services.{name}.build: context {context} not found")
+                raise failure(f"services.{name}.build: context {context} not found")
 
 
 def is_due(client: Client, project: Project, name: str, when: When) -> bool:
@@ -148,7 +148,7 @@ def build_of(project: Project, name: str, options: BuildOptions | None = None) -
     """What the ``build`` section of a service asks for.
 
     Raises:
-        click.ClickException: a secret or an ssh agent is not there, or a further context is no image.
+        FailureError: a secret or an ssh agent is not there, or a further context is no image.
     """
     given, options = project.services[name]["build"], options or BuildOptions()
     context, file = given["context"], given.get("dockerfile", _DOCKERFILE)
@@ -203,7 +203,7 @@ def _contexts(project: Project, name: str, given: Mapping[str, Json]) -> Iterato
         elif value.startswith(_IMAGE):
             yield key, value.removeprefix(_IMAGE)
         else:
-            raise click.ClickException(
+            raise failure(
                 f"services.{name}.build.additional_contexts.{key}: {value} is not an image, and other contexts "
                 f"are not supported: use {_IMAGE}NAME or {_SERVICE}NAME"
             )
@@ -219,7 +219,7 @@ def _secrets(project: Project, given: Mapping[str, Json]) -> BuildSecrets:
         elif secret.get("environment") in project.variables:
             texts[name] = project.variables[secret["environment"]].encode()
         else:
-            raise click.ClickException(
+            raise failure(
                 f"build secret {item['source']} must set file or environment, and the variable must be set"
             )
     agents = given.get("ssh", [])
@@ -231,5 +231,5 @@ def _secrets(project: Project, given: Mapping[str, Json]) -> BuildSecrets:
     try:
         found = build_secrets((), [words] if isinstance(words, str) else words, os.environ)
     except ValueError as error:
-        raise click.ClickException(str(error)) from None
+        raise failure(str(error)) from None
     return replace(found, files=files, texts=texts)

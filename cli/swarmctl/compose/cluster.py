@@ -9,8 +9,6 @@ from dataclasses import replace
 from http import HTTPStatus
 from typing import Any, Final, NamedTuple
 
-import click
-
 from cli.swarmctl.client import ApiError, CannotConnectError, Client
 from cli.swarmctl.compose.plan import (
     Action,
@@ -26,6 +24,7 @@ from cli.swarmctl.compose.stack import IMAGE_LABEL, NAMESPACE_LABEL, Json, Paylo
 from cli.swarmctl.failover import UNAVAILABLE
 from cli.swarmctl.flags.list_flags import query
 from cli.swarmctl.flags.service_files import with_ids
+from cli.swarmctl.output.display import echo
 from cli.swarmctl.output.job_text import last_run
 from cli.swarmctl.service_images import (
     Insistence,
@@ -224,7 +223,7 @@ class Cluster:
     def _warn_once(self, warning: str) -> None:
         if warning not in self._warnings:
             self._warnings.add(warning)
-            click.echo(f"WARNING: {warning}", err=True)
+            echo(f"WARNING: {warning}", err=True)
 
     def _facts(
         self, images: Iterable[str], insisted: Mapping[str, Insistence]
@@ -256,7 +255,7 @@ class Cluster:
             if isinstance(answer, RegistryError) and self._has_revisions:
                 self._warn_once(str(answer))
             elif isinstance(answer, RegistryError):
-                click.echo(answer.docker_warning, err=True)
+                echo(answer.docker_warning, err=True)
         self._answers |= answers
 
     def _for_image(self, image: str) -> Client:

@@ -5,8 +5,6 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import Final, TypeVar
 
-import click
-
 from cli.swarmctl.client import ApiError, Client
 from cli.swarmctl.compose import handover, shared_volumes
 from cli.swarmctl.compose.cluster import Applied, Cluster
@@ -17,6 +15,7 @@ from cli.swarmctl.compose.screen import Screen
 from cli.swarmctl.compose.stack import Stack
 from cli.swarmctl.compose.watch import ReleaseWait, failures
 from cli.swarmctl.docker_wait import ServiceWait
+from cli.swarmctl.errors import FailureError, failure
 from cli.swarmctl.failover import Failover
 from cli.swarmctl.follow import WAIT_SECONDS, has_stopped
 from cli.swarmctl.output.job_text import job_kind, last_run
@@ -39,7 +38,7 @@ _VERBS: Final = {
 }
 
 
-class _ReleaseEndedError(click.ClickException):
+class _ReleaseEndedError(FailureError):
     """A write was refused because the release has ended since it was last read."""
 
 
@@ -83,7 +82,7 @@ class Deployment:
         """Does all steps; ``waits`` says whether to return only when the services have converged.
 
         Raises:
-            click.ClickException: a service failed; the message says which and why. Exit code 1.
+            FailureError: a service failed; the message says which and why. Exit code 1.
         """
         for step in self.plan.of(Action.REMOVE, noun="service"):
             self._apply(step)
@@ -156,7 +155,7 @@ class Deployment:
                 raise _ReleaseEndedError(reason) from None
             if error.code is ErrorCode.UNKNOWN_LABEL:
                 reason += _TALK_TO_ANOTHER
-            raise click.ClickException(reason) from None
+            raise failure(reason) from None
 
     def _remove_unused(self, *, waits: bool) -> None:
         """Removes what services used. What a task or a rollback still needs is left to the next deploy."""
@@ -208,7 +207,7 @@ class Deployment:
         if lines := self._failure(status, progress):
             # A status from an older manager has no id, and counts a pause as a failure.
             self.has_failed = bool(status.id) and status.state is OperationState.FAILED
-            raise click.ClickException("\n".join(lines))
+            raise failure("\n".join(lines))
         self.canaries = [row.name for row in status.rows if row.state is OperationState.PAUSED]
 
     def _advance(self, progress: _Progress, status: Status, *, waits: bool) -> bool:

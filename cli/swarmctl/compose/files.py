@@ -6,11 +6,10 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Any, Final
 
-import click
-
 from cli.swarmctl.compose.document import DOCUMENT_BYTES_MAX
 from cli.swarmctl.compose.load import STANDARD_INPUT, Request, load
 from cli.swarmctl.compose.project import Project
+from cli.swarmctl.output.display import echo
 from common.errors import NotFoundError
 
 FILES: Final = ("compose.yaml", "compose.yml", "docker-compose.yaml", "docker-compose.yml")
@@ -62,4 +61,4 @@ def load_project(files: Sequence[str], name: str = "", **more: Any) -> Project: 
 def show_warnings(project_warnings: Sequence[object]) -> None:
     """Tells what has no effect."""
     for warning in dict.fromkeys(map(str, project_warnings)):
-        click.echo(f"WARNING: {warning}", err=True)
+        echo(f"WARNING: {warning}", err=True)

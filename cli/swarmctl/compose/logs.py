@@ -6,11 +6,10 @@ from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass, replace
 from typing import Final
 
-import click
-
 from cli.swarmctl.client import ApiError, CannotConnectError, Client, LostConnectionError
 from cli.swarmctl.compose.watch import have_exited
 from cli.swarmctl.failover import Failover
+from cli.swarmctl.output.display import echo_bytes
 from cli.swarmctl.output.log_stream import StreamError, frames, split_details
 from cli.swarmctl.output.tasks import SlotNames
 from common.system.stopwatch import Stopwatch
@@ -52,7 +51,7 @@ def show_logs(client: Client, services: Mapping[str, str], asked: Asked) -> None
     width = max(map(len, services), default=0) + len(".99")
     for stamp, source, text in (_followed if asked.follow else _written)(client, services, asked):
         if source.partition(".")[0] not in asked.muted:
-            click.echo(_shown(stamp, source, text, asked, width))
+            echo_bytes(_shown(stamp, source, text, asked, width) + b"\n")
 
 
 def _followed(client: Client, services: Mapping[str, str], asked: Asked) -> Iterator[_Line]:

@@ -5,7 +5,6 @@ import sys
 from collections.abc import Sequence
 from contextlib import redirect_stdout
 
-import click
 from typing_extensions import override
 
 from cli.swarmctl.client import Client
@@ -16,6 +15,7 @@ from cli.swarmctl.compose.run import Options, Waiting, deploy
 from cli.swarmctl.compose.selection import SelectionPlanner, with_dependencies, with_steps
 from cli.swarmctl.compose.shared_volumes import constraints
 from cli.swarmctl.compose.stack import Json, Stack
+from cli.swarmctl.errors import failure
 from cli.swarmctl.flags.list_flags import query
 from cli.swarmctl.flags.service_files import with_ids
 from cli.swarmctl.output.job_text import job_kind
@@ -50,7 +50,7 @@ def prepare_run(
     """Creates what a one-off command of the service lacks, and returns the service's spec as the file has it now.
 
     Raises:
-        click.ClickException: a dependency failed.
+        FailureError: a dependency failed.
     """
     services = client.get("/services", status="true", **in_stack(project.name))
     started = {
@@ -107,7 +107,7 @@ def running_task(client: Client, service_id: str, name: str, index: int | None) 
     """The id of the service's running task in that slot, or in its first one.
 
     Raises:
-        click.ClickException: there is none.
+        FailureError: there is none.
     """
     wanted = query((), service=[service_id])
     tasks = [
@@ -119,6 +119,6 @@ def running_task(client: Client, service_id: str, name: str, index: int | None) 
     ]
     if not tasks:
         which = "" if index is None else f" container #{index}"
-        raise click.ClickException(f'service "{name}" is not running{which}')
+        raise failure(f'service "{name}" is not running{which}')
     first = min(tasks, key=lambda task: (task["Status"]["State"] != "running", task.get("Slot", 0)))
     return str(first["ID"])

@@ -5,10 +5,9 @@ import threading
 from http import HTTPStatus
 from typing import Final
 
-import click
-
 from cli.swarmctl.client import ApiError, CannotConnectError, Client
 from cli.swarmctl.compose.stack import Json
+from cli.swarmctl.errors import FailureError, failure
 from cli.swarmctl.failover import Failover
 
 RENEW_SECONDS: Final = 5.0
@@ -32,9 +31,9 @@ def stack_record(client: Client, stack: str, failover: Failover) -> Json | None:
     return record
 
 
-def unsupported(what: str) -> click.ClickException:
+def unsupported(what: str) -> FailureError:
     """The error for something that needs releases."""
-    return click.ClickException(_UNSUPPORTED.format(what))
+    return failure(_UNSUPPORTED.format(what))
 
 
 class Release:

@@ -5,8 +5,6 @@ from functools import partial
 from http import HTTPStatus
 from typing import Final
 
-import click
-
 from cli.swarmctl import legacy_status
 from cli.swarmctl.client import ApiError, Client
 from cli.swarmctl.compose.cluster import in_stack
@@ -14,6 +12,7 @@ from cli.swarmctl.compose.labels import SERVICE_NAME
 from cli.swarmctl.compose.screen import Screen
 from cli.swarmctl.compose.shared_volumes import constraints
 from cli.swarmctl.compose.stack import NAMESPACE_LABEL, Json
+from cli.swarmctl.errors import failure
 from cli.swarmctl.follow import Operation, follow
 from cli.swarmctl.output.job_text import job_kind
 from cli.swarmctl.output.status_screen import StatusScreen
@@ -33,7 +32,7 @@ def remove_stack(client: Client, name: str, screen: Screen, *, waits: bool) -> b
         waits: Whether to return when the containers are gone.
 
     Raises:
-        click.ClickException: something could not be removed, or containers are still there after a long time.
+        FailureError: something could not be removed, or containers are still there after a long time.
     """
     _forget_releases(client, name)
     found = [(noun, item) for noun in _NOUNS for item in client.get(f"/{noun}s", **in_stack(name))]
@@ -51,7 +50,7 @@ def remove_stack(client: Client, name: str, screen: Screen, *, waits: bool) -> b
     if waits and found:
         _wait_for_tasks(client, name)
     if failed:
-        raise click.ClickException("\n".join(failed))
+        raise failure("\n".join(failed))
     return bool(found)
 
 
@@ -115,4 +114,4 @@ def _wait_for_tasks(client: Client, name: str, only: Collection[str] = ()) -> No
     operation = Operation("stack-removal", name, {"services": ",".join(only)}, fallback=fallback)
     status = follow(client, operation, StatusScreen(is_quiet=True))
     if status.state is not OperationState.SUCCEEDED:
-        raise click.ClickException(status.reason)
+        raise failure(status.reason)

@@ -4,8 +4,6 @@ from dataclasses import dataclass, replace
 from functools import partial
 from typing import Final
 
-import click
-
 from cli.swarmctl.client import ApiError, CannotConnectError, Client
 from cli.swarmctl.compose.check import check_plan
 from cli.swarmctl.compose.cluster import Cluster, in_stack
@@ -26,7 +24,9 @@ from cli.swarmctl.compose.screen import Screen
 from cli.swarmctl.compose.service_spec import Placed
 from cli.swarmctl.compose.stack import Json, Stack, stack_of
 from cli.swarmctl.compose.watch import follow_rollback, stopped_services
+from cli.swarmctl.errors import FailureError, failure
 from cli.swarmctl.failover import Failover, on_one_manager
+from cli.swarmctl.output.display import echo
 from cli.swarmctl.output.job_text import job_kind
 from common.errors import SwarmdError
 from common.labels.table import MIGRATION
@@ -244,7 +244,7 @@ def deploy(client: Client, planner: Planner, waiting: Waiting) -> None:
     """Deploys a project.
 
     Raises:
-        click.ClickException: a service failed, or a newer deploy has superseded this one.
+        FailureError: a service failed, or a newer deploy has superseded this one.
     """
     screen = Screen(is_quiet=waiting.is_quiet)
     stack, found = planner.checked_plan()  # invalid files supersede no running deploy
@@ -260,7 +260,7 @@ def deploy(client: Client, planner: Planner, waiting: Waiting) -> None:
         screen.close()
         _interrupt(release)
         raise
-    except (click.ClickException, ApiError, SwarmdError) as error:
+    except (FailureError, ApiError, SwarmdError) as error:
         screen.close()
         if release is None:
             raise
@@ -270,7 +270,7 @@ def deploy(client: Client, planner: Planner, waiting: Waiting) -> None:
         if release is not None:
             release.close()
     for name in run.canaries:
-        click.echo(_PROMOTE.format(name, stack.name), err=waiting.is_quiet)
+        echo(_PROMOTE.format(name, stack.name), err=waiting.is_quiet)
     if not run.plan.steps and not run.changed:
         screen.say(f"No changes to stack {stack.name}.")
 
@@ -289,17 +289,15 @@ def _start(client: Client, planner: Planner, name: str, screen: Screen) -> Relea
 def _interrupt(release: Release | None) -> None:
     """A release that lacks services is given up at once, instead of when its lease expires."""
     if release is not None and release.state["Submitted"]:
-        click.echo(f"\nThe {release.title} continues in the background.", err=True)
+        echo(f"\nThe {release.title} continues in the background.", err=True)
         return
     if release is not None:
         try:
             release.give_up("the client was interrupted before it had submitted all services")
         except (ApiError, CannotConnectError) as error:
-            click.echo(f"WARNING: {release.title} fails when its lease expires: {error}", err=True)
+            echo(f"WARNING: {release.title} fails when its lease expires: {error}", err=True)
     is_atomic = release is not None and release.state["Atomic"]
-    click.echo(
-        "\nThe stack is rolled back in the background." if is_atomic else _INTERRUPTED, err=True
-    )
+    echo("\nThe stack is rolled back in the background." if is_atomic else _INTERRUPTED, err=True)
 
 
 def _fail(
@@ -316,10 +314,10 @@ def _fail(
         message += f"\n{release.title} did not converge: {state['Reason']}"
     rollback = release.rollback()
     if rollback is None:
-        raise click.ClickException(message)
+        raise failure(message)
     target = f"release {state['Previous']}" if state["Previous"] else "an empty stack"
     if not waiting.waits:
-        raise click.ClickException(f"{message}\nThe stack is returning to {target}.")
+        raise failure(f"{message}\nThe stack is returning to {target}.")
     screen = Screen(is_quiet=waiting.is_quiet)
     screen.say(f"Release {state['Release']} failed; returning to {target}")
     try:
@@ -331,14 +329,14 @@ def _fail(
     result = f"The stack {state['Stack']} was rolled back to {target}."
     if reason:
         result = f"The rollback to {target} did not converge: {reason}"
-    raise click.ClickException(f"{message}\n{result}")
+    raise failure(f"{message}\n{result}")
 
 
 def roll_back(client: Client, name: str, to: int, waiting: Waiting) -> None:
     """Returns a stack to a good release; ``to`` is 0 for the previous one.
 
     Raises:
-        click.ClickException: the rollback failed or was superseded.
+        FailureError: the rollback failed or was superseded.
     """
     failover, screen = Failover(Stopwatch()), Screen(is_quiet=waiting.is_quiet)
     if stack_record(client, name, failover) is None:
@@ -354,12 +352,12 @@ def roll_back(client: Client, name: str, to: int, waiting: Waiting) -> None:
         reason = follow_rollback(client, release, screen, Stopwatch(), waiting.seconds)
     except KeyboardInterrupt:
         screen.close()
-        click.echo("\nThe rollback continues in the background.", err=True)
+        echo("\nThe rollback continues in the background.", err=True)
         raise
     finally:
         screen.close()
     if reason:
-        raise click.ClickException(f"the rollback to {target} did not converge: {reason}")
+        raise failure(f"the rollback to {target} did not converge: {reason}")
     if lines := failover.call(lambda: not_rolled_back(client, name, before)):
-        raise click.ClickException("\n".join([f"the rollback to {target} is incomplete", *lines]))
+        raise failure("\n".join([f"the rollback to {target} is incomplete", *lines]))
     screen.say(f"The stack {name} was rolled back to {target}.")

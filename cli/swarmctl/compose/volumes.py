@@ -4,14 +4,14 @@ from collections.abc import Collection, Iterable, Sequence
 from http import HTTPStatus
 from typing import Final
 
-import click
-
 from cli.swarmctl.all_nodes import at_once
 from cli.swarmctl.client import ApiError, CannotConnectError, Client
 from cli.swarmctl.compose.cluster import in_stack
 from cli.swarmctl.compose.stack import Json
+from cli.swarmctl.errors import failure
 from cli.swarmctl.flags.list_flags import query
 from cli.swarmctl.follow import POLL_SECONDS
+from cli.swarmctl.output.display import echo
 from cli.swarmctl.volume_copies import volume_copies
 from common.system.stopwatch import Stopwatch
 from common.text.wording import abridged
@@ -74,7 +74,7 @@ def remove_volumes(
         stopwatch: For waiting until the containers that used a volume are gone.
 
     Raises:
-        click.ClickException: a volume is left. All others have been removed.
+        FailureError: a volume is left. All others have been removed.
     """
     watch = stopwatch or Stopwatch()
     end = watch.read() + IN_USE_SECONDS_MAX
@@ -92,7 +92,7 @@ def remove_volumes(
         place = "" if node_id == own_id else f" on node {node_names[node_id]}"
         if isinstance(answer, list):
             for name in answer:
-                click.echo(f"Removing volume {name}{place}")
+                echo(f"Removing volume {name}{place}")
                 if error := _remove(client.on_node(node_id), name, watch, end):
                     failures.append(f"failed to remove volume {name}{place}: {error}")
         elif node_id in recorded:
@@ -102,9 +102,9 @@ def remove_volumes(
         elif node_id == own_id:
             failures.append(f"failed to list volumes: {answer}")
         else:
-            click.echo(f"WARNING: volumes may remain{place}: {answer}", err=True)
+            echo(f"WARNING: volumes may remain{place}: {answer}", err=True)
     if failures:
-        raise click.ClickException("\n".join(failures))
+        raise failure("\n".join(failures))
 
 
 def _remove(client: Client, name: str, watch: Stopwatch, end: float) -> ApiError | None:

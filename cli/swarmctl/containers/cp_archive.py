@@ -14,7 +14,7 @@ from io import BytesIO
 from pathlib import Path
 from typing import IO
 
-import click
+from cli.swarmctl.errors import failure
 
 _BLOCK_BYTES = 512
 READ_BYTES = 64 * 1024
@@ -102,7 +102,7 @@ def packed(path: Path, name: str) -> Iterator[bytes]:
 
     Raises:
         OSError: something cannot be read.
-        click.ClickException: a file became shorter meanwhile.
+        FailureError: a file became shorter meanwhile.
     """
     with tarfile.open(fileobj=BytesIO(), mode="w", format=tarfile.PAX_FORMAT) as archive:
         for member, called in _below(path, name):
@@ -130,7 +130,7 @@ def _content(path: Path, size: int) -> Iterator[bytes]:
             left -= len(chunk)
             yield chunk
     if left:
-        raise click.ClickException(f"{path} was truncated while being read")
+        raise failure(f"{path} was truncated while being read")
     yield bytes(-size % _BLOCK_BYTES)
 
 
@@ -143,7 +143,7 @@ def unpack(file: IO[bytes], plan: Plan, *, with_owners: bool) -> int:
         with_owners: Whether users, groups and set-user-id bits are kept; else all is ours.
 
     Raises:
-        click.ClickException: it is damaged, or would write elsewhere.
+        FailureError: it is damaged, or would write elsewhere.
         OSError: the disk refuses.
     """
     total = 0
@@ -160,7 +160,7 @@ def unpack(file: IO[bytes], plan: Plan, *, with_owners: bool) -> int:
                 archive.extract(safe, root)
                 total += member.size if member.isreg() else 0
     except (tarfile.TarError, EOFError) as error:
-        raise click.ClickException(f"the archive is damaged: {error}") from None
+        raise failure(f"the archive is damaged: {error}") from None
     return total
 
 
@@ -172,7 +172,7 @@ def _safe(member: tarfile.TarInfo, root: Path, plan: Plan, *, with_owners: bool)
     name = plan.renamed(member.name)
     _must_be_inside(root, name, member.name)
     if member.isdev():
-        raise click.ClickException(f"{member.name} is a device or a pipe, and was skipped")
+        raise failure(f"{member.name} is a device or a pipe, and was skipped")
     linked = member.linkname
     if member.islnk():
         linked = plan.renamed(linked)
@@ -194,7 +194,7 @@ def _must_be_inside(root: Path, name: str, shown: str) -> None:
     """Through no link that leads out, and by no "..": what is above the entry is where it seems to be."""
     place = root / name
     if ".." in Path(name).parts or not place.parent.resolve().is_relative_to(root):
-        raise click.ClickException(f"{shown!r} would be written outside of {root}")
+        raise failure(f"{shown!r} would be written outside of {root}")
 
 
 def _must_fit(place: Path, member: tarfile.TarInfo) -> None:
@@ -207,5 +207,5 @@ def _must_fit(place: Path, member: tarfile.TarInfo) -> None:
         return
     if member.isdir() or stat.S_ISDIR(mode):
         kinds = ("directory", "non-directory") if member.isdir() else ("non-directory", "directory")
-        raise click.ClickException(f"cannot overwrite {kinds[1]} {str(place)!r} with {kinds[0]}")
+        raise failure(f"cannot overwrite {kinds[1]} {str(place)!r} with {kinds[0]}")
     place.unlink()

@@ -59,7 +59,7 @@ def attach_options(
     """Options for attaching to a process.
 
     Raises:
-        click.ClickException: a TTY is required but stdin is none, or the detach keys are invalid.
+        FailureError: a TTY is required but stdin is none, or the detach keys are invalid.
     """
     if not (terminal.HAS_POSIX_TERMINAL or is_detached):
         raise failure("swarmctl cannot attach on Windows: use --detach, WSL or the docker CLI")
@@ -129,7 +129,7 @@ def checked_stream(loop: Callable[[], End]) -> End:
     """Runs the attach loop and reports a broken stream.
 
     Raises:
-        click.ClickException: the stream is broken.
+        FailureError: the stream is broken.
         WaitError: the connection was lost.
     """
     try:

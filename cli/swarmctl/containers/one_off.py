@@ -9,8 +9,6 @@ from http import HTTPStatus
 from types import FrameType
 from typing import Any, Final
 
-import click
-
 from cli.swarmctl.client import ApiError, CannotConnectError, Client, is_unknown_route
 from cli.swarmctl.containers.foreground import (
     NOT_RUN,
@@ -21,7 +19,7 @@ from cli.swarmctl.containers.foreground import (
     attach_query,
     exit_code_of_error,
 )
-from cli.swarmctl.errors import CommandError
+from cli.swarmctl.errors import CommandError, FailureError, UsageError
 from cli.swarmctl.failover import Failover
 from cli.swarmctl.flags.list_flags import query
 from cli.swarmctl.follow import Operation, follow
@@ -53,10 +51,10 @@ def exit_codes_of_run() -> Iterator[None]:
         yield
     except ApiError as error:
         raise CommandError(f"Error response from daemon: {error}", NOT_RUN) from None
-    except click.UsageError as error:
-        error.exit_code = NOT_RUN  # type: ignore[misc]  # of this error only
+    except UsageError as error:
+        error.exit_code = NOT_RUN
         raise
-    except (CannotConnectError, SwarmdError, click.ClickException) as error:
+    except (CannotConnectError, SwarmdError, FailureError) as error:
         raise _error(str(error)) from None
     except DetachedError:
         raise _error("detached from the command, which stops it") from None
@@ -168,7 +166,7 @@ class _Job:
         try:
             # No input is read before the start, so until then the streams can be opened again.
             code = self._failover.call(attach, may_repeat=lambda: not self._is_start_sent)
-        except (WaitError, CannotConnectError, click.ClickException) as error:
+        except (WaitError, CannotConnectError, FailureError) as error:
             if how.tty or not self._has_started:
                 raise
             raise self._finish_unattached(str(error).removeprefix("Error: ")) from None

@@ -5,8 +5,6 @@ import os
 from collections.abc import Callable, Mapping
 from typing import Any, Final
 
-import click
-
 from cli.swarmctl.client import Client
 from cli.swarmctl.credentials.config_file import (
     ConfigFile,
@@ -15,6 +13,7 @@ from cli.swarmctl.credentials.config_file import (
     without_member,
 )
 from cli.swarmctl.credentials.helper import CredentialHelper
+from cli.swarmctl.output.display import echo
 from common.errors import InvalidInputError, SwarmdError
 from common.images.registry_auth import (
     ANONYMOUS,
@@ -185,7 +184,7 @@ def authorized_if_possible(client: Client, domain: str) -> Client:
     try:
         return authorized(client, domain)
     except (SwarmdError, OSError) as error:
-        click.echo(f"WARNING: Continuing without credentials for {domain}: {error}", err=True)
+        echo(f"WARNING: Continuing without credentials for {domain}: {error}", err=True)
         return _with_credentials(client, ANONYMOUS)
 
 

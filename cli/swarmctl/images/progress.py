@@ -8,8 +8,7 @@ from contextlib import closing
 from pathlib import Path
 from typing import IO, Any, Final, TextIO
 
-import click
-
+from cli.swarmctl.errors import FailureError
 from cli.swarmctl.output import formatting
 from cli.swarmctl.output.live import LiveLines, can_redraw, room
 from common.system.stopwatch import Stopwatch
@@ -120,7 +119,7 @@ def _bar(part: float, width: int) -> str:
     return "=" * full if full == width else ("=" * full + ">").ljust(width)
 
 
-class FailedError(click.ClickException):
+class FailedError(FailureError):
     """The operation failed after the response had started."""
 
 

@@ -114,7 +114,7 @@ def platform_json(text: str) -> str:
     """A platform as JSON, as some API parameters expect it.
 
     Raises:
-        click.BadParameter: it is invalid.
+        UsageError: it is invalid.
     """
     parts = text.lower().split("/")
     if not 1 < len(parts) <= len(_PARTS) or not all(parts):

@@ -22,7 +22,7 @@ def as_text(rows: Sequence[Row], template: str) -> list[str]:
     """What the template gives for each row.
 
     Raises:
-        click.UsageError: the template is wrong, or names a field that there is not.
+        UsageError: the template is wrong, or names a field that there is not.
     """
     text = template.replace("\\t", "\t").replace("\\n", "\n")
     try:

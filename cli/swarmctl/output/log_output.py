@@ -24,7 +24,7 @@ def write_log(
         line: None: lines are shown as they are.
 
     Raises:
-        click.ClickException: the stream is broken, or swarmd says that reading failed.
+        FailureError: the stream is broken, or swarmd says that reading failed.
     """
     if tty:
         for chunk in chunks:

@@ -4,7 +4,7 @@ from collections.abc import Mapping
 from contextvars import ContextVar
 from typing import Any
 
-import click
+from cli.swarmctl.output.display import echo
 
 _SHOWN_WARNINGS: ContextVar[set[str]] = ContextVar("shown_warnings")
 
@@ -21,4 +21,4 @@ def show_warnings_once(answer: Mapping[str, Any]) -> None:
     for warning in answer.get("Warnings") or []:
         if warning not in shown:
             shown.add(warning)
-            click.echo(f"WARNING: {warning}", err=True)
+            echo(f"WARNING: {warning}", err=True)

@@ -105,7 +105,7 @@ def inspect_each(
     """Prints the objects of these names, then the errors.
 
     Raises:
-        click.exceptions.Exit: some could not be had; exit code 1.
+        CommandError: some could not be had; exit code 1.
     """
     found, failed = each(names, look_up)
     show_objects(found, format_=format_, pretty=pretty)
@@ -130,7 +130,7 @@ def exit_on_failure(failed: Sequence[tuple[str, ApiError]], *, named: bool = Fal
     """Prints the errors of failed names, and exits 1 if there are any.
 
     Raises:
-        click.exceptions.Exit: something did; exit code 1.
+        CommandError: something did; exit code 1.
     """
     for name, error in failed:
         echo(f"{name + ': ' if named else ''}{error_line(error)}", err=True)

@@ -2,9 +2,9 @@
 
 from typing import Any
 
-import click
 import pytest
 
+from cli.swarmctl.errors import UsageError
 from cli.swarmctl.flags.declaration import (
     always_on,
     argument,
@@ -98,7 +98,7 @@ INVALID = {
 
 @pytest.mark.parametrize(("line", "message"), INVALID.items(), ids=INVALID)
 def test_refuses(line: str, message: str) -> None:
-    with pytest.raises(click.UsageError) as caught:
+    with pytest.raises(UsageError) as caught:
         parse(line, usage_exit_code=125)
     assert (caught.value.message, caught.value.exit_code) == (message, 125)
 

@@ -4,9 +4,9 @@ import shutil
 import subprocess
 from pathlib import Path
 
-import click
 import pytest
 
+from cli.swarmctl.errors import FailureError
 from cli.swarmctl.source_commit import find_commit
 
 A, B, C = "a" * 40, "b" * 40, "c" * 7
@@ -17,7 +17,7 @@ def test_variables_in_order(tmp_path: Path) -> None:
     assert find_commit({"GITHUB_SHA": A, "CI_COMMIT_SHA": B}, None) == A
     assert find_commit({"GITHUB_SHA": "main", "CI_COMMIT_SHA": B}, None) == B
     assert find_commit({}, tmp_path) == ""
-    with pytest.raises(click.ClickException, match="invalid SWARM_COMMIT"):
+    with pytest.raises(FailureError, match="invalid SWARM_COMMIT"):
         find_commit({"SWARM_COMMIT": "v1"}, None)
 
 

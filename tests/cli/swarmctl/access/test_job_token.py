@@ -1,9 +1,9 @@
 """Requests to GitHub's token service."""
 
-import click
 import pytest
 
 from cli.swarmctl.access import job_token
+from cli.swarmctl.errors import FailureError
 from common.system.stopwatch import now
 from tests.support.mock_issuer import mock_issuer
 
@@ -28,7 +28,7 @@ def test_a_transient_failure_is_retried(issuer, capsys):
 @pytest.mark.parametrize(("status", "requests"), [(503, 7), (401, 1), (403, 1)])
 def test_retries_are_limited_and_not_for_refusals(issuer, status, requests):
     issuer.token_failures = [status] * 20
-    with pytest.raises(click.ClickException, match=f"status {status}"):
+    with pytest.raises(FailureError, match=f"status {status}"):
         token_of(issuer.github_environment)
     assert len(issuer.requests) == requests
 
@@ -36,6 +36,6 @@ def test_retries_are_limited_and_not_for_refusals(issuer, status, requests):
 def test_a_connection_failure_is_retried(issuer, capsys):
     with mock_issuer(now) as gone:
         environment = gone.github_environment
-    with pytest.raises(click.ClickException, match="refused"):
+    with pytest.raises(FailureError, match="refused"):
         token_of(environment)
     assert capsys.readouterr().err.count("retrying") == 6

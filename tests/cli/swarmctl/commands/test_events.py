@@ -1,8 +1,8 @@
 import time
 
-import click
 import pytest
 
+from cli.swarmctl.errors import UsageError
 from cli.swarmctl.flags.moments import moment
 
 MOMENTS = {
@@ -30,5 +30,5 @@ def test_a_duration_goes_back() -> None:
     ["x", "2024-13-01", "2024-1-1", "2024-W01", " 5", "\uff15", "1_0", "2024-01-01T24:00", "5."],
 )
 def test_refuses(text: str) -> None:
-    with pytest.raises(click.UsageError, match="invalid time"):
+    with pytest.raises(UsageError, match="invalid time"):
         moment(text)

@@ -1,7 +1,7 @@
-import click
 import pytest
 
 from cli.swarmctl.commands.volume_archives import choose_node
+from cli.swarmctl.errors import FailureError
 from tests.support.unix_api import Answer
 
 CASES = {
@@ -30,7 +30,7 @@ def test_chooses(case):
 
 @pytest.mark.parametrize("message", REFUSED)
 def test_asks_for_a_node(message):
-    with pytest.raises(click.ClickException, match=message):
+    with pytest.raises(FailureError, match=message):
         choose_node("db", copies(REFUSED[message]))
 
 

@@ -2,7 +2,6 @@
 
 import json
 
-import click
 import pytest
 from typing_extensions import override
 
@@ -18,6 +17,7 @@ from cli.swarmctl.compose.build import (
 )
 from cli.swarmctl.compose.service_spec import Placed
 from cli.swarmctl.compose.stack import stack_of
+from cli.swarmctl.errors import FailureError
 from tests.cli.swarmctl.compose.conftest import Folder
 
 SHOP = """
@@ -80,9 +80,7 @@ build:
 
 def test_a_folder_as_a_further_context_is_refused(folder: Folder) -> None:
     text = "services: {web: {build: {context: ., additional_contexts: {a: ./a}}}}\n"
-    with pytest.raises(
-        click.ClickException, match=r"web.build.additional_contexts.a: .* is not an image"
-    ):
+    with pytest.raises(FailureError, match=r"web.build.additional_contexts.a: .* is not an image"):
         build_of(folder.load(text), "web")
 
 
@@ -111,7 +109,7 @@ def test_what_is_built_already_is_not_built_again(folder: Folder) -> None:
 def test_a_plan_refuses_a_missing_context_of_a_build_that_is_due(folder: Folder) -> None:
     project = folder.load("services: {web: {build: gone}, api: {build: gone, pull_policy: build}}")
     check_builds(Node(), project, ["web"])
-    with pytest.raises(click.ClickException, match=r"services.api.build: context .* not found"):
+    with pytest.raises(FailureError, match=r"services.api.build: context .* not found"):
         check_builds(Node(), project, ["api"])
 
 

@@ -5,7 +5,6 @@ import io
 import json
 import random
 
-import click
 import pytest
 from aiohttp import web
 
@@ -14,6 +13,7 @@ from cli.swarmctl.compose.deploy import Deployment
 from cli.swarmctl.compose.faults import FaultyFileError
 from cli.swarmctl.compose.run import Options, Planner
 from cli.swarmctl.compose.screen import Screen
+from cli.swarmctl.errors import FailureError
 from common.engine_api.application import engine_application
 from manager.api import services
 from tests.support.api_swarm import api_swarm, service_body
@@ -126,7 +126,7 @@ def refusal_of_writes(client, project):
     planner = Planner(client, project, OPTIONS)
     try:
         Deployment(client, planner.cluster, *planner.plan(), Screen(is_quiet=True)).run(waits=False)
-    except click.ClickException as error:
+    except FailureError as error:
         return error.message
     return ""
 

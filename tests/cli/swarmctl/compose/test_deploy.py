@@ -3,7 +3,6 @@
 import json
 from typing import Any
 
-import click
 import pytest
 from typing_extensions import override
 
@@ -14,6 +13,7 @@ from cli.swarmctl.compose.plan import Present, Step, plan
 from cli.swarmctl.compose.screen import Screen
 from cli.swarmctl.compose.service_spec import Placed
 from cli.swarmctl.compose.stack import stack_of
+from cli.swarmctl.errors import FailureError
 from common.system.stopwatch import Stopwatch
 from tests.cli.swarmctl.compose.conftest import Folder
 
@@ -106,7 +106,7 @@ def test_each_service_comes_after_those_that_it_depends_on(folder: Folder) -> No
 def test_an_old_manager_gets_no_dependent_while_a_long_migration_runs(folder: Folder) -> None:
     fake = FakeCluster()
     fake.migration_looks = 10**6
-    with pytest.raises(click.ClickException, match="shop_migrate: not converged after 60 seconds"):
+    with pytest.raises(FailureError, match="shop_migrate: not converged after 60 seconds"):
         deployment(folder, fake, 60).run(waits=True)
     assert fake.created == ["db", "migrate"]
 
@@ -116,7 +116,7 @@ def test_a_service_on_a_node_that_is_down_fails_and_holds_back_its_dependents(
 ) -> None:
     fake = FakeCluster()
     fake.errors["shop_db"] = "node w1 is down"
-    with pytest.raises(click.ClickException, match="service shop_db: no progress for 600 seconds"):
+    with pytest.raises(FailureError, match="service shop_db: no progress for 600 seconds"):
         deployment(folder, fake).run(waits=True)
     assert fake.created == ["db"]
 
@@ -129,7 +129,7 @@ def test_without_waiting_all_are_created_in_that_order(folder: Folder) -> None:
 
 def test_what_depends_on_a_service_that_fails_is_not_deployed(folder: Folder) -> None:
     fake = FakeCluster(fails="migrate")
-    with pytest.raises(click.ClickException) as caught:
+    with pytest.raises(FailureError) as caught:
         deployment(folder, fake).run(waits=True)
     assert fake.created == ["db", "migrate"]
     assert caught.value.message.splitlines() == [
@@ -140,7 +140,7 @@ def test_what_depends_on_a_service_that_fails_is_not_deployed(folder: Folder) ->
 
 
 def test_a_timeout_names_what_each_service_waits_for(folder: Folder) -> None:
-    with pytest.raises(click.ClickException) as caught:
+    with pytest.raises(FailureError) as caught:
         deployment(folder, FakeCluster(), 0.1).run(waits=True)
     assert caught.value.message.splitlines()[:2] == [
         "service shop_db: not converged after 0.1 seconds: 0 out of 1 tasks",

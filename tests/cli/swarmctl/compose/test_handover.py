@@ -1,6 +1,5 @@
 """Ports that move between services."""
 
-import click
 import pytest
 
 from cli.swarmctl.compose.deploy import Deployment
@@ -8,6 +7,7 @@ from cli.swarmctl.compose.plan import Present, plan
 from cli.swarmctl.compose.screen import Screen
 from cli.swarmctl.compose.service_spec import Placed
 from cli.swarmctl.compose.stack import stack_of
+from cli.swarmctl.errors import FailureError
 from tests.cli.swarmctl.compose.test_deploy import FakeCluster, LongTime
 
 PORT = "services: {{new: {{image: a, ports: [{}]}}, old: {{image: a, ports: [{}]}}}}"
@@ -35,7 +35,7 @@ def test_a_port_is_taken_after_its_previous_owner_has_converged(folder, waits):
 @pytest.mark.parametrize("waits", [True, False])
 def test_a_port_is_not_taken_if_its_previous_owner_fails(folder, waits):
     fake = FakeCluster(fails="old")
-    with pytest.raises(click.ClickException, match="shop_new: not deployed, because another"):
+    with pytest.raises(FailureError, match="shop_new: not deployed, because another"):
         redeployment(folder, fake, OWNED, MOVED).run(waits=waits)
     assert fake.created == ["old"]
 

@@ -5,7 +5,6 @@ import json
 from dataclasses import replace
 from itertools import cycle
 
-import click
 import pytest
 
 from cli.swarmctl.compose import schema
@@ -14,6 +13,7 @@ from cli.swarmctl.compose.faults import FaultyFileError, key_text
 from cli.swarmctl.compose.kinds import ListOf, MapOf, Object, Pairs, Text
 from cli.swarmctl.compose.service_spec import Placed
 from cli.swarmctl.compose.stack import stack_of
+from cli.swarmctl.errors import FailureError
 from common.model.engine_json import parse
 from common.model.service import ServiceSpec
 
@@ -180,7 +180,7 @@ def result_of(project):
         build = build_of(project, "x") if has_build else None
     except FaultyFileError as error:
         return None, error.faults
-    except click.ClickException as error:
+    except FailureError as error:
         return error.message, ()
     specs = {name: parse(ServiceSpec, spec) for name, spec in stack.services.items()}
     return (replace(stack, services=specs, warnings=()), build), stack.warnings

@@ -3,7 +3,6 @@
 import json
 from collections import Counter
 
-import click
 import pytest
 
 from cli.swarmctl.client import Client
@@ -16,6 +15,7 @@ from cli.swarmctl.compose.run import Options, Planner
 from cli.swarmctl.compose.screen import Screen
 from cli.swarmctl.compose.service_spec import Placed
 from cli.swarmctl.compose.stack import stack_of
+from cli.swarmctl.errors import FailureError
 from common.features import VOLUMES
 from tests.cli.swarmctl.compose.test_deploy import LongTime
 from tests.support.statuses import status
@@ -177,7 +177,7 @@ def test_a_copy_on_a_node_that_does_not_answer_fails_the_removal(api, client):
     api.answer("GET /swarmd/volumes", {"Volumes": [copy_on("w1", "stale", "down")]})
     down = Answer(status=503, body={"message": "node w1 is down"})
     api.answer("GET /volumes", down)
-    with pytest.raises(click.ClickException) as caught:
+    with pytest.raises(FailureError) as caught:
         volumes.remove_volumes(client, "shop", ["shop_data"], ())
     assert caught.value.message.splitlines() == [
         "failed to list volumes: node w1 is down",
@@ -197,7 +197,7 @@ def test_a_volume_that_stays_in_use_does_not_keep_the_others(api, client):
     api.answer("GET /volumes", listed("a", "b"))
     api.answer("DELETE /volumes/a", Answer(status=409, body={"message": "in use"}))
     api.answer("DELETE /volumes/b", {})
-    with pytest.raises(click.ClickException, match=r"^failed to remove volume a: in use$"):
+    with pytest.raises(FailureError, match=r"^failed to remove volume a: in use$"):
         volumes.remove_volumes(client, "shop", [], (), LongTime())
     assert requests(api, "DELETE")[-1].path == "/volumes/b"
 
@@ -271,7 +271,7 @@ def updates(api):
 def test_constraints_are_sent_together_but_a_new_image_waits_for_its_dependency(
     api, deployment, image
 ):
-    with pytest.raises(click.ClickException, match="shop_db: not converged"):
+    with pytest.raises(FailureError, match="shop_db: not converged"):
         deployment(pair("y"), pair("z", image=image)).run(waits=True)
     assert updates(api) == [("shop_db", "1", "z", "a"), ("shop_app", "1", "z", "a")]
 
@@ -288,7 +288,7 @@ def test_the_rest_of_the_update_follows_when_the_dependency_runs(api, deployment
 def test_an_update_is_sent_again_after_a_connection_error(api, deployment):
     made = deployment(pair("y"), pair("z"))
     api.answer("POST /services/shop_app/update", Answer(raw=b""), {})
-    with pytest.raises(click.ClickException, match="shop_db: not converged"):
+    with pytest.raises(FailureError, match="shop_db: not converged"):
         made.run(waits=True)
     assert [name for name, *_ in updates(api)] == ["shop_db", "shop_app", "shop_app"]
 

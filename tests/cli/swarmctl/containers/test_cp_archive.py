@@ -5,10 +5,10 @@ import tarfile
 from collections.abc import Callable, Iterable
 from pathlib import Path
 
-import click
 import pytest
 
 from cli.swarmctl.containers.cp_archive import Plan, packed, unpack
+from cli.swarmctl.errors import FailureError
 
 
 def archive(*members: tuple[tarfile.TarInfo, bytes]) -> io.BytesIO:
@@ -112,7 +112,7 @@ def test_nothing_is_written_elsewhere(
     (outside / "victim").write_text("as before")
     how = Plan(directory=str(inside), old="a", new="a")
     if says:
-        with pytest.raises(click.ClickException, match=says):
+        with pytest.raises(FailureError, match=says):
             unpack(make(outside), how, with_owners=False)
     else:
         unpack(make(outside), how, with_owners=False)

@@ -9,6 +9,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from cli.swarmctl.errors import FailureError, UsageError
 from cli.swarmctl.output import display
 from cli.swarmctl.output.columns import CUT, for_terminal
 from cli.swarmctl.output.display import (
@@ -80,8 +81,8 @@ def test_no_control_character_reaches_a_terminal_by_a_message_or_an_error(text: 
     assert is_harmless(written(Terminal, lambda: echo(text)).replace("\t", ""))
     for name, act in (
         ("stdout", lambda: click.echo(text)),
-        ("stderr", lambda: click.ClickException(text).show()),
-        ("stderr", lambda: click.UsageError(text).show()),
+        ("stderr", lambda: FailureError(text).show()),
+        ("stderr", lambda: UsageError(text).show()),
     ):
         assert is_harmless(written(Terminal, act, name).replace("\t", ""))
 

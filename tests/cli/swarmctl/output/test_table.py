@@ -1,9 +1,9 @@
 import json
 
-import click
 import pytest
 
 from cli.swarmctl.client import ApiError
+from cli.swarmctl.errors import CommandError, UsageError
 from cli.swarmctl.output.formatting import labels
 from cli.swarmctl.output.table import (
     Row,
@@ -77,14 +77,12 @@ def test_an_empty_list_has_its_headings(capsys: pytest.CaptureFixture[str]) -> N
 
 @pytest.mark.parametrize("template", ["{{.Nope}}", "{{.ID", "{{nope .ID}}", "{{._ID.x}}"])
 def test_a_wrong_template_is_a_wrong_command_line(template: str) -> None:
-    with pytest.raises(click.UsageError, match="template"):
+    with pytest.raises(UsageError, match="template"):
         show_list(ROWS, COLUMNS, format_=template)
 
 
 def test_an_unknown_field_names_the_known_ones() -> None:
-    with pytest.raises(
-        click.UsageError, match=r"one of ID, Name, EngineVersion, Self, Labels, Label$"
-    ):
+    with pytest.raises(UsageError, match=r"one of ID, Name, EngineVersion, Self, Labels, Label$"):
         show_list(ROWS, COLUMNS, format_="{{.Nope}}")
 
 
@@ -113,7 +111,7 @@ def test_what_fails_is_said_after_what_works(capsys: pytest.CaptureFixture[str])
 
     done, failed = each(["a", "bad", "b"], act)
     assert done == ["A", "B"]
-    with pytest.raises(click.exceptions.Exit):
+    with pytest.raises(CommandError):
         exit_on_failure(failed, named=True)
     assert capsys.readouterr().err == "bad: Error response from daemon: no bad\n"
     exit_on_failure([])
