@@ -6,8 +6,12 @@ The variable itself is unchanged: Compose files and ``run -e`` may refer to it.
 """
 
 # ruff: noqa: PLC0415, PTH100, PTH120 - imports follow the change of sys.path; pathlib is slow to load
+import gc
 import os
 import sys
+
+YOUNG_THRESHOLD = 100_000
+"""Allocations before swarmctl collects garbage: more than its imports make, which leave none. The default is 700."""
 
 
 def _search_python_path_last() -> None:
@@ -20,9 +24,13 @@ def _search_python_path_last() -> None:
 def swarmctl() -> None:
     """Runs the CLI."""
     _search_python_path_last()
+    gc.set_threshold(YOUNG_THRESHOLD)
     from cli.swarmctl.main import main
 
-    main()
+    try:
+        main()
+    finally:
+        gc.freeze()  # otherwise Python searches all objects for cycles several times while it exits
 
 
 def swarmd() -> None:

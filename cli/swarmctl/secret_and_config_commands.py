@@ -3,9 +3,7 @@
 import base64
 import sys
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass
-from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 
 from cli.swarmctl.client import current_client
 from cli.swarmctl.errors import wrong_usage
@@ -22,8 +20,7 @@ READ_BYTES_MAX = 1024 * 1024
 Json = dict[str, Any]
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Noun:
+class Noun(NamedTuple):
     """What differs between secrets and configs."""
 
     word: str
@@ -73,7 +70,7 @@ def _create(noun: Noun) -> Command:
 def _read(file: str) -> bytes:
     if file == "-":
         return sys.stdin.buffer.read(READ_BYTES_MAX)
-    with Path(file).open("rb") as opened:
+    with open(file, "rb") as opened:  # noqa: PTH123 - pathlib is slow to load
         return opened.read(READ_BYTES_MAX)
 
 

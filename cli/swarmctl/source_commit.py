@@ -3,24 +3,26 @@
 import os
 import re
 from collections.abc import Mapping
-from pathlib import Path
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from cli.swarmctl.client import current_client, use_client
 from cli.swarmctl.errors import failure
+
+if TYPE_CHECKING:
+    from pathlib import Path
 
 COMMIT_HEADER: Final = "X-Swarmd-Commit"
 GIT_SECONDS_MAX: Final = 5.0
 _COMMIT: Final = re.compile(r"[0-9a-fA-F]{7,64}")
 
 
-def send_commit(directory: Path | None = None) -> None:
+def send_commit(directory: "Path | None" = None) -> None:
     """Adds the commit, if one is known, to the further requests of this command."""
     if commit := find_commit(os.environ, directory):
         use_client(current_client().with_headers(**{COMMIT_HEADER: commit}))
 
 
-def find_commit(environment: Mapping[str, str], directory: Path | None) -> str:
+def find_commit(environment: Mapping[str, str], directory: "Path | None") -> str:
     """The commit that a variable names, else git's HEAD in ``directory``, else "".
 
     Raises:
@@ -36,7 +38,7 @@ def find_commit(environment: Mapping[str, str], directory: Path | None) -> str:
     return _git_head(directory) if directory else ""
 
 
-def _git_head(directory: Path) -> str:
+def _git_head(directory: "Path") -> str:
     if not any(os.path.exists(one / ".git") for one in (directory, *directory.parents)):  # noqa: PTH110 - never raises
         return ""
     import subprocess  # noqa: PLC0415 - slow to load

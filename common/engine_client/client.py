@@ -1,17 +1,20 @@
 """A client of the Engine API over a unix socket, TCP with TLS, or SSH. It loads fast: each command starts with it."""
 
+import _socket  # the base of ``socket``, whose enums take longer to build than a request takes
 import json
 import os
-import socket
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import closing, contextmanager, suppress
-from typing import Any, Protocol, TypeVar
+from typing import TYPE_CHECKING, Any, Protocol, TypeVar
 
 from common.engine_client import http1
 from common.engine_client.duplex import UPGRADE_HEADERS, Duplex
 from common.engine_client.http1 import ProtocolError, Response, quoted
 from common.error_codes import CODE_HEADER, ErrorCode, received_code
 from common.text.plain_text import plain
+
+if TYPE_CHECKING:
+    import socket
 
 CONNECT_TIMEOUT_SECONDS = 30.0
 CHUNK_BYTES = 64 * 1024
@@ -120,7 +123,7 @@ class _Connection:
 
     def interrupt(self) -> None:
         with suppress(OSError):  # it is closed already
-            self.sock.shutdown(socket.SHUT_RDWR)
+            self.sock.shutdown(_socket.SHUT_RDWR)
 
     def close(self) -> None:
         self.sock.close()
@@ -465,11 +468,11 @@ class Client:
 
 
 def _unix_connection(path: str, seconds: float) -> _Connection:
-    if not hasattr(socket, "AF_UNIX"):
+    if not hasattr(_socket, "AF_UNIX"):
         raise CannotConnectError(
             "This system has no unix sockets: set SWARM_ACCESS, or use --context"
         )
-    sock = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
+    sock = _socket.socket(_socket.AF_UNIX, _socket.SOCK_STREAM)
     sock.settimeout(seconds)
     try:
         sock.connect(path)
@@ -481,7 +484,7 @@ def _unix_connection(path: str, seconds: float) -> _Connection:
 
 def reach(
     name: str, port: int, seconds: float, environment: Mapping[str, str], scheme: str
-) -> tuple[socket.socket, bool]:
+) -> "tuple[socket.socket, bool]":
     """A TCP connection, and whether it leads through the proxy that the environment names for the scheme."""
     proxy, no_proxy = (
         environment.get(key.upper()) or environment.get(key, "")
@@ -496,8 +499,10 @@ def reach(
     return dialled(name, port, seconds), False
 
 
-def dialled(name: str, port: int, seconds: float) -> socket.socket:
+def dialled(name: str, port: int, seconds: float) -> "socket.socket":
     """A TCP connection."""
+    import socket  # noqa: PLC0415 - slow to load
+
     sock = socket.create_connection((name, port), seconds)
     sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
     return sock

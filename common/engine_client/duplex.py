@@ -1,6 +1,6 @@
 """The client's end of an upgraded connection: the byte stream of attach and exec."""
 
-import socket
+from _socket import SHUT_WR  # ``socket`` is slow to load
 from typing import Protocol
 
 UPGRADE_HEADERS = {"Connection": "Upgrade", "Upgrade": "tcp"}
@@ -86,7 +86,7 @@ class Duplex:
     def end_input(self) -> None:
         """Says that no more bytes will be sent; what comes is still received."""
         try:
-            self._socket.shutdown(socket.SHUT_WR)
+            self._socket.shutdown(SHUT_WR)
         except OSError:
             return  # the other end is gone: reading tells
 

@@ -4,8 +4,6 @@ import re
 from dataclasses import dataclass
 from functools import lru_cache
 
-from typing_extensions import override
-
 from common.errors import InvalidInputError
 
 DEFAULT_DOMAIN = "docker.io"
@@ -62,8 +60,7 @@ class Reference:
         """As people write it: "web:1"."""
         return self.familiar_name + self._ending()
 
-    @override
-    def __str__(self) -> str:
+    def __str__(self) -> str:  # type: ignore[explicit-override]  # typing_extensions is slow to load
         return self.name + self._ending()
 
     def tagged(self) -> "Reference":

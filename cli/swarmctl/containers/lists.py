@@ -18,7 +18,6 @@ from cli.swarmctl.flags.list_flags import (
 from cli.swarmctl.flags.log_flags import LOGS, log_query
 from cli.swarmctl.output import formatting
 from cli.swarmctl.output.display import echo
-from cli.swarmctl.output.log_output import write_log
 from cli.swarmctl.output.table import exit_on_failure, inspect_each, show_list, show_table
 from common.system.stopwatch import now
 
@@ -125,6 +124,8 @@ def inspect(names: tuple[str, ...], format_: str | None, *, size: bool) -> None:
 )
 def logs(name: str, **asked: str | bool | None) -> None:
     """Fetch the logs of a container."""
+    from cli.swarmctl.output.log_output import write_log  # noqa: PLC0415 - lists do not need it
+
     client, path, found = on_container(
         name, lambda client, at: (client, f"/containers/{at}", client.get(f"/containers/{at}/json"))
     )

@@ -4,7 +4,6 @@ Lines end at newlines only, and values are literal, including blanks, quotes and
 """
 
 from collections.abc import Mapping, Sequence
-from pathlib import Path
 from typing import Final
 
 from common.errors import value_errors
@@ -49,7 +48,7 @@ def _pairs(kind: str, files: Sequence[str]) -> list[tuple[str, str | None]]:
 
 def _content(file: str) -> bytes:
     try:
-        with Path(file).open("rb") as opened:
+        with open(file, "rb") as opened:  # noqa: PTH123 - pathlib is slow to load
             content = opened.read(FILE_BYTES_MAX + 1)
     except OSError as error:
         raise ValueError(error.strerror) from None

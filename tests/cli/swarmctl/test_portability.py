@@ -14,7 +14,7 @@ DAEMON_ONLY = {
 }  # fmt: skip
 """Distributions, and their modules."""
 PROGRAM = """
-import asyncio, importlib, os, select, selectors, signal, socket, ssl, subprocess, sys, tempfile
+import _socket, asyncio, importlib, os, select, selectors, signal, socket, ssl, subprocess, sys, tempfile
 
 # The standard library has its own variants for each system, so its part is loaded first.
 for name in [*"fcntl termios tty pty pwd grp resource syslog".split(), *sys.argv[1:]]:
@@ -26,6 +26,7 @@ MISSING = {
     "sysconf WNOHANG",
     socket: "AF_UNIX AF_NETLINK AF_PACKET SOCK_CLOEXEC SOCK_NONBLOCK SO_PEERCRED SO_REUSEPORT SO_MARK "
     "SO_BINDTODEVICE TCP_KEEPIDLE TCP_USER_TIMEOUT TCP_CORK MSG_NOSIGNAL MSG_DONTWAIT SCM_RIGHTS",
+    _socket: "AF_UNIX",
     select: "epoll poll PIPE_BUF POLLIN POLLOUT POLLHUP EPOLLIN",
     selectors: "EpollSelector PollSelector",
     signal: "SIGHUP SIGQUIT SIGUSR1 SIGUSR2 SIGALRM SIGWINCH SIGKILL SIGSTOP SIGCONT SIGPIPE SIGCHLD SIGRTMIN "

@@ -4,6 +4,7 @@ import json
 import shlex
 import subprocess
 import sys
+from pathlib import Path
 
 import pytest
 
@@ -36,7 +37,7 @@ COMMANDS = {
     "ps": {
         *LISTS, "cli.swarmctl.all_nodes", "cli.swarmctl.container_lookup", "cli.swarmctl.containers",
         "cli.swarmctl.containers.lists",
-        "cli.swarmctl.flags.log_flags", "cli.swarmctl.output.log_output", "cli.swarmctl.output.log_stream",
+        "cli.swarmctl.flags.log_flags",
         "common.system.stopwatch",
     },
     "images": {
@@ -54,9 +55,8 @@ COMMANDS = {
 }  # fmt: skip
 """The modules of ours that each loads, beside ``EVERY``."""
 STANDARD = {
-    "__future__", "array", "contextlib", "collections", "contextvars", "copyreg", "enum", "errno", "functools",
-    "importlib", "itertools", "json", "keyword", "math", "operator", "re", "reprlib", "select", "selectors", "socket",
-    "textwrap", "types", "typing", "warnings",
+    "__future__", "contextlib", "collections", "contextvars", "copyreg", "enum", "functools", "importlib", "itertools",
+    "json", "keyword", "math", "operator", "re", "reprlib", "textwrap", "types", "typing", "warnings",
 }  # fmt: skip
 """The modules of Python that they may load: none of these takes long."""
 
@@ -73,6 +73,55 @@ def test_a_usual_command_loads_only_what_it_needs(api: UnixApi, command: str) ->
     assert sorted(ours) == sorted(EVERY | COMMANDS[command])
     others = {name.partition(".")[0] for name in loaded - ours}
     assert {name for name in others if name[0] != "_" or name == "__future__"} <= STANDARD
+
+
+IMPORTS = """
+import importlib, json, sys
+import cli.swarmctl.main
+for name in sys.argv[1:]:
+    importlib.import_module(f"cli.swarmctl.{name}")
+print(json.dumps(sorted(sys.modules)))
+"""
+SLOW = {"asyncio", "click", "dataclasses", "pathlib", "socket", "subprocess", "typing_extensions", "yaml"}  # fmt: skip
+"""Each takes at least a tenth of the time of ``ps``."""
+MODULES = {
+    "lists": (
+        ("commands.config commands.info commands.inspect commands.network commands.node commands.secret "
+        "commands.stack commands.status commands.swarm commands.version commands.volume"),
+        set(),
+    ),
+    "containers": ("containers.exec containers.lifecycle containers.run", set()),
+    "service writes": ("commands.service_deploy commands.service_rollouts service_wait", {"dataclasses"}),
+    "image transfers": ("images.transfer", {"dataclasses", "pathlib"}),
+    "stack deploy": ("commands.stack_deploy", SLOW - {"asyncio", "click", "socket", "subprocess"}),
+}  # fmt: skip
+"""Modules of other frequent commands, and which of ``SLOW`` they need."""
+
+
+@pytest.mark.parametrize("group", MODULES)
+def test_other_commands_load_no_slow_module_that_they_do_not_need(group: str) -> None:
+    names, needed = MODULES[group]
+    words = [sys.executable, "-c", IMPORTS, *names.split()]
+    ended = subprocess.run(words, capture_output=True, text=True, check=True, timeout=60)
+    assert SLOW.intersection(json.loads(ended.stdout)) == needed
+
+
+def test_the_entry_point_collects_no_garbage_before_or_after_a_command(api: UnixApi) -> None:
+    api.answer("GET /containers/json", [])
+    program = """
+import atexit, gc, sys
+import swarmd_entry
+gc.callbacks.append(lambda *_: print("collected", file=sys.stderr))
+atexit.register(gc.callbacks.clear)
+atexit.register(lambda: print(gc.get_freeze_count() > 1000, gc.isenabled(), file=sys.stderr))
+swarmd_entry.swarmctl()
+"""
+    words = [sys.executable, "-c", program, "-H", api.host, "ps"]
+    scripts = Path(__file__).parents[3] / "scripts"
+    ended = subprocess.run(
+        words, cwd=scripts, capture_output=True, text=True, check=True, timeout=60
+    )
+    assert ended.stderr == "True True\n"
 
 
 def test_runs_without_standard_output(api: UnixApi) -> None:
