@@ -5,6 +5,8 @@ from enum import StrEnum
 from typing import Any, Final, NamedTuple
 
 BYTES: Final = "bytes"
+REFRESH_SHARE: Final = 0.05
+REFRESH_SECONDS_MAX: Final = 0.5
 Json = dict[str, Any]
 
 
@@ -61,6 +63,14 @@ class Status(NamedTuple):
     def has_ended(self) -> bool:
         """Whether it has its final state."""
         return self.state not in (OperationState.RUNNING, OperationState.PAUSED)
+
+
+def refresh_seconds(waited_seconds: float) -> float:
+    """The shortest interval between two statuses for a client that has waited so long.
+
+    Each status looks at all tasks of a rollout, which change all the time. A short operation is still reported at once.
+    """
+    return min(max(0.0, waited_seconds) * REFRESH_SHARE, REFRESH_SECONDS_MAX)
 
 
 def to_json(status: Status) -> Json:

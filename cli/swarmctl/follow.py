@@ -8,7 +8,7 @@ from cli.swarmctl.client import ApiError, CannotConnectError, Client, is_unknown
 from cli.swarmctl.failover import FAILOVER_SECONDS, Failover
 from cli.swarmctl.output.display import echo
 from cli.swarmctl.output.status_screen import StatusScreen
-from common.operation import OperationState, Status, from_json
+from common.operation import OperationState, Status, from_json, refresh_seconds
 from common.system.stopwatch import Stopwatch
 
 WAIT_SECONDS: Final = 10.0
@@ -60,7 +60,8 @@ def follow(
     stopwatch = stopwatch or Stopwatch()
     failover = Failover(stopwatch, has_reached_manager=True)
     reader = _Reader(client, operation, screen)
-    deadline = stopwatch.read() + (timeout_seconds or float("inf"))
+    began = stopwatch.read()
+    deadline = began + (timeout_seconds or float("inf"))
     previous = None
     try:
         while True:
@@ -71,9 +72,10 @@ def follow(
             screen.show(status)
             if until(status) or stopwatch.read() >= deadline:
                 return status
-            if status == previous or reader.is_polling:
-                pause = min(POLL_SECONDS, operation.wait_seconds)
-                stopwatch.sleep(max(0.0, asked_at + pause - stopwatch.read()))
+            is_news = status != previous and not reader.is_polling
+            pause = refresh_seconds(asked_at - began) if is_news else POLL_SECONDS
+            if (early := asked_at + min(pause, operation.wait_seconds) - stopwatch.read()) > 0:
+                stopwatch.sleep(early)
             previous = status
     except (KeyboardInterrupt, CannotConnectError):
         screen.close()

@@ -17,7 +17,7 @@ from common.engine_api.http import json_response
 from common.engine_api.streaming import is_connected
 from common.error_codes import ErrorCode
 from common.errors import InvalidInputError, NotFoundError
-from common.operation import OperationState, Status, to_json
+from common.operation import OperationState, Status, refresh_seconds, to_json
 from common.system.clock import Clock
 from manager.api.client_store import state_of
 from manager.api.interfaces import SwarmNode
@@ -79,6 +79,7 @@ class Operations:
                 if status.look_again_at is not None:
                     left = min(left, status.look_again_at - clock.now())
                 pause = PAUSE_FACTOR * (ended - started) * self._waiters.total()
+                pause = max(pause, refresh_seconds(clock.now() - query.since))
                 pause = max(PAUSE_SECONDS_MIN, min(pause, PAUSE_SECONDS_MAX, left))
                 await clock.sleep(pause)
                 await _first(clock.sleep(left - pause), self._until_affected(watch, kind, query))

@@ -4,9 +4,10 @@ import pytest
 
 from cli.swarmctl.client import ApiError, CannotConnectError, Client
 from cli.swarmctl.failover import FAILOVER_SECONDS
-from cli.swarmctl.follow import OLDER_MANAGER, Operation, follow
+from cli.swarmctl.follow import OLDER_MANAGER, Operation, follow, has_stopped
 from cli.swarmctl.output.status_screen import StatusScreen
 from common.operation import BYTES, OperationState, Row, Status
+from common.system.stopwatch import Stopwatch
 from tests.support.statuses import NO_LEADER, NO_ROUTE, SINCE, status
 from tests.support.unix_api import Answer
 
@@ -31,6 +32,22 @@ def test_it_continues_where_it_was_after_an_election_and_a_lost_connection(api, 
 def test_news_are_followed_without_a_pause(api, virtual_time):
     followed(api, RUNNING, status("running", "more"), DONE)
     assert virtual_time == [0]
+
+
+@pytest.mark.parametrize(("waited", "pause"), [(0.2, 0.01), (4.0, 0.2), (600.0, 0.5)])
+def test_news_of_a_long_operation_are_followed_after_a_pause(
+    api, virtual_time, monkeypatch, waited, pause
+):
+    pauses: list[float] = []
+    monkeypatch.setattr(Stopwatch, "sleep", lambda _, seconds: pauses.append(seconds))
+
+    def until(found):
+        if len(api.requests) == 1:
+            virtual_time[0] += waited
+        return has_stopped(found)
+
+    followed(api, RUNNING, status("running", "more"), DONE, until=until)
+    assert pauses == [pytest.approx(pause)]
 
 
 def test_it_gives_up_without_a_leader(api, virtual_time):

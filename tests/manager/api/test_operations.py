@@ -97,6 +97,16 @@ async def test_changes_of_other_services_cost_no_computation(rollout, monkeypatc
     await request
 
 
+async def test_a_long_operation_is_computed_at_most_twice_a_second(rollout):
+    await rollout.root.clock.advance(100)
+    request = await rollout.poll(since=str(NOW), deadline="0")
+    await rollout.fill()
+    await rollout.root.clock.advance(0.3)
+    assert not rollout.root.manager.confirmations.asked
+    await rollout.root.clock.advance(0.11)
+    assert (await request)["State"] == "succeeded"
+
+
 async def test_a_wait_is_bounded(rollout):
     request = await rollout.poll(wait="1e9", deadline="0")
     await rollout.root.clock.advance(operations.WAIT_SECONDS_MAX + 1)
