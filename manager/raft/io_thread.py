@@ -2,17 +2,21 @@
 
 import asyncio
 from collections.abc import Callable
-from concurrent.futures import Future, ThreadPoolExecutor
-from typing import Protocol, TypeVar
+from functools import partial
+from queue import SimpleQueue
+from threading import Thread
+from typing import Any, Protocol, TypeVar
 
 T = TypeVar("T")
+Done = Callable[[Any, BaseException | None], object]
+"""Gets the result of a function and None, or None and its error."""
 
 
 class Worker(Protocol):
     """Runs functions one after the other, outside the event loop."""
 
-    def submit(self, work: Callable[[], T], /) -> "Future[T]":
-        """Runs ``work``; the future is resolved in any thread."""
+    def submit(self, work: Callable[[], object], done: Done, /) -> None:
+        """Runs ``work``, then ``done`` in any thread."""
         ...
 
     def stop(self) -> None:
@@ -21,18 +25,50 @@ class Worker(Protocol):
 
 
 class ThreadWorker:
-    """A ``Worker`` with one thread."""
+    """A ``Worker`` with one thread, which starts with the first work.
+
+    Each commit waits for it. An executor would hold the interpreter lock for its futures and semaphores just when the
+    event loop wakes up with the result.
+    """
 
     def __init__(self, name: str) -> None:
-        self._pool = ThreadPoolExecutor(1, name)
+        # Unbounded: each of its users waits for a result before it submits more.
+        self._queue: SimpleQueue[tuple[Callable[[], object], Done] | None] = SimpleQueue()
+        self._thread = Thread(target=self._run, name=name, daemon=True)
+        self._is_started = self._is_stopped = False
 
-    def submit(self, work: Callable[[], T], /) -> "Future[T]":
-        """Runs ``work`` in the thread."""
-        return self._pool.submit(work)
+    def submit(self, work: Callable[[], object], done: Done, /) -> None:
+        """Runs ``work`` and ``done`` in the thread."""
+        if self._is_stopped:
+            raise RuntimeError(f"the thread {self._thread.name} has stopped")
+        if not self._is_started:
+            self._thread.start()
+            self._is_started = True
+        self._queue.put((work, done))
 
     def stop(self) -> None:
         """Returns when everything submitted is done."""
-        self._pool.shutdown()
+        self._is_stopped = True
+        if self._is_started:
+            self._queue.put(None)
+            self._thread.join()
+
+    def _run(self) -> None:
+        while self._run_next():
+            pass
+
+    def _run_next(self) -> bool:
+        """A function of its own, so that an idle thread refers to no result, which may be a whole snapshot."""
+        if (job := self._queue.get()) is None:
+            return False
+        work, done = job
+        try:
+            result = work()
+        except BaseException as error:  # noqa: BLE001 - handed to the submitter
+            done(None, error)
+        else:
+            done(result, None)
+        return True
 
 
 class IoThread:
@@ -53,13 +89,12 @@ class IoThread:
     ) -> None:
         """Runs ``work``, then calls ``then`` with its result in the event loop; ``what`` describes it in an error."""
 
-        def done(future: "Future[T]") -> None:
+        def done(result: T, error: BaseException | None) -> None:
             if self._closed:
                 return
-            error = future.exception()
             try:
                 if error is None:
-                    then(future.result())
+                    then(result)
                 elif failed is not None:
                     failed(error)
                 else:
@@ -67,20 +102,30 @@ class IoThread:
             except Exception as unexpected:  # noqa: BLE001 - whatever it is, its owner has to know
                 self.broke(what, unexpected)
 
-        def hand_over(future: "Future[T]") -> None:
-            if not self._closed:
-                self._loop.call_soon_threadsafe(done, future)
-
-        self._worker.submit(work).add_done_callback(hand_over)
+        self._submit(work, done)
 
     async def result(self, work: Callable[[], T]) -> T:
-        """Runs ``work`` and returns its result."""
-        return await asyncio.wrap_future(self._worker.submit(work))
+        """Runs ``work`` and returns its result. It runs even if the caller is cancelled."""
+        future: asyncio.Future[T] = self._loop.create_future()
+
+        def done(result: T, error: BaseException | None) -> None:
+            if future.cancelled():
+                return
+            if error is None:
+                future.set_result(result)
+            else:
+                future.set_exception(error)
+
+        self._submit(work, done)
+        return await future
 
     async def close(self, last: Callable[[], None] = lambda: None) -> None:
         """Waits for running work, whose result is dropped, then runs ``last``."""
         self._closed = True
         try:
-            await asyncio.wrap_future(self._worker.submit(last))
+            await self.result(last)
         finally:
             self._worker.stop()
+
+    def _submit(self, work: Callable[[], object], done: Done) -> None:
+        self._worker.submit(work, partial(self._loop.call_soon_threadsafe, done))

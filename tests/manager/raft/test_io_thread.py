@@ -74,3 +74,24 @@ async def test_a_result_is_waited_for() -> None:
     with pytest.raises(OSError, match="No space left"):
         await outcomes.io_thread.result(fails)
     await outcomes.io_thread.close()
+
+
+async def test_work_is_done_although_its_caller_is_cancelled() -> None:
+    outcomes, may_end, done = Outcomes(), threading.Event(), []
+    waiting = asyncio.ensure_future(
+        outcomes.io_thread.result(lambda: done.append(may_end.wait(10)))
+    )
+    await asyncio.sleep(0)
+    waiting.cancel()
+    may_end.set()
+    await outcomes.io_thread.close()
+    assert (done, waiting.cancelled()) == ([True], True)
+
+
+async def test_closing_ends_the_thread_and_later_work_is_refused() -> None:
+    outcomes = Outcomes()
+    thread = await outcomes.io_thread.result(threading.current_thread)
+    await outcomes.io_thread.close()
+    assert not thread.is_alive()
+    with pytest.raises(RuntimeError, match="has stopped"):
+        await outcomes.io_thread.result(lambda: 5)

@@ -1,9 +1,11 @@
 import asyncio
 import gc
 import random
+from functools import partial
 
 import pytest
 
+from manager.raft.io_thread import IoThread
 from tests.simulation.raft.virtual_time import (
     START_SECONDS,
     Process,
@@ -104,11 +106,8 @@ def test_a_worker_does_one_thing_after_another() -> None:
     order: list[int] = []
 
     async def work() -> None:
-        futures = [
-            asyncio.wrap_future(worker.submit(lambda number=number: order.append(number)))  # type: ignore[misc]
-            for number in range(10)
-        ]
-        await asyncio.gather(*futures)
+        thread = IoThread(worker, lambda what, _error: pytest.fail(what))
+        await asyncio.gather(*(thread.result(partial(order.append, one)) for one in range(10)))
 
     task = loop.process("one").spawn(work())
     loop.run(START_SECONDS + 10)

@@ -23,6 +23,8 @@ from typing import Any, TypeVar
 
 from typing_extensions import override
 
+from manager.raft.io_thread import Done
+
 _T = TypeVar("_T")
 
 STEP_SECONDS = 2e-6
@@ -399,14 +401,12 @@ class SimulatedWorker:
         self._free_at = 0.0
         self._waiting: deque[Callable[[], None]] = deque()
 
-    def submit(self, work: Callable[[], _T], /) -> "Future[_T]":
+    def submit(self, work: Callable[[], object], done: Done, /) -> None:
         """Calls it once everything before it has ended; that it has is noticed later still."""
-        result: Future[_T] = Future()
         starts = max(self._free_at, self._loop.time()) + self._loop.thread_seconds()
         self._free_at = starts + self._loop.thread_seconds()
-        self._waiting.append(partial(self._do, work, result, self._free_at))
+        self._waiting.append(partial(self._do, work, done, self._free_at))
         self._loop.call_at(starts, self._next)
-        return result
 
     def stop(self) -> None:
         """Does at once what was submitted."""
@@ -417,11 +417,11 @@ class SimulatedWorker:
         if self._waiting:
             self._waiting.popleft()()
 
-    def _do(self, work: Callable[[], _T], result: "Future[_T]", ends: float) -> None:
+    def _do(self, work: Callable[[], object], done: Done, ends: float) -> None:
         with _in_thread(current_process()):
             try:
                 value = work()
             except Exception as error:  # noqa: BLE001 - handed to who waits
-                self._loop.call_at(ends, result.set_exception, error)
+                self._loop.call_at(ends, done, None, error)
             else:
-                self._loop.call_at(ends, result.set_result, value)
+                self._loop.call_at(ends, done, value, None)
