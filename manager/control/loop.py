@@ -135,11 +135,13 @@ async def run_together(
     async with store.watch() as watch, asyncio.TaskGroup() as group:
         for runner in runners:
             group.create_task(runner.work())
-        group.create_task(_listen(watch, runners, clock))
+        group.create_task(_listen(watch, store.state, runners, clock))
     raise AssertionError("they run until they are cancelled")
 
 
-async def _listen(watch: Watch, runners: Sequence["_Runner[Any]"], clock: Clock) -> Never:
+async def _listen(
+    watch: Watch, state: State, runners: Sequence["_Runner[Any]"], clock: Clock
+) -> Never:
     """Marks all keys, then those that committed changes touch."""
     by_kind: Mapping[type | None, Sequence[_Runner[Any]]] = {
         kind: [runner for runner in runners if kind in runner.kinds] for kind in KIND_OF
@@ -156,7 +158,8 @@ async def _listen(watch: Watch, runners: Sequence["_Runner[Any]"], clock: Clock)
         for committed in commits:
             for changed in committed.changed:
                 for runner in by_kind[type(changed.new or changed.old)]:
-                    runner.note(committed.index, changed)
+                    if committed.index > runner.seen and (keys := runner.touched(state, changed)):
+                        runner.mark(keys)
             if clock.monotonic() >= ends:
                 await asyncio.sleep(0)
                 ends = clock.monotonic() + TURN_SECONDS
@@ -174,31 +177,23 @@ class _Runner(Generic[Key]):
     ) -> None:
         self._gate = gate
         self._loop, self._store, self._clock, self._new_id = loop, store, clock, new_id
-        self.kinds = loop.kinds
+        self.kinds, self.touched = loop.kinds, loop.touched
         self._queue: WorkQueue[Key] = WorkQueue()
         self._wakeup = asyncio.Event()
         self._isolated: set[Key] = set()
         """Keys whose last proposal was refused: the next one shares its entry with no other key."""
         self._failures: dict[Key, int] = {}
-        self._seen = 0
+        self.seen = 0
         """The commits up to this index were in the state when all keys were marked."""
 
     def mark_all(self) -> None:
         """Marks all keys as dirty."""
-        self._seen = self._store.state.index
-        self._queue.mark(self._loop.keys(self._store.state))
-        self._wakeup.set()
+        self.seen = self._store.state.index
+        self.mark(self._loop.keys(self._store.state))
 
-    def note(self, index: int, changed: Changed) -> None:
-        """Marks the keys that a change touches, committed at ``index``."""
-        if index <= self._seen:
-            return
-        if keys := self._loop.touched(self._store.state, changed):
-            self._queue.mark(keys)
-            self._wakeup.set()
-
-    def _mark(self, key: Key) -> None:
-        self._queue.mark((key,))
+    def mark(self, keys: Iterable[Key]) -> None:
+        """Marks these keys as dirty."""
+        self._queue.mark(keys)
         self._wakeup.set()
 
     async def work(self) -> Never:
@@ -266,7 +261,7 @@ class _Runner(Generic[Key]):
                 with postponed_full_collections():
                     verdict = verdict.then(await asyncio.to_thread(verdict.decide))
             if self._gate is not None and verdict.changes:
-                state, now, wake = self._store.state, self._clock.now(), partial(self._mark, key)
+                state, now, wake = self._store.state, self._clock.now(), partial(self.mark, (key,))
                 verdict = self._gate.review(state, verdict, now, (self, key), wake)
         except Exception:  # an error for one key must not stop the others
             log.exception("%s failed to reconcile %s", self._loop.name, key)
