@@ -2,7 +2,6 @@
 
 import asyncio
 from collections.abc import Callable
-from functools import partial
 from queue import SimpleQueue
 from threading import Thread
 from typing import Any, Protocol, TypeVar
@@ -128,4 +127,6 @@ class IoThread:
             self._worker.stop()
 
     def _submit(self, work: Callable[[], object], done: Done) -> None:
-        self._worker.submit(work, partial(self._loop.call_soon_threadsafe, done))
+        self._worker.submit(
+            work, lambda result, error: self._loop.call_soon_threadsafe(done, result, error)
+        )
