@@ -3,7 +3,6 @@
 from collections.abc import Iterator
 from contextlib import contextmanager
 
-from cli.swarmctl.output.display import echo
 from common.text.plain_text import plain
 
 
@@ -24,9 +23,9 @@ class FailureError(Exception):
         super().__init__(message)
         self.message = message
 
-    def show(self) -> None:
-        """Prints the error. It may quote a container's log, whose colours would clutter the log of a CI job."""
-        echo(f"Error: {plain(self.message)}", err=True)
+    def report(self) -> str:
+        """The text to print. It may quote a container's log, whose colours would clutter the log of a CI job."""
+        return f"Error: {plain(self.message)}"
 
 
 class UsageError(FailureError):

@@ -87,7 +87,7 @@ def _exit_code(error: Exception, words: Sequence[str]) -> int:
         name = " ".join(["swarmctl", *last.path])
         echo(f"{usage(last.path, last.command)}\nTry '{name} --help' for help.\n", err=True)
     if isinstance(error, FailureError):
-        error.show()
+        echo(error.report(), err=True)
         return error.exit_code
     from common.errors import SwarmdError  # noqa: PLC0415 - only here
 

@@ -67,10 +67,8 @@ class BuildFailedError(FailureError):
         self.where = where
 
     @override
-    def show(self) -> None:
-        if self.where:
-            echo(self.where, err=True)
-        super().show()
+    def report(self) -> str:
+        return f"{self.where}\n{super().report()}" if self.where else super().report()
 
 
 def build_image(client: Client, build: Build, display: Display | None = None) -> str:

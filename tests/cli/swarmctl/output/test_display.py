@@ -81,8 +81,8 @@ def test_no_control_character_reaches_a_terminal_by_a_message_or_an_error(text: 
     assert is_harmless(written(Terminal, lambda: echo(text)).replace("\t", ""))
     for name, act in (
         ("stdout", lambda: click.echo(text)),
-        ("stderr", lambda: FailureError(text).show()),
-        ("stderr", lambda: UsageError(text).show()),
+        ("stderr", lambda: echo(FailureError(text).report(), err=True)),
+        ("stderr", lambda: echo(UsageError(text).report(), err=True)),
     ):
         assert is_harmless(written(Terminal, act, name).replace("\t", ""))
 
