@@ -9,6 +9,13 @@ from typing import NoReturn
 
 import uvloop
 
+from common.pki.web_tls import without_system_bundle
+
+# On import, aiohttp reads the CA bundle into two default contexts: 2 MiB that swarmd never uses, because each of
+# its TLS connections is given a context.
+with without_system_bundle():
+    import aiohttp  # noqa: F401
+
 from cli.swarmd.daemon import Daemon
 from cli.swarmd.options import parse_arguments
 from common.errors import SwarmdError

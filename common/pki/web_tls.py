@@ -1,6 +1,11 @@
 """TLS client contexts for servers with ordinary certificates: registries, issuers, downloads, the Engine API."""
 
+import os
 import ssl
+from collections.abc import Iterator
+from contextlib import contextmanager
+
+_CA_FILE_VARIABLE = "SSL_CERT_FILE"
 
 
 def client_context(*, cafile: str | None = None, cadata: str | None = None) -> ssl.SSLContext:
@@ -12,3 +17,17 @@ def client_context(*, cafile: str | None = None, cadata: str | None = None) -> s
     context = ssl.create_default_context(cafile=cafile, cadata=cadata)  # noqa: TID251 - the one use
     context.verify_flags &= ~ssl.VERIFY_X509_STRICT
     return context
+
+
+@contextmanager
+def without_system_bundle() -> Iterator[None]:
+    """TLS contexts that are created meanwhile do not read the system's CA bundle. Use it before any thread starts."""
+    configured = os.environ.get(_CA_FILE_VARIABLE)
+    os.environ[_CA_FILE_VARIABLE] = os.devnull
+    try:
+        yield
+    finally:
+        if configured is None:
+            del os.environ[_CA_FILE_VARIABLE]
+        else:
+            os.environ[_CA_FILE_VARIABLE] = configured

@@ -57,13 +57,15 @@ async def deliver(url: str, message: Message | None) -> None:
         UnavailableError: the receiver has not accepted it.
     """
     target = URL(url)
+    proxy = proxy_for(target)
+    is_encrypted = target.scheme == "https" or (proxy or "").lower().startswith("https:")
     try:
         async with asyncio.timeout(CALL_SECONDS_MAX):
-            tls = await asyncio.to_thread(client_context) if target.scheme == "https" else True
+            tls = await asyncio.to_thread(client_context) if is_encrypted else True
             async with (
                 aiohttp.ClientSession(
                     connector=aiohttp.TCPConnector(ssl=tls),
-                    proxy=proxy_for(target),
+                    proxy=proxy,
                     headers={"User-Agent": f"swarmd/{VERSION}"},
                 ) as session,
                 session.request(

@@ -269,6 +269,9 @@ class Transport:
             headers.extend(host.headers)
             headers.update(request.private_headers)
         tls = replace(host.tls, certificates=()) if is_other else host.tls
+        if url.scheme != "https":  # the registry's settings do not apply to a proxy
+            tls = Tls()
+        is_encrypted = url.scheme == "https" or proxy.lower().startswith("https:")
         connect_seconds = self._connect_seconds(host, has_fallback=has_fallback)
         seconds = self._timing.answer_seconds + request.work_seconds
         try:
@@ -281,7 +284,7 @@ class Transport:
                     allow_redirects=False,
                     trace_request_ctx={"on_sent": partial(_restart, limit, seconds)},
                     proxy=proxy or None,
-                    ssl=await self._context(tls) if url.scheme == "https" else True,
+                    ssl=await self._context(tls) if is_encrypted else True,
                     timeout=aiohttp.ClientTimeout(
                         total=None,
                         connect=connect_seconds,

@@ -284,6 +284,25 @@ async def test_certificates_of_other_registries_must_come_from_a_known_authority
     assert set(asked) == {"registry.test:443"}
 
 
+async def test_a_tls_proxy_for_plain_http_is_verified_with_the_systems_cas(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The daemon leaves aiohttp's default context without CAs."""
+    authority = WebAuthority(tmp_path)
+    settings = hosts_toml(tmp_path, "registry.test", 'server = "http://registry.test"')
+    async with running(
+        FaultyRegistry(tls=authority.serving("localhost"), host="127.0.0.1")
+    ) as proxy:
+        proxy.add("1", BODY)
+        settings["http_proxy"] = f"https://localhost:{proxy.port}"
+        async with client(**settings) as registries:
+            with pytest.raises(SystemFailureError, match="certificate"):
+                await registries.manifest(PUBLIC)
+        monkeypatch.setenv("SSL_CERT_FILE", str(authority.file))
+        async with client(**settings) as registries:
+            assert (await registries.manifest(PUBLIC)).body == BODY
+
+
 async def test_a_listed_registry_may_speak_http(registry: FaultyRegistry) -> None:
     """The proxy refuses CONNECT; by HTTP it gives what the registry has."""
     registry.add("1", BODY)
