@@ -1,7 +1,6 @@
 """The daemon's settings: flags override ``swarmd.yaml``, whose keys are the flags' names without dashes."""
 
 import argparse
-import difflib
 import os
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, fields
@@ -345,6 +344,8 @@ def _field_of(key: object, path: Path) -> str:
     known = {item.name.replace("_", "-"): item.name for item in fields(Options)} | _PLURALS
     if key in known:
         return known[str(key)]
+    import difflib  # noqa: PLC0415 - only needed for errors
+
     near = difflib.get_close_matches(str(key), known, n=1, cutoff=0.4)
     hint = f"did you mean {near[0]!r}?" if near else f"known keys: {', '.join(sorted(known))}"
     raise InvalidInputError(f"unknown key {str(key)!r} in {path}", hint=hint)

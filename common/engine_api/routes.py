@@ -73,8 +73,8 @@ def restricted(routes: Iterable[Route]) -> list[Route]:
 def lazily(create: Callable[[], T]) -> T:
     """A proxy for the async methods of an object, which is created by the first call of any of them.
 
-    ``create`` imports the object's module, so that a feature that is not in use costs no memory. The proxy has the
-    object's type, so that mypy checks the methods that a table names.
+    ``create`` takes the object's class from a ``LazyPackage``, so that a feature that is not in use costs no memory.
+    The proxy has the object's type, so that mypy checks the methods that a table names.
     """
     return cast("T", _LazyProxy(create))
 

@@ -1,6 +1,5 @@
 """Options of network drivers (``docker network create -o``): supported, ignored and rejected ones."""
 
-import difflib
 import ipaddress
 from collections.abc import Collection, Mapping, Sequence
 from typing import Final
@@ -77,6 +76,8 @@ def ignored_options(driver: str, options: Mapping[str, str]) -> Sequence[str]:
                 f"option {option} with value {value!r} is not supported by driver {driver}",
                 hint=f"supported options: {', '.join(sorted(known))}",
             )
+        import difflib  # noqa: PLC0415 - only needed for errors
+
         meant = difflib.get_close_matches(option[:_COMPARED_MAX], known, n=1, cutoff=_LIKENESS_MIN)
         if meant and option not in _WITHOUT_EFFECT:
             raise InvalidInputError(

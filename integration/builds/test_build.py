@@ -552,7 +552,8 @@ async def test_a_fork_bomb_and_a_full_disk_end_with_a_reason(node: BuildNode) ->
     limits = CgroupLimits(pids=50)
     with pytest.raises(BuildFailedError):
         await node.build(bomb, limits=limits)
-    node.builder._machinery.mounts._runner.reserve_of = lambda size: size  # as if it were full
+    runner = node.builder._pipeline()._machinery.mounts._runner
+    runner.reserve_of = lambda size: size  # as if it were full
     with pytest.raises(SwarmdError, match="no space left on device"):
         await node.build("FROM box:1\nRUN sleep 1000\n")
     assert node.leftovers() == []

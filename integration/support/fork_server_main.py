@@ -21,7 +21,7 @@ from typing import Any
 
 SWARMD, SWARMCTL = "cli.swarmd.main", "cli.swarmctl.main"
 PRELOADED = {
-    SWARMD: ("common.pki",),
+    SWARMD: ("common.pki", "manager.api", "worker.api", "worker.build"),
     SWARMCTL: tuple(
         f"cli.swarmctl.{name}" for name in ("commands", "compose", "containers", "images", "output")
     ),

@@ -19,43 +19,46 @@ from common.events import EventLog
 from common.ids import id_source
 from common.labels.values import ACTIONS
 from common.system.clock import Clock
-from manager.api.access import Access
+from common.system.lazy_import import LazyPackage
 from manager.api.events import Events
-from manager.api.images import Images
 from manager.api.interfaces import LocalEngine, SwarmNode
-from manager.api.jobs import Jobs
-from manager.api.local_snapshots import LocalSnapshots
-from manager.api.logs import Logs
 from manager.api.manager_access import takes_stale
 from manager.api.monitoring import Monitoring
-from manager.api.network_verify import NetworkVerify
-from manager.api.networks import Networks
-from manager.api.nodes import Nodes
-from manager.api.one_off import OneOffs
-from manager.api.problems import Problems
-from manager.api.rollouts import Rollouts
-from manager.api.secrets_and_configs import CONFIGS, SECRETS, SecretsAndConfigs
-from manager.api.services import Services
-from manager.api.snapshots import Snapshots
-from manager.api.stack_check import StackCheck
-from manager.api.stacks import Stacks
-from manager.api.swarm import Swarm
 from manager.api.system import System
-from manager.api.tasks import Tasks
-from manager.api.trust import Trust
-from manager.api.volumes import Volumes
 from manager.security.audit.log import AuditLog
 
 if TYPE_CHECKING:
-    from manager.api.audit import AuditReader
-    from manager.api.backups import Backups
-    from manager.api.histories import Histories
-    from manager.api.operations import Operations
-    from manager.api.overview.handler import Overview
-    from manager.api.recoveries import Recoveries
-    from manager.api.restores import Restores
-    from manager.api.swarm_restore import SwarmRestore
-    from manager.api.webhook import Webhooks
+    import manager.api.access
+    import manager.api.audit
+    import manager.api.backups
+    import manager.api.histories
+    import manager.api.images
+    import manager.api.jobs
+    import manager.api.local_snapshots
+    import manager.api.logs
+    import manager.api.network_verify
+    import manager.api.networks
+    import manager.api.nodes
+    import manager.api.one_off
+    import manager.api.operations
+    import manager.api.overview.handler
+    import manager.api.problems
+    import manager.api.recoveries
+    import manager.api.restores
+    import manager.api.rollouts
+    import manager.api.secrets_and_configs
+    import manager.api.services
+    import manager.api.snapshots
+    import manager.api.stack_check
+    import manager.api.stacks
+    import manager.api.swarm
+    import manager.api.swarm_restore
+    import manager.api.tasks
+    import manager.api.trust
+    import manager.api.volumes
+    import manager.api.webhook
+else:
+    manager = LazyPackage("manager")
 
 
 async def _own_stack(request: web.Request, caller: Caller) -> None:
@@ -83,75 +86,50 @@ def routes(
 ) -> list[Route]:
     """All routes, without a version prefix, for ``common.engine_api.application``; ``worker.api`` adds its own."""
     system, event_stream = System(node, engine, events, audit, clock), Events(node, events, clock)
-    swarm, nodes, tasks = Swarm(node, clock), Nodes(node, clock), Tasks(node, clock)
-    logs, problems, images = Logs(node, clock), Problems(node, clock), Images(node)
-    snapshots, local_snapshots = Snapshots(node, clock), LocalSnapshots(node)
-    services, one_offs = Services(node, engine, clock, rng), OneOffs(node, engine, clock, rng)
-    rollouts, jobs = Rollouts(node, clock), Jobs(node, clock)
-    access, trust = Access(node, clock, rng), Trust(node, clock, rng)
-    stacks, stack_check = Stacks(node, clock, rng), StackCheck(node, engine)
-    volumes = Volumes(node, clock, rng)
-    networks = Networks(node, engine, clock, rng)
-    network_verify = NetworkVerify(node, engine, clock)
-    secrets, configs = SecretsAndConfigs(node, SECRETS, rng), SecretsAndConfigs(node, CONFIGS, rng)
     monitoring = Monitoring(node, engine, clock)
     reports = lazily(lambda: monitoring.reports)
     metrics = lazily(lambda: monitoring.metrics)
     usage = lazily(lambda: monitoring.usage)
+    swarm = lazily(lambda: manager.api.swarm.Swarm(node, clock))
+    nodes = lazily(lambda: manager.api.nodes.Nodes(node, clock))
+    tasks = lazily(lambda: manager.api.tasks.Tasks(node, clock))
+    services = lazily(lambda: manager.api.services.Services(node, engine, clock, rng))
+    logs = lazily(lambda: manager.api.logs.Logs(node, clock))
+    problems = lazily(lambda: manager.api.problems.Problems(node, clock))
+    images = lazily(lambda: manager.api.images.Images(node))
+    snapshots = lazily(lambda: manager.api.snapshots.Snapshots(node, clock))
+    local_snapshots = lazily(lambda: manager.api.local_snapshots.LocalSnapshots(node))
+    one_offs = lazily(lambda: manager.api.one_off.OneOffs(node, engine, clock, rng))
+    rollouts = lazily(lambda: manager.api.rollouts.Rollouts(node, clock))
+    jobs = lazily(lambda: manager.api.jobs.Jobs(node, clock))
+    access = lazily(lambda: manager.api.access.Access(node, clock, rng))
+    trust = lazily(lambda: manager.api.trust.Trust(node, clock, rng))
+    stacks = lazily(lambda: manager.api.stacks.Stacks(node, clock, rng))
+    stack_check = lazily(lambda: manager.api.stack_check.StackCheck(node, engine))
+    volumes = lazily(lambda: manager.api.volumes.Volumes(node, clock, rng))
+    networks = lazily(lambda: manager.api.networks.Networks(node, engine, clock, rng))
+    network_verify = lazily(lambda: manager.api.network_verify.NetworkVerify(node, engine, clock))
+    webhook = lazily(lambda: manager.api.webhook.Webhooks(node, clock, id_source(rng)))
+    audit_reader = lazily(lambda: manager.api.audit.AuditReader(node, audit, clock))
+    overview = lazily(lambda: manager.api.overview.handler.Overview(node, clock))
+    operations = lazily(lambda: manager.api.operations.Operations(node, clock))
+    backups = lazily(lambda: manager.api.backups.Backups(node, clock, rng))
+    restores = lazily(lambda: manager.api.restores.Restores(node, clock, rng))
+    recoveries = lazily(
+        lambda: manager.api.recoveries.Recoveries(node, monitoring.node_reports, clock, rng)
+    )
+    histories = lazily(lambda: manager.api.histories.Histories(node))
+    swarm_restore = lazily(lambda: manager.api.swarm_restore.SwarmRestore(node, engine, clock, rng))
 
     @lazily
-    def webhook() -> "Webhooks":
-        from manager.api.webhook import Webhooks  # noqa: PLC0415
-
-        return Webhooks(node, clock, id_source(rng))
-
-    @lazily
-    def audit_reader() -> "AuditReader":
-        from manager.api.audit import AuditReader  # noqa: PLC0415
-
-        return AuditReader(node, audit, clock)
+    def secrets() -> "manager.api.secrets_and_configs.SecretsAndConfigs":
+        module = manager.api.secrets_and_configs
+        return module.SecretsAndConfigs(node, module.SECRETS, rng)
 
     @lazily
-    def overview() -> "Overview":
-        from manager.api.overview.handler import Overview  # noqa: PLC0415
-
-        return Overview(node, clock)
-
-    @lazily
-    def operations() -> "Operations":
-        from manager.api.operations import Operations  # noqa: PLC0415
-
-        return Operations(node, clock)
-
-    @lazily
-    def backups() -> "Backups":
-        from manager.api.backups import Backups  # noqa: PLC0415
-
-        return Backups(node, clock, rng)
-
-    @lazily
-    def restores() -> "Restores":
-        from manager.api.restores import Restores  # noqa: PLC0415
-
-        return Restores(node, clock, rng)
-
-    @lazily
-    def recoveries() -> "Recoveries":
-        from manager.api.recoveries import Recoveries  # noqa: PLC0415
-
-        return Recoveries(node, monitoring.node_reports, clock, rng)
-
-    @lazily
-    def histories() -> "Histories":
-        from manager.api.histories import Histories  # noqa: PLC0415
-
-        return Histories(node)
-
-    @lazily
-    def swarm_restore() -> "SwarmRestore":
-        from manager.api.swarm_restore import SwarmRestore  # noqa: PLC0415
-
-        return SwarmRestore(node, engine, clock, rng)
+    def configs() -> "manager.api.secrets_and_configs.SecretsAndConfigs":
+        module = manager.api.secrets_and_configs
+        return module.SecretsAndConfigs(node, module.CONFIGS, rng)
 
     table = [
         Route("GET /_ping", system.ping, ANY_ROLE, quiet("system ping"), LOCAL),

@@ -3,6 +3,7 @@
 import json
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import aclosing
+from typing import TYPE_CHECKING
 
 from aiohttp import web
 
@@ -21,13 +22,13 @@ from common.errors import ForbiddenError, InvalidInputError, NotImplementedHereE
 from common.images.oci import parse_platform
 from common.images.reference import Reference, parse_reference, reference_or_none
 from common.system.clock import Clock
+from common.system.lazy_import import LazyPackage
 from worker.api.image_list import boolean_filter, manifests_of
 from worker.api.policy import policy_of
 from worker.api.progress import failure
 from worker.api.render.image import render_history, render_image
 from worker.api.render.redaction import redacted_image, redacted_step
 from worker.api.transfers import Transfers, requested_platforms
-from worker.build.changes import settings_after
 from worker.build.threads import in_dockerfile_thread
 from worker.containers.engine import LocalEngine
 from worker.containers.record import ContainerState
@@ -37,6 +38,11 @@ from worker.images.removal import Removed
 from worker.images.save import save
 from worker.images.spool import in_thread
 from worker.images.store import Image, ImageStore
+
+if TYPE_CHECKING:
+    import worker.build.changes
+else:
+    worker = LazyPackage("worker")
 
 _ACTIVE = (ContainerState.RUNNING, ContainerState.PAUSED, ContainerState.RESTARTING)
 
@@ -98,7 +104,9 @@ class Images:
             body_chunks(request),
             name=name,
             platform=parse_platform(platform, own_platform()) if platform else None,
-            settings=await in_dockerfile_thread(lambda: settings_after(changes)),
+            settings=await in_dockerfile_thread(
+                lambda: worker.build.changes.settings_after(changes)
+            ),
             message=request.query.get("message", ""),
         )
         return _messages({"status": image_id})

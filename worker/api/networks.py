@@ -1,7 +1,7 @@
 """Networks that exist on this node only, as the Engine API shows them; the managers' half answers ``/networks``."""
 
 from dataclasses import replace
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from common.engine_api.filters import Filters
 from common.engine_api.http import moment_of
@@ -16,12 +16,17 @@ from common.errors import (
 from common.model.container_spec import Driver
 from common.model.engine_json import ZERO_TIME, render, rfc3339
 from common.model.network import IpamOptions, Network, NetworkSpec
+from common.system.lazy_import import LazyPackage
 from worker.api.interfaces import ApiDependencies, NodeNetworks
-from worker.api.parse.joins import connect_of, disconnect_of, join_of
 from worker.api.render.endpoint import render_endpoint
 from worker.containers.engine import LocalEngine
 from worker.containers.resources import endpoints_of
 from worker.network.builtin import BRIDGE, HOST, NONE, builtin_id
+
+if TYPE_CHECKING:
+    import worker.api.parse.joins
+else:
+    worker = LazyPackage("worker")
 
 Json = dict[str, Any]
 
@@ -101,17 +106,17 @@ class OwnNetworks:
 
     async def connect(self, network_id: str, name: str, body: Json) -> None:
         """Connects a container to a network."""
-        reference, endpoint = connect_of(body)
+        reference, endpoint = worker.api.parse.joins.connect_of(body)
         container = self._engine.find(reference)
         own = self._network.find(network_id)
-        join = join_of(own.id if own else name, endpoint, self._network.find)
+        join = worker.api.parse.joins.join_of(own.id if own else name, endpoint, self._network.find)
         if own is None:
             join = replace(join, network_id=network_id)
         await self._engine.connect(container.id, join)
 
     async def disconnect(self, network_id: str, name: str, body: Json) -> None:
         """Disconnects a container from a network."""
-        wire = disconnect_of(body)
+        wire = worker.api.parse.joins.disconnect_of(body)
         container = self._engine.find(wire.container)
         own = self._network.find(network_id)
         await self._engine.disconnect(container.id, own.spec.name if own else name)

@@ -6,6 +6,7 @@ image names, which they alone parse.
 
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
+from functools import partial
 from typing import TYPE_CHECKING
 
 from aiohttp import web
@@ -19,25 +20,10 @@ from common.engine_api.network_report import REPORT_PATH, NetworkReport, to_json
 from common.engine_api.routes import LOCAL, Route, lazily
 from common.events import EventLog
 from common.system.clock import Clock
-from worker.api.archive import Archive
-from worker.api.attach import Attach
-from worker.api.build import Builds
-from worker.api.buildkit.endpoints import BuildKitEndpoints
-from worker.api.commit import Commits
-from worker.api.containers import Containers
-from worker.api.exec import Execs
-from worker.api.image_list import ImageList
-from worker.api.images import Images, Pruning
+from common.system.lazy_import import LazyPackage
 from worker.api.interfaces import NodeNetworks
-from worker.api.lifecycle import Lifecycle
-from worker.api.machine import memory_bytes, node_of
 from worker.api.policy import BuildHandlers, policy_of
-from worker.api.stats import Stats
-from worker.api.system_df import SystemDf
 from worker.api.transfers import Transfers
-from worker.api.volume_archives import VolumeArchives
-from worker.api.volumes import Volumes
-from worker.build.context.contexts import Contexts
 from worker.build.context.kept import KeptFiles
 from worker.build.interfaces import Builder
 from worker.containers.engine import LocalEngine
@@ -45,11 +31,34 @@ from worker.images.store import ImageStore
 from worker.volumes.local import LocalVolumes
 
 if TYPE_CHECKING:
-    from worker.api.access.containers import ContainerGuards
+    import worker.api.access.builds
+    import worker.api.access.containers
+    import worker.api.access.policies
+    import worker.api.access.volumes
+    import worker.api.archive
+    import worker.api.attach
+    import worker.api.build
+    import worker.api.buildkit.endpoints
+    import worker.api.commit
+    import worker.api.containers
+    import worker.api.exec
+    import worker.api.image_list
+    import worker.api.images
+    import worker.api.lifecycle
+    import worker.api.machine
+    import worker.api.stats
+    import worker.api.system_df
+    import worker.api.volume_archives
+    import worker.api.volumes
+    import worker.build.context.contexts
     from worker.api.access.policies import RoleGuards
-    from worker.api.access.volumes import VolumeGuards
+    from worker.api.build import Builds
+    from worker.api.lifecycle import Lifecycle
+    from worker.build.context.contexts import Contexts
     from worker.images.confined import ImageSources
     from worker.images.registry.address_filter import AddressFilter
+else:
+    worker = LazyPackage("worker")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -72,23 +81,48 @@ class NodeParts:
 def routes(parts: NodeParts, clock: Clock, events: EventLog, transfers: Transfers) -> list[Route]:
     """The routes, without a version, for ``common.engine_api.application``."""
     images, engine, network, volumes = parts.images, parts.engine, parts.network, parts.volumes
-    image, container = Images(images, engine, transfers), Containers(engine, images.catalog, clock)
-    image_list, volume = ImageList(images, clock), Volumes(volumes)
-    lifecycle = Lifecycle(
-        engine, images, lambda: node_of(engine, network), clock, volumes.assigned.stale
+    image = lazily(lambda: worker.api.images.Images(images, engine, transfers))
+    image_list = lazily(lambda: worker.api.image_list.ImageList(images, clock))
+    container = lazily(lambda: worker.api.containers.Containers(engine, images.catalog, clock))
+    attach = lazily(lambda: worker.api.attach.Attach(engine))
+    exec_ = lazily(lambda: worker.api.exec.Execs(engine))
+    stats = lazily(
+        lambda: worker.api.stats.Stats(
+            engine, clock, memory_bytes=worker.api.machine.memory_bytes()
+        )
     )
-    attach, exec_ = Attach(engine), Execs(engine)
-    stats = Stats(engine, clock, memory_bytes=memory_bytes())
-    archive, commits = Archive(engine), Commits(engine, images)
-    volume_archives = VolumeArchives(volumes, engine, clock)
-    pruning = Pruning(images, clock, lambda: (one.config.spec.image for one in engine.all()))
-    system_df = SystemDf(engine, images, volumes, parts.builder, clock)
+    archive = lazily(lambda: worker.api.archive.Archive(engine))
+    commits = lazily(lambda: worker.api.commit.Commits(engine, images))
+    volume = lazily(lambda: worker.api.volumes.Volumes(volumes))
+    volume_archives = lazily(
+        lambda: worker.api.volume_archives.VolumeArchives(volumes, engine, clock)
+    )
+    pruning = lazily(
+        lambda: worker.api.images.Pruning(
+            images, clock, lambda: (one.config.spec.image for one in engine.all())
+        )
+    )
+    system_df = lazily(
+        lambda: worker.api.system_df.SystemDf(engine, images, volumes, parts.builder, clock)
+    )
+    container_guards = lazily(lambda: worker.api.access.containers.ContainerGuards(engine))
+    volume_guards = lazily(lambda: worker.api.access.volumes.VolumeGuards(volumes))
 
-    def build_handlers(builder: Builder, contexts: Contexts) -> Builds:
-        buildkit = BuildKitEndpoints(builder, contexts, clock, network.host_address)
-        return Builds(builder, contexts, buildkit, clock, events)
+    @lazily
+    def lifecycle() -> "Lifecycle":
+        node = partial(worker.api.machine.node_of, engine, network)
+        return worker.api.lifecycle.Lifecycle(engine, images, node, clock, volumes.assigned.stale)
 
-    builds = build_handlers(parts.builder, Contexts(images, parts.build_contexts))
+    def new_contexts() -> "Contexts":
+        return worker.build.context.contexts.Contexts(images, parts.build_contexts)
+
+    def build_handlers(builder: Builder, contexts: "Contexts") -> "Builds":
+        buildkit = worker.api.buildkit.endpoints.BuildKitEndpoints(
+            builder, contexts, clock, network.host_address
+        )
+        return worker.api.build.Builds(builder, contexts, buildkit, clock, events)
+
+    builds = lazily(lambda: build_handlers(parts.builder, new_contexts()))
 
     def of_client(pick: Callable[[BuildHandlers], Handler]) -> Handler:
         async def handle(request: web.Request) -> web.StreamResponse:
@@ -102,28 +136,11 @@ def routes(parts: NodeParts, clock: Clock, events: EventLog, transfers: Transfer
 
     @lazily
     def roles() -> "RoleGuards":
-        from worker.api.access.builds import CredentialBuilds  # noqa: PLC0415
-        from worker.api.access.policies import RoleGuards  # noqa: PLC0415
-
-        sources, contexts = parts.image_sources(), Contexts(images, parts.build_contexts)
-        return RoleGuards(
-            sources,
-            CredentialBuilds(
-                parts.builder, contexts, sources, parts.address_filter(), build_handlers
-            ),
+        sources = parts.image_sources()
+        confined = worker.api.access.builds.CredentialBuilds(
+            parts.builder, new_contexts(), sources, parts.address_filter(), build_handlers
         )
-
-    @lazily
-    def container_guards() -> "ContainerGuards":
-        from worker.api.access.containers import ContainerGuards  # noqa: PLC0415
-
-        return ContainerGuards(engine)
-
-    @lazily
-    def volume_guards() -> "VolumeGuards":
-        from worker.api.access.volumes import VolumeGuards  # noqa: PLC0415
-
-        return VolumeGuards(volumes)
+        return worker.api.access.policies.RoleGuards(sources, confined)
 
     view, deploy = Ruling(view=roles.view), Ruling(deploy=roles.deploy)
     any_role = Ruling(view=roles.view, deploy=roles.deploy)

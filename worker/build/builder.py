@@ -2,26 +2,22 @@
 
 import asyncio
 import logging
-import os
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
+from functools import cache as once
+from functools import partial
 from pathlib import Path
-from typing import Final, Self
+from typing import TYPE_CHECKING, Final, Self
 
 from common.aio.isolated_task import run_isolated
-from common.errors import InvalidInputError, SystemFailureError, os_errors
+from common.errors import SystemFailureError, os_errors
 from common.ids import IdSource
 from common.model.network import Network
 from common.system.clock import Clock
-from worker.build.add import Additions
-from worker.build.base_images import BaseImages, Puller, tree_of
-from worker.build.cache import BuildCache
+from common.system.lazy_import import LazyPackage
+from worker.build.cache import BuildCache, is_stored
 from worker.build.cache_mounts import CacheMounts
 from worker.build.context.kept import KeptFiles
-from worker.build.copy import FileCopies
-from worker.build.dockerfile.instructions import Dockerfile
-from worker.build.dockerfile.parser import parse_dockerfile
-from worker.build.export import MergedLayers
 from worker.build.interfaces import (
     BuildOptions,
     BuiltFiles,
@@ -32,27 +28,23 @@ from worker.build.interfaces import (
     Progress,
     PruneOptions,
 )
-from worker.build.layers import Layers
-from worker.build.named_contexts import NamedContexts, with_replaced_stages
-from worker.build.plan import Plan, plan, platform_of
 from worker.build.pruning import prunable, surplus
-from worker.build.run import CommandRunner
-from worker.build.run_mounts import RunMounts
-from worker.build.solve import Build, Machinery
 from worker.build.threads import in_build_thread, in_dockerfile_thread
-from worker.containers.assembly import Assembler, EngineBackends
-from worker.containers.published_ports import NoHostPorts
-from worker.images.manifest import own_platform
+from worker.containers.assembly import EngineBackends
 from worker.images.spool import in_thread
 from worker.images.store import ImageStore
 from worker.kernel.fs.directory_trees import remove_tree
+
+if TYPE_CHECKING:
+    import worker.build.pipeline
+    from worker.build.base_images import Puller
+else:
+    worker = LazyPackage("worker")
 
 log = logging.getLogger("swarmd.build")
 
 MEASURED_SECONDS: Final = 3600.0
 """How old the size of a cache mount may be when it is decided what has to go."""
-STEPS_MIN: Final = 4
-"""Steps that may run at the same time on a machine with fewer processors: one that waits holds up no other build."""
 BUILDS_MAX: Final = 16
 """At the same time; further ones wait."""
 
@@ -73,7 +65,7 @@ class ImageBuilder:
         self,
         paths: BuilderPaths,
         images: ImageStore,
-        puller: Puller,
+        puller: "Puller",
         backends: EngineBackends,
         cache: BuildCache,
         *,
@@ -88,29 +80,26 @@ class ImageBuilder:
         """
         self._clock, self._size_max = clock, size_max
         self._root, self._images, self._cache = paths.data_root / "build", images, cache
-        backends = replace(backends, ports=NoHostPorts())
-        assembler = Assembler(str(self._root), str(paths.exec_root), backends)
-        layers = Layers(images, cache, assembler, clock, new_id)
         self._mounts = CacheMounts(self._root, clock)
         self.kept_contexts = KeptFiles(clock, self._shrink_contexts)
         """The unpacked contexts of the last builds, which count towards the cache."""
         self._total_bytes = 0
         """Of steps and cache mounts, after the last build."""
         self._place = self._root / "read"
-        cores = len(os.sched_getaffinity(0))
-        self._machinery = Machinery(
-            images=images,
-            bases=BaseImages(images, puller),
-            cache=cache,
-            layers=layers,
-            copies=FileCopies(layers, Additions(images), self._place),
-            mounts=RunMounts(
-                layers,
-                self._mounts,
-                CommandRunner(assembler, backends, clock, networks),
-                self._place,
-            ),
-            slots=asyncio.Semaphore(max(STEPS_MIN, cores)),
+        self._pipeline = once(
+            lambda: worker.build.pipeline.Pipeline(
+                root=self._root,
+                place=self._place,
+                exec_root=paths.exec_root,
+                images=images,
+                puller=puller,
+                backends=backends,
+                cache=cache,
+                mounts=self._mounts,
+                clock=clock,
+                new_id=new_id,
+                networks=networks,
+            )
         )
         self._builds = asyncio.Semaphore(BUILDS_MAX)
 
@@ -130,35 +119,15 @@ class ImageBuilder:
             for place in (self._root / "containers", self._place):
                 place.mkdir(parents=True, exist_ok=True, mode=0o710)
             self._mounts.open()
-            self._cache.retain(self._machinery.layers.is_stored)
+            self._cache.retain(partial(is_stored, self._images.content))
             self._cache.save()
 
     async def build(
         self, options: BuildOptions, context: Context, secrets: ClientSecrets, progress: Progress
     ) -> BuiltImage:
         """Builds an image, as ``worker.build.interfaces.Builder`` says."""
-        if options.squash:
-            raise InvalidInputError("squash is only supported with experimental mode")
-        options = replace(options, contexts=NamedContexts(options.contexts))
-        text = await self._text(options, context)
-        own = own_platform()
-        wanted = platform_of(options.platform, own)
-
-        def read() -> tuple[Dockerfile, Plan]:
-            dockerfile = with_replaced_stages(parse_dockerfile(text), options.contexts)
-            return dockerfile, plan(dockerfile, options, own, wanted)
-
-        dockerfile, planned = await in_dockerfile_thread(read)
-        build = Build(
-            machinery=self._machinery,
-            dockerfile=dockerfile,
-            plan=planned,
-            options=options,
-            context=context,
-            secrets=secrets,
-            progress=progress,
-            own=own,
-        )
+        pipeline = await in_dockerfile_thread(self._pipeline)  # its import would stall the loop
+        build = await pipeline.prepare(options, context, secrets, progress)
         async with self._builds:
             try:
                 built = await run_isolated(build.run())
@@ -178,16 +147,7 @@ class ImageBuilder:
 
     def files(self, built: BuiltImage) -> BuiltFiles:
         """The files of a result, as ``worker.build.interfaces.Builder`` says."""
-        return MergedLayers(self._machinery.layers.paths(tree_of(built)), self._place)
-
-    @staticmethod
-    async def _text(options: BuildOptions, context: Context) -> bytes:
-        if options.dockerfile_text is not None:
-            return options.dockerfile_text.encode()
-        text = await context.read(options.dockerfile)
-        if text is None:
-            raise InvalidInputError(f"Cannot locate specified Dockerfile: {options.dockerfile}")
-        return text
+        return self._pipeline().files(built)
 
     # ---------------------------------------------------------------------------------- the cache
 

@@ -21,6 +21,7 @@ from common.images.oci import DOCKER_LAYER_GZIP, Descriptor
 from common.system.clock import Clock
 from common.text import numbers
 from worker.build.interfaces import BuildOptions, CacheRecord
+from worker.images.content_store import ContentStore
 
 DEFAULT_SIZE: Final = "10%"
 _PERCENT: Final = re.compile(r"(\d{1,2}|100)%")
@@ -85,6 +86,12 @@ def namespaced(key: str, options: BuildOptions) -> str:
     """The key in the cache namespace of a confined build; other builds use it as it is."""
     confinement = options.confinement
     return key_of("namespace", confinement.cache_namespace, key) if confinement else key
+
+
+def is_stored(content: ContentStore, record: Record) -> bool:
+    """Whether the image store has a record's layer and blob."""
+    has_blob = not record.blob or content.blobs.size(record.blob) == record.blob_size
+    return not record.diff_id or (has_blob and content.has_layer(record.diff_id))
 
 
 class BuildCache:

@@ -5,19 +5,24 @@ from collections.abc import AsyncIterator, Collection, Iterator, Mapping, Sequen
 from contextlib import asynccontextmanager, contextmanager, suppress
 from functools import partial
 from pathlib import Path
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from common.aio.key_locks import KeyLocks
 from common.system.boot_mark import BootMark
 from common.system.clock import Clock
 from common.system.descriptors import closing_fd
+from common.system.lazy_import import LazyPackage
 from worker.build.cache import ID_LENGTH, key_of
-from worker.build.copy_files import Copier, CopyRules
 from worker.build.interfaces import CacheRecord
-from worker.build.selection import find_sources
 from worker.build.threads import Check, in_build_thread
-from worker.build.trees import with_tree
 from worker.kernel.fs.directory_trees import remove_tree, tree_size
+
+if TYPE_CHECKING:
+    import worker.build.copy_files
+    import worker.build.selection
+    import worker.build.trees
+else:
+    worker = LazyPackage("worker")
 
 COPIES_MAX: Final = 16
 """Of one cache with ``sharing=private``, for commands that run at the same time."""
@@ -186,8 +191,9 @@ def _fill(files: Path, source: str, first: Sequence[str], check: Check, place: P
     target = os.open(files, os.O_PATH | os.O_DIRECTORY | os.O_CLOEXEC)
 
     def work(root: int) -> None:
-        rules = CopyRules(target="/", is_directory=True)
-        Copier(target, rules, check).copy(root, find_sources(root, [source], parents=False))
+        rules = worker.build.copy_files.CopyRules(target="/", is_directory=True)
+        sources = worker.build.selection.find_sources(root, [source], parents=False)
+        worker.build.copy_files.Copier(target, rules, check).copy(root, sources)
 
     with closing_fd(target):
-        with_tree(first, work, place=place)
+        worker.build.trees.with_tree(first, work, place=place)

@@ -11,7 +11,7 @@ from common.errors import InvalidInputError
 from common.ids import IdSource
 from common.system.clock import Clock
 from common.system.descriptors import closing_fd
-from worker.build.cache import BuildCache, Record, key_of
+from worker.build.cache import BuildCache, Record, is_stored, key_of
 from worker.build.layer_archive import LayerArchive, make_archive
 from worker.build.mount_points import LowerLayers, remove_mount_points
 from worker.build.threads import Check, in_build_thread
@@ -89,19 +89,13 @@ class Layers:
             raise InvalidInputError(f"max depth exceeded: {self._images.limits.layers} layers")
         async with self._locks.one(work.key):
             record = (self._cache.find(work.key) or work.imported) if is_cached else None
-            if record is not None and self.is_stored(record):
+            if record is not None and is_stored(self._images.content, record):
                 hold(record)
                 if await self._images.repair.check(filter(None, [record.diff_id])):
                     return StepResult(tree=_after(tree, record), record=record, is_cached=True)
             async with self.directory() as (step_id, place):
                 targets = await work.make(step_id, place)
                 return await self._keep(tree, work, place, targets, hold)
-
-    def is_stored(self, record: Record) -> bool:
-        """Whether the image store has a record's layer and blob."""
-        content = self._images.content
-        has_blob = not record.blob or content.blobs.size(record.blob) == record.blob_size
-        return not record.diff_id or (has_blob and content.has_layer(record.diff_id))
 
     @asynccontextmanager
     async def directory(self) -> AsyncIterator[tuple[str, Path]]:

@@ -1,15 +1,25 @@
 """A feature that is not in use costs no memory: the daemon imports its modules on first use."""
 
+import json
+import os
 import subprocess
 import sys
+from pathlib import Path
+
+import pytest
+
+from tests.support.web_certificates import WebAuthority
 
 PROGRAM = """
-import asyncio, random, sys
+import asyncio, json, os, random, sys
 from pathlib import Path
 
 import cli.swarmd.main
+from cli.swarmd.applications import Applications
+from common.pki.web_tls import client_context
 from common.system.clock import SystemClock
 from common.events import EventLog
+from manager.security.audit.log import AuditLog
 from worker.node import WorkerNode
 from worker.parts.options import WorkerOptions
 
@@ -19,10 +29,16 @@ async def assemble():
         data_root=root / "data", exec_root=root / "run", cgroup_parent="/idle", bridge="idle0", version="0"
     )
     worker = WorkerNode(options, EventLog(clock), clock, random.Random(0))
-    assert worker.api.routes() and worker.volume_sync
+    assert worker.volume_sync
+    audit = AuditLog(root / "audit", clock)
+    Applications(None, worker.api, EventLog(clock), audit, clock, random.Random(0)).unrestricted(has_tls=False)
 
 asyncio.run(assemble())
-print(*sys.modules)
+print(json.dumps({
+    "modules": {name: getattr(module, "__file__", None) for name, module in sys.modules.items()},
+    "aiohttp's CAs": len(sys.modules["aiohttp.connector"]._SSL_CONTEXT_VERIFIED.get_ca_certs()),
+    "our CAs": len(client_context().get_ca_certs()),
+}))
 """
 LOADED_ON_FIRST_USE = {
     "manager.api.overview", "manager.api.audit", "manager.security.audit.reading",
@@ -35,14 +51,37 @@ LOADED_ON_FIRST_USE = {
     "pyroute2", "yaml", "cli.swarmd.node.snapshot_rollback",
     "worker.containerfs.volume_export", "worker.containerfs.volume_import",
     "worker.api.access", "worker.images.confined", "worker.images.registry.address_filter",
+    "worker.build.pipeline", "worker.build.solve", "worker.build.dockerfile", "worker.build.context.git",
+    "worker.api.build", "worker.api.attach", "worker.api.lifecycle", "worker.api.parse.wire", "worker.api.stats",
+    "manager.api.services", "manager.api.logs", "manager.api.trust", "manager.health.survey", "difflib",
 }  # fmt: skip
 NEVER_LOADED = {"cli.lab", "cli.swarmctl", "click"}
+OWN_PACKAGES = ("cli.", "common.", "manager.", "worker.")
+SOURCE_BYTES_MAX = 5_100_000
+"""Of swarmd's own modules in an idle daemon. A byte of source takes about six of memory."""
 
 
-def test_an_idle_daemon_has_not_imported_unused_features(tmp_path):
-    command = [sys.executable, "-c", PROGRAM, tmp_path]
-    loaded = set(
-        subprocess.run(command, check=True, stdout=subprocess.PIPE, text=True).stdout.split()
+@pytest.fixture(scope="module")
+def idle(tmp_path_factory):
+    directory = tmp_path_factory.mktemp("idle")
+    done = subprocess.run(
+        [sys.executable, "-c", PROGRAM, directory],
+        check=True,
+        stdout=subprocess.PIPE,
+        env=os.environ | {"SSL_CERT_FILE": str(WebAuthority(directory).file)},
     )
-    assert "worker.api.routing" in loaded
-    assert loaded & (LOADED_ON_FIRST_USE | NEVER_LOADED) == set()
+    return json.loads(done.stdout)
+
+
+def test_an_idle_daemon_has_not_imported_unused_features(idle):
+    assert {"worker.api.routing", "manager.api.routing"} <= idle["modules"].keys()
+    assert idle["modules"].keys() & (LOADED_ON_FIRST_USE | NEVER_LOADED) == set()
+
+
+def test_new_features_do_not_grow_an_idle_daemon_unnoticed(idle):
+    files = [file for name, file in idle["modules"].items() if name.startswith(OWN_PACKAGES)]
+    assert sum(Path(file).stat().st_size for file in files) <= SOURCE_BYTES_MAX
+
+
+def test_the_ca_bundle_is_read_only_for_swarmds_own_connections(idle):
+    assert (idle["aiohttp's CAs"], idle["our CAs"]) == (0, 1)

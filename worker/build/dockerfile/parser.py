@@ -4,7 +4,6 @@ A fault is told in BuildKit's words, with its line, and the nearest known name w
 """
 
 import csv
-import difflib
 import re
 from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
@@ -211,6 +210,8 @@ def _given(statement: Statement, escape: str, flags: Collection[str]) -> _Given:
 
 
 def _meant(word: str, known: Iterable[str]) -> str:
+    import difflib  # noqa: PLC0415 - only needed for errors
+
     near = difflib.get_close_matches(word[:100], list(known), n=1)
     return f" (did you mean {near[0]}?)" if near else ""
 
