@@ -57,6 +57,9 @@ if TYPE_CHECKING:
     import manager.api.trust
     import manager.api.volumes
     import manager.api.webhook
+    from common.model.config import Config
+    from common.model.secret import Secret
+    from manager.api.secrets_and_configs import SecretsAndConfigs
 else:
     manager = LazyPackage("manager")
 
@@ -122,12 +125,12 @@ def routes(
     swarm_restore = lazily(lambda: manager.api.swarm_restore.SwarmRestore(node, engine, clock, rng))
 
     @lazily
-    def secrets() -> "manager.api.secrets_and_configs.SecretsAndConfigs":
+    def secrets() -> "SecretsAndConfigs[Secret]":
         module = manager.api.secrets_and_configs
         return module.SecretsAndConfigs(node, module.SECRETS, rng)
 
     @lazily
-    def configs() -> "manager.api.secrets_and_configs.SecretsAndConfigs":
+    def configs() -> "SecretsAndConfigs[Config]":
         module = manager.api.secrets_and_configs
         return module.SecretsAndConfigs(node, module.CONFIGS, rng)
 
