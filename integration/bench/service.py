@@ -26,24 +26,42 @@ from typing import Any
 
 from integration.bench import failover, processes
 from integration.bench.engine import Engine, kill_task, peer_socket, wait
-from integration.bench.rows import Peer, Row, row
+from integration.bench.rows import QUICK_VARIABLE, Peer, Row, row
 from integration.support.host import Host
 
 POLL_SECONDS = 0.002
 POLL_MANY_SECONDS = 0.02
-STARTS = 15
-KILLS = 10
-SAMPLES = 5
-SETTLE_SECONDS = 2.0
-IDLE_SECONDS = 10.0
 MIB = 1 << 20
-ROLL, PARALLELISM = 20, 5
+PARALLELISM = 5
 IMAGE = "swarmd-bench:1"
 PREFIX = "swarmd-bench-"
 WAITS_FOR_SIGTERM = "trap 'exit 0' TERM; mkfifo /tmp/wait; read -r line <>/tmp/wait"
 """One process that does nothing and ends at once when it is told to."""
 
 _numbers = itertools.count(1)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Plan:
+    """How much is measured."""
+
+    starts: int
+    kills: int
+    samples: int
+    """Of each scaling and of the rolling update."""
+    scales: Sequence[int]
+    """Memory and idle CPU are reported for the last one."""
+    roll: int
+    settle_seconds: float
+    idle_seconds: float
+
+
+FULL = Plan(
+    starts=15, kills=10, samples=5, scales=(50, 100), roll=20, settle_seconds=2, idle_seconds=10
+)
+QUICK = Plan(
+    starts=3, kills=2, samples=1, scales=(20,), roll=10, settle_seconds=0.5, idle_seconds=2
+)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -69,35 +87,36 @@ class Scaling:
 
 def measure() -> Iterator[Row]:
     """Every row of the benchmark."""
+    plan = QUICK if os.environ.get(QUICK_VARIABLE) else FULL
     with swarmd_side() as ours, peer_side() as peer:
         both = _Both(ours, peer)
-        yield both.row("create to running", "ms", _starts)
-        yield from _scale_rows(both, 50)
-        yield from _scale_rows(both, 100)
-        yield both.row(f"rolling update of {ROLL}", "s", _rolls)
-        yield both.row("kill to replacement", "ms", _kills)
+        yield both.row("create to running", "ms", lambda side: _starts(side, plan))
+        for replicas in plan.scales:
+            yield from _scale_rows(both, plan, replicas)
+        yield both.row(f"rolling update of {plan.roll}", "s", lambda side: _rolls(side, plan))
+        yield both.row("kill to replacement", "ms", lambda side: _kills(side, plan))
     yield from failover.measure()
 
 
-def _scale_rows(both: "_Both", replicas: int) -> Iterator[Row]:
+def _scale_rows(both: "_Both", plan: Plan, replicas: int) -> Iterator[Row]:
     name = f"scale 1 to {replicas}"
-    ours, peer = both.take(lambda side: [_scale(side, replicas) for _ in range(SAMPLES)])
+    ours, peer = both.take(lambda side: [_scale(side, plan, replicas) for _ in range(plan.samples)])
 
     def of(name: str, unit: str, look: Callable[[Scaling], float]) -> Row:
         return both.as_row(name, unit, *([look(one) for one in found] for found in (ours, peer)))
 
     yield of(name, "s", lambda one: one.seconds)
     yield of(f"{name} cpu", "s", lambda one: one.busy_seconds)
-    if replicas == 100:
-        yield of("memory at 100 tasks", "MiB", lambda one: one.memory_mib)
-        yield of("cpu at 100 tasks", "% of a processor", lambda one: one.idle_percent)
+    if replicas == plan.scales[-1]:
+        yield of(f"memory at {replicas} tasks", "MiB", lambda one: one.memory_mib)
+        yield of(f"cpu at {replicas} tasks", "% of a processor", lambda one: one.idle_percent)
 
 
 # ---------------------------------------------------------------------------------------- samples
 
 
-def _starts(side: Side) -> list[float]:
-    return [_start(side) for _ in range(STARTS)]
+def _starts(side: Side, plan: Plan) -> list[float]:
+    return [_start(side) for _ in range(plan.starts)]
 
 
 def _start(side: Side) -> float:
@@ -110,19 +129,19 @@ def _start(side: Side) -> float:
     return seconds * 1000
 
 
-def _scale(side: Side, replicas: int) -> Scaling:
+def _scale(side: Side, plan: Plan, replicas: int) -> Scaling:
     engine = side.engine
     service = _create(side, 1)
     engine.wait_running(service, 1, POLL_SECONDS)
-    time.sleep(SETTLE_SECONDS)
+    time.sleep(plan.settle_seconds)
     busy, begun = processes.busy_seconds(), time.perf_counter()
     engine.scale(service, replicas)
     engine.wait_running(service, replicas, POLL_MANY_SECONDS)
     seconds, busy = time.perf_counter() - begun, processes.busy_seconds() - busy
-    time.sleep(SETTLE_SECONDS)
+    time.sleep(plan.settle_seconds)
     family = side.family()
     idle = processes.cpu_seconds(family)
-    time.sleep(IDLE_SECONDS)
+    time.sleep(plan.idle_seconds)
     idle = processes.cpu_seconds(family) - idle
     memory = processes.memory_bytes(family)
     engine.remove(service)
@@ -130,28 +149,28 @@ def _scale(side: Side, replicas: int) -> Scaling:
         seconds=seconds,
         busy_seconds=busy,
         memory_mib=memory / MIB,
-        idle_percent=100 * idle / IDLE_SECONDS,
+        idle_percent=100 * idle / plan.idle_seconds,
     )
 
 
-def _rolls(side: Side) -> list[float]:
+def _rolls(side: Side, plan: Plan) -> list[float]:
     engine = side.engine
-    service = _create(side, ROLL, UpdateConfig={"Parallelism": PARALLELISM, "Delay": 0})
-    engine.wait_running(service, ROLL, POLL_MANY_SECONDS)
-    found = [_roll(engine, service, f"ROUND={number}") for number in range(SAMPLES)]
+    service = _create(side, plan.roll, UpdateConfig={"Parallelism": PARALLELISM, "Delay": 0})
+    engine.wait_running(service, plan.roll, POLL_MANY_SECONDS)
+    found = [_roll(engine, plan, service, f"ROUND={number}") for number in range(plan.samples)]
     engine.remove(service)
     return found
 
 
-def _roll(engine: Engine, service: str, environment: str) -> float:
-    time.sleep(SETTLE_SECONDS)
+def _roll(engine: Engine, plan: Plan, service: str, environment: str) -> float:
+    time.sleep(plan.settle_seconds)
 
     def change(spec: dict[str, Any]) -> None:
         spec["TaskTemplate"]["ContainerSpec"]["Env"] = [environment]
 
     def renewed() -> bool:
         specs = [task["Spec"]["ContainerSpec"] for task in engine.running(service)]
-        return bool(sum(spec.get("Env") == [environment] for spec in specs) >= ROLL)
+        return bool(sum(spec.get("Env") == [environment] for spec in specs) >= plan.roll)
 
     begun = time.perf_counter()
     engine.update(service, change)
@@ -166,17 +185,17 @@ def _is_settled(engine: Engine, service: str) -> bool:
     return bool(status.get("State") == "completed")
 
 
-def _kills(side: Side) -> list[float]:
+def _kills(side: Side, plan: Plan) -> list[float]:
     engine = side.engine
     service = _create(side, 1)
     engine.wait_running(service, 1, POLL_SECONDS)
-    found = [_kill(engine, service) for _ in range(KILLS)]
+    found = [_kill(engine, plan, service) for _ in range(plan.kills)]
     engine.remove(service)
     return found
 
 
-def _kill(engine: Engine, service: str) -> float:
-    time.sleep(SETTLE_SECONDS)
+def _kill(engine: Engine, plan: Plan, service: str) -> float:
+    time.sleep(plan.settle_seconds)
     (task,) = engine.running(service)
     begun = time.perf_counter()
     kill_task(task)
