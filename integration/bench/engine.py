@@ -1,5 +1,6 @@
 """An Engine API on a unix socket, and the measured steps on it: the same calls for us and for a peer."""
 
+import contextlib
 import http.client
 import json
 import os
@@ -7,7 +8,7 @@ import socket
 import struct
 import time
 import urllib.parse
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
 from typing_extensions import override
@@ -19,6 +20,7 @@ DEADLINE_SECONDS = 180.0
 REQUEST_SECONDS = 60.0
 REMOVAL_POLL_SECONDS = 0.05
 PEER_SOCKETS = "PEER_DOCKER_HOST"
+_LISTEN = {"ListenAddr": "0.0.0.0:2377"}
 
 
 class EngineError(Exception):
@@ -124,6 +126,12 @@ class Engine:
         """Those of them that do."""
         return [task for task in self.tasks(service) if task["Status"]["State"] == "running"]
 
+    def containers(self, service_name: str) -> list[dict[str, Any]]:
+        """The service's running containers on this node."""
+        filters = _filters({"label": [f"com.docker.swarm.service.name={service_name}"]})
+        found: list[dict[str, Any]] = self.call("GET", f"/containers/json?filters={filters}")
+        return found
+
     def wait_running(self, service: str, replicas: int, poll_seconds: float) -> None:
         """Waits until so many tasks run."""
         wait(
@@ -155,6 +163,20 @@ class Engine:
         """Removes the services that are called so, and what is left of their containers."""
         for service in self.call("GET", f"/services?filters={_filters({'name': [prefix]})}"):
             self.remove(service["ID"])
+
+
+def form_swarm(engines: Sequence[Engine], role: str, stack: contextlib.ExitStack) -> None:
+    """Joins the others to the first as "Manager" or "Worker". All leave when the stack is closed."""
+    first = engines[0]
+    node_id = first.call("POST", "/swarm/init", _LISTEN)
+    stack.callback(first.call, "POST", "/swarm/leave?force=true")
+    join = {
+        "RemoteAddrs": [first.call("GET", f"/nodes/{node_id}")["ManagerStatus"]["Addr"]],
+        "JoinToken": first.call("GET", "/swarm")["JoinTokens"][role],
+    }
+    for engine in engines[1:]:
+        engine.call("POST", "/swarm/join", _LISTEN | join)
+        stack.callback(engine.call, "POST", "/swarm/leave?force=true")
 
 
 def peer_sockets() -> list[str]:

@@ -22,7 +22,14 @@ from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
-from integration.bench.engine import DEADLINE_SECONDS, Engine, EngineError, peer_sockets, wait
+from integration.bench.engine import (
+    DEADLINE_SECONDS,
+    Engine,
+    EngineError,
+    form_swarm,
+    peer_sockets,
+    wait,
+)
 from integration.bench.rows import QUICK_VARIABLE, Peer, Row, row
 from integration.support.cluster import lab
 
@@ -34,7 +41,6 @@ WRITE_SECONDS_MAX = 0.5
 RETRY_SECONDS = 0.01
 FAULTS = {"failover, leader killed": signal.SIGKILL, "failover, leader frozen": signal.SIGSTOP}
 _FAILED = (EngineError, OSError, http.client.HTTPException)
-_LISTEN = {"ListenAddr": "0.0.0.0:2377"}
 
 _numbers = itertools.count(1)
 
@@ -154,7 +160,7 @@ def _peer() -> Iterator[Swarm | None]:
         engines = [stack.enter_context(contextlib.closing(Engine(path))) for path in sockets]
         states = {engine.call("GET", "/info")["Swarm"]["LocalNodeState"] for engine in engines}
         if states == {"inactive"}:
-            _form(engines, stack)
+            form_swarm(engines, "Manager", stack)
         elif states == {"active"}:
             stack.callback(_remove_configs, engines[0], sockets)
         else:
@@ -166,19 +172,6 @@ def _peer() -> Iterator[Swarm | None]:
                 ["sh", "-c", command], check=True, stdout=sys.stderr, timeout=DEADLINE_SECONDS
             ),
         )
-
-
-def _form(engines: Sequence[Engine], stack: contextlib.ExitStack) -> None:
-    first = engines[0]
-    node_id = first.call("POST", "/swarm/init", _LISTEN)
-    stack.callback(first.call, "POST", "/swarm/leave?force=true")
-    join = {
-        "RemoteAddrs": [first.call("GET", f"/nodes/{node_id}")["ManagerStatus"]["Addr"]],
-        "JoinToken": first.call("GET", "/swarm")["JoinTokens"]["Manager"],
-    }
-    for engine in engines[1:]:
-        engine.call("POST", "/swarm/join", _LISTEN | join)
-        stack.callback(engine.call, "POST", "/swarm/leave?force=true")
 
 
 def _remove_configs(engine: Engine, sockets: Sequence[str]) -> None:

@@ -8,6 +8,7 @@ from integration.bench.fresh_process import pss_bytes
 
 NANOSECONDS = 10**9
 _TICKS = os.sysconf("SC_CLK_TCK")
+_KTHREADD = 2
 _DOCKER = ("dockerd", "containerd", "containerd-shim", "docker-proxy")
 
 
@@ -19,6 +20,21 @@ def memory_bytes(pids: Iterable[int]) -> int:
 def cpu_seconds(pids: Iterable[int]) -> float:
     """Processor time of these processes' threads so far, by a clock that counts less than a tick."""
     return sum(_thread_nanoseconds(path) for pid in pids for path in _threads(pid)) / NANOSECONDS
+
+
+def total_cpu_seconds(pids: Iterable[int], *, with_reaped: bool = False) -> float:
+    """User and system time of these processes so far, in whole ticks, including threads that have ended.
+
+    ``with_reaped`` adds that of the children that they have waited for.
+    """
+    times = slice(11, 15 if with_reaped else 13)  # utime, stime, cutime, cstime
+    return sum(int(ticks) for pid in pids for ticks in _stat(pid)[times]) / _TICKS
+
+
+def kernel_threads_seconds() -> float:
+    """CPU time of the kernel's threads so far; none are visible in a PID namespace."""
+    is_visible = _read(_KTHREADD, "comm") == b"kthreadd\n"
+    return cpu_seconds(with_descendants([_KTHREADD])) if is_visible else 0.0
 
 
 def busy_seconds() -> float:
@@ -37,7 +53,7 @@ def with_descendants(pids: Iterable[int]) -> list[int]:
     """These processes, their children, and so on."""
     children: dict[int, list[int]] = {}
     for pid in _all():
-        fields = _read(pid, "stat").rpartition(b")")[2].split()
+        fields = _stat(pid)
         if fields:
             children.setdefault(int(fields[1]), []).append(pid)
     found = set(pids)
@@ -69,6 +85,11 @@ def _read(pid: int, name: str) -> bytes:
         return Path(f"/proc/{pid}/{name}").read_bytes()
     except OSError:
         return b""
+
+
+def _stat(pid: int) -> list[bytes]:
+    """The fields of /proc/PID/stat after the name; none if the process has ended."""
+    return _read(pid, "stat").rpartition(b")")[2].split()
 
 
 def _mount_namespace(pid: int) -> str:

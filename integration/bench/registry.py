@@ -11,6 +11,7 @@ Bench = Callable[[], Iterator[Row]]
 MODULES: Mapping[str, str] = {
     "runtime": "integration.bench.runtime",
     "service": "integration.bench.service",
+    "fleet": "integration.bench.fleet",
     "jobs": "integration.bench.jobs",
     "api": "integration.bench.api",
     "raft": "integration.bench.raft",
@@ -32,6 +33,7 @@ MODULES: Mapping[str, str] = {
 """Modules with a function ``measure``, imported when they are to run."""
 PARTS: Mapping[str, str] = {
     "failover": "integration.bench.failover",
+    "pipeline": "integration.bench.pipeline",
     "recovery": "integration.bench.recovery",
 }
 """Rows of those benchmarks that can also be run alone."""

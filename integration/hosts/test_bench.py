@@ -5,6 +5,7 @@ import pytest
 from integration.bench import (
     api,
     build,
+    fleet,
     growth_manager,
     images,
     jobs,
@@ -15,6 +16,7 @@ from integration.bench import (
     volumes,
 )
 from integration.bench.dispatcher import QUICK, measure
+from integration.bench.engine import PEER_SOCKETS
 from integration.bench.rows import QUICK_VARIABLE
 
 NAMES = {
@@ -142,3 +144,17 @@ def test_volume_moves_are_measured_beside_rsync(monkeypatch: pytest.MonkeyPatch)
     rows = list(volumes.measure())
     assert [row.peer for row in rows] == ["rsync", "rsync", None, None] * 2
     assert min(row.value for row in rows if row.unit == "s") > 0
+
+
+@pytest.mark.exhaustive
+def test_a_fleet_and_its_pipeline_are_measured(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv(QUICK_VARIABLE, "1")
+    monkeypatch.delenv(PEER_SOCKETS, raising=False)
+    rows = {row.name: row.value for row in fleet.measure()}
+    steps = [f"2 hosts, 4 tasks: {step}" for step in ("create", "update", "scale from 1")]
+    ends = ("until all tasks run", "until the command returns")
+    busy = ("CPU of the machine", "CPU of the leader", "CPU of a node with tasks")
+    positive = {f"{step}, {what}" for step in steps for what in (*ends, *busy)}
+    positive |= {f"2 hosts, 2 tasks: pipeline, {end}" for end in ends}
+    assert rows.keys() == positive | {f"{step}, CPU of a node without tasks" for step in steps}
+    assert min(rows[name] for name in positive) > 0
