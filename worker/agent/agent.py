@@ -184,8 +184,8 @@ class Agent:
         self._assigned = {entry.task.id: entry.task for entry in remembered}
         self._dataplane_sync.set_records(records, records.keys(), 0)
         self._present = self._containers_of_tasks()
-        for container in [*self._present.values()]:  # also of tasks that are not in the state file
-            self._task_deps.exclusion.add(container)
+        for present in [*self._present.values()]:  # also of tasks that are not in the state file
+            self._task_deps.exclusion.add(present)
             yield
         for entry in remembered:
             task, container = entry.task, self._present.get(entry.task.id)
