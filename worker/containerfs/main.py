@@ -144,7 +144,11 @@ class Helper:
         self._say({})
         extractor = Extractor(directory, how)
         with bad_archive():
-            meter = Meter(_decompressed(self._given), bytes_max=DEFAULT_LIMITS.archive_bytes)
+            meter = Meter(
+                _decompressed(self._given),
+                bytes_max=DEFAULT_LIMITS.archive_bytes,
+                hashed=False,
+            )
             for entry in entries(meter, entries_max=DEFAULT_LIMITS.layer_entries):
                 extractor.make(entry, meter)
             meter.check_end(marked=False)

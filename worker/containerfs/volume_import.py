@@ -46,7 +46,7 @@ def import_volume(directory: str, archive: IO[bytes]) -> None:
     os.fchmod(root, 0o755)  # unless the archive has an entry for it
     spool = os.open("..", os.O_TMPFILE | os.O_RDWR, 0o600, dir_fd=root)
     with os.fdopen(spool, "w+b") as directories, bad_archive():
-        meter = Meter(archive, bytes_max=sys.maxsize)
+        meter = Meter(archive, bytes_max=sys.maxsize, hashed=False)
         extractor = _Extractor(root, meter, directories)
         for entry in entries(meter, entries_max=sys.maxsize):
             extractor.add(entry)

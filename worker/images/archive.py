@@ -1,5 +1,6 @@
 """Reads untrusted tar archives: forward only, every read bounded, truncated archives detected."""
 
+import hashlib
 import io
 import os
 import tarfile
@@ -119,10 +120,11 @@ def content_of(member: tarfile.TarInfo, *, sparse_bytes_max: int) -> Content:
 
 
 class Meter:
-    """The source of a tar reader: limits the size of reads, and counts the bytes."""
+    """The source of a tar reader: limits the size of reads, counts the bytes and, on request, hashes them."""
 
-    def __init__(self, source: IO[bytes], *, bytes_max: int) -> None:
+    def __init__(self, source: IO[bytes], *, bytes_max: int, hashed: bool) -> None:
         self._source, self._bytes_max = source, bytes_max
+        self._hash = hashlib.sha256() if hashed else None
         self._position = self._header_bytes = 0
         self._last = b""
         self.is_at_end = False
@@ -150,6 +152,8 @@ class Meter:
         self._position += len(data)
         if self._position > self._bytes_max:
             raise BadArchiveError(f"the archive contains more than {self._bytes_max} bytes")
+        if self._hash is not None:
+            self._hash.update(data)
         self._last, self.is_at_end = data, len(data) < size
         return data
 
@@ -199,7 +203,7 @@ class Meter:
         """Goes on to ``position``."""
         if position < self._position:
             raise BadArchiveError("invalid archive: an entry of negative size")
-        if self._source.seekable():
+        if self._hash is None and self._source.seekable():
             self._source.seek(position)
             self._position = position
             return position
@@ -221,10 +225,11 @@ class Meter:
         what = "unexpected end of data" if len(self._last) < _BLOCK else "corrupt header"
         raise BadArchiveError(f"invalid archive: {what}")
 
-    def finish(self) -> None:
-        """Reads to the end of the source."""
+    def finish(self) -> str:
+        """Reads to the end of the source; returns its digest, "" without hashing."""
         while self._read(HEADER_BYTES_MAX):
             pass
+        return f"sha256:{self._hash.hexdigest()}" if self._hash is not None else ""
 
 
 class _Header(tarfile.TarInfo):

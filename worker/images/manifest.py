@@ -133,7 +133,7 @@ class _Contents:
         self._json_bytes = self._names = 0
         self._blobs: dict[bytes, Blob] = {}
         self._links: dict[bytes, bytes] = {}
-        meter = Meter(file, bytes_max=limits.archive_bytes)
+        meter = Meter(file, bytes_max=limits.archive_bytes, hashed=False)
         for member in entries(meter, entries_max=limits.archive_entries):
             self._add(member)
         meter.check_end(marked=True)

@@ -41,12 +41,9 @@ from worker.images.registry.client import Manifest
 from worker.images.spool import in_thread
 from worker.images.store import ImageStore
 from worker.images.unpacker.process import DownloadProgress, LayerFile, unpackers_max
-from worker.kernel.fs.file_ranges import start_writeback
 
 WRITE_BYTES: Final = 1024 * 1024
 """Of a layer that are hashed and written at a time."""
-WRITEBACK_BYTES: Final = 8 * 1024 * 1024
-"""Of a download that are sent to the disk at a time, so that the image's flush has little left."""
 FREE_BYTES_MIN: Final = 256 * 1024 * 1024
 """That a pull leaves on the disk."""
 NESTED_INDEXES_MAX: Final = 4
@@ -438,7 +435,6 @@ class _Download:
     def __init__(self, path: Path, size_max: int) -> None:
         self._path, self._size_max = path, size_max
         self._hash, self.size = hashlib.sha256(), 0
-        self._written_back = 0
         self._opened = ExitStack()
 
     def resume(self) -> None:
@@ -461,9 +457,6 @@ class _Download:
                 while rest:
                     rest = rest[self._file.write(rest) :]
                 self.size += len(piece)
-            if self.size - self._written_back >= WRITEBACK_BYTES:
-                start_writeback(self._file.fileno())
-                self._written_back = self.size
         except OSError:
             self._path.unlink(missing_ok=True)
             raise

@@ -9,15 +9,13 @@ from collections import OrderedDict
 from collections.abc import Iterable, Iterator
 from contextlib import closing, suppress
 from dataclasses import dataclass
-from typing import IO, cast
+from typing import IO
 
 from common.system.descriptors import closing_fd
 from worker.images.archive import BadArchiveError, Meter, bad_archive, entries
 from worker.images.compression import plain
 from worker.images.entry import PATH_BYTES_MAX, Entry, Kind, entry_of
 from worker.images.limits import Limits
-from worker.images.read_ahead import ReadAhead
-from worker.kernel.fs.file_ranges import start_writeback
 from worker.kernel.fs.paths import NO_LINKS, open_in_root
 
 OPEN_DIRECTORIES_MAX = 64
@@ -25,8 +23,6 @@ LIST_BYTES_MAX = 32 * 1024 * 1024
 """Of the paths of a layer's opaque directories, and of its implicit ones."""
 LINKS_MAX = 255
 """Symbolic links that are followed in one path."""
-WRITEBACK_BYTES_MIN = 256 * 1024
-"""Such a file is written to disk at once, so that the image's flush has little left. Small ones are faster together."""
 OPAQUE_XATTR = "trusted.overlay.opaque"
 _ARCHIVES_FAULT = frozenset(
     {errno.ENOENT, errno.EEXIST, errno.ENOTDIR, errno.EISDIR, errno.ELOOP, errno.ENAMETOOLONG}
@@ -63,17 +59,15 @@ def unpack(
         BadArchiveError: damaged, dangerous or too large; the directory holds a part of it then.
         OSError: the disk failed.
     """
-    with bad_archive(), closing(ReadAhead(plain(source))) as content:
-        return _unpack(content, directory, limits, marked_end=marked_end, is_layer=is_layer)
+    with bad_archive():
+        return _unpack(plain(source), directory, limits, marked_end=marked_end, is_layer=is_layer)
 
 
 def _unpack(
-    content: ReadAhead, directory: str, limits: Limits, *, marked_end: bool, is_layer: bool
+    source: IO[bytes], directory: str, limits: Limits, *, marked_end: bool, is_layer: bool
 ) -> Unpacked:
-    meter = Meter(cast("IO[bytes]", content), bytes_max=limits.layer_bytes)
-    with closing(
-        _Layer(directory, directories_max=limits.layer_entries, is_flushed=is_layer)
-    ) as layer:
+    meter = Meter(source, bytes_max=limits.layer_bytes, hashed=True)
+    with closing(_Layer(directory, directories_max=limits.layer_entries)) as layer:
         size = 0
         for member in entries(meter, entries_max=limits.layer_entries):
             entry = entry_of(member, is_layer=is_layer, stops_at_root=not marked_end)
@@ -85,9 +79,8 @@ def _unpack(
     meter.check_end(marked=marked_end and meter.tell() > 0)
     if not is_layer and 0 < len(meter.read(tarfile.BLOCKSIZE)) < tarfile.BLOCKSIZE:
         raise BadArchiveError("invalid archive: unexpected end of data")  # within its end marker
-    meter.finish()
     return Unpacked(
-        diff_id=content.digest,
+        diff_id=meter.finish(),
         size_bytes=size,
         opaque=tuple(layer.opaque),
         implicit=tuple(layer.implicit) if is_layer else (),
@@ -147,11 +140,9 @@ class _Layer:
     """The directory that a layer is extracted into.
 
     ``directories_max`` bounds those that no entry names: a path of two thousand parts is one entry.
-    ``is_flushed`` says that the files will be flushed, unlike a build's.
     """
 
-    def __init__(self, directory: str, *, directories_max: int, is_flushed: bool) -> None:
-        self._is_flushed = is_flushed
+    def __init__(self, directory: str, *, directories_max: int) -> None:
         self._directories_max, self._unnamed = directories_max, 0
         self._root = os.open(directory, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
         self._open: OrderedDict[bytes, tuple[int, bytes]] = OrderedDict()
@@ -213,7 +204,7 @@ class _Layer:
     def _make_file(self, entry: Entry, parent: int, name: bytes, data: Meter) -> None:
         match entry.kind:
             case Kind.FILE:
-                self._write_file(parent, name, entry, data)
+                _write_file(parent, name, entry, data, sets_owner=self._has_setgid)
                 return
             case Kind.HARDLINK:
                 self._link(entry.target, parent, name)
@@ -226,19 +217,6 @@ class _Layer:
         os.chown(name, entry.uid, entry.gid, dir_fd=parent, follow_symlinks=False)
         times = entry.modified_ns, entry.modified_ns
         os.utime(name, ns=times, dir_fd=parent, follow_symlinks=False)
-
-    def _write_file(self, parent: int, name: bytes, entry: Entry, data: Meter) -> None:
-        """A new file is root's and has the mode that it is opened with: most need no more calls."""
-        with closing_fd(os.open(name, _NEW_FILE, entry.mode & _PERMISSIONS, dir_fd=parent)) as file:
-            data.copy_to(file, entry.content)
-            if entry.uid or entry.gid or self._has_setgid:
-                os.fchown(file, entry.uid, entry.gid)
-            if entry.mode & ~_PERMISSIONS:  # after the owner, whose change takes them away
-                os.fchmod(file, entry.mode)
-            _set_xattrs(file, entry)
-            os.utime(file, ns=(entry.modified_ns, entry.modified_ns))
-            if self._is_flushed and entry.content.size >= WRITEBACK_BYTES_MIN:
-                start_writeback(file)
 
     def _make_directory(self, entry: Entry) -> None:
         parent_path, _, name = entry.path.rpartition(b"/")
@@ -369,7 +347,7 @@ class _Layer:
             with closing_fd(directory):
                 self._add_implicit(path)
                 os.mkdir(name, 0o755, dir_fd=directory)
-                directory = os.open(name, _DIRECTORY | os.O_NOFOLLOW, dir_fd=directory)
+            directory = self._open_real(path)
         return directory
 
     def _add_implicit(self, path: bytes) -> None:
@@ -424,3 +402,15 @@ def _update_linked(parent: int, name: bytes, entry: Entry) -> None:
             os.fchown(file, entry.uid, entry.gid)
         os.fchmod(file, entry.mode)
         _set_xattrs(file, entry)
+
+
+def _write_file(parent: int, name: bytes, entry: Entry, data: Meter, *, sets_owner: bool) -> None:
+    """A new file is root's and has the mode that it is opened with: most need no more calls."""
+    with closing_fd(os.open(name, _NEW_FILE, entry.mode & _PERMISSIONS, dir_fd=parent)) as file:
+        data.copy_to(file, entry.content)
+        if entry.uid or entry.gid or sets_owner:
+            os.fchown(file, entry.uid, entry.gid)
+        if entry.mode & ~_PERMISSIONS:  # after the owner, whose change takes them away
+            os.fchmod(file, entry.mode)
+        _set_xattrs(file, entry)
+        os.utime(file, ns=(entry.modified_ns, entry.modified_ns))

@@ -37,7 +37,7 @@ def extract(archive: bytes, root: Path, **how: Any) -> None:
     descriptor = os.open(root, os.O_PATH | os.O_DIRECTORY)
     owner = (os.getuid(), os.getgid())
     extractor = Extractor(descriptor, Extraction(owner=owner, **how))
-    meter = Meter(io.BytesIO(archive), bytes_max=2**40)
+    meter = Meter(io.BytesIO(archive), bytes_max=2**40, hashed=False)
     try:
         for one in entries(meter, entries_max=100):
             extractor.make(one, meter)

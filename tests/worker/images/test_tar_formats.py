@@ -27,7 +27,7 @@ def into_a_container(archive: bytes, directory: Path) -> None:
     descriptor = os.open(directory, os.O_PATH | os.O_DIRECTORY)
     try:
         extractor = Extractor(descriptor, Extraction(owner=(os.getuid(), os.getgid())))
-        meter = Meter(io.BytesIO(archive), bytes_max=2**40)
+        meter = Meter(io.BytesIO(archive), bytes_max=2**40, hashed=False)
         for one in entries(meter, entries_max=100):
             extractor.make(one, meter)
         extractor.finish()

@@ -16,7 +16,6 @@ import os
 import resource
 import socket
 import sys
-import threading
 from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
@@ -136,8 +135,6 @@ class _Unchanged:
 
 MEMORY_BYTES_MAX: Final = 1024**3
 """Of address space: what a layer makes its decompressor take is bounded by it."""
-STACK_BYTES: Final = 1024 * 1024
-"""Of the thread that reads ahead. The default follows ``ulimit -s``, which may exceed the address space."""
 ORDER_BYTES_MAX: Final = 64 * 1024
 _SIGKILL: Final = 9
 _CHOWN, _DAC_OVERRIDE, _FOWNER, _FSETID, _SETFCAP = 0, 1, 3, 4, 31
@@ -149,7 +146,6 @@ def main() -> int:
     syscalls.make_undumpable()
     syscalls.die_with_parent(_SIGKILL)
     resource.setrlimit(resource.RLIMIT_AS, (MEMORY_BYTES_MAX, MEMORY_BYTES_MAX))
-    threading.stack_size(STACK_BYTES)
     os.umask(0)
     load_decompressors()  # from here on no module can be loaded
     os.chroot(sys.argv[1])
