@@ -50,8 +50,11 @@ class Lag:
 
     async def measure(self, clock: Clock) -> Never:
         """Measures how late a timer fires, until it is cancelled."""
-        while True:
-            pause = PROBE_SECONDS_MIN if self._seconds > NORMAL_SECONDS / 2 else PROBE_SECONDS
-            due = clock.monotonic() + pause
-            await clock.sleep(pause)
-            self.note(due, clock.monotonic())
+        try:
+            while True:
+                pause = PROBE_SECONDS_MIN if self._seconds > NORMAL_SECONDS / 2 else PROBE_SECONDS
+                due = clock.monotonic() + pause
+                await clock.sleep(pause)
+                self.note(due, clock.monotonic())
+        finally:  # Nothing would let it fall any more.
+            self._seconds = self.allowance_seconds = 0.0

@@ -31,7 +31,6 @@ STEADY_TASKS, STARVED_TASKS, STARVED_PARALLELISM = 6, 30, 10
 STARVED_SECONDS, RECOVERY_SECONDS = 120.0, 60.0
 PERIOD_MICROSECONDS, QUOTA_MICROSECONDS = 100_000, 4_000
 """For all daemons and containers together."""
-STARVED_FLAGS = ("--no-healthcheck",)
 PROGRESS_DEADLINE = "60s"
 """Shorter than the starvation, which must not count."""
 REQUEST_SECONDS, REQUEST_PAUSE_SECONDS = 30, 2.0
@@ -68,8 +67,8 @@ def starve() -> None:
         images.import_all([host.engine for host in cluster.hosts.values()], images.archive())
         manager = cluster[cluster.leader()]
         _ctl(manager, "network", "create", "--driver", "overlay", "app")
-        _create(manager, "steady", STEADY_TASKS, STEADY_PORT, *STARVED_FLAGS)
-        _create(manager, "web", STARVED_TASKS, WEB_PORT, *STARVED_FLAGS)
+        _create(manager, "steady", STEADY_TASKS, STEADY_PORT)
+        _create(manager, "web", STARVED_TASKS, WEB_PORT)
         wait_for("the networks", lambda: _ctl(manager, "network", "verify", check=False) == 0)
         steady, log = _processes(manager, "steady"), LogCounts(cluster.hosts.values())
         _start_update(manager, STARVED_PARALLELISM, "--update-deadline", PROGRESS_DEADLINE)
@@ -125,11 +124,11 @@ def _running(manager: Host, service: str) -> list[dict[str, Any]]:
     return [task for task in tasks if task["Status"]["State"] == "running"]
 
 
-def _create(manager: Host, name: str, replicas: int, port: int, *flags: str) -> None:
+def _create(manager: Host, name: str, replicas: int, port: int) -> None:
     _ctl(
         manager, "service", "create", "--detach", "--name", name, "--replicas", str(replicas), "--network", "app",
         "--publish", f"{port}:80", "--pull", "never", "--no-resolve-image",
-        "--update-order", "start-first", "--update-monitor", "1s", *flags, "hello:1",
+        "--update-order", "start-first", "--update-monitor", "1s", "hello:1",
     )  # fmt: skip
 
     def all_run() -> bool:

@@ -6,6 +6,7 @@ from typing import Any
 from common.events import EventLog
 from common.model.container_spec import ContainerSpec
 from common.services.health_probes import ProbeTarget
+from common.system.lag import Lag
 from tests.support.fake_clock import FakeClock
 from tests.support.fake_machinery import FakeImages, FakeNetworks, FakeRuntime, FakeVolumes
 from tests.support.fake_ports import FakePorts
@@ -30,6 +31,7 @@ class Machine:
         self.ports = FakePorts()
         self.network_probes: list[tuple[int, ProbeTarget]] = []
         self.events = EventLog(self.clock)
+        self.lag = Lag()
         self._drawn = 0
 
     def new_id(self) -> str:
@@ -44,6 +46,7 @@ class Machine:
             volumes=self.volumes,
             ports=self.ports,
             network_probe=self.probe,
+            lag=self.lag,
         )
         deps = EngineDependencies(clock=self.clock, events=self.events, new_id=self.new_id)
         return LocalEngine(str(self.root / "data"), str(self.root / "exec"), backends, deps)

@@ -19,6 +19,7 @@ from common.model.task import Task, TaskState, TaskStatus
 from common.protocol.network_records import Record
 from common.system.boot_mark import BootMark
 from common.system.clock import BootClock, Clock, SystemBootClock
+from common.system.lag import Lag
 from worker.agent.assignments import AssignmentSet, reconcile
 from worker.agent.dataplane_sync import DataplaneSync, NoDataplane
 from worker.agent.exclusion import Exclusion, ResourceUser
@@ -80,6 +81,8 @@ class AgentDependencies:
     """Waits for client connections to a task to end; None: connections are not waited for."""
     handlers: Sequence[AssignmentHandler] = ()
     """Of the assignment kinds other than tasks; the caller runs them."""
+    lag: Lag = field(default_factory=Lag)
+    """Measured while the agent runs."""
 
 
 class Agent:
@@ -142,6 +145,7 @@ class Agent:
             clock=deps.clock,
             rng=deps.rng,
             handlers=deps.handlers,
+            lag=deps.lag,
         )
 
     async def run(self) -> Never:

@@ -119,6 +119,7 @@ class SessionDependencies:
     image_requests: ImageRequests
     clock: Clock
     rng: random.Random
+    lag: Lag
     handlers: Sequence[AssignmentHandler] = ()
 
 
@@ -132,18 +133,17 @@ class SessionLoop:
         self.assignments = assignments
         self._outage = _Outage(deps.clock)
         self._period_seconds = DEFAULT_HEARTBEAT_SECONDS
-        self.lag = Lag()
         self._manager_allowance = 0.0
 
     @property
     def allowance_seconds(self) -> float:
         """How much longer than usual an answer may take, because this process or the manager lags."""
-        return max(self.lag.allowance_seconds, self._manager_allowance)
+        return max(self._deps.lag.allowance_seconds, self._manager_allowance)
 
     async def run(self) -> Never:
         """Runs until cancelled, with a growing pause after each attempt that failed."""
         async with asyncio.TaskGroup() as group:
-            group.create_task(self.lag.measure(self._deps.clock))
+            group.create_task(self._deps.lag.measure(self._deps.clock))
             await self._run_sessions()
         raise AssertionError("unreachable")
 
@@ -334,9 +334,7 @@ class _Session:
             self._heartbeat_answered.clear()
             self._heartbeat_sent_at = self._deps.lease.now()
             alarm = group.create_task(self._end_unless_answered())
-            await self._channel.send(
-                Heartbeat(allowance_seconds=self._keeper.lag.allowance_seconds)
-            )
+            await self._channel.send(Heartbeat(allowance_seconds=self._deps.lag.allowance_seconds))
             await self._heartbeat_answered.wait()  # the answer sets the pace of the next one
             alarm.cancel()
 

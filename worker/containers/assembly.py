@@ -13,6 +13,7 @@ from common.model.container_spec import Mount, MountType
 from common.model.task import SHORT_ID_LENGTH
 from common.network.etc_text import check_etc_text
 from common.network.ipv6_sysctls import disables_ipv6
+from common.system.lag import Lag
 from worker.containers.bundle import ETC_FILES, BundlePaths, bundle_of
 from worker.containers.defaults import hostname_of, joins_with_hostname, mounts_of
 from worker.containers.etc_files import (
@@ -71,6 +72,8 @@ class EngineBackends:
     hardware: Hardware = THIS_HOST
     activity: Activity = field(default_factory=Activity)
     """Counts operations for the metrics."""
+    lag: Lag = field(default_factory=Lag)
+    """The agent measures it, so it is zero outside a swarm."""
     check_image: Callable[[str], Awaitable[None]] | None = None
     """Repairs the damaged layers of an image, by its id, or raises ``NotFoundError``."""
 

@@ -11,6 +11,7 @@ from common.errors import SwarmdError, SystemFailureError
 from common.model.container_spec import HealthConfig
 from common.services.health_probes import KINDS, ProbeTarget, target_of
 from common.system.clock import Clock
+from common.system.lag import Lag
 from worker.containers.interfaces import Runtime
 from worker.containers.record import Container, Health, HealthStatus, Probe
 from worker.kernel.namespaces import in_network_namespace
@@ -37,7 +38,7 @@ def probe_of(
     """The record of a probe."""
     text = output[:OUTPUT_BYTES_MAX].decode("utf-8", "replace")
     if code == TIMED_OUT:
-        text = f"Health check exceeded timeout ({timeout:g}s): {text}".removesuffix(": ")
+        text = f"Health check exceeded timeout ({round(timeout, 3):g}s): {text}".removesuffix(": ")
     return Probe(started_at=started_at, ended_at=ended_at, exit_code=code, output=text)
 
 
@@ -62,10 +63,20 @@ def after_probe(
 
 
 def seconds_to_next_probe(
-    status: HealthStatus, config: HealthConfig, *, container_started_at: float, now: float
+    status: HealthStatus,
+    config: HealthConfig,
+    *,
+    container_started_at: float,
+    now: float,
+    allowance_seconds: float = 0.0,
 ) -> float:
-    """The delay until the next probe."""
+    """The delay until the next probe.
+
+    A host that lacks CPU time adds its allowance for containers that are well. The others are waited for.
+    """
     age = max(0.0, now - container_started_at)
+    if status.state is Health.HEALTHY and not status.failing_streak:
+        return config.interval_seconds + allowance_seconds
     if status.state is not Health.STARTING:
         return config.interval_seconds
     regular = _first_regular_seconds(config)
@@ -97,6 +108,8 @@ class ProbeBackends:
     runtime: Runtime
     network: NetworkProbe
     """Asks over the network of a process (``worker.containers.health``)."""
+    lag: Lag
+    """A starved host must not take its own slowness for a fault of its containers, and replace them."""
 
 
 class HealthMonitor:
@@ -124,6 +137,7 @@ class HealthMonitor:
                     self._config,
                     container_started_at=container.started_at,
                     now=self._clock.now(),
+                    allowance_seconds=self._probe_backends.lag.allowance_seconds,
                 )
             )
             probe = await self._probe()
@@ -139,7 +153,7 @@ class HealthMonitor:
 
     async def _probe(self) -> Probe:
         started_at = self._clock.now()
-        timeout = self._config.timeout_seconds
+        timeout = self._config.timeout_seconds + self._probe_backends.lag.allowance_seconds
         try:
             result = await self._run(timeout)
             code, output = result.code, result.output

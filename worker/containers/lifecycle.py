@@ -58,7 +58,7 @@ class Lifecycle:
         self._runtime, self._images = backends.runtime, backends.images
         self._activity = backends.activity
         self._probe_backends = ProbeBackends(
-            runtime=backends.runtime, network=backends.network_probe
+            runtime=backends.runtime, network=backends.network_probe, lag=backends.lag
         )
         self._clock = registry.clock
         self._start_slots = asyncio.Semaphore(STARTS_AT_A_TIME)

@@ -89,6 +89,7 @@ class AgentParts:
                 image_requests=images.requests,
                 connections=Established(self._clock),
                 handlers=handlers,
+                lag=self._engine.lag,
             )
             images.requests.expect_session()
             self._agent = agent = Agent(node_id, connect, deps)

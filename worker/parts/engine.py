@@ -13,6 +13,7 @@ from common.metrics.activity import Activity
 from common.protocol.volume_messages import AssignedPart
 from common.system.clock import Clock
 from common.system.files import replace_durably
+from common.system.lag import Lag
 from worker.build.builder import BuilderPaths, ImageBuilder
 from worker.build.cache import BuildCache, cache_size, disk_bytes
 from worker.containers.assembly import EngineBackends
@@ -55,7 +56,7 @@ class EngineParts:
     ) -> None:
         self.options, self._clock, self._rng = options, clock, rng
         self.cdi, self.activity = SpecificationFiles(options.cdi_directories), Activity(clock)
-        self.runtimes = Runtimes(options.default_runtime)
+        self.runtimes, self.lag = Runtimes(options.default_runtime), Lag()
         self.runtime = RuntimeClient(options.exec_root, options.cgroup_parent, clock=clock)
         self.build_cache = BuildCache(options.data_root / "build", clock)
         users = ImageUsers(
@@ -77,6 +78,7 @@ class EngineParts:
             runtimes=self.runtimes,
             hardware=Hardware(self.cdi),
             activity=self.activity,
+            lag=self.lag,
             check_image=self.images.store.repair.check_image,
         )
         self.containers = LocalEngine(

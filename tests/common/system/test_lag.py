@@ -57,3 +57,17 @@ async def test_a_timer_measures_the_lag_and_its_end() -> None:
         await clock.advance(11.0)
         assert lag.allowance_seconds == 0.0
         measuring.cancel()
+
+
+async def test_the_allowance_ends_with_the_measuring() -> None:
+    clock, lag = FakeClock(), Lag()
+    async with asyncio.TaskGroup() as group:
+        measuring = group.create_task(lag.measure(clock))
+        await clock.advance(0.9)
+        for _ in range(5):
+            clock.skip(0.6)
+            await clock.advance(0.0)
+        assert lag.allowance_seconds > 0.0
+        measuring.cancel()
+
+    assert lag.allowance_seconds == 0.0

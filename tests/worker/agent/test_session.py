@@ -36,7 +36,7 @@ from common.protocol.messages import (
     SessionOpened,
     SessionRefused,
 )
-from common.system.lag import ALLOWANCE_SECONDS_MAX
+from common.system.lag import ALLOWANCE_SECONDS_MAX, Lag
 from tests.support.fake_clock import FakeBootClock, FakeClock, settle
 from tests.support.fake_containers import FakeContainers
 from worker.agent.assignments import AssignmentSet
@@ -99,6 +99,7 @@ class World:
             image_requests=self.image_requests,
             clock=self.clock,
             rng=random.Random(seed),
+            lag=Lag(),
         )
         self.keeper = SessionLoop(deps, self.user, AssignmentSet())
 

@@ -273,6 +273,24 @@ async def test_health_goes_from_starting_to_healthy_to_unhealthy(
     assert len(machine.runtime.probes) == probes
 
 
+async def test_a_slow_host_probes_less_often_and_waits_longer(
+    machine: Machine, engine: LocalEngine
+) -> None:
+    container = await engine.start((await engine.create(config(healthcheck=CHECK))).id)
+    machine.lag.allowance_seconds = 7.0
+    await machine.clock.advance(1)
+    machine.runtime.probe = ExecResult(code=-1, output=b"")
+
+    await machine.clock.advance(16)
+    assert len(machine.runtime.probes) == 1
+
+    await machine.clock.advance(1)
+    assert engine.find(container.id).health.log[-1].output == "Health check exceeded timeout (12s)"
+
+    await machine.clock.advance(10)  # after a failure the interval is the usual one
+    assert engine.find(container.id).health.state is Health.UNHEALTHY
+
+
 async def test_a_healthcheck_over_the_network_asks_no_program(
     machine: Machine, engine: LocalEngine
 ) -> None:
