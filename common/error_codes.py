@@ -23,6 +23,7 @@ class ErrorCode(StrEnum):
     NAME_INVALID = "name-invalid"
     NAME_TOO_LONG = "name-too-long"
     PORT_IN_USE = "port-in-use"
+    ROUTE_IN_USE = "route-in-use"
     MODE_CHANGE = "mode-change"
     ONLY_LABELS = "only-labels"
     UNKNOWN_LABEL = "unknown-label"

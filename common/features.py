@@ -25,6 +25,8 @@ OUTCOMES: Final = "outcomes"
 """Managers store the failure history of services; agents report the last output of failed tasks."""
 RECOVERY: Final = "recovery"
 """Managers store the histories of volumes, and recoveries; agents remember histories and set replaced data aside."""
+ROUTES: Final = "routes"
+"""Managers store host names and their certificates; agents run the proxy that serves routes."""
 
 _SINCE: Final = {
     VOLUMES: (0, 2, 0),
@@ -35,6 +37,7 @@ _SINCE: Final = {
     METRICS: (0, 2, 0),
     OUTCOMES: (0, 3, 0),
     RECOVERY: (0, 3, 0),
+    ROUTES: (0, 3, 0),
 }
 """The first release with each feature. No release removes one, so this also describes releases after this one."""
 SUPPORTED: Final = tuple(_SINCE)

@@ -13,6 +13,7 @@ from common.images.reference import parse_reference
 from common.model.access import AccessRole, Rights
 from common.model.stack import check_stack_name
 from common.privileges import Privilege
+from common.routes.hosts import host_pattern, patterns_of
 
 STACKS_MAX: Final = 32
 GRANTS_MAX: Final = 256
@@ -40,6 +41,7 @@ class Grant(StrEnum):
     CONFIG = "config"
     NETWORK = "network"
     VOLUME = "volume"
+    HOST = "host"
 
 
 def flag_of(grant: Grant, value: str) -> str:
@@ -57,6 +59,8 @@ def is_granted(rights: Rights, grant: Grant, value: str) -> bool:
         return False
     if grant is Grant.CAPABILITY:
         return value in granted or "ALL" in granted
+    if grant is Grant.HOST:
+        return any(pattern in granted for pattern in patterns_of(value))
     return any(fnmatchcase(value, pattern) for pattern in granted)
 
 
@@ -156,6 +160,13 @@ def _name(text: str) -> str:
     return text
 
 
+def _host(text: str) -> str:
+    try:
+        return host_pattern(text)
+    except ValueError as error:
+        raise InvalidInputError(str(error)) from None
+
+
 def _repository(text: str) -> str:
     is_prefix = text.endswith("*")
     hint = "use a repository without a tag, such as postgres or registry.example/team/*"
@@ -179,4 +190,5 @@ _CHECKS: Final[Mapping[str, Callable[[str], str]]] = {
     Grant.CONFIG: _name,
     Grant.NETWORK: _name,
     Grant.VOLUME: _name,
+    Grant.HOST: _host,
 }

@@ -17,6 +17,8 @@ class Allowed(Enum):
     """Dependencies on services of the caller's stacks."""
     GRANTED_PORTS = auto()
     """Published ports that the caller has a grant for."""
+    GRANTED_HOSTS = auto()
+    """Routes for host names that the caller has a grant for."""
 
 
 class Needs(NamedTuple):

@@ -136,6 +136,48 @@ DISCONNECT_REPLACE: Final = Label(
     manual="nodes.md#one-writer-for-a-volume",
 )
 
+# -------------------------------------------------------------------------------------------- routes
+
+ROUTE: Final = Label(
+    "swarmd.route",
+    _SERVICE,
+    structured("list of `HOST[/PATH]:PORT`"),
+    Allowed.GRANTED_HOSTS,
+    "send HTTPS requests for these host names and paths to that port of the tasks, like `--route`",
+    manual="routes.md",
+)
+
+
+def _route_option(option: str, syntax: str, description: str, default: str) -> Label:
+    """An option of all routes of a service, or with the suffix ``.HOST[/PATH]`` of one."""
+    name, manual = f"{ROUTE.name}.{option}", "routes.md#options"
+    return Label(
+        name, _SERVICE, structured(syntax), Allowed.ANY_VALUE, description, default, manual=manual
+    )
+
+
+ROUTE_STRIP_PREFIX: Final = _route_option(
+    "strip-prefix", "boolean", "remove the route's path from requests", "false"
+)
+ROUTE_REDIRECT: Final = _route_option(
+    "redirect", "host name", "redirect requests for other names to this one", ""
+)
+ROUTE_BASIC_AUTH: Final = _route_option(
+    "basic-auth",
+    "name of a secret, or `none`",
+    "ask for a password; the service's secret has lines of `USER:PASSWORD`",
+    "none",
+)
+ROUTE_ALLOW: Final = _route_option(
+    "allow", "list of addresses and subnets, or `all`", "serve only these clients", "all"
+)
+ROUTE_STICKY: Final = _route_option(
+    "sticky", "boolean", "keep each browser on one task, with a cookie", "false"
+)
+ROUTE_MAINTENANCE: Final = _route_option(
+    "maintenance", "boolean or text", "answer with 503 and a maintenance page", "false"
+)
+
 # ------------------------------------------------------------------------------------------ rollouts
 
 UPDATE_DEADLINE: Final = Label(

@@ -6,7 +6,7 @@ from typing import Any, Final
 
 from common.error_codes import ErrorCode
 from common.errors import InvalidInputError
-from common.labels.table import LABELS, PORT, PREFIX, Label, Target
+from common.labels.table import LABELS, PORT, PREFIX, ROUTE, Label, Target
 
 _BY_TARGET: Final = {
     target: {row.name: row for row in LABELS if target in row.targets} for target in Target
@@ -18,9 +18,14 @@ _PORT_NUMBER: Final = r"(?<=\.)\d{1,5}(?=\.)"
 
 def find_label(name: str, target: Target) -> Label | None:
     """The row for a label on this kind of object."""
-    if not name.startswith(PREFIX) or PORT in name:
-        return None
-    return _BY_TARGET[target].get(re.sub(_PORT_NUMBER, PORT, name))
+    return _BY_TARGET[target].get(row_name(name)) if name.startswith(PREFIX) else None
+
+
+def row_name(name: str) -> str:
+    """The name of a label without the port number or the route that it applies to."""
+    if name.startswith(f"{ROUTE.name}."):
+        return ".".join(name.split(".", 3)[:3])
+    return "" if PORT in name else re.sub(_PORT_NUMBER, PORT, name)
 
 
 def check_names(labels: Mapping[str, str], target: Target, prefix: str = PREFIX) -> None:

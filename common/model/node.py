@@ -107,6 +107,15 @@ class OverlayReport:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class RouterReport:
+    """The state of the proxy that serves routes on a node."""
+
+    is_serving: bool = False
+    fault: str = ""
+    """Why it does not, although the node is a router."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class NodeDescription:
     """Platform, resources and engine of the node; reported by its agent."""
 
@@ -138,6 +147,7 @@ class NodeDescription:
     """What the node has found damaged on its disk and set aside; "" if nothing."""
     restic: ResticFacts | None = field(default=None, metadata=NOT_IN_JSON)
     """None from releases before 0.3.0."""
+    router: RouterReport = field(default=RouterReport(), metadata=NOT_IN_JSON)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

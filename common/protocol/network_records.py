@@ -1,21 +1,25 @@
 """Network records: what the managers distribute to nodes about networks, services, endpoints and nodes.
 
 They are derived from the store. A node gets the records of all nodes, of the networks that its own tasks and containers
-are on, of the ingress network, and of everything on these networks. A record replaces an earlier one with the same
-``record_key``.
+are on, of the ingress network, and of everything on these networks. Routers also get those of routes. A record
+replaces an earlier one with the same ``record_key``.
 """
 
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field, replace
 from typing import Final
 
 from common.encoding.codec import tagged
 from common.model.cluster import DEFAULT_DATA_PATH_PORT
 from common.model.endpoint import EndpointMode, PortConfig
 from common.model.network import Network
+from common.routes.labels import Route
 
 EVERYWHERE: Final = ""
 """The network id of node records, which belong to no network and are sent to every node."""
+ROUTERS: Final = "routers"
+"""The network id of the records of routes, which are sent to routers only."""
+ROUTER_KEY: Final = "router/settings"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -74,17 +78,64 @@ class EndpointRecord:
     """Runs, is healthy and is to stay: new connections may go to it, and ``tasks.<service>`` names it."""
     ports: tuple[PortConfig, ...] | None = None
     """Published in mode ingress when the task was made, which its service's may differ from since; only on the ingress
-    network. None: not said, as by managers of an earlier release."""
+    network. Those of its routes follow, with the route's name and no published port. None: not said, as by managers of
+    an earlier release."""
     is_lost: bool = False
     """Its node is down: connections that it has are ended, while those of one that is only to stop go on."""
 
 
-Record = NodeRecord | NetworkRecord | ServiceRecord | EndpointRecord
+@dataclass(frozen=True, slots=True, kw_only=True)
+class RouterRecord:
+    """The settings of the proxy. A node runs one while it has this record."""
+
+    trusted_proxies: tuple[str, ...] = ()
+    has_access_log: bool = False
+    drained_nodes: tuple[str, ...] = ()
+    """Their health path fails."""
+    is_saved: bool = False
+    """It comes from the agent's state file, which may be outdated and has no certificates."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ServedRoute:
+    """A route with its service."""
+
+    route: Route
+    service_id: str
+    service_name: str = ""
+    salt: str = ""
+    """Set if the route asks for a password."""
+    users: tuple[str, ...] = field(default=(), repr=False)
+    """The digests of the users that may pass (``common.routes.passwords``)."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class HostRecord:
+    """A host name with its routes."""
+
+    host: str
+    routes: tuple[ServedRoute, ...] = ()
+    acme_thumbprint: str = ""
+    """As in ``RouteHost``."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class CertificateRecord:
+    """The certificate of a host name."""
+
+    host: str
+    pem: bytes = field(repr=False)
+    """The chain, then the key."""
+
+
+RouteRecord = RouterRecord | HostRecord | CertificateRecord
+Record = NodeRecord | NetworkRecord | ServiceRecord | EndpointRecord | RouteRecord
 
 tagged(NodeRecord, NetworkRecord, ServiceRecord, EndpointRecord)
+tagged(RouterRecord, HostRecord, CertificateRecord)
 
 
-def record_key(record: Record) -> str:
+def record_key(record: Record) -> str:  # noqa: PLR0911 - one for each class
     """The key that identifies a record."""
     match record:
         case NodeRecord(node_id=node_id):
@@ -95,6 +146,19 @@ def record_key(record: Record) -> str:
             return f"service/{network_id}/{service_id}"
         case EndpointRecord(task_id=task_id, network_id=network_id):
             return f"endpoint/{network_id}/{task_id}"
+        case RouterRecord():
+            return ROUTER_KEY
+        case HostRecord(host=host):
+            return f"host/{host}"
+        case CertificateRecord(host=host):
+            return f"certificate/{host}"
+
+
+def as_saved(record: Record | None) -> Record | None:
+    """What a node may write to its disk of a record: keys stay in memory, like secrets."""
+    if isinstance(record, RouterRecord):
+        return replace(record, is_saved=True)
+    return None if isinstance(record, CertificateRecord) else record
 
 
 def changed_keys(before: Mapping[str, Record], now: Mapping[str, Record]) -> frozenset[str]:
@@ -115,3 +179,5 @@ def network_of(record: Record) -> str:
             return network.id
         case ServiceRecord(network_id=network_id) | EndpointRecord(network_id=network_id):
             return network_id
+        case RouterRecord() | HostRecord() | CertificateRecord():
+            return ROUTERS

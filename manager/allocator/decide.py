@@ -9,6 +9,7 @@ from common.model.network import Network
 from common.model.service import Service, ServiceSpec
 from common.model.task import NetworkAttachment, NetworkAttachmentSpec, Task, TaskSpec, TaskState
 from common.network.ipv6_sysctls import disables_ipv6
+from common.routes.labels import routed_ports
 from manager.allocator.address_book import AddressBook, NoAddressError
 from manager.allocator.published_ports import OtherServices, PortsError, allocate_ports
 from manager.allocator.service_networks import (
@@ -74,12 +75,13 @@ def decide(view: AllocationView) -> Allocation:
     given: set[str] = set()
     service: Service | None = None
     try:
-        attached = _networks_of_service(spec, networks)
+        attached, routed = _networks_of_service(spec, networks), routed_ports(spec.labels)
         service = _with_endpoint(view, attached)
         if service is not view.service:
             changes.append(Update(object=service))
         for task in filter(_waits, chain(view.proposed, view.waiting, view.tasks)):
             is_alike = task.spec is spec.task_template or task.spec == spec.task_template
+            is_alike = is_alike and routed_ports(task.service_labels) == routed
             own = attached if is_alike else _networks_of_task(task, view)
             attachments = _attachments(task, own, networks.book)
             changes.append(_allocate(task, service, attachments))
@@ -111,11 +113,11 @@ def decide_attachments(tasks: Collection[Task], networks: Networks) -> Allocatio
 
 
 def needs_nothing(service: Service) -> bool:
-    """Whether ``decide`` changes nothing at a new service: it has neither ports nor networks."""
+    """Whether ``decide`` changes nothing at a new service: it has no ports, routes or networks."""
     spec = service.spec
-    return not (spec.networks or spec.task_template.networks) and service.endpoint == Endpoint(
-        spec=spec.endpoint_spec or _NO_ENDPOINT
-    )
+    if spec.networks or spec.task_template.networks or routed_ports(spec.labels):
+        return False
+    return service.endpoint == Endpoint(spec=spec.endpoint_spec or _NO_ENDPOINT)
 
 
 def holder_of_service(service_id: str) -> str:
@@ -163,7 +165,7 @@ def _waits(task: Task) -> bool:
 
 def _networks_of_task(task: Task, view: AllocationView) -> Sequence[AttachedNetwork]:
     """For a task of a former spec."""
-    spec = replace(view.service.spec, task_template=task.spec)
+    spec = replace(view.service.spec, task_template=task.spec, labels=task.service_labels)
     return _networks_of_service(spec, view.networks)
 
 

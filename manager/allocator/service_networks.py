@@ -7,6 +7,7 @@ from common.model.endpoint import EndpointMode, EndpointSpec, PublishMode
 from common.model.network import Network
 from common.model.service import Service, ServiceSpec
 from common.model.task import NetworkAttachmentConfig
+from common.routes.labels import plain_routes
 
 NO_INGRESS = "no ingress network exists: one is required to publish ports on every node"
 _HOST = "host"
@@ -45,7 +46,7 @@ def networks_of_spec(
         NetworkMissingError: one of them cannot be joined yet.
     """
     requested = spec.task_template.networks or spec.networks
-    if not publishes_on_every_node(spec):
+    if not uses_ingress(spec):
         return attached_networks(requested, networks)
     if ingress is None:
         if awaits_ingress and not attached_networks(requested, networks):
@@ -75,10 +76,11 @@ def attached_networks(
     return found
 
 
-def publishes_on_every_node(spec: ServiceSpec) -> bool:
-    """Whether the service has ports in the routing mesh: not with host networking."""
+def uses_ingress(spec: ServiceSpec) -> bool:
+    """Whether the service has routes, or ports in the routing mesh: not with host networking."""
     requested = spec.endpoint_spec or _NO_ENDPOINT
-    if all(port.publish_mode != PublishMode.INGRESS for port in requested.ports):
+    has_ports = any(port.publish_mode == PublishMode.INGRESS for port in requested.ports)
+    if not has_ports and not plain_routes(spec.labels):
         return False
     return all(config.target != _HOST for config in spec.task_template.networks or spec.networks)
 

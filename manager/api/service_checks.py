@@ -1,4 +1,4 @@
-"""Checks a service's spec against the rest of the swarm: ports, leases, dependencies, secrets and configs."""
+"""Checks a service's spec against the rest of the swarm: ports, routes, leases, dependencies, secrets and configs."""
 
 from common.error_codes import ErrorCode
 from common.errors import InvalidInputError
@@ -8,10 +8,11 @@ from common.services.depends_on import known_dependencies
 from common.services.disconnect import STOP_AFTER_LABEL, stop_after_seconds
 from manager.allocator.published_ports import port_conflict, requested_ports
 from manager.api.parse.references import check_named_exist
+from manager.api.route_checks import check_routes
 from manager.orchestrator.dependencies import circle
 from manager.store.state import State
 
-PORT_OR_DEPENDENCY = "a published port or a dependency of the service"
+PORT_OR_DEPENDENCY = "a published port, a route or a dependency of the service"
 """What ``check_service`` can find in conflict with another stack."""
 LEASE_PERIODS_MIN = 3
 """The shortest lease in heartbeat periods, so that one late heartbeat does not end it."""
@@ -24,6 +25,7 @@ def check_service(state: State, spec: ServiceSpec, *, own_id: str = "") -> None:
         InvalidInputError: it conflicts with another service, or names something that does not exist.
     """
     _check_ports(state, spec, own_id=own_id)
+    check_routes(state, spec, state.services.get(own_id) or state.service_named(spec.name))
     _check_lease(state, spec)
     _check_dependencies(state, spec)
     check_named_exist(state, spec.task_template.container_spec)

@@ -41,11 +41,12 @@ from common.model.service import (
     ServiceSpec,
 )
 from common.model.task import TaskState
+from common.routes.labels import plain_routes
 from common.services.jobs import is_of_run, last_run
 from common.system.clock import Clock
 from common.text.random_names import unused_name
 from common.text.wording import and_more
-from manager.allocator.service_networks import lacks_virtual_ips
+from manager.allocator.service_networks import lacks_virtual_ips, uses_ingress
 from manager.api.client_store import ClientStore, state_of
 from manager.api.filters import SERVICE_FILTERS, check_service_filters, shows_service
 from manager.api.interfaces import LocalEngine, ReadOnlyStore, SwarmNode
@@ -63,6 +64,7 @@ from manager.api.rollouts import (
     revision_field,
     split_action,
 )
+from manager.api.route_checks import route_warnings
 from manager.api.service_checks import PORT_OR_DEPENDENCY, check_service
 from manager.api.service_images import (
     ImagePinning,
@@ -326,6 +328,8 @@ async def _warnings(store: ClientStore, service_id: str) -> Sequence[str]:
     if service is None:
         return ()
     found = [*_without_nodes(store.state, service), *service_warnings(store.state, service)]
+    if plain_routes(service.spec.labels):
+        found += route_warnings(service)
     if not _is_settled(store.state, service):
         await until(store, lambda state: _is_settled(state, state.services.get(service_id)))
         service = store.state.services.get(service_id)
@@ -352,7 +356,7 @@ def _is_settled(state: State, service: Service | None) -> bool:
     if not is_allocated(service):
         return False
     spec = service.spec
-    if not (spec.endpoint_spec or spec.task_template.networks or spec.networks):
+    if not (uses_ingress(spec) or spec.task_template.networks or spec.networks):
         return True
     return not lacks_virtual_ips(service, state.networks, state.ingress_network())
 

@@ -77,6 +77,7 @@ class _PlannedState(State):
         self.networks = ChainMap(self.networks, actual.networks)  # type: ignore[arg-type]  # only read
         self.stacks, self.credentials = actual.stacks, actual.credentials
         self.copies_by_name, self.image_tags = actual.copies_by_name, actual.image_tags
+        self.route_hosts, self.routings = actual.route_hosts, actual.routings
 
     def add(self, item: StoredObject) -> None:
         self.put(0, [Changed(old=None, new=item)])
@@ -105,12 +106,27 @@ class _PlannedState(State):
     @override
     def services_with_port(self, protocol: Protocol, port: int) -> Collection[Service]:
         """A planned service has only its new ports: a deploy awaits its update before it reuses the others."""
-        staying = (
-            one
-            for one in self.actual.services_with_port(protocol, port)
-            if one.spec.name not in self.removed and one.spec.name not in self.services
-        )
+        staying = filter(self._stays, self.actual.services_with_port(protocol, port))
         return [*super().services_with_port(protocol, port), *staying]
+
+    @override
+    def services_with_host(self, name: str) -> Collection[Service]:
+        staying = filter(self._stays, self.actual.services_with_host(name))
+        return [*super().services_with_host(name), *staying]
+
+    @override
+    def route_count(self) -> int:
+        planned, actual = self.services_by_route.keys(), self.actual.services_by_route.keys()
+        return len(actual) + sum(name not in actual for name in planned)
+
+    @override
+    def has_routes_besides(self, service_name: str) -> bool:
+        index = self.actual.services_by_host
+        actual = (one for host in index.keys() for one in index.of(host))  # noqa: SIM118 - no mapping
+        return any(self._stays(one) and one.spec.name != service_name for one in actual)
+
+    def _stays(self, service: Service) -> bool:
+        return service.spec.name not in self.removed and service.spec.name not in self.services
 
     @override
     def find_network(self, reference: str) -> Network:

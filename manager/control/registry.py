@@ -29,6 +29,7 @@ from manager.orchestrator.loops import (
 )
 from manager.orchestrator.service_loop import ServiceLoop
 from manager.rebalance.loop import RebalanceLoop
+from manager.routes.claims import ClaimLoop
 from manager.scheduler.loop import run_scheduler
 from manager.stacks.loop import ReleaseLoop
 from manager.store.confirmation import LeaderConfirmations
@@ -72,6 +73,7 @@ async def run_loops(
         ReleaseLoop(),
         RebalanceLoop(),
         OneOffLoop(),
+        ClaimLoop(),
     )
     async with asyncio.TaskGroup() as group:
         group.create_task(run_together(loops, store, clock, new_id, gate))

@@ -99,6 +99,7 @@ class Dispatcher:
         """The networks that each session follows."""
         self.records = RecordTable(store.state)
         """All network records, up to date while this manager leads."""
+        self._router_choice: object = None
         self._endpoint_drain = self._new_endpoint_drain()
         self.confirmations = NodeConfirmations(
             store,
@@ -190,6 +191,7 @@ class Dispatcher:
             ends = self._clock.monotonic() + TURN_SECONDS
             for committed in commits:
                 self._notify_records(self.records.see(filter(self._is_latest, committed.changed)))
+                self._notify_routers()
                 for item in committed.changed:
                     self._notify_kinds(item)
                     if self._is_latest(item):
@@ -242,6 +244,13 @@ class Dispatcher:
                 session.records_changed(network_id, before, urgency)
         tasks = map(self._store.state.tasks.get, self.records.withdrawn(touched))
         self._endpoint_drain.begin(task for task in tasks if task is not None)
+
+    def _notify_routers(self) -> None:
+        """Has every session look whether its node is a router, if the choice may have changed."""
+        before, self._router_choice = self._router_choice, self.records.router_choice()
+        if before != self._router_choice:
+            for session in self._sessions.values():
+                session.wake()
 
     def _notify_kinds(self, item: Changed) -> None:
         for kind in self.kinds:
@@ -329,9 +338,16 @@ class Dispatcher:
             is_current = self._sessions.get(session.node_id) is session
             if is_current:
                 del self._sessions[session.node_id]
-                self._endpoint_drain.acknowledge(session.node_id)  # a lost node delays no task
+                self._end_drains(session.node_id)
         if is_current and self._leads:
             await self._liveness.disconnect(session.node_id)
+
+    def _end_drains(self, node_id: str) -> None:
+        """A node without a session delays no task, unless it is a router: its proxy outlives a restart of swarmd."""
+        if self.records.is_router(node_id):
+            self._endpoint_drain.await_return(node_id)
+        else:
+            self._endpoint_drain.acknowledge(node_id)
 
     async def _register(self, node_id: str, register: Register, address: str) -> None:
         """Returns once the node is registered in the store, and this manager surely leads."""

@@ -45,6 +45,11 @@ class DrainRounds:
         self._unknown_nodes = set(unknown_nodes)
         self._unknown_until = now + UNKNOWN_NODE_SECONDS_MAX
 
+    def await_return(self, node_id: str, now: float) -> None:
+        """Treats a node like one after a change of leader."""
+        self.expect([*self._unknown_nodes, node_id], now)
+        self.acknowledge(node_id, self.last_round)
+
     def node_in_sync(self, node_id: str) -> list[str]:
         """The node has applied its first assignments of this epoch. Gives the tasks that may stop now."""
         if node_id not in self._unknown_nodes:

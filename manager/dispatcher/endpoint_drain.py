@@ -71,6 +71,10 @@ class EndpointDrain:
         """Drops a task that has ended or was deleted."""
         self._table.forget(task_id)
 
+    def await_return(self, node_id: str) -> None:
+        """The node may go on using any task: rounds wait until it has synchronized again, or is down."""
+        self._table.await_return(node_id, self._clock.monotonic())
+
     def node_in_sync(self, node_id: str) -> None:
         """The node has applied its first assignments of this epoch."""
         self._free_all(self._table.node_in_sync(node_id))

@@ -150,10 +150,11 @@ def run_progress(service: Service, tasks: Sequence[Task], *, has_succeeded: bool
 
 
 def state_text(task: Task) -> str:
-    """The task's state, with the progress of its pull."""
+    """The task's state, with the progress of its pull, or the port that it is waited for at."""
     status, text = task.status, task.status.state.name.lower()
-    is_pulling = status.state is TaskState.PREPARING and status.message not in ("", text)
-    return f"{text} ({status.message})" if is_pulling and not status.err else text
+    is_slow = status.state in (TaskState.PREPARING, TaskState.STARTING)
+    has_details = is_slow and status.message not in ("", text) and not status.err
+    return f"{text} ({status.message})" if has_details else text
 
 
 def error_of(state: State, task: Task, waiting: str) -> str:

@@ -7,6 +7,7 @@ from common.model.container_spec import ContainerSpec
 from common.model.endpoint import EndpointSpec
 from common.model.service import ServiceSpec
 from common.model.task import TaskSpec, with_registry_auth
+from common.routes.labels import routed_ports
 from common.services.task_defaults import canonical
 from common.text.wording import and_more
 from manager.orchestrator.defaults import with_defaults
@@ -94,7 +95,8 @@ def _comparable(spec: ServiceSpec) -> ServiceSpec:
 
 
 def _ports(spec: ServiceSpec) -> object:
-    return (spec.endpoint_spec or _NO_ENDPOINT).ports
+    """A task keeps those that it was created with. The names and options of routes change at once."""
+    return (spec.endpoint_spec or _NO_ENDPOINT).ports, routed_ports(spec.labels)
 
 
 def _changed(old: ContainerSpec | TaskSpec, new: ContainerSpec | TaskSpec) -> list[str]:

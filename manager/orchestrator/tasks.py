@@ -8,6 +8,7 @@ from common.model.node import Node
 from common.model.policies import UpdateConfig, UpdateOrder
 from common.model.service import Outcome, Revision, Service
 from common.model.task import Task, TaskSpec, TaskState, TaskStatus, with_registry_auth
+from common.routes.labels import routed_ports
 from common.services.constraints import node_satisfies, parse_constraints
 from common.services.revisions import current_revision, is_rollback, revision_of_task, spec_of
 
@@ -91,6 +92,8 @@ def is_dirty(task: Task, service: Service, node: Node | None) -> bool:
         is_kin = differ_in_placement_only(task.spec, template)
         if not (is_kin and node is not None and satisfies_placement(service, node)):
             return True
+    if routed_ports(task.service_labels) != routed_ports(service.spec.labels):
+        return True
     return task.status.state >= TaskState.PENDING and task.ports != service.endpoint.ports
 
 

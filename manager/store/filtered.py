@@ -95,6 +95,9 @@ class _Index:
     def of(self, key: object) -> list[StoredObject]:
         return [*filter(self._shows, self._actual.of(key))]
 
+    def keys(self) -> list[object]:
+        return [key for key in self._actual.keys() if self.of(key)]  # noqa: SIM118 - no mapping
+
     def on(self, network_id: str) -> list[StoredObject]:
         return [*filter(self._shows, self._actual.on(network_id))]
 

@@ -18,6 +18,7 @@ from common.model.service import Service
 from common.model.task import Task
 from common.model.volume import VolumeCopy, VolumeUser
 from common.network.host_ports import ports_at_of
+from common.routes.labels import plain_routes
 from common.services.depends_on import known_dependencies
 from common.system.untracked import untrack
 
@@ -140,6 +141,10 @@ class ObjectsByKeys(Generic[Key, S]):
         """The objects with that key: a live view."""
         found = self._groups.get(key)
         return found.values() if found else ()
+
+    def keys(self) -> Collection[Key]:
+        """The keys that some object has: a live view."""
+        return self._groups.keys()
 
     def copy_group(self, source: "ObjectsByKeys[Key, S]", key: Key) -> None:
         """Copies the objects with that key from another index."""
@@ -318,6 +323,16 @@ def networks_of(service: Service) -> Iterable[str]:
     """The ids of the networks in a service spec; names of node-local networks match no object."""
     spec = service.spec
     return [network.target for network in (*spec.task_template.networks, *spec.networks)]
+
+
+def hosts_of(service: Service) -> Iterable[str]:
+    """The host names of a service's routes."""
+    return {route.host for route in plain_routes(service.spec.labels)}
+
+
+def route_names_of(service: Service) -> Iterable[str]:
+    """``HOST[/PATH]`` of a service's routes."""
+    return [route.name for route in plain_routes(service.spec.labels)]
 
 
 def ports_of(service: Service) -> Iterable[PortKey]:

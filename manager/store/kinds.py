@@ -4,7 +4,7 @@ from collections.abc import Collection, Mapping
 from typing import Final, get_args
 
 from common.encoding.codec import tagged
-from common.features import ACCESS, BACKUPS, METRICS, OUTCOMES, RECOVERY, ROLLOUTS, VOLUMES
+from common.features import ACCESS, BACKUPS, METRICS, OUTCOMES, RECOVERY, ROLLOUTS, ROUTES, VOLUMES
 from common.model.access import Credential, TrustRule
 from common.model.backup import Backup, BackupConfig, BackupPart
 from common.model.cluster import Cluster
@@ -15,6 +15,7 @@ from common.model.network import Network
 from common.model.node import Node
 from common.model.recovery import Recovery
 from common.model.restore import Restore, VolumeRestore
+from common.model.routes import RouteHost, Routing
 from common.model.secret import Secret
 from common.model.service import Service
 from common.model.stack import Release, Stack
@@ -53,6 +54,8 @@ StoredObject = (
     | VolumeRestore
     | FailureHistory
     | Recovery
+    | Routing
+    | RouteHost
 )
 """The declared classes, for the type checker and the codec."""
 
@@ -82,6 +85,8 @@ class SwarmTables(Tables):
         self.services_by_dependency = by_keys(Service, indexes.dependencies_of)
         self.services_by_volume = by_keys(Service, volume_keys)
         self.services_by_kept_volume = by_keys(Service, kept_volume_keys)
+        self.services_by_host = by_keys(Service, indexes.hosts_of)
+        self.services_by_route = by_keys(Service, indexes.route_names_of)
 
         self.tasks = declare(Task, "task", None, REBUILD, REVERT)
         self.tasks_by_service = by_key(Task, lambda task: task.service_id)
@@ -148,6 +153,10 @@ class SwarmTables(Tables):
         self.failure_histories = declare(FailureHistory, "failure_history", OUTCOMES, DROP, REVERT)
 
         self.recoveries = declare(Recovery, "recovery", RECOVERY, DROP, KEEP)
+
+        self.routings = declare(Routing, "routing", ROUTES, COPY, REVERT)
+
+        self.route_hosts = declare(RouteHost, "route_host", ROUTES, COPY, REVERT)
 
 
 KINDS: Final[Mapping[str, Kind[StoredObject]]] = {one.table: one for one in SwarmTables().kinds()}

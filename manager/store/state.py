@@ -133,6 +133,19 @@ class State(SwarmTables):
         """The network that conflicts with that name, in any case."""
         return self.network_names.holder(name)
 
+    def services_with_host(self, name: str) -> Collection[Service]:
+        """The services with a route for a host name."""
+        return self.services_by_host.of(name)
+
+    def route_count(self) -> int:
+        """The number of routes of all services."""
+        return len(self.services_by_route.keys())
+
+    def has_routes_besides(self, service_name: str) -> bool:
+        """Whether another service has a route."""
+        index = self.services_by_host
+        return any(one.spec.name != service_name for host in index.keys() for one in index.of(host))  # noqa: SIM118 - no mapping
+
     def ingress_network(self) -> Network | None:
         """The network that carries the routing mesh."""
         return self.networks.get(self.ingress.id)

@@ -49,6 +49,14 @@ class FakePlane:
 class FakeConnections:
     def __init__(self, calls: list[str]) -> None:
         self._calls = calls
+        self.closed_ports: set[int] = set()
+
+    async def accepts(self, address: str, port: int) -> bool:
+        return port not in self.closed_ports
+
+    async def requests_ended(self, pid: int, *, limit_seconds: float) -> bool:
+        self._calls.append(f"requests {pid} {limit_seconds:g}")
+        return True
 
     async def drained(self, pid: int, *, limit_seconds: float) -> bool:
         self._calls.append(f"drain {pid} {limit_seconds:g}")

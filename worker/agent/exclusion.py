@@ -158,7 +158,7 @@ class Exclusion:
             is_stopping = not user.is_wanted or user.task_id in task.stopping_writers
             if is_stopping and entry.service_id not in other.shares_with:
                 used = f"{what} (in use by {_slot_of(other.config)})"
-                # The connection drain lasts at most as long as the grace period.
+                # The connection drain lasts at most as long as the grace period, or half the margin.
                 limit = 2 * stop_grace_seconds(other.config.spec) + STOP_MARGIN_SECONDS
                 return Conflict(
                     reason=task_errors.waiting_for(user.task_id, used), limit_seconds=limit

@@ -152,6 +152,14 @@ class Connections(Protocol):
         """Waits until no client is connected to the process; returns False if the limit passed first."""
         ...
 
+    async def requests_ended(self, pid: int, *, limit_seconds: float) -> bool:
+        """As ``drained``, for the connections of routers only."""
+        ...
+
+    async def accepts(self, address: str, port: int) -> bool:
+        """Whether a router could connect to a task's address on the ingress network."""
+        ...
+
 
 class AssignmentHandler(Protocol):
     """The agent's side of an assignment kind other than tasks. ``worker.node`` lists them."""

@@ -18,7 +18,7 @@ from typing import BinaryIO, Final, Self, assert_never
 
 from common.encoding.codec import CodecError, decode, encode, tagged
 from common.model.task import Task, TaskStatus
-from common.protocol.network_records import Record, record_key
+from common.protocol.network_records import Record, as_saved, record_key
 from common.system.files import NEW_SUFFIX
 
 COMPACT_RECORDS_MIN: Final = 1000
@@ -161,7 +161,7 @@ class StateFile:
     def save_records(self, records: Mapping[str, Record]) -> Iterator[None]:
         """Saves the noted records, and yields after each. What is left is saved by the next call."""
         for key in tuple(self._unsaved):
-            record = records.get(key)
+            record = as_saved(records.get(key))
             if record != self._known.get(key):
                 try:
                     self._append(Unknown(key=key) if record is None else Known(record=record))

@@ -42,6 +42,10 @@ PULL_RETRY_SECONDS: Final = 1.0
 PULL_RETRY_SECONDS_MAX: Final = 30.0
 PULL_ATTEMPTS_MAX: Final = 7
 """Temporary errors in a row before the task is rejected: a minute of waiting."""
+LISTEN_LOOK_SECONDS_MIN, LISTEN_LOOK_SECONDS_MAX = 0.01, 1.0
+"""Between two attempts to connect to the port of a route: a tenth of the container's age, within these."""
+LISTEN_SILENT_SECONDS: Final = 2.0
+"""How long a task may take to listen before its status says so."""
 UNHEALTHY: Final = "task: unhealthy container"
 CONTAINER_GONE: Final = "task: the container no longer exists"
 HOST_SHUT_DOWN: Final = "the node was shut down"
@@ -161,6 +165,8 @@ class TaskView:
     """Whether the image was had for the container that is to be made."""
     last_lines: tuple[OutputLine, ...] | None = None
     """The end of the container's log; None before it was read."""
+    closed_port: int = 0
+    """A port of its routes at which the starting task accepts no connection yet; 0: none."""
 
 
 def decide(view: TaskView) -> Decision:
@@ -297,7 +303,18 @@ def _follow_health(view: TaskView, container: Container) -> Decision:
         case Health.NONE | Health.HEALTHY:
             if status.state is TaskState.RUNNING:
                 return Wait()
+            if view.closed_port:
+                return _wait_for_port(view, view.now - container.started_at)
             return _become(view, TaskState.RUNNING, "started")
+
+
+def _wait_for_port(view: TaskView, age_seconds: float) -> Decision:
+    """A task with a route does not run until it listens, or a deploy to a wrong port would succeed."""
+    message = f"waiting for it to listen on 0.0.0.0:{view.closed_port}, the port of its route"
+    if age_seconds >= LISTEN_SILENT_SECONDS and view.status.message != message:
+        return Become(status=replace(view.status, message=message))
+    pause = min(max(age_seconds / 10, LISTEN_LOOK_SECONDS_MIN), LISTEN_LOOK_SECONDS_MAX)
+    return Wait(until=view.now + pause)
 
 
 def _unhealthy(view: TaskView, container: Container) -> Decision:

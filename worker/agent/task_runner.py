@@ -2,6 +2,7 @@
 
 import asyncio
 import logging
+import math
 import random  # noqa: TID251 - only named as a type
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field, replace
@@ -14,6 +15,7 @@ from common.model.container_spec import ContainerSpec
 from common.model.endpoint import HostPort, PortConfig, PublishMode
 from common.model.node import NodeDescription
 from common.model.task import OutputLine, PortStatus, Task, TaskState, TaskStatus
+from common.routes.labels import routed_ports
 from common.services.disconnect import is_leased
 from common.services.rollout_labels import update_deadline_seconds
 from common.services.service_labels import PullPolicy, drain_seconds, pull_policy
@@ -49,13 +51,15 @@ from worker.agent.task_machine import (
     is_final,
 )
 from worker.balancer.table import Backend
-from worker.containers.record import Container, ContainerFile, ContainerState
+from worker.containers.record import Container, ContainerFile, ContainerState, Health
 from worker.dataplane.return_path import check_client_addresses
 
 WORK_AT_ONCE: Final = 16
 """Containers being made or started at the same time on one node."""
 DRAIN_SECONDS: Final = 2.0
 """How long open connections may delay the stop signal if the service has no label for it."""
+REQUEST_SECONDS: Final = 30.0
+"""How long requests of routes may delay it, if the stop grace period is shorter."""
 DYNAMIC_PORTS: Final = range(32_768, 61_000)
 """Ports of the host for ``mode=host`` without a published port: Linux's ephemeral range, as Docker's."""
 DYNAMIC_PORT_ATTEMPTS_MAX: Final = 32
@@ -183,8 +187,9 @@ class TaskRunner:
             if self._container_id or is_final(self.status):
                 self.has_container_or_end.set()
             await self._find_writers()
+            closed_port = await self._find_closed_port()
             self._find_conflict()
-            match decide(self._view()):
+            match decide(self._view(closed_port)):
                 case Become(status=status):
                     await self._become(status)
                 case Wait(until=until):
@@ -196,7 +201,7 @@ class TaskRunner:
                 case Pull() | Create() | Start() | Stop() | Remove() | ReadLastLines() as step:
                     await self._attempt(step)
 
-    def _view(self) -> TaskView:
+    def _view(self, closed_port: int) -> TaskView:
         given = tuple(
             port
             for port in self._ports
@@ -217,7 +222,22 @@ class TaskRunner:
             conflict_seconds=self._deps.clock.monotonic() - self._conflict_since,
             has_image=self._has_image,
             last_lines=self._last_lines,
+            closed_port=closed_port,
         )
+
+    async def _find_closed_port(self) -> int:
+        """A port of its routes that the starting task does not listen on, or 0."""
+        task, connections = self.task, self._deps.connections
+        if task is None or connections is None or self.status.state is not TaskState.STARTING:
+            return 0
+        ports, container = sorted(routed_ports(task.service_labels)), self.container()
+        if not ports or container is None or not task.networks or not container.has_process:
+            return 0
+        if container.health.state is Health.STARTING:
+            return ports[0]
+        address = task.networks[0].addresses[0].partition("/")[0]  # the ingress network comes first
+        closed = [port for port in ports if not await connections.accepts(address, port)]
+        return next(iter(closed), 0)
 
     def _find_conflict(self) -> None:
         """Checked just before STARTING: from then on this task blocks the others."""
@@ -368,6 +388,19 @@ class TaskRunner:
         async with asyncio.TaskGroup() as group:
             group.create_task(self._drain_published_ports(container, limit_seconds))
             group.create_task(self._drain_network_connections(container, limit_seconds))
+            group.create_task(self._finish_requests(container, grace_seconds))
+
+    async def _finish_requests(self, container: Container, grace_seconds: float) -> None:
+        """Waits for the requests that routers have sent, unless the task has failed: it may never answer them."""
+        task, connections = self.task, self._deps.connections
+        if task is None or connections is None or not container.pid or self.status.err:
+            return
+        if not routed_ports(task.service_labels):
+            return
+        wanted = self._drain_seconds(default=math.inf)
+        longest = self._deps.lease.grace_seconds(task, max(grace_seconds, REQUEST_SECONDS))
+        if not await connections.requests_ended(container.pid, limit_seconds=min(wanted, longest)):
+            _log.info("stopping task %s with unfinished requests", self.task_id)
 
     async def _drain_published_ports(self, container: Container, limit_seconds: float) -> None:
         if not self._ports:
@@ -387,12 +420,12 @@ class TaskRunner:
         if not await connections.drained(container.pid, limit_seconds=limit_seconds):
             _log.info("stopping task %s with open connections", self.task_id)
 
-    def _drain_seconds(self) -> float:
+    def _drain_seconds(self, default: float = DRAIN_SECONDS) -> float:
         try:
             said = drain_seconds(self.task.service_labels) if self.task is not None else None
         except ValueError:  # rejected when services are created; older services may have it
-            return DRAIN_SECONDS
-        return DRAIN_SECONDS if said is None else said
+            return default
+        return default if said is None else said
 
     async def _start(self, container_id: str) -> None:
         lease, containers = self._deps.lease, self._deps.containers

@@ -8,7 +8,6 @@ from common.model.endpoint import PortConfig
 from common.protocol.network_records import (
     EndpointRecord,
     NetworkRecord,
-    NodeRecord,
     Record,
     ServiceRecord,
     changed_keys,
@@ -80,7 +79,7 @@ class Names:
                     )
                     undo = self._zone(record.network_id).add_endpoint(key, endpoint)
                     self._undo[key] = record.network_id, undo
-                case NodeRecord() | None:
+                case _:
                     pass
 
     def set_local(self, container_id: str, places: Sequence[LocalEndpoint]) -> None:

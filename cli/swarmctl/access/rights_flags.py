@@ -21,6 +21,10 @@ _GRANTS: Final = {
     Grant.CONFIG: ("PATTERN", "Allow a config outside of the stacks"),
     Grant.NETWORK: ("PATTERN", "Allow a network outside of the stacks"),
     Grant.VOLUME: ("PATTERN", "Allow a volume outside of the stacks"),
+    Grant.HOST: (
+        "NAME",
+        "Allow routes for a host name, or with *. for the names directly below it",
+    ),
 }
 RIGHTS_FLAGS: Final = (
     option("--role", "Role", choices=tuple(role.value for role in AccessRole), required=True),
@@ -47,6 +51,7 @@ def rights_of(flags: Mapping[str, Any]) -> dict[str, Any]:
         Grant.CONFIG: flags["config"],
         Grant.NETWORK: flags["network"],
         Grant.VOLUME: flags["volume"],
+        Grant.HOST: flags["host"],
     }
     return {
         "Role": flags["role"],

@@ -6,7 +6,7 @@ from typing import Any
 
 from common.encoding.codec import encode
 from common.errors import InvalidInputError, NotImplementedHereError, TooLargeError
-from common.labels.table import CANARY, PREFIX
+from common.labels.table import CANARY, PREFIX, ROUTE
 from common.labels.validation import check_service_labels
 from common.model.endpoint import (
     ClientAddress,
@@ -21,8 +21,10 @@ from common.model.policies import UpdateConfig
 from common.model.service import Global, GlobalJob, Mode, Replicated, ReplicatedJob, ServiceSpec
 from common.network.host_ports import LABEL as HOST_PORTS
 from common.network.host_ports import ports_at
+from common.routes.labels import routes_of
 from common.services import depends_on
 from common.services.disconnect import STOP_AFTER_LABEL, check_replace, check_stop_after
+from common.services.jobs import is_job_mode, is_labelled_migration
 from common.services.rollout_labels import canary_count
 from common.services.service_labels import client_address_of
 from manager.api.parse.annotations import check_name
@@ -51,7 +53,7 @@ def parse_service_spec(raw: Any, stored: ServiceSpec | None = None) -> ServiceSp
     """
     body = body_object(raw)
     _refuse_other_runtimes(body)
-    spec = parse(ServiceSpec, _with_go_defaults(body), "ServiceSpec")
+    spec = parse(ServiceSpec, _with_route_defaults(_with_go_defaults(body)), "ServiceSpec")
     if spec.task_template.runtime:
         spec = replace(spec, task_template=replace(spec.task_template, runtime=""))
     check_lists(spec, stored)
@@ -112,6 +114,7 @@ def _check(spec: ServiceSpec) -> None:
         check_replace(spec.labels)
         _check_dependencies(spec)
         _check_canaries(spec.labels)
+        _check_routes(spec)
     check_task_template(spec.task_template)
     _check_mode(spec.mode)
     check_job(spec)
@@ -131,6 +134,35 @@ def _check_canaries(labels: Mapping[str, str]) -> None:
             f"{CANARY.name} and {STOP_AFTER_LABEL} are mutually exclusive",
             hint="a canary is a second copy of a task",
         )
+
+
+def _check_routes(spec: ServiceSpec) -> None:
+    try:
+        routes = routes_of(spec.labels)
+    except ValueError as error:
+        raise InvalidInputError(str(error)) from None
+    if not routes:
+        return
+    if is_job_mode(spec.mode) or is_labelled_migration(spec.labels):
+        raise InvalidInputError(f"{ROUTE.name}: a job cannot have a route")
+    networks = spec.task_template.networks or spec.networks
+    if apart := next((one.target for one in networks if one.target in ("host", "none")), ""):
+        raise InvalidInputError(
+            f"{ROUTE.name}: a service on the network {apart} cannot have a route"
+        )
+
+
+def _with_route_defaults(body: dict[str, Any]) -> dict[str, Any]:
+    """A service with a route starts a new task before it stops the old one, unless it says otherwise."""
+    labels = member(body, "Labels")
+    if not isinstance(labels, dict) or not labels.get(ROUTE.name):
+        return body
+    for key in ("UpdateConfig", "RollbackConfig"):
+        config = member(body, key)
+        config = {"Parallelism": 1} if config is None else config
+        if isinstance(config, dict) and not member(config, "Order"):
+            body = with_member(body, key, with_member(config, "Order", "start-first"))
+    return body
 
 
 def _check_dependencies(spec: ServiceSpec) -> None:

@@ -18,7 +18,7 @@ from common.model.task import NetworkAttachment, Task, TaskSpec, TaskState, show
 from common.network.driver_options import VNI_OPTION
 from common.network.host_ports import ports_at_of
 from common.services.revisions import awaits_promotion, current_revision
-from manager.allocator.service_networks import publishes_on_every_node
+from manager.allocator.service_networks import uses_ingress
 from manager.api.filters import desired_state_of
 from manager.api.parse.service_spec import CONTAINER_RUNTIME
 from manager.api.render.jobs import render_job, update_status_of_job
@@ -98,10 +98,10 @@ def render_attached(network: Network) -> Json:
 
 
 def services_on(state: State, network: Network) -> Collection[Service]:
-    """The services on a network; for ingress those with an ingress port."""
+    """The services on a network; for ingress those with an ingress port or a route."""
     if not network.spec.ingress:
         return state.services_using_network(network.id)
-    return [one for one in state.services.values() if publishes_on_every_node(one.spec)]
+    return [one for one in state.services.values() if uses_ingress(one.spec)]
 
 
 def render_services(state: State, network: Network) -> Json:

@@ -160,7 +160,9 @@ class AssignmentSet:
         self._sent = {task.id: sent_state_of(task) for task in tasks}
         self._dependencies = Dependencies()
         dependency_diff = self._update_dependencies(self._sent)
-        self._known_networks = KnownNetworks(source.records, self._known_records)
+        self._known_networks = KnownNetworks(
+            source.records, self._known_records, node_id=self._node_id
+        )
         messages = list(
             complete_messages(
                 self._understood(tasks),

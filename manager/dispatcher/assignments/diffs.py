@@ -3,14 +3,22 @@
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from itertools import chain
-from typing import TypeGuard
+from typing import Final, TypeGuard
 
+from common.encoding.codec import encode
 from common.model.config import Config
 from common.model.secret import Secret
 from common.protocol.messages import PAYLOAD_BYTES_PER_MESSAGE_MAX, RECORDS_PER_MESSAGE_MAX
-from common.protocol.network_records import EndpointRecord, Record, ServiceRecord
+from common.protocol.network_records import (
+    CertificateRecord,
+    EndpointRecord,
+    HostRecord,
+    Record,
+    ServiceRecord,
+)
 from manager.store.weights import PORT_WEIGHT, WEIGHT_MAX
 
+ROUTE_BYTES_PER_MESSAGE: Final = 512 * 1024
 Key = tuple[str, str]
 """The kind ("secret" or "config") and the id."""
 
@@ -71,6 +79,8 @@ def split_records(records: Sequence[Record]) -> tuple[tuple[Record, ...], ...]:
     for end, record in enumerate(records, 1):
         if isinstance(record, EndpointRecord | ServiceRecord) and record.ports:
             weight += PORT_WEIGHT * len(record.ports)
+        elif isinstance(record, HostRecord | CertificateRecord):
+            weight += WEIGHT_MAX * len(encode(record)) // ROUTE_BYTES_PER_MESSAGE + 1
         if end - start >= RECORDS_PER_MESSAGE_MAX or weight >= WEIGHT_MAX or end == len(records):
             parts.append(tuple(records[start:end]))
             start, weight = end, 0

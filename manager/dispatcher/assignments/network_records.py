@@ -14,7 +14,8 @@ from common.errors import InvalidInputError
 from common.model.cluster import DEFAULT_DATA_PATH_PORT, Cluster
 from common.model.endpoint import ClientAddress, PortConfig, PublishMode
 from common.model.network import Network
-from common.model.node import Node, NodeState
+from common.model.node import Availability, Node, NodeState
+from common.model.routes import RouteHost, Routing
 from common.model.service import Service
 from common.model.task import (
     SHORT_ID_LENGTH,
@@ -26,17 +27,22 @@ from common.model.task import (
 )
 from common.network.addresses import ip_address
 from common.protocol.network_records import (
+    ROUTER_KEY,
+    ROUTERS,
     EndpointRecord,
     NetworkRecord,
     NodeRecord,
     Record,
+    RouterRecord,
     ServiceRecord,
     network_of,
     record_key,
 )
 from common.protocol.record_checksums import RecordSum
+from common.routes.labels import plain_routes
 from common.services.service_labels import client_address_of, is_sticky
 from common.services.template import expand, facts_of
+from manager.dispatcher.assignments import route_records
 from manager.dispatcher.assignments.diffs import (
     RecordDiff,
     diff_records,
@@ -44,6 +50,8 @@ from manager.dispatcher.assignments.diffs import (
     split_records,
 )
 from manager.dispatcher.status_reports import WIREGUARD_KEYS_BYTES_MAX
+from manager.routes.routers import choice_of, is_router
+from manager.store.indexes import hosts_of
 from manager.store.kinds import StoredObject
 from manager.store.state import State
 from manager.store.watch import Changed
@@ -80,6 +88,8 @@ class RecordTable:
         self._joined: tuple[Before, Before, Before] = (_NOTHING, _NOTHING, _NOTHING)
         """The cached result of ``merge_sent``, after its arguments."""
         self._ingress_id = ""
+        self._hosts_of: dict[str, Collection[str]] = {}
+        """The host names of each service with routes, as last seen."""
         self._see_everything()
         self._touched = {}
 
@@ -89,6 +99,7 @@ class RecordTable:
         self._keys_of.clear()
         self._sums.clear()
         self._diffs.clear()
+        self._hosts_of.clear()
         self._ingress_id = ""
         self._see_everything()
         self._touched = {}
@@ -130,6 +141,14 @@ class RecordTable:
         """The id of the ingress network; "" if there is none."""
         return self._ingress_id
 
+    def is_router(self, node_id: str) -> bool:
+        """Whether the node gets the records of routes."""
+        return ROUTERS in self._by_network and is_router(self._state, node_id)
+
+    def router_choice(self) -> object:
+        """Differs whenever ``is_router`` may have changed for a node that has not changed itself."""
+        return choice_of(self._state) if ROUTERS in self._by_network else None
+
     def see(self, items: Iterable[Changed]) -> Touched:
         """Takes in committed changes; gives the changed records.
 
@@ -146,6 +165,12 @@ class RecordTable:
             case Node(id=node_id):
                 self._renew("node", node_id, _of_node(state.nodes.get(node_id)))
                 self._see_known_tasks(state.tasks_of_node(node_id))
+                if self._drain_has_changed(node_id):
+                    self._see_routers()
+            case Routing():
+                self._see_routers()
+            case RouteHost(id=name):
+                self._see_host(name)
             case Network(id=network_id):
                 self._see_network(network_id)
                 for service in list(state.services_using_network(network_id)):
@@ -211,6 +236,24 @@ class RecordTable:
         service = self._state.services.get(service_id)
         if ("service", service_id) in self._keys_of or (service and _has_networks(service)):
             self._renew("service", service_id, _of_service(service, self._state))
+        before, now = self._hosts_of.pop(service_id, ()), set(hosts_of(service) if service else ())
+        if now:
+            self._hosts_of[service_id] = now
+        for name in sorted(now.union(before)):
+            self._see_host(name)
+        if (ROUTER_KEY in self.of(ROUTERS)) != bool(self._hosts_of):
+            self._see_routers()
+
+    def _see_host(self, name: str) -> None:
+        self._renew("host", name, route_records.of_host(self._state, name))
+
+    def _see_routers(self) -> None:
+        self._renew("routers", "", route_records.of_routers(self._state) if self._hosts_of else ())
+
+    def _drain_has_changed(self, node_id: str) -> bool:
+        record, node = self.of(ROUTERS).get(ROUTER_KEY), self._state.nodes.get(node_id)
+        is_drained = node is not None and node.spec.availability is Availability.DRAIN
+        return isinstance(record, RouterRecord) and is_drained != (node_id in record.drained_nodes)
 
     def _see_known_tasks(self, tasks: Iterable[Task]) -> None:
         """Recomputes the records of known tasks.
@@ -383,9 +426,17 @@ def _of_task(task: Task | None, state: State) -> Iterator[Record]:
             addresses=attachment.addresses,
             names=_names(task, attachment, state),
             is_serving=is_serving(task, state),
-            ports=_ports(task.ports, task.service_labels) if is_ingress else None,
+            ports=_ports_of_task(task) if is_ingress else None,
             is_lost=_is_down(state.nodes.get(task.node_id)),
         )
+
+
+def _ports_of_task(task: Task) -> _Ports:
+    """A route's port is one that is not published, so that nodes of every release let the routers in."""
+    published = _ports(task.ports, task.service_labels)
+    routes = plain_routes(task.service_labels)
+    routed = (PortConfig(name=route.name, target_port=route.port) for route in routes)
+    return (*published, *routed) if routes else published
 
 
 def _names(task: Task, attachment: NetworkAttachment, state: State) -> tuple[str, ...]:

@@ -6,7 +6,7 @@ from types import MappingProxyType
 from typing import Final
 
 from common.engine_api.network_report import digest
-from common.protocol.network_records import EVERYWHERE, Record, record_key
+from common.protocol.network_records import EVERYWHERE, ROUTERS, Record, record_key
 from manager.dispatcher.assignments.diffs import RecordDiff, diff_records, merge_diffs
 from manager.dispatcher.assignments.network_records import Before, RecordTable, networks_of_task
 from manager.store.state import State
@@ -15,7 +15,7 @@ _NOTHING: Final[Before] = MappingProxyType({})
 
 
 class KnownNetworks:
-    """The networks of one agent: that of all nodes, the ingress network, and those of its tasks.
+    """The networks of one agent: that of all nodes, the ingress network, those of its tasks, and routes.
 
     Only the records that changed since the last message are kept here, with their former values: thousands of
     agents have thousands of records each. Most have the same ones, so the table computes and caches the
@@ -23,10 +23,14 @@ class KnownNetworks:
     """
 
     def __init__(
-        self, table: RecordTable, sums: Mapping[str, bytes] = MappingProxyType({})
+        self,
+        table: RecordTable,
+        sums: Mapping[str, bytes] = MappingProxyType({}),
+        *,
+        node_id: str = "",
     ) -> None:
         """``sums`` are the checksums of the records that the agent kept from its last session."""
-        self._table, self._sums = table, sums
+        self._table, self._sums, self._node_id = table, sums, node_id
         self._networks_of: dict[str, frozenset[str]] = {}
         self._tasks: Counter[str] = Counter()
         self._changed: dict[str, Before] = {}
@@ -72,7 +76,8 @@ class KnownNetworks:
 
     def _networks(self) -> frozenset[str]:
         own = (network_id for network_id, count in self._tasks.items() if count > 0)
-        return frozenset((EVERYWHERE, self._table.ingress_id(), *own))
+        routes = (ROUTERS,) if self._table.is_router(self._node_id) else ()
+        return frozenset((EVERYWHERE, self._table.ingress_id(), *routes, *own))
 
 
 class ExpectedRecords:
@@ -92,7 +97,7 @@ class ExpectedRecords:
         tasks = {
             task.id: networks_of_task(task, node_id) for task in self._state.tasks_of_node(node_id)
         }
-        diff = KnownNetworks(self._table).settle(tasks)
+        diff = KnownNetworks(self._table, node_id=node_id).settle(tasks)
         return {record_key(record): record for record in diff.given}
 
     def _digest(self, key: str, record: Record) -> str:

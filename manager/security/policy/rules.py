@@ -25,6 +25,7 @@ from common.model.stack import STACK_LABEL
 from common.network.driver_options import IFNAME_OPTION, IPV4_OPTION, IPV6_OPTION, SYSCTLS_OPTION
 from common.network.host_ports import ports_at
 from common.privileges import Privilege
+from common.routes.labels import listed_routes
 from common.services import depends_on
 from common.services.generic_resources import is_device_kind
 from common.services.template import Facts, expand
@@ -357,3 +358,13 @@ def ports_of_label(subject: Subject, text: str, field: str) -> None:
     except ValueError as error:
         raise InvalidInputError(f"{RUN_PUBLISH.name}: {error}") from None
     ports(subject, published, field)
+
+
+def routes(subject: Subject, text: str, field: str) -> None:
+    """The host names of routes."""
+    try:
+        listed = listed_routes(text)
+    except ValueError as error:
+        raise InvalidInputError(str(error)) from None
+    for route in listed:
+        subject.require(Grant.HOST, route.host, f"the host name {route.host} ({field})")

@@ -3,7 +3,6 @@
 A field without a rule is refused as soon as it is set, and fails a test. An unknown label is refused too.
 """
 
-import re
 from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from dataclasses import fields, is_dataclass
@@ -15,6 +14,7 @@ from common.access.caller import MissingGrantError
 from common.errors import ForbiddenError, InvalidInputError
 from common.labels import table
 from common.labels.rulings import Allowed, LabelRuling, Needs
+from common.labels.validation import row_name
 from common.model import container_spec as container
 from common.model import endpoint, network, placement, policies, resources, service, task
 from common.model.config import ConfigSpec
@@ -25,7 +25,6 @@ from manager.security.policy.rules import Rule, Subject, allowed, only, privileg
 
 REFUSALS_MAX: Final = 32
 """How many further refusals of a spec are searched for missing grants."""
-_PORT_IN_LABEL: Final = re.compile(r"(?<=\.)[0-9]+(?=\.)")
 _NETWORK_OPTIONS: Final = privilege(Privilege.NETWORK_OPTIONS)
 
 
@@ -37,7 +36,7 @@ def _labels(subject: Subject, labels: Mapping[str, str], field: str) -> None:
     rules.identity_labels(subject, labels, field)
     for key, value in labels.items():
         if key.startswith(table.PREFIX):
-            rule = LABELS.get(_PORT_IN_LABEL.sub(table.PORT, key), only())
+            rule = LABELS.get(row_name(key), only())
             rule(subject, value, f"the label {key}")
 
 
@@ -51,6 +50,8 @@ def _label_rule(ruling: LabelRuling) -> Rule:
             return rules.dependencies
         case Allowed.GRANTED_PORTS:
             return rules.ports_of_label
+        case Allowed.GRANTED_HOSTS:
+            return rules.routes
         case Needs():
             return privilege(ruling.privilege, *ruling.harmless)
 

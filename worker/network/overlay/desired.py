@@ -277,5 +277,5 @@ def _depends(record: Record, nodes: Collection[str], networks: Collection[str]) 
             return network_id in networks
         case NodeRecord():
             return bool(networks)
-        case NetworkRecord():
+        case _:
             return False

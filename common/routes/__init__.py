@@ -1,0 +1,1 @@
+"""Routes: HTTP requests reach a service by host name and path."""

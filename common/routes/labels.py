@@ -1,0 +1,224 @@
+"""The routes of a service, from the label ``swarmd.route`` and the labels of its options. Pure."""
+
+import ipaddress
+import re
+from collections.abc import Mapping
+from dataclasses import dataclass, replace
+from functools import lru_cache
+from typing import Any, Final
+
+from common.labels import table
+from common.labels.values import BOOLEAN
+from common.routes.hosts import host_name
+
+LABEL: Final = table.ROUTE.name
+ROUTES_MAX: Final = 100
+PORTS_MAX: Final = 8
+ADDRESSES_MAX: Final = 500
+"""These three are per service. Each route counts the addresses that it allows."""
+PATH_CHARACTERS_MAX: Final = 200
+MESSAGE_BYTES_MAX: Final = 1000
+MAINTENANCE_MESSAGE: Final = "This site is down for maintenance. Please try again later."
+RESERVED_PATH: Final = "/.well-known/swarmd"
+_PORT_MAX: Final = 65_535
+_PATH: Final = r"(?:/(?!\.\.?(?:/|$))[a-z0-9._~-]+)*"
+_SYNTAX: Final = "use HOST[/PATH]:PORT with the task's port, such as shop.example.com:8000"
+_QUOTED_MAX: Final = 100
+_CACHED_MAX: Final = 1024
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Route:
+    """Requests for a host and a path go to a port of a service's tasks. Nodes get it in their records."""
+
+    host: str
+    path: str = ""
+    """In lower case and without a final slash; "" for the whole host."""
+    port: int
+    strips_prefix: bool = False
+    redirect: str = ""
+    """The host that clients are sent to instead."""
+    secret: str = ""
+    """The service's secret with the users of basic authentication, by its name or its file name."""
+    allowed: tuple[str, ...] = ()
+    """The subnets of the only clients that are served; empty: all."""
+    is_sticky: bool = False
+    maintenance: str = ""
+    """The text that is served instead of the service."""
+
+    @property
+    def name(self) -> str:
+        """``HOST[/PATH]``, which identifies it in the swarm."""
+        return self.host + self.path
+
+
+def routes_of(labels: Mapping[str, str]) -> tuple[Route, ...]:
+    """The routes with their options.
+
+    Raises:
+        ValueError: names the label that is invalid.
+    """
+    routes = {route.name: route for route in listed_routes(labels.get(LABEL, ""))}
+    # Labels for all routes are shorter than those for one, which override them.
+    for label in sorted((one for one in labels if one.startswith(f"{LABEL}.")), key=len):
+        option, _, name = label.removeprefix(f"{LABEL}.").partition(".")
+        try:
+            fields = _fields(f"{LABEL}.{option}", labels[label].strip())
+            for key in _affected(routes, name):
+                routes[key] = replace(routes[key], **fields)
+        except ValueError as error:
+            raise ValueError(f"{label[: 4 * _QUOTED_MAX]}: {error}") from None
+    if sum(len(route.allowed) for route in routes.values()) > ADDRESSES_MAX:
+        raise ValueError(
+            f"{table.ROUTE_ALLOW.name}: the routes of a service can allow at most {ADDRESSES_MAX} subnets in total"
+        )
+    return tuple(
+        replace(route, redirect="") if route.redirect == route.host else route
+        for route in routes.values()
+    )
+
+
+def known_routes(labels: Mapping[str, str]) -> tuple[Route, ...]:
+    """The routes of a stored service; none if a label is invalid, which release 0.1.0 did not check."""
+    try:
+        return routes_of(labels) if LABEL in labels else ()
+    except ValueError:
+        return ()
+
+
+def plain_routes(labels: Mapping[str, str]) -> tuple[Route, ...]:
+    """As ``known_routes``, but fast, and without options."""
+    try:
+        return listed_routes(labels[LABEL]) if LABEL in labels else ()
+    except ValueError:
+        return ()
+
+
+def routed_ports(labels: Mapping[str, str]) -> frozenset[int]:
+    """The ports at which the tasks of a service get requests."""
+    return frozenset(route.port for route in plain_routes(labels))
+
+
+@lru_cache(maxsize=_CACHED_MAX)
+def listed_routes(text: str) -> tuple[Route, ...]:
+    """The routes in a value of ``swarmd.route``, separated by commas or white space.
+
+    Raises:
+        ValueError: one is invalid or repeated, or there are too many.
+    """
+    words = text.replace(",", " ").split()
+    try:
+        if len(words) > ROUTES_MAX:
+            raise ValueError(f"a service can have at most {ROUTES_MAX} routes")  # noqa: TRY301
+        routes = tuple(map(parse_route, words))
+        _check_together(routes)
+    except ValueError as error:
+        raise ValueError(f"{LABEL}: {error}") from None
+    return routes
+
+
+def _check_together(routes: tuple[Route, ...]) -> None:
+    names = [route.name for route in routes]
+    if repeated := next((name for name in names if names.count(name) > 1), ""):
+        raise ValueError(f"the route {repeated} is listed twice")
+    if len({route.port for route in routes}) > PORTS_MAX:
+        raise ValueError(f"the routes of a service can use at most {PORTS_MAX} ports")
+
+
+def parse_route(text: str) -> Route:
+    """Parses ``HOST[/PATH]:PORT``; raises ``ValueError``."""
+    if "://" in text:
+        raise ValueError(
+            f"invalid route {text[:_QUOTED_MAX]!r}: leave out the scheme, and {_SYNTAX}"
+        )
+    name, _, port = text.rpartition(":")
+    if not (name and re.fullmatch(r"[0-9]{1,5}", port) and 0 < int(port) <= _PORT_MAX):
+        raise ValueError(f"invalid route {text[:_QUOTED_MAX]!r}: {_SYNTAX}")
+    host, path = parse_name(name)
+    return Route(host=host, path=path, port=int(port))
+
+
+def parse_name(text: str) -> tuple[str, str]:
+    """The host and the path of ``HOST[/PATH]``; raises ``ValueError``."""
+    host, slash, rest = text.partition("/")
+    path = (slash + rest).removesuffix("/").lower()
+    if not (text.isascii() or not path) or not is_path(path):
+        raise ValueError(
+            f"invalid path {(slash + rest)[:_QUOTED_MAX]!r}: use a prefix such as /api/v1, "
+            f"of at most {PATH_CHARACTERS_MAX} letters, digits and ._~-"
+        )
+    if f"{path}/".startswith(f"{RESERVED_PATH}/"):
+        raise ValueError(f"the path {RESERVED_PATH} is reserved")
+    return host_name(host), path
+
+
+def is_path(text: str) -> bool:
+    """Whether the text is a path as ``parse_name`` returns it."""
+    return len(text) <= PATH_CHARACTERS_MAX and re.fullmatch(_PATH, text) is not None
+
+
+def subnets(text: str) -> tuple[str, ...]:
+    """The subnets in a list of addresses and subnets, in canonical form; raises ``ValueError``."""
+    found = []
+    for word in text.replace(",", " ").split():
+        try:
+            found.append(str(ipaddress.ip_network(word.replace("%", "?"), strict=False)))
+        except ValueError:
+            raise ValueError(
+                f"invalid address {word[:_QUOTED_MAX]!r}: use 192.0.2.7, 10.0.0.0/8 or 2001:db8::/32"
+            ) from None
+    return tuple(dict.fromkeys(found))
+
+
+def _affected(routes: Mapping[str, Route], name: str) -> list[str]:
+    """An option for a route that does not exist is refused: it may have been meant to protect it."""
+    if not routes:
+        raise ValueError(f"the service has no route: add one with {LABEL}, or remove this label")
+    if not name:
+        return list(routes)
+    key = "".join(parse_name(name))
+    if key not in routes:
+        raise ValueError(f"the service has no route {key}")
+    return [key]
+
+
+def _fields(label: str, text: str) -> dict[str, Any]:
+    match label:
+        case table.ROUTE_STRIP_PREFIX.name:
+            return {"strips_prefix": BOOLEAN.parse(text)}
+        case table.ROUTE_STICKY.name:
+            return {"is_sticky": BOOLEAN.parse(text)}
+        case table.ROUTE_REDIRECT.name:
+            return {"redirect": text and host_name(text)}
+        case table.ROUTE_BASIC_AUTH.name:
+            return {"secret": _secret(text)}
+        case table.ROUTE_ALLOW.name:
+            return {"allowed": _allowed(text)}
+        case table.ROUTE_MAINTENANCE.name:
+            return {"maintenance": _message(text)}
+        case _:
+            raise ValueError("unknown label")
+
+
+def _secret(text: str) -> str:
+    """An empty value, as from a variable that is not set, must not open a route."""
+    if not text:
+        raise ValueError("name one of the service's secrets, or use none")
+    return "" if text == "none" else text
+
+
+def _allowed(text: str) -> tuple[str, ...]:
+    if text == "all":
+        return ()
+    if not (found := subnets(text)):
+        raise ValueError("list addresses or subnets, or use all")
+    return found
+
+
+def _message(text: str) -> str:
+    if len(text.encode(errors="replace")) > MESSAGE_BYTES_MAX:
+        raise ValueError(f"the text is longer than {MESSAGE_BYTES_MAX} bytes")
+    try:
+        return MAINTENANCE_MESSAGE if BOOLEAN.parse(text) else ""
+    except ValueError:
+        return text

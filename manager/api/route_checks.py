@@ -1,0 +1,83 @@
+"""Checks the routes of a service against the rest of the swarm, and warns of what would fail requests."""
+
+from collections.abc import Iterator
+from typing import Final
+
+from common.error_codes import ErrorCode
+from common.errors import ConflictError, InvalidInputError
+from common.features import ROUTES, is_enabled
+from common.model.endpoint import Protocol, PublishMode
+from common.model.policies import UpdateOrder
+from common.model.service import Replicated, Service, ServiceSpec
+from common.routes.labels import Route, known_routes, plain_routes
+from manager.allocator.published_ports import requested_ports
+from manager.orchestrator.tasks import update_order
+from manager.routes.basic_auth import users_of
+from manager.routes.claims import conflict_text, rival_of
+from manager.routes.routers import PORTS, publish_mode, routing_of
+from manager.store.state import State
+
+SWARM_ROUTES_MAX: Final = 5000
+HOST_SERVICES_MAX: Final = 50
+"""The services that can share one host name."""
+
+
+def check_routes(state: State, spec: ServiceSpec, before: Service | None) -> None:
+    """Checks the spec of a new service, or the next spec of ``before``.
+
+    Raises:
+        InvalidInputError: a route is taken or cannot work, or the service would take the routers' ports.
+        ConflictError: the swarm cannot have routes yet.
+    """
+    _check_ports(state, spec, before)
+    routes = known_routes(spec.labels)
+    if routes and not is_enabled(state.cluster(), ROUTES):
+        raise ConflictError(
+            f"a route needs the feature {ROUTES}, which this swarm has not enabled yet",
+            hint="upgrade swarmd on all managers; `swarmctl status` lists them",
+        )
+    had = {route.name for route in plain_routes(before.spec.labels)} if before else set()
+    added = [route for route in routes if route.name not in had]
+    if added and state.route_count() + len(added) > SWARM_ROUTES_MAX:
+        raise InvalidInputError(f"a swarm can have at most {SWARM_ROUTES_MAX} routes")
+    for route in routes:
+        _check_claim(state, spec, route)
+        if route.secret:
+            users_of(state, spec, route)
+
+
+def _check_claim(state: State, spec: ServiceSpec, route: Route) -> None:
+    claimants = state.services_with_host(route.host)
+    rival = rival_of(spec, route, state.route_hosts.get(route.host), claimants)
+    if rival is not None:
+        raise InvalidInputError(conflict_text(spec, route, rival), code=ErrorCode.ROUTE_IN_USE)
+    if sum(one.spec.name != spec.name for one in claimants) >= HOST_SERVICES_MAX:
+        raise InvalidInputError(f"at most {HOST_SERVICES_MAX} services can share a host name")
+
+
+def _check_ports(state: State, spec: ServiceSpec, before: Service | None) -> None:
+    """A service that has these ports keeps them, and routes wait. A new one must not end all routes."""
+    for port in requested_ports(spec):
+        number = port.published_port
+        if port.protocol is not Protocol.TCP or number not in PORTS:
+            continue
+        is_kept = before is not None and publish_mode(before, number) is port.publish_mode
+        is_apart = port.publish_mode is PublishMode.HOST and bool(routing_of(state).constraints)
+        if is_kept or is_apart or not state.has_routes_besides(spec.name):
+            continue
+        if not any(state.services_with_port(Protocol.TCP, one) for one in PORTS):
+            raise InvalidInputError(
+                f"port '{number}' is already in use by the swarm's routes",
+                hint="give the service a route with --route HOST:PORT, or publish another port",
+            )
+
+
+def route_warnings(service: Service) -> Iterator[str]:
+    """Settings with which a deploy fails requests."""
+    mode = service.spec.mode
+    is_single = isinstance(mode, Replicated) and mode.replicas == 1
+    if is_single and update_order(service) is UpdateOrder.STOP_FIRST:
+        yield (
+            f"service {service.spec.name} has one replica and the update order stop-first, so its routes "
+            "answer with 503 during an update: use start-first, or two replicas"
+        )

@@ -1,0 +1,63 @@
+"""Derives the records of routes from the store. Only routers get them."""
+
+from collections.abc import Iterator
+
+from common.errors import InvalidInputError
+from common.model.node import Availability
+from common.model.service import Service
+from common.protocol.network_records import (
+    CertificateRecord,
+    HostRecord,
+    Record,
+    RouterRecord,
+    ServedRoute,
+)
+from common.routes.labels import Route
+from common.routes.passwords import digest_of, salt_of
+from manager.routes.basic_auth import users_of
+from manager.routes.claims import served_routes
+from manager.routes.routers import routing_of
+from manager.store.state import State
+
+
+def of_routers(state: State) -> Iterator[Record]:
+    """The settings of all routers."""
+    routing, nodes = routing_of(state), state.nodes.values()
+    drained = (node.id for node in nodes if node.spec.availability is Availability.DRAIN)
+    yield RouterRecord(
+        trusted_proxies=routing.trusted_proxies,
+        has_access_log=routing.has_access_log,
+        drained_nodes=tuple(sorted(drained)),
+    )
+
+
+def of_host(state: State, name: str) -> Iterator[Record]:
+    """The routes of a host name, and its certificate."""
+    routes = served_routes(state, name)
+    if not routes:
+        return
+    host = state.route_hosts[name]
+    if host.certificate is not None:
+        yield CertificateRecord(host=name, pem=host.certificate.chain + host.certificate.key)
+    yield HostRecord(
+        host=name,
+        routes=tuple(_served(state, *routes[path]) for path in sorted(routes)),
+        acme_thumbprint=host.acme_thumbprint,
+    )
+
+
+def _served(state: State, service: Service, route: Route) -> ServedRoute:
+    if not route.secret:
+        return ServedRoute(route=route, service_id=service.id, service_name=service.spec.name)
+    try:
+        secret_id, users = users_of(state, service.spec, route)
+    except InvalidInputError:  # The API refuses it. If it is stored anyway, no user gets in.
+        secret_id, users = "", []
+    salt = salt_of(secret_id, route.name)
+    return ServedRoute(
+        route=route,
+        service_id=service.id,
+        service_name=service.spec.name,
+        salt=salt,
+        users=tuple(digest_of(user, salt) for user in users),
+    )

@@ -1,0 +1,1 @@
+"""Routes on the managers: host names, their certificates, and the nodes that serve them."""

@@ -1,0 +1,135 @@
+"""Decides which stack a host name belongs to, and which service gets each of its paths. Pure.
+
+The API refuses a second claim, but two requests can race, and a rollback can return to a name that was given away.
+So the owner is stored, and it keeps the name for as long as it has a route there.
+"""
+
+from collections.abc import Collection, Iterable, Mapping
+from dataclasses import replace
+from typing import Final
+
+from common.features import ROUTES, is_enabled
+from common.model.cluster import Cluster
+from common.model.routes import RouteHost, Source
+from common.model.service import Service, ServiceSpec
+from common.model.stack import STACK_LABEL
+from common.routes.labels import Route, known_routes, plain_routes
+from manager.store.changes import Create, Delete, Update
+from manager.store.indexes import hosts_of
+from manager.store.state import State
+from manager.store.verdict import NewId, Verdict
+from manager.store.watch import Changed
+
+RELEASED_SECONDS: Final = 24 * 3600.0
+"""How long a name without routes is remembered if orders for it have failed, so that its backoff continues."""
+HOSTS_MAX: Final = 10_000
+"""Beyond this number, a name is forgotten as soon as it has no route."""
+
+
+def stack_of(spec: ServiceSpec) -> str:
+    """The stack that claims the host names of a service; "" for all services outside of stacks."""
+    return spec.labels.get(STACK_LABEL, "")
+
+
+def _oldest_first(services: Iterable[Service]) -> list[Service]:
+    return sorted(services, key=lambda one: (one.created_at, one.id))
+
+
+def owner_of(host: RouteHost | None, claimants: Collection[Service]) -> str | None:
+    """The stack that a name belongs to, among the services with a route for it; None if there is none."""
+    stacks = [stack_of(service.spec) for service in _oldest_first(claimants)]
+    if host is not None and not host.released_at and host.stack in stacks:
+        return host.stack
+    return next(iter(stacks), None)
+
+
+def served_routes(state: State, name: str) -> Mapping[str, tuple[Service, Route]]:
+    """The routes of a host that routers serve, by path. Of two with one path, the older service's counts."""
+    host = state.route_hosts.get(name)
+    found: dict[str, tuple[Service, Route]] = {}
+    if host is None or host.released_at:
+        return found
+    for service in _oldest_first(state.services_by_host.of(name)):
+        if stack_of(service.spec) == host.stack:
+            for route in known_routes(service.spec.labels):
+                if route.host == name:
+                    found.setdefault(route.path, (service, route))
+    return found
+
+
+def rival_of(
+    spec: ServiceSpec, route: Route, host: RouteHost | None, claimants: Collection[Service]
+) -> Service | None:
+    """The service that has the route's host name for another stack, or the route itself.
+
+    ``claimants`` are the stored services with a route for that name.
+    """
+    owner = owner_of(host, claimants)
+    owners = [one for one in _oldest_first(claimants) if stack_of(one.spec) == owner]
+    if owner != stack_of(spec):
+        return next((one for one in owners if one.spec.name != spec.name), None)
+    for service in owners:
+        if any(other.name == route.name for other in plain_routes(service.spec.labels)):
+            return None if service.spec.name == spec.name else service
+    return None
+
+
+def conflict_text(spec: ServiceSpec, route: Route, rival: Service) -> str:
+    """Why a route of the spec cannot be served."""
+    stack, name = stack_of(rival.spec), rival.spec.name
+    if stack == stack_of(spec):
+        return f"route {route.name} is already in use by service {name}"
+    owner = f"stack {stack} (service {name})" if stack else f"service {name}, which is in no stack"
+    return f"host name {route.host} belongs to {owner}"
+
+
+def decide(state: State, name: str, now: float) -> Verdict:
+    """Stores the owner of a host name, or that it has none."""
+    host = state.route_hosts.get(name)
+    owner = owner_of(host, state.services_by_host.of(name))
+    if host is None:
+        if owner is None or not is_enabled(state.cluster(), ROUTES):
+            return Verdict()
+        return Verdict(changes=(Create(object=RouteHost(id=name, stack=owner)),))
+    if owner is not None:
+        claimed = replace(host, stack=owner, released_at=0.0)
+        return Verdict(changes=() if claimed == host else (Update(object=claimed),))
+    released = replace(host, released_at=host.released_at or now)
+    until = kept_until(released) if len(state.route_hosts) <= HOSTS_MAX else now
+    if until <= now:
+        return Verdict(changes=(Delete(table="route_host", id=name, basis=host.version),))
+    changes = () if released == host else (Update(object=released),)
+    return Verdict(changes=changes, look_again_at=until)
+
+
+def kept_until(host: RouteHost) -> float:
+    """When a released name is forgotten. A loop of deploys must not order its certificate again and again."""
+    if host.certificate is not None and host.certificate.source is Source.ACME:
+        return max(host.certificate.not_after, host.released_at + RELEASED_SECONDS)
+    return host.released_at + (RELEASED_SECONDS if host.acme_thumbprint else 0.0)
+
+
+class ClaimLoop:
+    """The control loop of ``decide``, by host name."""
+
+    name = "host names"
+    settle_seconds = 0.0
+    kinds = (Service, RouteHost, Cluster)
+
+    def keys(self, state: State) -> Iterable[str]:
+        """All stored and all requested names."""
+        return {*state.route_hosts, *state.services_by_host.keys()}
+
+    def touched(self, state: State, changed: Changed) -> Iterable[str]:
+        """The names of a service before and after its change; all of them when the feature is enabled."""
+        old, new = changed.old, changed.new
+        if isinstance(new, Cluster):
+            was_enabled = isinstance(old, Cluster) and is_enabled(old, ROUTES)
+            return () if was_enabled else self.keys(state)
+        if isinstance(host := new or old, RouteHost):
+            return (host.id,)
+        return [name for one in (old, new) if isinstance(one, Service) for name in hosts_of(one)]
+
+    def reconcile(self, state: State, key: str, now: float, new_id: NewId) -> Verdict:  # noqa: ARG002 - a Loop's
+        """Decides about one name."""
+        return decide(state, key, now)

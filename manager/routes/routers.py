@@ -1,0 +1,93 @@
+"""Decides which nodes are routers: they run the proxy, and get the keys of the certificates. Pure."""
+
+from typing import Final, NamedTuple
+
+from common.features import ROUTES, supports
+from common.model.endpoint import Protocol, PublishMode
+from common.model.node import Node, NodeState
+from common.model.routes import ROUTING_ID, Routing
+from common.model.service import Service
+from common.services.constraints import node_satisfies, parse_constraints
+from manager.store.indexes import host_ports_of, ports_of
+from manager.store.state import State
+
+PORTS: Final = (80, 443)
+FAULT_CHARACTERS_MAX: Final = 300
+_DEFAULTS: Final = Routing(id=ROUTING_ID)
+
+
+class Obstacle(NamedTuple):
+    """Why a selected node is no router."""
+
+    reason: str
+    service: Service | None = None
+    """The one that publishes the port."""
+
+
+def routing_of(state: State) -> Routing:
+    """The settings, or their defaults."""
+    return state.routings.get(ROUTING_ID, _DEFAULTS)
+
+
+def has_routes(state: State) -> bool:
+    """Whether any service has a route."""
+    return bool(state.services_by_host.keys())
+
+
+def is_selected(state: State, node: Node) -> bool:
+    """Whether the node satisfies the constraints for routers."""
+    return node_satisfies(parse_constraints(routing_of(state).constraints), node)
+
+
+def obstacle_of(state: State, node: Node) -> Obstacle | None:
+    """A service that publishes one of the ports keeps it, also while its task restarts."""
+    if not supports(node, ROUTES):
+        return Obstacle("its release of swarmd has no routes")
+    for port in PORTS:
+        for service in state.services_with_port(Protocol.TCP, port):
+            if publish_mode(service, port) is PublishMode.INGRESS or _may_run_on(service, node):
+                return Obstacle(f"port {port} is published by service {service.spec.name}", service)
+    return None
+
+
+def publish_mode(service: Service, port: int) -> PublishMode | None:
+    """How the service publishes a TCP port, if it does."""
+    if (Protocol.TCP, port) in ports_of(service):
+        return PublishMode.INGRESS
+    return PublishMode.HOST if (Protocol.TCP, port) in host_ports_of(service) else None
+
+
+def _may_run_on(service: Service, node: Node) -> bool:
+    placement = service.spec.task_template.placement
+    return node_satisfies(parse_constraints(placement.constraints if placement else ()), node)
+
+
+def is_router(state: State, node_id: str) -> bool:
+    """Whether the node is to run the proxy now."""
+    node = state.nodes.get(node_id) if has_routes(state) else None
+    return node is not None and is_selected(state, node) and obstacle_of(state, node) is None
+
+
+def choice_of(state: State) -> object:
+    """All that ``is_router`` depends on, apart from the node and the routes."""
+    holders = (one for port in PORTS for one in state.services_with_port(Protocol.TCP, port))
+    return routing_of(state).constraints, [(one.id, one.version) for one in holders]
+
+
+def selected_nodes(state: State) -> list[Node]:
+    """The selected nodes that are not down."""
+    nodes = (one for one in state.nodes.values() if one.status.state is not NodeState.DOWN)
+    return [node for node in nodes if is_selected(state, node)]
+
+
+def fault_of(state: State, node: Node) -> str:
+    """Why a selected node does not serve routes; "" if it does, or is about to."""
+    if (obstacle := obstacle_of(state, node)) is not None:
+        return obstacle.reason
+    fault = node.description.router.fault[:FAULT_CHARACTERS_MAX]
+    return "".join(one if one.isprintable() else " " for one in fault)
+
+
+def is_serving(state: State, node: Node) -> bool:
+    """Whether a selected node has reported that its proxy runs."""
+    return node.description.router.is_serving and obstacle_of(state, node) is None
