@@ -81,6 +81,7 @@ class WorkerNode:
             await stack.enter_async_context(engine.runtime)
             await stack.enter_async_context(networks.published)
             await stack.enter_async_context(networks.names)
+            await stack.enter_async_context(networks.routes.opened())
             await stack.enter_async_context(self.agent.stand_in.opened())
             await stack.enter_async_context(engine.containers)
             await stack.enter_async_context(engine.builder)

@@ -87,7 +87,7 @@ class ClusterNetworks:
     ) -> None:
         """``parts`` get the records after the overlays and their virtual IPs, in their order."""
         self._clock = clock
-        self._parts = parts
+        self._parts, self.node_id = parts, ""
         self._encryption = encryption
         self._dataplane: Dataplane | None = None
         self._former_keys: Collection[str] = ()
@@ -104,6 +104,7 @@ class ClusterNetworks:
     @asynccontextmanager
     async def dataplane(self, node_id: str) -> AsyncIterator[Dataplane]:
         """The data path while the node is in a swarm, under this node id. The kernel's state outlives the context."""
+        self.node_id = node_id
         self.overlays.set_node_id(node_id)
         self.virtual.set_node_id(node_id)
         self._encryption.set_node_id(node_id)

@@ -138,6 +138,7 @@ class AgentParts:
                     group.create_task(remove(found.id))
         await self._disconnect_from_cluster_networks()
         self._networks.names.forget_records()
+        await self._networks.routes.clear()
         await self._networks.cluster.forget_cluster()
         StateFile(self.state_path).clear()
         lease_file(self.state_path).unlink(missing_ok=True)

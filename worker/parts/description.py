@@ -31,6 +31,7 @@ class Description:
         self._version, self._networks = options.version, networks
         self._labels, self._generic_resources = options.labels, options.generic_resources
         self.changed = Doorbell(clock)
+        networks.routes.on_report = self.changed.ring
         self.disk = Disk(options.data_root, clock, self.changed.ring)
         self.damage = DamageWatch(Quarantine(options.data_root), clock, self.changed.ring)
         self._restic = ResticWatch(self.changed.ring)
@@ -47,6 +48,7 @@ class Description:
             data_path_address=self._data_path_address,
             addresses=self._node_addresses,
             overlay=self._networks.cluster.reachability,
+            router=self._networks.routes.report,
             wireguard_key=self._networks.encryption.public_keys,
             disk_fault=self.disk.fault,
             damage=self.damage.summary,

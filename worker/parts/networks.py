@@ -1,4 +1,4 @@
-"""The parts of a worker that connect containers: networks, DNS, published ports and the routing mesh."""
+"""The parts of a worker that connect containers: networks, DNS, published ports, the routing mesh and routes."""
 
 import random  # noqa: TID251 - only named as a type
 from collections.abc import Callable, Sequence
@@ -17,6 +17,7 @@ from worker.dataplane.dns_standby import DnsStandby
 from worker.dataplane.dns_sync import DnsHook, DnsSync
 from worker.dataplane.network_events import NetworkEvents
 from worker.dataplane.return_path import ReturnPaths
+from worker.dataplane.routes import Routes
 from worker.dns.name_servers import NameServers
 from worker.kernel.nft.nftables import Netfilter
 from worker.network.encryption.encryption import Encryption
@@ -60,13 +61,21 @@ class NetworkParts:
         self.mesh_ports = self.port_owners.owner(lambda _: "a service of the swarm")
         self.mesh = RoutingMesh(self.mesh_ports.sync, self.published.is_complete)
         return_paths = ReturnPaths()
-        self.cluster = ClusterNetworks(
+        self.routes: Routes = Routes(
+            options.exec_root.absolute() / "router", clock, lambda: self.cluster.node_id
+        )
+        self.cluster: ClusterNetworks = ClusterNetworks(
             options.exec_root,
             netfilter,
             clock,
             self.encryption,
             self.local,
-            {"names": DnsSync(self.names), "return paths": return_paths, "mesh": self.mesh},
+            {
+                "names": DnsSync(self.names),
+                "return paths": return_paths,
+                "mesh": self.mesh,
+                "routes": self.routes,
+            },
         )
         self.local.add(self.cluster.driver)
         self.events = NetworkEvents(events, self.local.get)

@@ -1,0 +1,73 @@
+"""Routes as a part of the data path. The router is loaded with the first route."""
+
+from collections.abc import AsyncIterator, Callable, Collection, Mapping, Sequence
+from contextlib import asynccontextmanager
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from common.aio.background import BackgroundTasks
+from common.model.node import RouterReport
+from common.protocol.network_records import ROUTER_KEY, ROUTERS, Record
+from common.system.clock import Clock
+
+if TYPE_CHECKING:
+    from worker.router.router import Router
+
+
+class Routes:
+    """Implements ``Part``. Exists in and out of a swarm, since HAProxy outlives swarmd."""
+
+    router: "Router | None" = None
+
+    def __init__(self, directory: Path, clock: Clock, node_id: Callable[[], str]) -> None:
+        self._directory, self._clock, self._node_id = directory, clock, node_id
+        self._background = BackgroundTasks()
+        self._has_looked = self._is_router = False
+        self.on_report: Callable[[], None] = lambda: None
+        """Called when ``report`` changes."""
+
+    @asynccontextmanager
+    async def opened(self) -> AsyncIterator[None]:
+        """The context in which HAProxy is restarted if it ends."""
+        await self._background.open()
+        try:
+            yield
+        finally:
+            await self._background.close(None)
+
+    @property
+    def report(self) -> RouterReport:
+        """For the node's description."""
+        return RouterReport() if self.router is None else self.router.report
+
+    async def sync(self, records: Mapping[str, Record], changed: Collection[str]) -> None:
+        """Runs the proxy exactly while the managers make this node a router. Without records it stays as it is."""
+        if not records:
+            return
+        was_router = self._is_router or (not self._has_looked and self._directory.exists())
+        self._is_router, self._has_looked = ROUTER_KEY in records, True
+        if was_router or self._is_router:
+            await self._loaded().sync(self._node_id(), records, changed)
+
+    async def check(self) -> None:
+        """Replaces a proxy that does not answer."""
+        if self.router is not None:
+            await self.router.check()
+
+    async def differences(self) -> Sequence[tuple[str, str]]:
+        """Why routes are not served here, if so."""
+        return [(ROUTERS, self.report.fault)] if self.report.fault else []
+
+    async def clear(self) -> None:
+        """Ends the proxy, and removes its files: the node is in no swarm."""
+        self._is_router = False
+        if self._directory.exists():
+            await self._loaded().clear()
+
+    def _loaded(self) -> "Router":
+        if self.router is None:
+            from worker.router.router import Router  # noqa: PLC0415 - only with routes
+
+            self.router = Router(self._directory, self._clock, lambda: self.on_report())  # noqa: PLW0108 - set later
+            self._background.spawn(self.router.run())
+        return self.router

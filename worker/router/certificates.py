@@ -1,0 +1,126 @@
+"""The certificates of a router: files in its directory, which is in memory, and their copies in the running worker."""
+
+import datetime
+import hashlib
+import logging
+import re
+from collections.abc import Iterable, Mapping
+from pathlib import Path
+from typing import Final
+
+from cryptography import x509
+from cryptography.hazmat.primitives import hashes, serialization
+from cryptography.hazmat.primitives.asymmetric import ec
+
+from common.routes.hosts import is_host_name
+from worker.router.config import CERTIFICATE_LIST
+from worker.router.runtime_api import RefusedError, RuntimeApi
+
+PEM_BYTES_MAX: Final = 15_000
+_PEM: Final = re.compile(
+    rb"(?:-----BEGIN [A-Z ]+-----\n(?:[A-Za-z0-9+/=]{1,64}\n)+-----END [A-Z ]+-----\n)+"
+)
+"""After a blank line, HAProxy would run the rest of a file as commands."""
+_DIRECTORY: Final = "certificates"
+_FALLBACK: Final = "fallback.pem"
+_log = logging.getLogger(__name__)
+
+
+def file_of(host: str) -> str:
+    """Not the name itself: HAProxy gives some endings a meaning, and a name can be too long for a file."""
+    return f"{_DIRECTORY}/{hashlib.sha256(host.encode()).hexdigest()[:32]}.pem"
+
+
+def is_sound(host: str, pem: bytes) -> bool:
+    """Whether they may reach HAProxy."""
+    return is_host_name(host) and len(pem) <= PEM_BYTES_MAX and _PEM.fullmatch(pem) is not None
+
+
+class Certificates:
+    """One for each host name, so that a change is one atomic command."""
+
+    def __init__(self, directory: Path) -> None:
+        self._directory = directory
+        self._loaded: dict[str, bytes] = {}
+        self.refused: dict[str, bytes] = {}
+        """Those that HAProxy cannot use, by host name. They must not keep it from starting."""
+
+    def saved(self, hosts: Iterable[str]) -> dict[str, bytes]:
+        """The certificates that an earlier swarmd has left."""
+        paths = {host: self._directory / file_of(host) for host in hosts}
+        return {host: path.read_bytes() for host, path in paths.items() if path.exists()}
+
+    def write_all(self, wanted: Mapping[str, bytes], now: float) -> None:
+        """Writes the files that a new worker loads."""
+        (self._directory / _DIRECTORY).mkdir(mode=0o700, exist_ok=True)
+        self._loaded = {
+            host: pem
+            for host, pem in wanted.items()
+            if is_sound(host, pem) and self.refused.get(host) != pem
+        }
+        files = {self._directory / file_of(host): pem for host, pem in self._loaded.items()}
+        for path in set((self._directory / _DIRECTORY).iterdir()) - files.keys():
+            path.unlink()
+        for path, pem in files.items():
+            path.write_bytes(pem)
+        (self._directory / _FALLBACK).write_bytes(_fallback(now))
+        lines = (f"{file_of(host)} {host}\n" for host in self._loaded)
+        (self._directory / CERTIFICATE_LIST).write_text(f"{_FALLBACK} !*\n" + "".join(lines))
+
+    async def put(self, api: RuntimeApi, host: str, pem: bytes) -> None:
+        """Adds or replaces a certificate. If HAProxy refuses it, the host keeps the one that it had."""
+        if pem in (self._loaded.get(host), self.refused.get(host)):
+            return
+        self.refused[host] = pem
+        if not is_sound(host, pem):
+            return
+        name, is_new = file_of(host), host not in self._loaded
+        try:
+            if is_new:
+                await api.ask(f"new ssl cert {name}")
+            await self._commit(api, name, pem, is_new=is_new)
+            if is_new:
+                await api.confirm(f"add ssl crt-list {CERTIFICATE_LIST}", f"{name} {host}".encode())
+        except OSError:
+            del self.refused[host]
+            raise
+        except RefusedError as error:
+            _log.warning("cannot load the certificate of %s: %s", host, error)
+            return
+        del self.refused[host]
+        self._loaded[host] = pem
+        (self._directory / name).write_bytes(pem)
+
+    async def _commit(self, api: RuntimeApi, name: str, pem: bytes, *, is_new: bool) -> None:
+        try:
+            await api.ask(f"set ssl cert {name}", pem)
+            await api.confirm(f"commit ssl cert {name}")
+        except RefusedError:
+            if f"*{name}" in await api.ask("show ssl cert"):
+                await api.ask(f"abort ssl cert {name}")
+            if is_new:
+                await api.ask(f"del ssl cert {name}")
+            raise
+
+    async def remove(self, api: RuntimeApi, host: str) -> None:
+        """Removes a certificate, if the host has one."""
+        self.refused.pop(host, None)
+        if self._loaded.pop(host, None) is not None:
+            name = file_of(host)
+            (self._directory / name).unlink(missing_ok=True)
+            await api.run((f"del ssl crt-list {CERTIFICATE_LIST} {name}", f"del ssl cert {name}"))
+
+
+def _fallback(now: float) -> bytes:
+    """For unknown names, and clients that name none, such as the health checks of load balancers."""
+    key = ec.generate_private_key(ec.SECP256R1())
+    name = x509.Name([x509.NameAttribute(x509.NameOID.COMMON_NAME, "swarmd: unknown host name")])
+    today = datetime.datetime.fromtimestamp(now, datetime.UTC)
+    validity = today - datetime.timedelta(days=1), today + datetime.timedelta(days=3650)
+    builder = x509.CertificateBuilder(
+        name, name, key.public_key(), x509.random_serial_number(), *validity
+    )
+    pem = serialization.Encoding.PEM
+    return builder.sign(key, hashes.SHA256()).public_bytes(pem) + key.private_bytes(
+        pem, serialization.PrivateFormat.PKCS8, serialization.NoEncryption()
+    )

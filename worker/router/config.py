@@ -1,0 +1,229 @@
+"""HAProxy's configuration. Pure.
+
+It names no route: its rules look everything up in maps (``maps.py``), and its backends are a pool (``pool.py``). So it
+changes only with the swarm's settings, or when the pool grows.
+"""
+
+from collections.abc import Iterable, Iterator
+from dataclasses import dataclass
+from typing import Final
+
+from common.routes.labels import RESERVED_PATH, subnets
+from worker.router import maps
+from worker.router.pool import GRPC, UNUSED, Backend
+
+CONFIG_FILE: Final = "haproxy.cfg"
+CERTIFICATE_LIST: Final = "certificates.list"
+TRUSTED_FILE: Final = "trusted.acl"
+CHROOT: Final = "root"
+HEALTH_PATH: Final = f"{RESERVED_PATH}/health"
+CHALLENGE_PATH: Final = "/.well-known/acme-challenge/"
+KEEPS_IDLE_CLIENTS: Final = "option idle-close-on-response"
+TRUSTED_HOPS: Final = 3
+"""How many trusted proxies in a row are skipped to find the client."""
+_COOKIE: Final = "swarmd-task"
+_NEXT: Final = "next"
+"""The backend and the socket by which a replaced worker hands requests to the current one."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Machine:
+    """What the configuration depends on of this host."""
+
+    uid: int
+    gid: int
+    threads: int
+    connections_max: int
+    has_ipv6: bool
+    keeps_idle_clients: bool
+    """Whether its HAProxy knows ``KEEPS_IDLE_CLIENTS``; the first releases of 2.4 do not."""
+
+
+def trusted_text(trusted: Iterable[str]) -> str:
+    """The content of ``TRUSTED_FILE``; raises ``ValueError`` for anything but subnets."""
+    return "".join(f"{subnet}\n" for subnet in subnets(" ".join(trusted)))
+
+
+def config_text(
+    machine: Machine, admin_socket: str, backends: Iterable[Backend], *, has_trusted: bool
+) -> str:
+    """The whole file. Its paths are relative to the router's directory."""
+    sections = [
+        ("global", _global(machine, admin_socket)),
+        ("defaults", _defaults(machine)),
+        ("frontend public", _frontend(machine, has_trusted=has_trusted)),
+        (f"backend {_NEXT}", _next("")),
+        (f"backend {_NEXT}{GRPC}", _next(" proto h2")),
+    ]
+    for backend in backends:
+        sections.append((f"backend {backend.name}", _backend(backend, is_grpc=False)))
+        sections.append((f"backend {backend.name}{GRPC}", _backend(backend, is_grpc=True)))
+    return "".join(
+        f"{title}\n" + "".join(f"  {line}\n" for line in lines) for title, lines in sections
+    )
+
+
+def _global(machine: Machine, admin_socket: str) -> Iterator[str]:
+    yield from (f"chroot {CHROOT}", f"uid {machine.uid}", f"gid {machine.gid}")
+    yield f"stats socket unix@{admin_socket} mode 600 level admin expose-fd listeners"
+    yield from (f"nbthread {machine.threads}", f"maxconn {machine.connections_max}")
+    yield "no strict-limits"
+    yield "noreuseport"  # or another HAProxy on these ports would silently get half of the clients
+    yield "hard-stop-after 12h"
+    yield "ssl-load-extra-files none"
+    yield "ssl-default-bind-options ssl-min-ver TLSv1.2"
+
+
+def _defaults(machine: Machine) -> Iterator[str]:
+    yield from ("mode http", "balance roundrobin", "option clitcpka", "option srvtcpka")
+    if machine.keeps_idle_clients:
+        yield KEEPS_IDLE_CLIENTS
+    yield from ("timeout connect 2s", "timeout http-request 30s")
+    yield "timeout http-keep-alive 75s"  # longer than that of load balancers in front
+    yield from ("timeout client 1h", "timeout server 1h", "timeout tunnel 1h")
+    yield from ("timeout client-fin 30s", "retries 3", "option redispatch 1")
+    for status, text in (
+        (502, "Bad Gateway"),
+        (503, "Service Unavailable"),
+        (504, "Gateway Timeout"),
+    ):
+        yield f"http-error {_page(status, text)}"
+
+
+def _page(status: int, text: str) -> str:
+    return f'status {status} content-type text/plain string "{status} {text}\\n" hdr cache-control no-store'
+
+
+def _frontend(machine: Machine, *, has_trusted: bool) -> Iterator[str]:
+    for address in ("0.0.0.0", "[::]")[: 1 + machine.has_ipv6]:  # noqa: S104 - a public proxy
+        family = " v6only" if ":" in address else ""
+        yield f"bind {address}:80{family}"
+        yield f"bind {address}:443{family} ssl crt-list {CERTIFICATE_LIST} alpn h2,http/1.1"
+    yield f"bind unix@{CHROOT}/{_NEXT}.sock accept-proxy uid {machine.uid} mode 600"
+    yield "tcp-request session set-var(sess.proto) str(http)"
+    yield "tcp-request session set-var(sess.proto) str(https) if { dst_port 443 }"
+    # A replaced worker has outdated maps and tasks.
+    rules = [f"set-var(txn.to) str({_NEXT}) if {{ stopping }}", "allow if { stopping }"]
+    rules += _forwarded(has_trusted=has_trusted)
+    rules += (*_host_rules(has_trusted=has_trusted), *_path_rules(), *_option_rules())
+    yield from (f"http-request {rule}" for rule in rules)
+    yield "acl grpc req.hdr(content-type) -m beg application/grpc"
+    yield "acl grpc_web req.hdr(content-type) -m beg application/grpc-web"
+    yield f"use_backend %[var(txn.to)]{GRPC} if grpc !grpc_web"
+    yield "use_backend %[var(txn.to)]"
+    # Services that share a host name must not overwrite each other's cookie.
+    yield (
+        f'http-after-response replace-header set-cookie "^({_COOKIE}=[0-9a-f]*; path=)/(.*)" '
+        '"\\1%[var(txn.sticky)]\\2" if { var(txn.sticky) -m found }'
+    )
+
+
+def _client(*, has_trusted: bool) -> tuple[str, str]:
+    """The samples of the client's address and scheme."""
+    return ("var(txn.client)", "var(txn.proto)") if has_trusted else ("src", "var(sess.proto)")
+
+
+def _forwarded(*, has_trusted: bool) -> Iterator[str]:
+    """Tasks get exactly one client address and scheme, which only a trusted proxy can state."""
+    if has_trusted:
+        trusted = f"{{ var(txn.client) -m ip -f {TRUSTED_FILE} }}"
+        yield from ("set-var(txn.client) src", "set-var(txn.proto) var(sess.proto)")
+        yield (
+            f"set-var(txn.proto) req.hdr(x-forwarded-proto),lower if {trusted} "
+            "{ req.hdr(x-forwarded-proto),lower -m str http https }"
+        )
+        for hop in range(1, TRUSTED_HOPS + 1):
+            yield f"set-var(txn.client) req.hdr_ip(x-forwarded-for,-{hop}) if {trusted}"
+    # CGI and WSGI servers read an underscore as a hyphen.
+    yield from (f"del-header {name} -m beg" for name in ("x-forwarded", "x_forwarded"))
+    yield from (f"del-header {name}" for name in ("forwarded", "x-real-ip"))
+    address, scheme = _client(has_trusted=has_trusted)
+    yield f"add-header x-forwarded-for %[{address}]"
+    yield f"add-header x-forwarded-proto %[{scheme}]"
+    yield "add-header x-forwarded-host %[req.fhdr(host)]"
+
+
+def _host_rules(*, has_trusted: bool) -> Iterator[str]:
+    address, scheme = _client(has_trusted=has_trusted)
+    host, is_https = "req.fhdr(host),field(1,:),rtrim(.),lower", f"{{ {scheme} -m str https }}"
+    yield f"set-var(txn.to) {host},map_str({maps.HOSTS})"
+    # Most requests end here.
+    yield f"allow if {{ var(txn.to) -m beg b }} {is_https} !{{ path_beg /.well-known/ }}"
+    is_health, is_drained = (
+        f"{{ path {HEALTH_PATH} }}",
+        f"{{ str(drained),map_str({maps.NODE}) -m found }}",
+    )
+    yield f"return {_page(503, 'Draining')} if {is_health} {is_drained}"
+    yield f"return {_page(200, 'OK')} if {is_health}"
+    yield f"return {_page(404, 'Not Found')} unless {{ var(txn.to) -m found }}"
+    yield from (f"set-var(txn.host) {host}", f"set-var(txn.client) {address}")
+    thumbprint = f"var(txn.host),map_str({maps.CHALLENGES})"
+    yield (
+        f'return status 200 content-type text/plain lf-string "%[path,field(-1,/)].%[{thumbprint}]" '
+        f"hdr cache-control no-store if {{ path_reg '^{CHALLENGE_PATH}[A-Za-z0-9_-]+$' }} {{ {thumbprint} -m found }}"
+    )
+    yield f"redirect code 308 location https://%[var(txn.host)]%[pathq] unless {is_https}"
+    yield "allow if { var(txn.to) -m beg b }"
+
+
+def _path_rules() -> Iterator[str]:
+    """A path is matched as any server might read it, so that no spelling gets around a route's protection."""
+    has_paths = f"{{ var(txn.to) -m str {maps.BY_PATH} }}"
+    plain = r"""'path,url_dec,lower,regsub(";[^/]*",,g),concat(/),regsub("[/\x5c\x00]+",/,g)'"""
+    yield f"set-var(txn.path) {plain} if {has_paths}"
+    yield f"return {_page(400, 'Bad Request')} if {has_paths} !{{ var(txn.path) -m beg / }}"
+    yield f"return {_page(400, 'Bad Request')} if {{ var(txn.path) -m sub /../ /./ }}"
+    yield f"set-var(txn.to) var(txn.host),concat(,txn.path),map_beg({maps.PATHS}) if {has_paths}"
+    yield f"return {_page(404, 'Not Found')} if {has_paths}"
+    yield "allow if { var(txn.to) -m beg b }"
+
+
+def _option_rules() -> Iterator[str]:
+    for place, name in enumerate(maps.Options._fields, 2):
+        yield f"set-var(txn.{name}) var(txn.to),field({place},|) unless {{ var(txn.to),field({place},|) -m str - }}"
+
+    def has(name: str) -> str:
+        return f"{{ var(txn.{name}) -m found }}"
+
+    yield f"set-var(txn.hex) var(txn.client),hex if {has('allow')}"
+    yield f"set-var(txn.digits) var(txn.hex),length if {has('allow')}"
+    subnet = f"var(txn.allow),concat(/,txn.digits),concat(/,txn.hex),map_beg({maps.SUBNETS})"
+    yield f"return {_page(403, 'Forbidden')} if {has('allow')} !{{ {subnet} -m found }}"
+    yield f"redirect code 308 location https://%[var(txn.redirect)]%[pathq] if {has('redirect')}"
+    yield (
+        'return status 503 content-type "text/plain; charset=utf-8" lf-string "%[var(txn.maintenance),b64dec]\\n" '
+        f"hdr cache-control no-store hdr retry-after 60 if {has('maintenance')}"
+    )
+    yield f"set-var(txn.password) http_auth_pass if {has('salt')}"
+    user = f"http_auth_user,concat(:,txn.password),concat(:,txn.salt),sha2(256),hex,map_str({maps.USERS})"
+    yield (
+        f'return {_page(401, "Unauthorized")} hdr www-authenticate \'Basic realm="%[var(txn.host)]", charset="UTF-8"\' '
+        f"if {has('salt')} !{{ {user} -m found }}"
+    )
+    rest = r"""'var(txn.prefix),concat(|,txn.raw),regsub("^([^|]*)\|\1(/|$)",/,i)'"""
+    yield f"set-var(txn.raw) path if {has('prefix')}"
+    yield f"set-var(txn.rest) {rest} if {has('prefix')}"
+    yield f"return {_page(404, 'Not Found')} if {has('prefix')} {{ var(txn.rest) -m sub | }}"
+    yield f"add-header x-forwarded-prefix %[var(txn.prefix)] if {has('prefix')}"
+    yield f"set-path %[var(txn.rest)] if {has('prefix')}"
+    yield "set-var(txn.to) var(txn.backend)"
+
+
+def _next(protocol: str) -> Iterator[str]:
+    yield f"server {_NEXT} unix@/{_NEXT}.sock send-proxy-v2{protocol}"
+
+
+def _backend(backend: Backend, *, is_grpc: bool) -> Iterator[str]:
+    if is_grpc:
+        yield "http-reuse always"  # else a connection belongs to one client, and outlasts its slot
+        yield "default-server proto h2"
+    else:
+        # The value is derived from the task's address, so every router understands it.
+        yield f"cookie {_COOKIE} insert indirect nocache httponly secure dynamic"
+        yield f"dynamic-cookie-key {_COOKIE}"
+        yield "ignore-persist unless { var(txn.sticky) -m found }"
+        # A task may close an idle connection just as a request is sent, or crash.
+        yield "retry-on conn-failure empty-response"
+        yield "http-request disable-l7-retry unless { method GET HEAD }"
+    for number, target in enumerate(backend.slots):
+        yield f"server s{number} {target or f'{UNUSED} disabled'}"

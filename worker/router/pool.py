@@ -1,0 +1,190 @@
+"""HAProxy's backends and their slots, which are given to services and tasks without a reload. Pure.
+
+A slot keeps its address until it has no connection: HAProxy would reuse one for the next task in that slot. A backend
+goes to another service only after that, and after requests that were still retrying have ended.
+"""
+
+from collections import Counter
+from collections.abc import Collection, Iterator, Mapping
+from dataclasses import dataclass, field
+from typing import Final, NamedTuple
+
+GRPC: Final = "g"
+"""The suffix of each backend's twin, which has the same tasks and speaks HTTP/2 to them."""
+UNUSED: Final = "0.0.0.1:1"
+SPARES_MIN: Final = {4: 32, 16: 8, 64: 2, 256: 1}
+"""Spare backends by their number of slots. A reload leaves at least half as many as are in use."""
+QUARANTINE_SECONDS: Final = 30.0
+_GROWTH: Final = 4
+
+
+class Upstream(NamedTuple):
+    """A port of a service."""
+
+    service_id: str
+    port: int
+
+
+class PoolExhaustedError(Exception):
+    """No spare backend is large enough: that takes a new pool, and a reload."""
+
+
+@dataclass(slots=True, eq=False)
+class Backend:
+    """A backend with its twin."""
+
+    name: str
+    slots: list[str]
+    """``ADDRESS:PORT`` of a task, or ""."""
+    draining: set[int] = field(default_factory=set)
+    """The slots that get no new requests, but may have connections."""
+    owner: Upstream | None = None
+    """Its service, or the one that had it last."""
+    released_at: float | None = -QUARANTINE_SECONDS
+    """None while its service has it."""
+
+    def servers(self, number: int) -> tuple[str, str]:
+        """The names of a slot in both twins."""
+        return f"{self.name}/s{number}", f"{self.name}{GRPC}/s{number}"
+
+
+class Commands(NamedTuple):
+    """For HAProxy's socket, before and after the maps are changed."""
+
+    before: list[str]
+    after: list[str]
+
+
+def size_for(tasks: int) -> int:
+    """The slots of a backend for these tasks, with room for an update that starts a task first."""
+    size = min(SPARES_MIN)
+    while size <= tasks:
+        size *= _GROWTH
+    return size
+
+
+class Pool:
+    """The backends of one HAProxy worker."""
+
+    def __init__(self, targets: Mapping[Upstream, Collection[str]]) -> None:
+        self.backends: list[Backend] = []
+        self._used: dict[Upstream, Backend] = {}
+        self._spares: dict[Backend, None] = {}
+        self.draining: dict[Backend, None] = {}
+        """The backends with such slots."""
+        for upstream, addresses in targets.items():
+            backend = self._used[upstream] = self._new(size_for(len(addresses)))
+            backend.slots[: len(addresses)] = sorted(addresses)
+            backend.owner, backend.released_at = upstream, None
+        used = Counter(len(backend.slots) for backend in self.backends)
+        for size in sorted({*SPARES_MIN, *used}):
+            for _ in range(max(SPARES_MIN.get(size, 0), used[size] // 2)):
+                self._spares[self._new(size)] = None
+
+    def _new(self, size: int) -> Backend:
+        self.backends.append(Backend(f"b{len(self.backends)}", [""] * size))
+        return self.backends[-1]
+
+    def name_of(self, upstream: Upstream) -> str:
+        """The name of its backend; "" if it has none."""
+        backend = self._used.get(upstream)
+        return "" if backend is None else backend.name
+
+    def assign(
+        self, upstream: Upstream, targets: Collection[str], now: float, out: Commands
+    ) -> None:
+        """Gives a service exactly these tasks, in a larger backend if need be.
+
+        Raises:
+            PoolExhaustedError: the pool is of no more use.
+        """
+        backend = self._used.get(upstream)
+        if backend is None or len({*targets, *backend.slots} - {""}) > len(backend.slots):
+            needed = max(len(targets), len(backend.slots) if backend else 0)
+            larger = self._take(size_for(needed), now)
+            self.release(upstream, now, out)
+            backend = self._used[upstream] = larger
+            backend.owner, backend.released_at = upstream, None
+        places = {target: number for number, target in enumerate(backend.slots) if target}
+        free = (number for number, target in enumerate(backend.slots) if not target)
+        for target in sorted(targets):
+            if target not in places:
+                backend.slots[number := next(free)] = target
+                out.before.extend(
+                    (*_addressed(backend, number), *_in_state(backend, number, "ready"))
+                )
+            elif places[target] in backend.draining:
+                backend.draining.remove(places[target])
+                out.before.extend(_in_state(backend, places[target], "ready"))
+        self._drain(backend, [at for target, at in places.items() if target not in targets], out)
+
+    def release(self, upstream: Upstream, now: float, out: Commands) -> None:
+        """The service no longer needs its backend."""
+        if (backend := self._used.pop(upstream, None)) is not None:
+            self._drain(backend, [at for at, target in enumerate(backend.slots) if target], out)
+            backend.released_at = now
+            self._spares[backend] = None
+
+    def _take(self, size: int, now: float) -> Backend:
+        ready = (
+            one
+            for one in self._spares
+            if len(one.slots) >= size
+            and not one.draining
+            and one.released_at is not None
+            and now - one.released_at >= QUARANTINE_SECONDS
+        )
+        backend = min(ready, key=lambda one: len(one.slots), default=None)
+        if backend is None or len(backend.slots) > size * _GROWTH:
+            raise PoolExhaustedError
+        del self._spares[backend]
+        return backend
+
+    def _drain(self, backend: Backend, numbers: Collection[int], out: Commands) -> None:
+        for number in numbers:
+            if number not in backend.draining:
+                backend.draining.add(number)
+                out.after.extend(_in_state(backend, number, "maint"))
+        if backend.draining:
+            self.draining[backend] = None
+        else:
+            self.draining.pop(backend, None)
+
+    def abort(self, addresses: Collection[str]) -> Iterator[str]:
+        """Commands that end the requests to tasks whose node is down."""
+        for backend in self.draining:
+            for number in backend.draining:
+                if backend.slots[number].partition(":")[0] in addresses:
+                    yield from (
+                        f"shutdown sessions server {one}" for one in backend.servers(number)
+                    )
+
+    def free_slots(self, connections: Mapping[str, tuple[int, int]]) -> list[str]:
+        """Frees the draining slots without connections, given those in use and the idle ones of each server.
+
+        Returns the commands that close idle connections, which is done by a change of address.
+        """
+        found: list[str] = []
+        for backend in list(self.draining):
+            for number in sorted(backend.draining):
+                used, idle = map(
+                    sum, zip(*map(connections.__getitem__, backend.servers(number)), strict=True)
+                )
+                if not used and idle:
+                    found += (*_addressed(backend, number, UNUSED), *_addressed(backend, number))
+                elif not used:
+                    backend.slots[number] = ""
+                    backend.draining.remove(number)
+                    found += _addressed(backend, number, UNUSED)
+            if not backend.draining:
+                del self.draining[backend]
+        return found
+
+
+def _addressed(backend: Backend, number: int, target: str = "") -> Iterator[str]:
+    address, _, port = (target or backend.slots[number]).partition(":")
+    return (f"set server {one} addr {address} port {port}" for one in backend.servers(number))
+
+
+def _in_state(backend: Backend, number: int, state: str) -> Iterator[str]:
+    return (f"set server {one} state {state}" for one in backend.servers(number))

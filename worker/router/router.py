@@ -1,0 +1,258 @@
+"""Makes HAProxy match the records: through its socket where it can, and by a new worker whenever in doubt."""
+
+import asyncio
+import logging
+import shutil
+from collections.abc import Callable, Collection, Mapping
+from pathlib import Path
+from typing import Final, Never
+
+from common.aio.backoff import doubling
+from common.aio.doorbell import Doorbell
+from common.errors import SwarmdError, SystemFailureError
+from common.model.node import RouterReport
+from common.protocol.network_records import ROUTER_KEY, Record, RouterRecord, ServedRoute
+from common.system.clock import Clock
+from worker.router import config, maps
+from worker.router.certificates import Certificates
+from worker.router.pool import GRPC, Commands, Pool, PoolExhaustedError, Upstream
+from worker.router.runtime_api import RuntimeApi
+from worker.router.table import RouteTable, Touched
+from worker.router.workers import StartError, Workers
+
+RETRY_SECONDS, RETRY_SECONDS_MAX = 0.1, 5.0
+"""Between attempts to start HAProxy."""
+DRAIN_LOOK_SECONDS, DRAIN_LOOK_SECONDS_MAX = 0.02, 1.0
+"""Between two looks at slots that still have connections."""
+_NODE: Final = ""
+"""In place of a host name, for the entries about this node."""
+_log = logging.getLogger(__name__)
+
+
+class Router:
+    """The proxy of this node. Level-triggered."""
+
+    def __init__(self, directory: Path, clock: Clock, on_report: Callable[[], None]) -> None:
+        """``on_report`` is called when ``report`` changes."""
+        self._directory, self._clock, self._on_report = directory, clock, on_report
+        self._bell, self._lock = Doorbell(clock), asyncio.Lock()
+        self._workers = Workers(directory, self._bell.ring)
+        self._certificates = Certificates(directory)
+        self._table: RouteTable | None = None
+        self._settings: RouterRecord | None = None
+        self._node_id = ""
+        self._pool: Pool | None = None
+        """As the current worker has it, with ``_entries`` and ``_started_with``; None: not known."""
+        self._entries: dict[str, maps.Entries] = {}
+        self._started_with: object = None
+        self.report = RouterReport()
+
+    async def sync(
+        self, node_id: str, records: Mapping[str, Record], changed: Collection[str]
+    ) -> None:
+        """When it returns, no new request goes to a removed task. A proxy that cannot run is reported instead.
+
+        Raises:
+            SystemFailureError: the proxy runs with outdated routes.
+        """
+        async with self._lock:
+            settings, self._node_id = records.get(ROUTER_KEY), node_id
+            if not isinstance(settings, RouterRecord):
+                self._stop(at_once=False)
+                return
+            if self._table is None:
+                self._table, changed = RouteTable(), records.keys()
+            self._settings = settings
+            await self._apply(self._table, settings, self._table.update(records, changed))
+            if self.report.fault or (self._pool is not None and self._pool.draining):
+                self._bell.ring()
+            if self._pool is None and self._workers.api is not None and not settings.is_saved:
+                raise SystemFailureError(self.report.fault)
+
+    async def run(self) -> Never:
+        """Restarts HAProxy when it ends or cannot start, and frees slots whose requests have ended."""
+        retries = doubling(RETRY_SECONDS, RETRY_SECONDS_MAX)
+        looks = doubling(DRAIN_LOOK_SECONDS, DRAIN_LOOK_SECONDS_MAX)
+        pause: float | None = None
+        try:
+            while True:
+                await self._bell.wait(pause)
+                async with self._lock:
+                    if self._table is None or self._settings is None:
+                        pause = None
+                        continue
+                    await self._apply(self._table, self._settings, Touched())
+                if self._pool is None and self.report.fault:
+                    pause = None
+                    await self._clock.sleep(next(retries))
+                    self._bell.ring()
+                elif self._pool is not None and self._pool.draining:
+                    pause = next(looks)
+                else:
+                    pause, retries = None, doubling(RETRY_SECONDS, RETRY_SECONDS_MAX)
+                    looks = doubling(DRAIN_LOOK_SECONDS, DRAIN_LOOK_SECONDS_MAX)
+        finally:
+            self._workers.close()
+
+    async def check(self) -> None:
+        """Replaces a worker that does not answer."""
+        async with self._lock:
+            if self._workers.api is not None:
+                await self._workers.adopt()
+                self._bell.ring()
+
+    async def clear(self) -> None:
+        """Ends all workers, and removes their files: the node is in no swarm."""
+        async with self._lock:
+            self._stop(at_once=True)
+
+    def _stop(self, *, at_once: bool) -> None:
+        """The pid files of workers that still have connections stay."""
+        self._workers.stop(at_once=at_once)
+        for path in self._directory.glob("*"):
+            if path.is_dir():
+                shutil.rmtree(path)
+            elif at_once or path.suffix != ".pid":
+                path.unlink()
+        if self._directory.exists() and not any(self._directory.iterdir()):
+            self._directory.rmdir()
+        self._table = self._settings = self._pool = None
+        self._certificates = Certificates(self._directory)
+        self._show(RouterReport())
+
+    async def _apply(self, table: RouteTable, settings: RouterRecord, touched: Touched) -> None:
+        try:
+            if not await self._update(table, settings, touched):
+                await self._workers.adopt()
+                if settings.is_saved and not self._restarts_from_saved(table):
+                    self._show(RouterReport(is_serving=self._workers.api is not None))
+                    return
+                await self._reload(table, settings)
+        except (SwarmdError, OSError) as error:
+            self._pool = None
+            self._show(RouterReport(fault=str(error) or "HAProxy does not answer"))
+            return
+        refused = min(self._certificates.refused, default="")
+        fault = refused and f"HAProxy cannot use the certificate of {refused}"
+        self._show(RouterReport(is_serving=True, fault=fault))
+
+    def _restarts_from_saved(self, table: RouteTable) -> bool:
+        """A running worker knows more than the state file. After a reboot, there are no certificates to serve."""
+        if self._workers.api is None:
+            table.certificates = self._certificates.saved(table.hosts)
+        return self._workers.api is None and bool(table.certificates)
+
+    def _show(self, report: RouterReport) -> None:
+        if report != self.report:
+            if report.fault:
+                _log.warning("routes are impaired on this node: %s", report.fault)
+            self.report = report
+            self._on_report()
+
+    # ------------------------------------------------------------------------- through the socket
+
+    async def _update(self, table: RouteTable, settings: RouterRecord, touched: Touched) -> bool:
+        """Returns False if it takes a new worker."""
+        api, pool, self._pool = self._workers.api, self._pool, None
+        if api is None or pool is None or self._started_with != _fixed(settings):
+            return False
+        try:
+            await self._change(api, pool, table, touched)
+        except PoolExhaustedError:
+            _log.info("reloading HAProxy with more backends")
+            return False
+        except (SwarmdError, OSError) as error:
+            _log.warning("reloading HAProxy after a failed change: %r", error)
+            return False
+        self._pool = pool
+        return True
+
+    async def _change(
+        self, api: RuntimeApi, pool: Pool, table: RouteTable, touched: Touched
+    ) -> None:
+        if pool.draining:
+            names = (one.name + twin for one in pool.draining for twin in ("", GRPC))
+            await api.run(pool.free_slots(await api.connections(names)))
+        now, servers, hosts = self._clock.monotonic(), Commands([], []), {_NODE, *touched.hosts}
+        for upstream in sorted(touched.upstreams):
+            before, routes = pool.name_of(upstream), table.routes_to(upstream)
+            if routes:
+                pool.assign(upstream, table.targets(upstream), now, servers)
+            else:
+                pool.release(upstream, now, servers)
+            if pool.name_of(upstream) != before:
+                hosts.update(host for host, _ in routes)
+        entries: list[str] = []
+        for host in sorted(hosts):
+            former = self._entries.pop(host, {})
+            if wanted := self._entries_of(table, pool, host):
+                self._entries[host] = wanted
+            entries += maps.commands(former, wanted)
+        for host in sorted(touched.certificates & table.certificates.keys()):
+            await self._certificates.put(api, host, table.certificates[host])
+        await api.run((*servers.before, *entries, *servers.after, *pool.abort(touched.lost)))
+        for host in sorted(touched.certificates - table.certificates.keys()):
+            await self._certificates.remove(api, host)
+
+    def _entries_of(self, table: RouteTable, pool: Pool, host: str) -> maps.Entries:
+        if host == _NODE:
+            is_drained = (
+                self._settings is not None and self._node_id in self._settings.drained_nodes
+            )
+            return {(maps.NODE, "drained"): maps.PRESENT} if is_drained else {}
+
+        def backend_of(served: ServedRoute) -> str:
+            return pool.name_of(Upstream(served.service_id, served.route.port))
+
+        try:
+            return maps.entries_of(table.hosts[host], backend_of) if host in table.hosts else {}
+        except ValueError as error:
+            _log.warning("ignoring the routes of %r: %s", host, error)
+            return {}
+
+    # --------------------------------------------------------------------------- by a new worker
+
+    async def _reload(self, table: RouteTable, settings: RouterRecord) -> None:
+        self._directory.mkdir(mode=0o700, exist_ok=True)
+        machine, number = await self._workers.prepare(), self._workers.next_number()
+        pool = await asyncio.to_thread(self._write, table, settings, machine, number)
+        certificates, now = self._certificates, self._clock.now()
+        await asyncio.to_thread(certificates.write_all, table.certificates, now)
+        try:
+            await self._workers.start(number)
+        except (
+            StartError
+        ):  # One certificate must not end all routes: find it by adding them one by one.
+            await asyncio.to_thread(certificates.write_all, {}, now)
+            await self._workers.start(number)
+        if (api := self._workers.api) is None:
+            raise SystemFailureError("HAProxy has exited")
+        for host, pem in table.certificates.items():
+            await certificates.put(api, host, pem)
+        self._pool, self._started_with = pool, _fixed(settings)
+
+    def _write(
+        self, table: RouteTable, settings: RouterRecord, machine: config.Machine, number: int
+    ) -> Pool:
+        """Writes the configuration and the maps, for a new pool."""
+        pool = Pool({upstream: table.targets(upstream) for upstream in table.upstreams()})
+        self._entries = {
+            host: self._entries_of(table, pool, host) for host in (_NODE, *table.hosts)
+        }
+        lines: dict[str, list[str]] = {name: [] for name in maps.ALL}
+        for entries in self._entries.values():
+            for (name, key), value in entries.items():
+                lines[name].append(f"{key} {value}\n")
+        files = {name: "".join(found) for name, found in lines.items()}
+        files[config.TRUSTED_FILE] = config.trusted_text(settings.trusted_proxies)
+        files[config.CONFIG_FILE] = config.config_text(
+            machine, f"{number}.sock", pool.backends, has_trusted=bool(settings.trusted_proxies)
+        )
+        for name, text in files.items():
+            (self._directory / name).write_text(text)
+        return pool
+
+
+def _fixed(settings: RouterRecord) -> object:
+    """The settings that are part of the configuration."""
+    return settings.trusted_proxies, settings.has_access_log

@@ -1,0 +1,120 @@
+"""The routes, certificates and tasks that a router should have, updated record by record. Pure."""
+
+import ipaddress
+from collections import defaultdict
+from collections.abc import Collection, Iterator, Mapping
+from dataclasses import dataclass, field
+
+from common.network.data_path import stand_in
+from common.protocol.network_records import CertificateRecord, EndpointRecord, HostRecord, Record
+from worker.router.pool import Upstream
+
+
+@dataclass(slots=True)
+class Touched:
+    """What may differ after some records have changed."""
+
+    hosts: set[str] = field(default_factory=set)
+    certificates: set[str] = field(default_factory=set)
+    upstreams: set[Upstream] = field(default_factory=set)
+    lost: set[str] = field(default_factory=set)
+    """The addresses of tasks whose node is down."""
+
+
+class RouteTable:
+    """Indexes of the records."""
+
+    def __init__(self) -> None:
+        self.hosts: dict[str, HostRecord] = {}
+        self.certificates: dict[str, bytes] = {}
+        self._endpoints: dict[str, EndpointRecord] = {}
+        """Of tasks with routes, by key."""
+        self._tasks: defaultdict[str, dict[str, EndpointRecord]] = defaultdict(dict)
+        """The same by service."""
+        self._routes: defaultdict[str, dict[tuple[str, str], int]] = defaultdict(dict)
+        """By service, the port of each host and path."""
+
+    def update(self, records: Mapping[str, Record], changed: Collection[str]) -> Touched:
+        """Takes in changed records."""
+        touched, services = Touched(), set[str]()
+        for key in changed:
+            kind, _, name = key.partition("/")
+            record = records.get(key)
+            if kind == "host":
+                self._put_host(name, record if isinstance(record, HostRecord) else None, touched)
+            elif kind == "certificate":
+                self._put_certificate(name, record, touched)
+            elif kind == "endpoint":
+                services.update(self._put_endpoint(key, record, touched))
+        for service_id in services:
+            touched.upstreams.update(self._upstreams_of(service_id))
+        return touched
+
+    def _put_host(self, name: str, record: HostRecord | None, touched: Touched) -> None:
+        before = self.hosts.pop(name, None)
+        for served in before.routes if before else ():
+            del self._routes[served.service_id][name, served.route.path]
+            if not self._routes[served.service_id]:
+                del self._routes[served.service_id]
+            touched.upstreams.add(Upstream(served.service_id, served.route.port))
+        if record is not None:
+            self.hosts[name] = record
+            for served in record.routes:
+                self._routes[served.service_id][name, served.route.path] = served.route.port
+                touched.upstreams.add(Upstream(served.service_id, served.route.port))
+        touched.hosts.add(name)
+
+    def _put_certificate(self, name: str, record: Record | None, touched: Touched) -> None:
+        before = self.certificates.pop(name, None)
+        if isinstance(record, CertificateRecord):
+            self.certificates[name] = record.pem
+        if before != self.certificates.get(name):
+            touched.certificates.add(name)
+
+    def _put_endpoint(self, key: str, record: Record | None, touched: Touched) -> Iterator[str]:
+        if (before := self._endpoints.pop(key, None)) is not None:
+            del self._tasks[before.service_id][key]
+            if not self._tasks[before.service_id]:
+                del self._tasks[before.service_id]
+            yield before.service_id
+        if isinstance(record, EndpointRecord) and _routed_ports(record):
+            self._endpoints[key] = self._tasks[record.service_id][key] = record
+            if record.is_lost:
+                touched.lost.update(_addresses(record))
+            yield record.service_id
+
+    def _upstreams_of(self, service_id: str) -> set[Upstream]:
+        return {Upstream(service_id, port) for port in self._routes.get(service_id, {}).values()}
+
+    def upstreams(self) -> list[Upstream]:
+        """All ports of services that routes lead to."""
+        return sorted(one for service_id in self._routes for one in self._upstreams_of(service_id))
+
+    def routes_to(self, upstream: Upstream) -> list[tuple[str, str]]:
+        """The hosts and paths that lead there."""
+        routes = self._routes.get(upstream.service_id, {})
+        return [route for route, port in routes.items() if port == upstream.port]
+
+    def targets(self, upstream: Upstream) -> frozenset[str]:
+        """``ADDRESS:PORT`` of the tasks that may get requests.
+
+        While an update changes the port of a route, an old task keeps getting its requests at the old port.
+        """
+        names = [host + path for host, path in self.routes_to(upstream)]
+        found = set()
+        for task in self._tasks.get(upstream.service_id, {}).values():
+            ports = _routed_ports(task)
+            own = {upstream.port} if upstream.port in ports.values() else set(map(ports.get, names))
+            if task.is_serving and len(own) == 1 and (port := own.pop()):
+                found.update(f"{address}:{port:d}" for address in _addresses(task))
+        return frozenset(found)
+
+
+def _routed_ports(task: EndpointRecord) -> Mapping[str, int]:
+    return {one.name: one.target_port for one in task.ports or () if not one.published_port}
+
+
+def _addresses(task: EndpointRecord) -> Iterator[str]:
+    for address in task.addresses:
+        if ":" not in address:
+            yield str(stand_in(ipaddress.IPv4Address(address.partition("/")[0])))
