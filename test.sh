@@ -43,7 +43,7 @@ unit_needs="$requirements busybox git"
 quick_needs="$unit_needs curl restic"
 browser=chromium
 ! command -v apt-get >/dev/null || browser=chromium-headless-shell
-integration_needs="$quick_needs $browser crun iptables mkfs.ext4 mkfs.xfs rsync runc skopeo ssh systemd-analyze wireguard-go"
+integration_needs="$quick_needs $browser crun haproxy iptables mkfs.ext4 mkfs.xfs pebble rsync runc skopeo ssh systemd-analyze wireguard-go"
 
 need_python() {
     stamp=$venv/.test

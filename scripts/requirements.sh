@@ -8,6 +8,8 @@ python_least=3.11
 # System calls and their numbers, which are the same on every architecture. Linux 5.12 has them all.
 kernel_calls="clone3=435 close_range=436 openat2=437 mount_setattr=442"
 apt_tries=30
+system_units=/etc/systemd/system
+init_scripts=/etc/init.d
 
 # The first Python that is new enough and can make environments; the distribution's before others.
 find_python() {
@@ -25,6 +27,7 @@ has() {
         python3) find_python >/dev/null ;;
         lib*) python=$(find_python || command -v python3) && "$python" -I -c 'import ctypes, sys; ctypes.CDLL(sys.argv[1])' "$1" 2>/dev/null ;;
         restic) has_usable_restic ;;
+        haproxy) haproxy_version >/dev/null ;; # of any release: an upgrade would restart its service
         busybox) has_static_busybox ;;
         ps) ps --version >/dev/null 2>&1 ;; # not that of busybox, which lacks the options for `docker top`
         *) command -v "$1" >/dev/null || [ -x "/usr/sbin/$1" ] || [ -x "/sbin/$1" ] ;;
@@ -35,6 +38,12 @@ has() {
 has_usable_restic() {
     env PATH="/usr/local/bin:$PATH" restic version 2>/dev/null | grep -Eq '^restic ([1-9]|0\.(1[4-9]|[2-9][0-9]))'
 }
+
+# Where swarmd looks for it.
+haproxy_version() { env PATH="$PATH:/usr/local/sbin:/usr/sbin:/sbin" haproxy -v 2>/dev/null; }
+
+# 2.4 or newer.
+has_usable_haproxy() { haproxy_version | grep -Eq '^HA-?Proxy version ([3-9]|[1-9][0-9]|2\.([4-9]|[1-9][0-9]))'; }
 
 # It is copied into an image that has no libraries.
 has_static_busybox() {
@@ -102,6 +111,33 @@ update_lists() {
     done
 }
 
+# swarmd runs HAProxy itself. Debian's package starts and enables a service, unless that is masked meanwhile.
+# A unit or a mask that exists already is left alone.
+install_packages() (
+    mask=$system_units/haproxy.service
+    case " $* " in *" haproxy "*)
+        if [ ! -e "$mask" ] && [ ! -L "$mask" ]; then
+            mkdir -p "$system_units" && ln -s /dev/null "$mask" || exit
+            trap 'disable_haproxy_service "$mask"' EXIT
+            trap 'exit 1' HUP INT TERM
+        fi ;;
+    esac
+    apt install -y --no-install-recommends "$@"
+)
+
+disable_haproxy_service() {
+    rm "$1"
+    [ -e "$init_scripts/haproxy" ] || return 0 # the installation has failed
+    update-rc.d haproxy disable
+    if [ -d /run/systemd/system ]; then
+        systemctl daemon-reload
+        systemctl disable --quiet haproxy.service
+    else
+        # Other service managers know no masks.
+        "$init_scripts/haproxy" stop >/dev/null
+    fi
+}
+
 missing_of() {
     for thing in "$@"; do
         has "$thing" || printf ' %s' "$thing"
@@ -123,7 +159,7 @@ need() {
     say "installing packages: $packages"
     update_lists
     # shellcheck disable=SC2086 # a list of words
-    apt install -y --no-install-recommends $packages || die "apt-get could not install: $packages"
+    install_packages $packages || die "apt-get could not install: $packages"
     missing=$(missing_of "$@")
     [ -z "$missing" ] || die "still missing after installing $packages:$missing. This release of the distribution may be too old"
 }

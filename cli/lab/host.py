@@ -401,7 +401,7 @@ class Host:
         return traces.cgroups(self.cgroup_parent)
 
     def processes(self) -> Iterator[tuple[int, str]]:
-        """Its swarmd, supervisor and userland proxy processes, with their command lines."""
+        """Its swarmd, supervisor, userland proxy and HAProxy processes, with their command lines."""
         for pid in processes.all_pids():
             if self._is_ours(pid):
                 yield pid, " ".join(processes.arguments_of(pid))

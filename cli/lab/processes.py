@@ -22,6 +22,8 @@ DETACHED_PROGRAMS = (
     "doorkeeper_main.py",
 )
 """Programs that keep running when swarmd stops."""
+ROUTER_DIRECTORY = "router"
+"""HAProxy, which also keeps running, is started in this directory of the exec root."""
 EXEC_ROOT_FLAG = "--exec-root"
 _PROC = Path("/proc")
 _MILLISECONDS = 1000
@@ -43,7 +45,9 @@ def is_daemon(arguments: Sequence[str], exec_root: Path) -> bool:
 
 
 def is_detached_program(arguments: Sequence[str], exec_root: Path) -> bool:
-    """Whether this is an exec root's supervisor, userland proxy, or a container that is being started."""
+    """Whether this is an exec root's supervisor, userland proxy or HAProxy, or a container that is being started."""
+    if arguments and Path(arguments[0]).name == "haproxy":
+        return ("-C", str(exec_root / ROUTER_DIRECTORY)) in itertools.pairwise(arguments)
     root = str(exec_root)
     return root in arguments and any(word.endswith(DETACHED_PROGRAMS) for word in arguments)
 

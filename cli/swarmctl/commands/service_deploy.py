@@ -8,7 +8,7 @@ from typing import Any, NamedTuple
 from cli.swarmctl.client import Client, current_client
 from cli.swarmctl.commands import service_rollouts
 from cli.swarmctl.errors import CommandError, FailureError, failure, usage_errors, wrong_usage
-from cli.swarmctl.flags import service_flags
+from cli.swarmctl.flags import route_flags, service_flags
 from cli.swarmctl.flags.declaration import (
     argument,
     command,
@@ -125,6 +125,7 @@ def _with_registry(spec: Spec, asked: _RegistryFlags) -> tuple[Client, RegistryE
     ),
     repeatable("--env-file FILE", "Read in a file of environment variables"),
     *map(option_of, service_flags.COLLECTIONS),
+    route_flags.CREATE,
     *_SPEC_FLAGS,
     stops_at_argument=True,
 )
@@ -163,6 +164,7 @@ def create(
     switch("--force", "Force update even if no changes require it", default=None),
     switch("--rollback", "Roll back to the last good revision"),
     *(flag for item in service_flags.COLLECTIONS for flag in add_and_remove_options(item)),
+    *route_flags.UPDATE,
     *_SPEC_FLAGS,
 )
 def update(

@@ -6,6 +6,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, Final
 
 from cli.swarmctl.flags import arguments, ports
+from cli.swarmctl.flags.route_flags import missed_routes
 
 _ALL: Final = "ALL"
 _RESET: Final = "CAP_RESET"
@@ -103,6 +104,7 @@ def removal_warnings(
         *ports_left(at(present, "EndpointSpec", "Ports"), given.get("publish-rm", ())),
         *constraints_left(constraints, given.get("constraint-rm", ())),
         *mounts_left(at(present, *mounts), at(updated, *mounts), given.get("mount-rm", ())),
+        *missed_routes(present.get("Labels") or {}, given),
     ]
 
 

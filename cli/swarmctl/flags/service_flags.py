@@ -19,6 +19,7 @@ from cli.swarmctl.flags.flag_tables import (
     apply_settings,
     items,
 )
+from cli.swarmctl.flags.route_flags import apply_routes
 from common.labels.table import LABELS, SCHEDULE, SCHEDULE_SUSPEND, Label
 from common.labels.values import INTEGER
 
@@ -472,7 +473,7 @@ APPENDED: tuple[Collection, ...] = (*_CAPABILITIES, _LOG_OPTIONS)
 
 _SERVICE_SECTIONS: Final = ("Labels", *_ROLLOUT_SECTIONS)
 SERVICE_ONLY: Final = frozenset(
-    {"replicas", "max-concurrent", "label-add", "label-rm"}
+    {"replicas", "max-concurrent", "label-add", "label-rm", "route-add", "route-rm"}
     | {setting.flag for setting in SETTINGS if setting.path[0] in _SERVICE_SECTIONS}
 )
 """The flags of an update that leave the spec of the tasks as it is."""
@@ -492,6 +493,7 @@ def created(name: str, image: str, args: Sequence[str], given: Mapping[str, Any]
     _apply_settings(spec, given)
     for collection in (*COLLECTIONS, *APPENDED):
         add(spec, collection, given.get(collection.flag, ()))
+    apply_routes(spec, given)
     return spec
 
 
@@ -515,6 +517,7 @@ def updated(spec: Spec, given: Mapping[str, Any]) -> Spec:
     _apply_settings(spec, given)
     for collection in COLLECTIONS:
         add_and_remove(spec, collection, given)
+    apply_routes(spec, given)
     add(spec, _LOG_OPTIONS, given.get(_LOG_OPTIONS.flag, ()))
     if "cap-add" in given or "cap-drop" in given:
         container["CapabilityAdd"], container["CapabilityDrop"] = list_updates.capabilities(

@@ -30,6 +30,10 @@ COMMANDS = {
         False,
         False,
     ),
+    "its HAProxy": (f"/usr/sbin/haproxy -D -C {ROOT}/router -f haproxy.cfg -p 1.pid", False, True),
+    "another host's HAProxy": (f"haproxy -D -C {ROOT}0/router -f haproxy.cfg", False, False),
+    "the machine's HAProxy": ("/usr/sbin/haproxy -Ws -f /etc/haproxy/haproxy.cfg", False, False),
+    "another program in its router's directory": (f"tar -C {ROOT}/router -c .", False, False),
     "someone who looks at its directory": ("ls /run/swarmd-lab/lab/m1", False, False),
     "nothing": ("", False, False),
 }

@@ -129,9 +129,9 @@ def test_every_flag_is_compared(api: UnixApi) -> None:
     serve(api, "HEAD /_ping", None)
     usage = subprocess.check_output([str(DOCKER), "service", "update", "--help"], env=environment)
     ours = " ".join(flag for one in COMMANDS["service update"].parameters for flag in one.flags)
-    for text in (usage.decode(), ours):
+    for text, own in ((usage.decode(), set()), (ours, {"--route-add", "--route-rm"})):
         listed = set(re.findall(r"--[a-z-]+-(?:add|rm|drop)\b", text))
-        assert listed == compared | {"--cap-add", "--cap-drop"}
+        assert listed == compared | {"--cap-add", "--cap-drop"} | own
 
 
 @settings(with_fixtures, max_examples=30)
