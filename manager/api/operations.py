@@ -18,6 +18,7 @@ from common.engine_api.streaming import is_connected
 from common.error_codes import ErrorCode
 from common.errors import InvalidInputError, NotFoundError
 from common.operation import OperationState, Status, refresh_seconds, to_json
+from common.routes.labels import plain_routes
 from common.system.clock import Clock
 from manager.api.client_store import state_of
 from manager.api.interfaces import SwarmNode
@@ -35,6 +36,8 @@ CONFIRM_SECONDS: Final = 1.0
 """How long the nodes may take to confirm a deployment before the status names them."""
 IMAGE_SECONDS: Final = 0.5
 """Between checks for an image that is being fetched: no commit announces it."""
+ROUTE_SECONDS: Final = 0.1
+"""Between checks for routes that are not served yet."""
 PAUSE_FACTOR: Final = 10
 """A computation is followed by a pause of this many times its duration, for each waiting request."""
 PAUSE_SECONDS_MIN, PAUSE_SECONDS_MAX = 0.01, 2.0
@@ -71,6 +74,7 @@ class Operations:
                     await store.up_to_date()
                     is_current = True
                     continue
+                status = await self._with_routes(request, kind, query, status)
                 status = await self._confirmed(request, kind, query, status)
                 is_news = status.has_ended or _tag(request, status) != request.query.get("after")
                 if is_news or clock.monotonic() >= deadline or not is_connected(request):
@@ -84,6 +88,40 @@ class Operations:
                 await clock.sleep(pause)
                 await _first(clock.sleep(left - pause), self._until_affected(watch, kind, query))
                 is_current = takes_stale(request)
+
+    async def _with_routes(
+        self, request: web.Request, kind: OperationKind, query: Query, status: Status
+    ) -> Status:
+        """Holds back the success of a deploy until its routes are served."""
+        manager, visible = manager_of(self._node), state_of(self._node, request)
+        if status.state is not OperationState.SUCCEEDED or kind.routed is None:
+            return status
+        found = map(visible.services.get, kind.routed(visible, query))
+        services = [one for one in found if one is not None and plain_routes(one.spec.labels)]
+        if not services:
+            return status
+        from manager.operations.routes import judge_routes  # noqa: PLC0415 - only with routes
+
+        now, state = self._clock.now(), manager.store.state
+        routes = judge_routes(
+            state, services, lambda one: one.id in visible.services, query.since, now
+        )
+        if routes.failure:
+            return status._replace(state=OperationState.FAILED, reason=routes.failure)
+        waiting = status._replace(
+            state=OperationState.RUNNING, reason="", look_again_at=now + ROUTE_SECONDS
+        )
+        if routes.waits_for:
+            return waiting._replace(notes=(*status.notes, f"Waiting for {routes.waits_for}."))
+        silent = await manager.confirmations.unconfirmed(
+            [one.id for one in services], routes.version, seconds=CONFIRM_SECONDS
+        )
+        if silent and silent.is_overdue:
+            reason = f"{silent.text} ({silent.hint})"
+            return status._replace(state=OperationState.FAILED, reason=reason)
+        if silent:
+            return _waiting_for(silent, waiting)
+        return status._replace(warnings=(*status.warnings, *routes.warnings))
 
     async def _confirmed(
         self, request: web.Request, kind: OperationKind, query: Query, status: Status

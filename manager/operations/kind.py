@@ -1,6 +1,6 @@
 """What a kind of operation declares, and the table of all kinds."""
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field
 from importlib import import_module
 from typing import Final
@@ -78,6 +78,8 @@ class OperationKind:
     is_affected: Callable[[State, Query, Changed], bool] = _always
     """Whether one such change can, so that changes elsewhere in the swarm cost no computation."""
     deployed: Callable[[State, Query, Status], Deployed | None] | None = None
+    routed: Callable[[State, Query], Iterable[str]] | None = None
+    """The ids of the services whose routes have to be served before a success is reported."""
 
 
 def kind_named(name: str) -> OperationKind | None:

@@ -262,4 +262,5 @@ KIND: Final = OperationKind(
     allows_deploy_role=True,
     is_affected=_is_affected,
     deployed=_deployed,
+    routed=lambda state, query: [one.service_id for one in state.releases[query.id].members],
 )

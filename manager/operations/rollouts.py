@@ -116,10 +116,16 @@ def _deployed(state: State, query: Query, found: Status) -> Deployed | None:
     )
 
 
+def _routed(state: State, query: Query) -> tuple[str, ...]:
+    """Scaling changes no route."""
+    return () if query.number("revision") is None else (state.find_service(query.id).id,)
+
+
 KIND: Final = OperationKind(
     status=status,
     reads=(Node, Service, Task, VolumeMove),
     allows_deploy_role=True,
     is_affected=services.affects_service,
     deployed=_deployed,
+    routed=_routed,
 )

@@ -180,7 +180,7 @@ def _path_rules() -> Iterator[str]:
 
 def _option_rules() -> Iterator[str]:
     for place, name in enumerate(maps.Options._fields, 2):
-        yield f"set-var(txn.{name}) var(txn.to),field({place},|) unless {{ var(txn.to),field({place},|) -m str - }}"
+        yield f"set-var(txn.{name}) var(txn.to),field({place},|) unless {{ var(txn.to),field({place},|) -m str -- - }}"
 
     def has(name: str) -> str:
         return f"{{ var(txn.{name}) -m found }}"
@@ -196,8 +196,9 @@ def _option_rules() -> Iterator[str]:
     )
     yield f"set-var(txn.password) http_auth_pass if {has('salt')}"
     user = f"http_auth_user,concat(:,txn.password),concat(:,txn.salt),sha2(256),hex,map_str({maps.USERS})"
+    challenge = """'Basic realm="%[var(txn.host)]", charset="UTF-8"'"""
     yield (
-        f'return {_page(401, "Unauthorized")} hdr www-authenticate \'Basic realm="%[var(txn.host)]", charset="UTF-8"\' '
+        f"return {_page(401, 'Unauthorized')} hdr www-authenticate {challenge} "
         f"if {has('salt')} !{{ {user} -m found }}"
     )
     rest = r"""'var(txn.prefix),concat(|,txn.raw),regsub("^([^|]*)\|\1(/|$)",/,i)'"""

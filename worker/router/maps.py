@@ -93,7 +93,7 @@ def _list_id(served: ServedRoute) -> str:
 
 
 def address_prefixes(subnet: str) -> Iterator[str]:
-    """The beginnings of the subnet's addresses in hexadecimal, after their length: a map of addresses has no other key."""
+    """How the subnet's addresses begin in hexadecimal: a map of addresses could not have the route in its keys."""
     network = ipaddress.ip_network(subnet)
     digits = -(-network.prefixlen // _BITS_PER_DIGIT)
     for part in network.subnets(new_prefix=digits * _BITS_PER_DIGIT):

@@ -104,3 +104,16 @@ def test_who_never_says_what_it_uses_holds_up_the_first_minute_alone() -> None:
     assert not withdrawals.holds("t2")
     withdrawals.begin(["t3"], ["b"], now=UNKNOWN_NODE_SECONDS_MAX)
     assert withdrawals.acknowledge("b", withdrawals.last_round) == ["t3"]
+
+
+def test_a_router_without_a_session_is_waited_for_until_it_returns_or_is_down() -> None:
+    rounds = DrainRounds()
+    rounds.begin(["t1"], ["a", "router"], now=0.0)
+    rounds.await_return("router", now=0.1)
+    rounds.begin(["t2"], ["a"], now=0.2)
+    assert rounds.acknowledge("a", 2) == []
+    assert rounds.node_in_sync("router") == ["t1", "t2"]
+
+    rounds.await_return("router", now=1.0)
+    rounds.begin(["t3"], [], now=1.0)
+    assert rounds.acknowledge("router") == ["t3"]

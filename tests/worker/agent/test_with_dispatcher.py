@@ -594,3 +594,28 @@ async def test_a_secret_that_is_gone_fails_the_task_by_name(tmp_path: Path) -> N
         status = world.store.state.tasks["t1"].status
         assert status.state is TaskState.FAILED
         assert status.err == "starting container failed: secret key not found"
+
+
+ROUTED = {"swarmd.route": "shop.test:8000"}
+
+
+async def test_a_task_with_a_route_runs_only_once_it_listens(world: World) -> None:
+    world.machine.connections.closed_ports.add(8000)
+    async with world.running(), world.agent():
+        await world.assign_on("t1", "ingress", ROUTED)
+        await world.clock.advance(5)
+        status = world.store.state.tasks["t1"].status
+        assert (status.state, status.err) == (TaskState.STARTING, "")
+        assert "listen on 0.0.0.0:8000" in status.message
+
+        world.machine.connections.closed_ports.clear()
+        await world.clock.advance(1)
+        assert world.state("t1") is TaskState.RUNNING
+
+
+@pytest.mark.parametrize(("more", "seconds"), [({}, 30), ({"swarmd.drain": "4s"}, 4)])
+async def test_its_requests_end_before_its_stop_signal(world: World, more, seconds) -> None:
+    async with world.running(), world.agent():
+        await world.assign_on("t1", "ingress", ROUTED | more)
+        await world.want("t1", TaskState.SHUTDOWN)
+        assert world.calls[-2:] == [f"requests 4242 {seconds}", "stop t1 10"]

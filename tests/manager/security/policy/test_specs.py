@@ -170,6 +170,7 @@ NEEDS_A_GRANT = {
     "an ingress port": (port(PublishedPort=443), "--allow-port 443"),
     "a host port": (port(PublishedPort=22, PublishMode="host"), "--allow-port 22"),
     "a port in a label": (label("swarmd.run.publish", "127.0.0.1:22:80"), "--allow-port 22"),
+    "a route": (spec(Labels={"swarmd.route": "Bank.test/x:80"}), "--allow-host bank.test"),
     "any ingress port": (port(), "--allow-port 30000-32767"),
     "any host port": (port(PublishMode="host"), "--allow-port 32768-60999"),
     "any port in a label": (

@@ -1,0 +1,1 @@
+"""HTTPS routes, with the real HAProxy."""

@@ -1,0 +1,89 @@
+"""Decides whether the routes of deployed services are served, which a deploy's success includes. Pure."""
+
+from collections.abc import Callable, Iterable, Sequence
+from typing import Final, NamedTuple
+
+from common.model.node import Node, node_name
+from common.model.routes import Source
+from common.model.service import Service
+from common.routes.labels import plain_routes
+from common.text.wording import and_more
+from manager.routes.claims import conflict_text, rival_of, stack_of
+from manager.routes.routers import fault_of, is_serving, obstacle_of, selected_nodes
+from manager.store.state import State
+
+WAIT_SECONDS: Final = 30.0
+"""How long a certificate and a first router may take, after the last change of the service or its tasks."""
+WARNINGS_MAX: Final = 5
+Sees = Callable[[Service], bool]
+
+
+class RouteVerdict(NamedTuple):
+    """Without ``waits_for`` and ``failure``, the routes are served once the routers have the store's ``version``."""
+
+    waits_for: str = ""
+    failure: str = ""
+    warnings: tuple[str, ...] = ()
+    version: int = 0
+
+
+def judge_routes(
+    state: State, services: Sequence[Service], sees: Sees, since: float, now: float
+) -> RouteVerdict:
+    """``state`` is not filtered; the texts name only services that the client ``sees``."""
+    if conflict := next(iter(_conflicts(state, services, sees)), ""):
+        return RouteVerdict(failure=conflict)
+    nodes = selected_nodes(state)
+    faults = {node_name(node): text for node in nodes if (text := _fault(state, node, sees))}
+    is_served = any(is_serving(state, node) for node in nodes)
+    if not is_served and all(fault_of(state, node) for node in nodes):
+        causes = and_more([f"{name}: {text}" for name, text in sorted(faults.items())])
+        cause = causes or "no node that is up satisfies the constraints for routers"
+        return RouteVerdict(failure=f"no node serves routes ({cause})")
+    missing = _without_certificate(state, services)
+    if missing or not is_served:
+        what = f"the certificate of {missing}" if missing else "a node to serve routes"
+        if now >= max(since, *_changes(state, services)) + WAIT_SECONDS:
+            return RouteVerdict(failure=f"timed out waiting for {what}; see `swarmctl status`")
+        return RouteVerdict(waits_for=what)
+    hosts = {route.host for one in services for route in plain_routes(one.spec.labels)}
+    stored = [state.route_hosts[name] for name in sorted(hosts)]
+    warnings = [f"routes on node {name}: {text}" for name, text in sorted(faults.items())]
+    warnings += (
+        f"{host.id} has a certificate of the local CA until its order completes; see `swarmctl route ls`"
+        for host in stored
+        if host.acme_thumbprint and host.certificate and host.certificate.source is Source.LOCAL
+    )
+    version = max(one.version for one in (*services, *stored))
+    return RouteVerdict(warnings=tuple(warnings[:WARNINGS_MAX]), version=version)
+
+
+def _conflicts(state: State, services: Sequence[Service], sees: Sees) -> Iterable[str]:
+    for service in services:
+        for route in plain_routes(service.spec.labels):
+            host, claimants = state.route_hosts.get(route.host), state.services_with_host(route.host)
+            if (rival := rival_of(service.spec, route, host, claimants)) is not None:
+                hidden = f"host name {route.host} belongs to another stack"
+                yield conflict_text(service.spec, route, rival) if sees(rival) else hidden
+
+
+def _fault(state: State, node: Node, sees: Sees) -> str:
+    obstacle = obstacle_of(state, node)
+    is_hidden = obstacle is not None and obstacle.service is not None and not sees(obstacle.service)
+    return "another stack publishes port 80 or 443" if is_hidden else fault_of(state, node)
+
+
+def _without_certificate(state: State, services: Sequence[Service]) -> str:
+    for service in services:
+        for route in plain_routes(service.spec.labels):
+            host = state.route_hosts.get(route.host)
+            is_claimed = host and not host.released_at and host.stack == stack_of(service.spec)
+            if not (host and is_claimed and host.certificate):
+                return route.host
+    return ""
+
+
+def _changes(state: State, services: Sequence[Service]) -> Iterable[float]:
+    for service in services:
+        yield service.updated_at
+        yield from (task.running_at for task in state.tasks_of_service(service.id))
