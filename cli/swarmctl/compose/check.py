@@ -11,7 +11,7 @@ from cli.swarmctl.client import ApiError, Client
 from cli.swarmctl.compose.deploy import in_order
 from cli.swarmctl.compose.faults import Fault, FaultyFileError, key_text
 from cli.swarmctl.compose.graph import CycleError
-from cli.swarmctl.compose.handover import previous_port_owners
+from cli.swarmctl.compose.handover import previous_port_owners, previous_route_owners
 from cli.swarmctl.compose.plan import Action, Plan, Present, Step
 from cli.swarmctl.compose.project import Project
 from cli.swarmctl.compose.stack import Json, Stack
@@ -23,7 +23,8 @@ _HINTS: Final = {
     "a network alias can keep the old name",
     ErrorCode.NAME_TOO_LONG: "that includes the name of the stack; a network alias can keep the long name",
     ErrorCode.PORT_IN_USE: "remove the port from that service, or use another port",
-    ErrorCode.ROUTE_IN_USE: "remove the route from that service, or use another name",
+    ErrorCode.ROUTE_IN_USE: "remove the route from that service, or use another name; if the service has left the "
+    "files, remove it with `stack deploy --prune` or `compose up --remove-orphans`",
     ErrorCode.MODE_CHANGE: "remove the service first",
 }
 """For errors that the manager sends without a hint."""
@@ -75,15 +76,17 @@ def _in_deploy_order(project: Project, stack: Stack, plan: Plan) -> Iterator[Ste
     yield from plan.of(Action.REMOVE, noun="service")
     yield from (step for step in plan.of(Action.CREATE, Action.REPLACE) if step.noun != "service")
     services = {step.name: step for step in plan.of(Action.CREATE, Action.UPDATE, noun="service")}
-    owners = previous_port_owners(plan)
+    ports, routes = previous_port_owners(plan), previous_route_owners(plan)
+    owners = {name: [*ports.get(name, ()), *routes.get(name, ())] for name in ports | routes}
     releasing = {name for names in owners.values() for name in names}
     services |= {step.name: step for step in plan.kept if step.name in releasing}
     try:
         order = in_order(stack.dependencies, list(plan.specs), owners)
     except CycleError as error:
         taker = next(name for name in error.names if name in owners)
-        message = f"services wait for each other to release published ports: {error}"
-        hint = "remove the port in one deploy, and add it to the other service in the next"
+        nouns, noun = ("published ports", "port") if taker in ports else ("routes", "route")
+        message = f"services wait for each other to release {nouns}: {error}"
+        hint = f"remove the {noun} in one deploy, and add it to the other service in the next"
         raise FaultyFileError([_fault(project, services[taker], message, hint)]) from None
     yield from (services[name] for name in order if name in services)
 

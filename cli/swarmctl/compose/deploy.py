@@ -52,6 +52,8 @@ class _Progress:
     """Services whose new constraints are not sent yet, with those that share their volumes and must move with them."""
     port_owners: Mapping[str, Sequence[str]]
     """Services that take over published ports, with those that must converge without them first."""
+    route_owners: Mapping[str, Sequence[str]]
+    """Services that take over routes, with those that must be submitted without them first."""
     wait: ReleaseWait
     is_refused: bool = False
     """The release has ended, and accepts no more writes."""
@@ -94,10 +96,11 @@ class Deployment:
         steps = shared_volumes.most_constrained_first(steps, self.plan.specs)
         moving = shared_volumes.moving_together(steps, self.plan.specs)
         port_owners = handover.previous_port_owners(self.plan)
+        route_owners = handover.previous_route_owners(self.plan)
         if waits or port_owners:
-            self._follow(steps, moving, port_owners, waits=waits)
+            self._follow(steps, moving, port_owners, route_owners, waits=waits)
         else:
-            for name in in_order(self.stack.dependencies, list(steps)):
+            for name in in_order(self.stack.dependencies, list(steps), route_owners):
                 self._apply_service(steps[name], moving)
             self._submit()
             self._warn_about_unchanged(steps)
@@ -183,6 +186,7 @@ class Deployment:
         steps: Mapping[str, Step],
         moving: dict[str, list[str]],
         port_owners: Mapping[str, Sequence[str]],
+        route_owners: Mapping[str, Sequence[str]],
         *,
         waits: bool,
     ) -> None:
@@ -191,6 +195,7 @@ class Deployment:
             todo=dict(steps),
             moving=moving,
             port_owners=port_owners,
+            route_owners=route_owners,
             wait=ReleaseWait(self.client, self.release, self.stopwatch),
         )
         self._note_submitted(self.plan.specs.keys() - steps.keys(), progress)
@@ -220,7 +225,8 @@ class Deployment:
         ready = [name for name in waiting if not waiting[name]]
         self.screen.waiting = {name: others for name, others in waiting.items() if others}
         try:
-            deployed = self._apply_ready(in_order(self.stack.dependencies, ready), progress)
+            ordered = in_order(self.stack.dependencies, ready, progress.route_owners)
+            deployed = self._apply_ready(ordered, progress)
             self._note_submitted(deployed, progress)
             if not progress.todo:
                 self._submit()
@@ -287,6 +293,9 @@ class Deployment:
         for name in waiting.keys() & progress.port_owners.keys():
             owners = (one for one in progress.port_owners[name] if one not in waiting[name])
             waiting[name] += [one for one in owners if one not in converged]
+        for name in in_order({}, list(waiting), progress.route_owners):
+            owners = (one for one in progress.route_owners.get(name, ()) if waiting.get(one))
+            waiting[name] += [one for one in owners if one not in waiting[name]]
         return waiting
 
     def _failure(self, status: Status, progress: _Progress) -> list[str]:
@@ -336,14 +345,14 @@ def _effect_on_unchanged(step: Step, applied: Applied) -> str:
 def in_order(
     dependencies: Mapping[str, Sequence[Dependency]],
     names: Sequence[str],
-    port_owners: Mapping[str, Sequence[str]] | None = None,
+    previous_owners: Mapping[str, Sequence[str]] | None = None,
 ) -> list[str]:
-    """The names, each after those that it depends on or takes a port from.
+    """The names, each after those that it depends on or takes a port or a route from.
 
     Raises:
-        CycleError: the ports cannot be moved in any order.
+        CycleError: those cannot be moved in any order.
     """
-    given, owners = set(names), port_owners or {}
+    given, owners = set(names), previous_owners or {}
 
     def earlier(name: str) -> list[str]:
         needed = (one.service for one in dependencies.get(name, ()))

@@ -5,6 +5,7 @@ from typing import Final, NamedTuple
 from cli.swarmctl.compose.plan import Action, Plan
 from cli.swarmctl.compose.stack import Json
 from common.network.host_ports import known_ports_at
+from common.routes.labels import plain_routes
 
 _FINISHED: Final = ("completed", "rollback_completed")
 
@@ -35,6 +36,27 @@ def previous_port_owners(plan: Plan) -> dict[str, list[str]]:
         if owners := owners - {step.name}:
             found[step.name] = sorted(owners)
     return found
+
+
+def previous_route_owners(plan: Plan) -> dict[str, list[str]]:
+    """For each service that takes over routes, the services that give them up.
+
+    A route is free as soon as the update of its previous owner is stored. After a rollback, both may have it.
+    """
+    steps = (*plan.of(Action.CREATE, Action.UPDATE, noun="service"), *plan.kept)
+    released: dict[str, list[str]] = {}
+    for step in steps:
+        for route in _routes(step.found.get("Spec", {})) - _routes(step.spec):
+            released.setdefault(route, []).append(step.name)
+    found = {
+        step.name: sorted({one for route in _routes(step.spec) for one in released.get(route, ())})
+        for step in (steps if released else ())
+    }
+    return {name: owners for name, owners in found.items() if owners}
+
+
+def _routes(spec: Json) -> set[str]:
+    return {route.name for route in plain_routes(spec.get("Labels") or {})}
 
 
 def _reserved(service: Json) -> set[_Port]:

@@ -90,9 +90,11 @@ def service_spec(project: Project, name: str, own: Mapping[str, str], placed: Pl
         spec["Labels"].setdefault(table.VOLUME_KEEP_ANONYMOUS.name, "true")
     if placed.has_jobs and name in project.migrations:
         spec["Labels"].setdefault(table.MIGRATION.name, "true")
+    # The manager would add this order, and the next plan would see a difference.
+    defaults = {"order": "start-first"} if spec["Labels"].get(table.ROUTE.name) else {}
     for key, name_ in (("update_config", "UpdateConfig"), ("rollback_config", "RollbackConfig")):
-        if key in deploy and not is_job(service):
-            spec[name_] = _rollout(deploy[key])
+        if (key in deploy or defaults) and not is_job(service):
+            spec[name_] = _rollout(defaults | deploy.get(key, {}))
     return spec
 
 

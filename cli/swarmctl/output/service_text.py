@@ -6,6 +6,7 @@ from typing import Any
 from cli.swarmctl.output.formatting import ago, go_duration
 from cli.swarmctl.output.job_text import duration, job_kind, last_run, next_run
 from common.labels.table import JOB_TIMEOUT, SCHEDULE, SCHEDULE_OVERLAP, SCHEDULE_TIMEZONE
+from common.routes.labels import known_routes
 
 _NANO = 1e9
 
@@ -57,6 +58,25 @@ def _lines(service: dict[str, Any], now: float, networks: Mapping[str, str]) -> 
         yield f"  PublishMode = {port.get('PublishMode', 'ingress')}"
         if port.get("HostIP"):
             yield f"  HostIP = {port['HostIP']}"
+    yield from _routes(spec.get("Labels") or {})
+
+
+def _routes(labels: Mapping[str, str]) -> Iterator[str]:
+    routes = known_routes(labels)
+    if routes:
+        yield "Routes:"
+    for route in routes:
+        yield f" https://{route.name}"
+        fields = {
+            "TargetPort": route.port,
+            "StripPrefix": route.strips_prefix and "true",
+            "Redirect": route.redirect,
+            "BasicAuth": route.secret,
+            "Allow": ", ".join(route.allowed),
+            "Sticky": route.is_sticky and "true",
+            "Maintenance": route.maintenance and "true",
+        }
+        yield from (f"  {name} = {value}" for name, value in fields.items() if value)
 
 
 def _pairs(title: str, items: dict[str, str] | None) -> Iterator[str]:

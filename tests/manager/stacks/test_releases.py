@@ -16,6 +16,7 @@ from common.services.revisions import current_revision
 from manager.orchestrator import transitions
 from manager.orchestrator.slots import is_running
 from manager.orchestrator.spec_changes import image_of
+from manager.routes.claims import served_routes
 from manager.stacks import history, promotion, releases
 from manager.stacks.loop import EMPTY_STACK_SECONDS, LEASE_SECONDS
 from manager.store.changes import Create, Delete, Update
@@ -202,6 +203,22 @@ async def test_an_atomic_release_is_undone_whatever_the_failure_action(shop, act
     assert shop.outcomes() == [OK, OK, FAILED, OK]
     assert {one.spec.name: one.spec for one in shop.world.state.services.values()} == before
     assert shop.running() == {name: ["v1"] * 2 for name in "abcd"}
+
+
+@pytest.mark.parametrize("is_renamed", [False, True])
+async def test_a_rollback_returns_a_route_to_its_previous_service(shop, is_renamed):
+    def owner():
+        return served_routes(shop.world.state, "shop.test")[""][0].spec.name
+
+    route = {"swarmd.route": "shop.test:80"}
+    await shop.deploy(spec("a", "v1"), spec("b", "v1", labels=route))
+    if is_renamed:
+        await shop.deploy(spec("a", "v1"), spec("c", "v1", labels=route), prunes=["b"])
+    else:
+        await shop.deploy(spec("b", "v1"), spec("a", "v1", labels=route))
+    assert owner() == ("c" if is_renamed else "a")
+    await shop.roll_back()
+    assert (owner(), shop.outcomes()) == ("b", [OK] * 4)
 
 
 async def test_a_rollback_leaves_the_tasks_of_unchanged_services(shop):

@@ -4,6 +4,7 @@ import asyncio
 import io
 import json
 import random
+from dataclasses import replace
 
 import pytest
 from aiohttp import web
@@ -15,7 +16,9 @@ from cli.swarmctl.compose.run import Options, Planner
 from cli.swarmctl.compose.screen import Screen
 from cli.swarmctl.errors import FailureError
 from common.engine_api.application import engine_application
+from common.features import SUPPORTED
 from manager.api import services
+from manager.store.changes import Update
 from tests.support.api_swarm import api_swarm, service_body
 
 OPTIONS = Options(resolve="never", prunes=True)
@@ -196,6 +199,64 @@ async def test_a_plan_can_move_a_port_to_another_service(client, folder, case):
     assert not await asyncio.to_thread(refusal_of_writes, client, with_ports(folder, *before))
     refusal = await asyncio.to_thread(refusal_of_plan, client, with_ports(folder, *after))
     assert expected in refusal if expected else not refusal
+
+
+def routed(route, more=""):
+    return f"deploy: {{labels: {{swarmd.route: '{route}:80'}}, {more}}}"
+
+
+@pytest.fixture
+async def routing(swarm, client):
+    """The client, in a swarm that can have routes."""
+    cluster = replace(swarm.store.state.cluster(), features=SUPPORTED)
+    await swarm.store.propose([Update(object=cluster)])
+    return client
+
+
+SHOP, BLOG = routed("shop.test"), routed("blog.test")
+ROUTE_MOVES = {
+    "to a later service": ((SHOP, ""), (BLOG, SHOP), ""),
+    "to an earlier service": (("", SHOP), (SHOP, ""), ""),
+    "not given up": ((SHOP, ""), (SHOP, SHOP), "is already in use by service shop_a"),
+    "a swap": ((SHOP, BLOG), (BLOG, SHOP), "services wait for each other to release routes"),
+}
+
+
+@pytest.mark.parametrize("case", ROUTE_MOVES)
+async def test_a_deploy_can_move_a_route_to_another_service(routing, folder, case):
+    before, after, expected = ROUTE_MOVES[case]
+    assert not await asyncio.to_thread(refusal_of_writes, routing, with_ports(folder, *before))
+    refusal = await asyncio.to_thread(refusal_of_plan, routing, with_ports(folder, *after))
+    assert expected in refusal if expected else not refusal
+    if not expected:
+        assert not await asyncio.to_thread(refusal_of_writes, routing, with_ports(folder, *after))
+
+
+async def test_a_service_with_a_route_can_be_renamed(routing, folder):
+    for name in ("old", "new"):
+        project = folder.load(f"services: {{{name}: {{image: a, {SHOP}}}}}")
+        assert not await asyncio.to_thread(refusal_of_plan, routing, project)
+        assert not await asyncio.to_thread(refusal_of_writes, routing, project)
+
+
+@pytest.mark.parametrize(
+    ("config", "order"),
+    [
+        ("", "start-first"),
+        ("update_config: {delay: 1s}", "start-first"),
+        ("update_config: {order: stop-first}", "stop-first"),
+    ],
+)
+async def test_a_route_sets_the_default_order_and_a_redeploy_is_unchanged(
+    swarm, routing, folder, config, order
+):
+    project = with_ports(folder, routed("shop.test", config), "")
+    assert not await asyncio.to_thread(refusal_of_writes, routing, project)
+    spec = swarm.store.state.service_named("shop_a").spec
+    assert (spec.update_config.order.value, spec.update_config.parallelism) == (order, 1)
+    assert spec.rollback_config.order.value == "start-first"
+    _, again = await asyncio.to_thread(lambda: Planner(routing, project, OPTIONS).plan())
+    assert again.steps == ()
 
 
 async def test_what_only_tasks_need_is_not_checked_without_replicas(client, folder):

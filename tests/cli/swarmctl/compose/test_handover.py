@@ -1,4 +1,4 @@
-"""Ports that move between services."""
+"""Ports and routes that move between services."""
 
 import pytest
 
@@ -46,3 +46,23 @@ def test_a_paused_update_still_reserves_the_port(folder):
     fixed = MOVED.replace("old: {image: a", "old: {image: b")
     redeployment(folder, fake, PORT.format("", ""), fixed, old=paused).run(waits=True)
     assert fake.created == ["old", "new"]
+
+
+ROUTED = "deploy: {labels: {swarmd.route: 'shop.test:80'}}"
+ROUTE = "services: {{new: {{image: a, {}}}, old: {{image: a, {}}}, db: {{image: {}}}}}"
+
+
+@pytest.mark.parametrize("waits", [True, False])
+def test_a_route_is_taken_after_its_previous_owner_is_submitted(folder, waits):
+    fake = FakeCluster()
+    before, after = ROUTE.format("", ROUTED, "a"), ROUTE.format(ROUTED, "depends_on: [db]", "b")
+    redeployment(folder, fake, before, after).run(waits=waits)
+    assert fake.created == ["db", "old", "new"]
+
+
+def test_a_route_is_not_taken_while_its_previous_owner_is_not_submitted(folder):
+    fake = FakeCluster(fails="db")
+    before, after = ROUTE.format("", ROUTED, "a"), ROUTE.format(ROUTED, "depends_on: [db]", "b")
+    with pytest.raises(FailureError, match="shop_new: not deployed, because another"):
+        redeployment(folder, fake, before, after).run(waits=True)
+    assert fake.created == ["db"]

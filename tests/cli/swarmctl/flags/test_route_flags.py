@@ -4,6 +4,8 @@ import pytest
 
 from cli.swarmctl.flags.list_updates import removal_warnings
 from cli.swarmctl.flags.service_flags import created, updated
+from common.model.policies import UpdateOrder
+from manager.api.parse.service_spec import parse_service_spec
 
 ROUTE = "swarmd.route"
 OF_ALL = {f"{ROUTE}.allow": "10.0.0.0/8"}
@@ -16,6 +18,20 @@ def test_create_lists_routes_after_those_of_the_label() -> None:
     assert created("web", "web:1", (), given)["Labels"] == {
         ROUTE: "a.test:1,shop.test:80,shop.test/api:81"
     }
+
+
+@pytest.mark.parametrize(
+    ("flags", "order"),
+    [
+        ({}, UpdateOrder.START_FIRST),
+        ({"update-delay": "1s"}, UpdateOrder.START_FIRST),
+        ({"update-order": "stop-first"}, UpdateOrder.STOP_FIRST),
+    ],
+)
+def test_the_manager_chooses_the_order(flags: dict[str, Any], order: UpdateOrder) -> None:
+    spec = parse_service_spec(created("web", "web:1", (), {"route": ("a.test:80",), **flags}))
+    assert spec.update_config is not None
+    assert (spec.update_config.order, spec.update_config.parallelism) == (order, 1)
 
 
 UPDATES: dict[str, tuple[dict[str, Any], dict[str, str]]] = {

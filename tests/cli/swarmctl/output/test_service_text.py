@@ -80,3 +80,14 @@ Ports:
 
 def test_a_service_in_readable_text() -> None:
     assert pretty_service(SERVICE, 60.0, {"n1": "app"}) == TEXT
+
+
+def test_lists_routes_with_their_options():
+    labels = {
+        "swarmd.route": "a.test:80,a.test/api:81",
+        "swarmd.route.strip-prefix.a.test/api": "true",
+    }
+    text = pretty_service({**SERVICE, "Spec": {**SERVICE["Spec"], "Labels": labels}}, 60, {})
+    assert text.endswith(
+        "Routes:\n https://a.test\n  TargetPort = 80\n https://a.test/api\n  TargetPort = 81\n  StripPrefix = true"
+    )
