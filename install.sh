@@ -149,6 +149,7 @@ warn_of_lost_features() {
             backups) lost="volumes on this node are no longer backed up" ;;
             metrics) lost="this node reports no metrics and no resource usage" ;;
             outcomes) lost="failures on this node are recorded without their last log lines and healthcheck output" ;;
+            routes) lost="this node serves no routes, and gets no tasks of services that have one" ;;
             *) lost="tasks that need it no longer run on this node" ;;
         esac
         say "warning: $1 lacks the feature $feature: $lost"
@@ -325,6 +326,7 @@ check_host() {
         # Only backups need it, so a host without the package or without a mirror is still installed.
         find_installer
         [ "$installer" != apt-get ] || (apt_tries=2 && need restic) || say "continuing without restic"
+        want_haproxy
         if [ -z "$(release_of current)" ]; then
             need_kernel
             ! swarmd_runs || die "a swarmd that was not installed by this script is running: stop it first (./quickstart.sh down)"
@@ -385,7 +387,7 @@ install() {
     fi
     forget_old_releases
     say "$(swarmctl version --format '{{.Server.Version}}' 2>/dev/null || echo swarmd) is listening on /run/swarmd/swarmd.sock"
-    if [ -z "$was" ] || [ -e "$data/swarm/node" ]; then show_closed_ports; fi
+    if [ -z "$was" ] || [ -e "$data/swarm/node" ]; then show_closed_ports && show_closed_route_ports; fi
     [ -n "$was" ] || cat <<END_NEXT
 
 Next, on the first host:         swarmctl swarm init --advertise-addr ADDRESS

@@ -6,6 +6,7 @@ here=$(cd "$(dirname "$0")" && pwd)
 venv=$here/.venv
 log=/var/log/swarmd.log
 port=8080
+route=hello.localhost
 replicas=3
 other_data_path_port=4790 # where Docker's own swarm has 4789
 wait_seconds=60
@@ -14,7 +15,8 @@ usage() {
     cat <<END
 usage: ./quickstart.sh [up | down | status]
 
-  up      (default) Install missing requirements, start swarmd, and deploy examples/hello on port $port
+  up      (default) Install missing requirements, start swarmd, and deploy examples/hello on port $port,
+          and at https://$route if ports 80 and 443 are free
   down    Stop swarmd and remove everything that "up" created, and all containers, images and volumes added since.
           Packages and $venv are kept
   status  Show what is running
@@ -89,10 +91,26 @@ import_images() {
     done
 }
 
+# As swarmd binds them: on all addresses of both families.
+are_route_ports_free() {
+    "$venv/bin/python" -c '
+import socket
+both = socket.has_dualstack_ipv6()
+for port in (80, 443):
+    socket.create_server(("", port), family=socket.AF_INET6 if both else socket.AF_INET, dualstack_ipv6=both).close()
+' 2>/dev/null
+}
+
 deploy() {
     [ -n "$(swarmctl service ls -q --filter name=hello)" ] && { say "the service hello already exists"; return; }
     say "deploying hello: $replicas replicas on port $port"
-    swarmctl service create --detach --name hello --replicas "$replicas" --publish "$port:80" \
+    set --
+    if ! are_route_ports_free; then
+        say "port 80 or 443 is in use, so hello gets no route"
+    elif has_usable_haproxy; then
+        set -- --route "$route:80"
+    fi
+    swarmctl service create --detach --name hello --replicas "$replicas" --publish "$port:80" "$@" \
         --env 'REPLICA={{.Task.Slot}}' --update-order start-first --update-failure-action rollback \
         --no-resolve-image hello:1 >/dev/null    # it is in no registry
 }
@@ -137,10 +155,37 @@ fetch_pages() {
     done
 }
 
+# Sets $route_step if the route responds. Its certificate is from the swarm's local CA, which this host does not trust.
+fetch_route() {
+    route_step=
+    case $(swarmctl service inspect --format '{{json .Spec.Labels}}' hello) in *"$route:80"*) ;; *) return 0 ;; esac
+    say "requesting https://$route"
+    left=20
+    until page=$("$venv/bin/python" -c '
+import socket, ssl, sys
+from http.client import HTTPConnection
+context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
+client = HTTPConnection(sys.argv[1])
+client.sock = context.wrap_socket(socket.create_connection(("127.0.0.1", 443), 2), server_hostname=sys.argv[1])
+client.request("GET", "/")
+response = client.getresponse()
+print(response.read().decode().strip())
+sys.exit(response.status != 200)' "$route" 2>/dev/null); do
+        left=$((left - 1))
+        [ "$left" -gt 0 ] || { say "warning: the route is not responding; see swarmctl status"; return; }
+        sleep 0.5
+    done
+    printf '    %s\n' "$page"
+    route_step="
+    curl --insecure https://$route"
+}
+
 up() {
     must_not_be_installed "Use it: swarmctl service create …; or remove it first: sudo ./install.sh uninstall"
     # shellcheck disable=SC2086 # a list of words
     need $requirements busybox
+    want_haproxy
     need_kernel
     install_python
     start_swarmd
@@ -149,12 +194,13 @@ up() {
     deploy
     wait_for_replicas
     fetch_pages
+    fetch_route
     cat <<END
 
 It works. Next steps:
 
     export PATH=$venv/bin:\$PATH
-    curl localhost:$port
+    curl localhost:$port$route_step
     swarmctl dashboard
     swarmctl service ls
     swarmctl service ps hello
@@ -170,7 +216,8 @@ Run images from a registry:
 The docker CLI works on the same socket: DOCKER_HOST=unix://$run/swarmd.sock docker service ls
 
 What this changed: a bridge swarmd0, one nftables table swarmd, a few sysctls (previous values saved in $data),
-the directories $data and $run, cgroups under /swarmd, and the log $log.
+the directories $data and $run, cgroups under /swarmd, and the log $log.${route_step:+
+HAProxy listens on ports 80 and 443.}
 To stop and undo all of it:  ./quickstart.sh down
 END
 }

@@ -55,17 +55,17 @@ running_containers() {
     done | sort -u
 }
 
-# Processes of containers, and those that outlive swarmd: supervisor, userland proxy, wireguard-go.
+# Processes of containers, and those that outlive swarmd: supervisor, userland proxy, wireguard-go, swarmd's own HAProxy.
 leftover_processes() {
     for directory in $(control_groups); do
         find "$directory" -name cgroup.procs -exec cat {} + 2>/dev/null || true # a group that has just gone
     done
     for process in /proc/[0-9]*; do
         { read -r name <"$process/comm"; } 2>/dev/null || continue # it has just ended
-        case $name in swarmd* | python* | wireguard-go) ;; *) continue ;; esac
+        case $name in swarmd* | python* | wireguard-go | haproxy) ;; *) continue ;; esac
         words=$({ tr '\0' ' ' <"$process/cmdline"; } 2>/dev/null) || continue
         case $words in
-            *"main.py $run "* | *"wireguard-go "*"$(wireguard_name)"*) basename "$process" ;;
+            *"main.py $run "* | *"haproxy -D -C $run/router "* | *"wireguard-go "*"$(wireguard_name)"*) basename "$process" ;;
         esac
     done
 }

@@ -9,6 +9,7 @@ python_least=3.11
 kernel_calls="clone3=435 close_range=436 openat2=437 mount_setattr=442"
 apt_tries=30
 system_units=/etc/systemd/system
+systemd_runtime=/run/systemd/system
 init_scripts=/etc/init.d
 
 # The first Python that is new enough and can make environments; the distribution's before others.
@@ -113,28 +114,30 @@ update_lists() {
 
 # swarmd runs HAProxy itself. Debian's package starts and enables a service, unless that is masked meanwhile.
 # A unit or a mask that exists already is left alone.
-install_packages() (
+install_packages() {
     mask=$system_units/haproxy.service
-    case " $* " in *" haproxy "*)
-        if [ ! -e "$mask" ] && [ ! -L "$mask" ]; then
-            mkdir -p "$system_units" && ln -s /dev/null "$mask" || exit
-            trap 'disable_haproxy_service "$mask"' EXIT
-            trap 'exit 1' HUP INT TERM
-        fi ;;
+    case " $* " in
+        *" haproxy "*) [ -e "$mask" ] || [ -L "$mask" ] || { install_masked "$@"; return; } ;;
     esac
+    apt install -y --no-install-recommends "$@"
+}
+
+install_masked() (
+    mkdir -p "$system_units" && ln -s /dev/null "$mask" || exit
+    trap disable_haproxy_service EXIT
+    trap 'exit 1' HUP INT TERM
     apt install -y --no-install-recommends "$@"
 )
 
 disable_haproxy_service() {
-    rm "$1"
+    rm "$mask"
     [ -e "$init_scripts/haproxy" ] || return 0 # the installation has failed
     update-rc.d haproxy disable
-    if [ -d /run/systemd/system ]; then
+    if [ -d "$systemd_runtime" ]; then
         systemctl daemon-reload
         systemctl disable --quiet haproxy.service
     else
-        # Other service managers know no masks.
-        "$init_scripts/haproxy" stop >/dev/null
+        "$init_scripts/haproxy" stop >/dev/null # other service managers know no masks
     fi
 }
 
@@ -162,6 +165,17 @@ need() {
     install_packages $packages || die "apt-get could not install: $packages"
     missing=$(missing_of "$@")
     [ -z "$missing" ] || die "still missing after installing $packages:$missing. This release of the distribution may be too old"
+}
+
+# Only routes need it, so a host without the package or without a mirror works without.
+want_haproxy() {
+    find_installer
+    [ "$installer" != apt-get ] || (apt_tries=2 && need haproxy) || true # the warning follows
+    if ! has haproxy; then
+        say "warning: HAProxy is not installed, so this host cannot serve routes${installer:+. As root: $(install_command) haproxy}"
+    elif ! has_usable_haproxy; then
+        say "warning: HAProxy is older than 2.4, so this host cannot serve routes: upgrade it"
+    fi
 }
 
 # Distributions backport features, so the version says little. Each call gets invalid arguments and has no effect.

@@ -31,12 +31,30 @@ CASES = {
 }
 
 
+ROUTE_CASES = {
+    "routes without a firewall": (None, None, None),
+    "ufw has similar ports": (
+        "Status: active\n\n8080,8443/tcp  ALLOW",
+        None,
+        "ufw allow 80,443/tcp",
+    ),
+    "ufw has only HTTPS": ("Status: active\n\n443/tcp  ALLOW", None, "ufw allow 80,443/tcp"),
+    "ufw has the ports of routes": ("Status: active\n\n80,443/tcp  ALLOW", None, None),
+    "firewalld blocks routes": (
+        None,
+        PUBLIC,
+        "firewall-cmd --permanent --zone=public --add-service=http ",
+    ),
+    "firewalld allows routes": (None, PUBLIC.replace("ssh", "http https ssh"), None),
+}
+
+
 @pytest.mark.parametrize("shell", SHELLS, ids=" ".join)
-@pytest.mark.parametrize("case", CASES)
+@pytest.mark.parametrize("case", CASES | ROUTE_CASES)
 def test_names_the_commands_that_open_what_is_closed(
     case: str, shell: list[str], tmp_path: Path
 ) -> None:
-    ufw, firewalld, expected = CASES[case]
+    ufw, firewalld, expected = (CASES | ROUTE_CASES)[case]
     for name, text in (("ufw", ufw), ("firewall-cmd", firewalld)):
         program = tmp_path / name
         program.write_text(STAND_IN.format(text=text) if text else "#!/bin/sh\nexit 1\n")
@@ -46,7 +64,7 @@ set -eu
 PATH={tmp_path}:$PATH
 say() {{ echo "==> $*"; }}
 . {REPOSITORY}/scripts/firewalls.sh
-show_closed_ports
+{"show_closed_ports" if case in CASES else "show_closed_route_ports"}
 """
     done = subprocess.run([*shell, "-c", lines], capture_output=True, text=True, check=False)
 

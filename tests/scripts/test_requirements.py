@@ -80,3 +80,67 @@ def test_finds_a_python_that_is_new_enough(shell: list[str]) -> None:
         capture_output=True, text=True, check=True,
     )  # fmt: skip
     assert found.stdout == "True\n"
+
+
+def installing_haproxy(shell: list[str], root: Path, *, apt_works: bool = True) -> list[str]:
+    """What ``want_haproxy`` does on a host with apt and systemd whose files are under ``root``."""
+    for name, text in (
+        ("update-rc.d", 'echo "update-rc.d $*"'),
+        ("systemctl", 'echo "systemctl $*"'),
+    ):
+        (root / name).write_text(f"#!/bin/sh\n{text}\n")
+        (root / name).chmod(0o755)
+    text = f"""
+PATH={root}:$PATH system_units={root} systemd_runtime={root} init_scripts={root}/init.d
+id() {{ echo 0; }}
+find_installer() {{ installer=apt-get; }}
+haproxy_version() {{ cat {root}/version 2>/dev/null; }}
+apt() {{
+    [ "$1" = install ] || return 0
+    echo "apt with the unit at $(readlink {root}/haproxy.service)"
+    {str(apt_works).lower()} || return
+    mkdir -p {root}/init.d/haproxy
+    echo 'HAProxy version 2.6.12' >{root}/version
+}}
+want_haproxy
+"""
+    done = script(shell, text)
+    assert done.returncode == 0, done.stderr
+    return done.stdout.splitlines()
+
+
+@pytest.mark.parametrize("shell", SHELLS, ids=" ".join)
+def test_haproxy_is_installed_without_its_service(shell: list[str], tmp_path: Path) -> None:
+    assert installing_haproxy(shell, tmp_path)[1:] == [
+        "apt with the unit at /dev/null",
+        "update-rc.d haproxy disable",
+        "systemctl daemon-reload",
+        "systemctl disable --quiet haproxy.service",
+    ]
+    assert not (tmp_path / "haproxy.service").is_symlink()
+
+
+@pytest.mark.parametrize("shell", SHELLS, ids=" ".join)
+def test_a_failed_installation_of_haproxy_is_a_warning(shell: list[str], tmp_path: Path) -> None:
+    assert "HAProxy is not installed" in installing_haproxy(shell, tmp_path, apt_works=False)[-1]
+    assert not (tmp_path / "haproxy.service").is_symlink()
+
+
+def test_an_existing_unit_of_haproxy_is_left_alone(tmp_path: Path) -> None:
+    (tmp_path / "haproxy.service").symlink_to("own.service")
+    assert installing_haproxy(["sh"], tmp_path)[1:] == ["apt with the unit at own.service"]
+    assert (tmp_path / "haproxy.service").is_symlink()
+
+
+@pytest.mark.parametrize(
+    ("version", "is_old"),
+    [
+        ("HA-Proxy version 2.2.9-2", True),
+        ("HAProxy version 2.4.22-0ubuntu0", False),
+        ("HAProxy version 3.0.11-1", False),
+    ],
+)
+def test_an_existing_haproxy_is_left_alone(tmp_path: Path, version: str, *, is_old: bool) -> None:
+    (tmp_path / "version").write_text(version)
+    warning = "==> warning: HAProxy is older than 2.4, so this host cannot serve routes: upgrade it"
+    assert installing_haproxy(["sh"], tmp_path) == [warning] * is_old

@@ -50,6 +50,7 @@ class Facts:
     package_manager: str = ""
     install_command: str = ""
     missing_packages: str = ""
+    has_haproxy: bool = True
     has_restic: bool = True
     release: str = ""
     """The directory of the installed release, such as ``0.2.0-20260101120000``."""
@@ -149,7 +150,7 @@ def read_facts(output: str) -> Facts:
         "missing_packages missing_tools release digest daemon"
     )
     fields: dict[str, Any] = {key: values.get(key, "") for key in texts.split()}
-    switches = "has_systemd has_usable_python has_restic has_swarm_data"
+    switches = "has_systemd has_usable_python has_haproxy has_restic has_swarm_data"
     fields |= {key: bool(values.get(key)) for key in switches.split()}
     return Facts(
         **fields,

@@ -18,6 +18,7 @@ from cli.swarmctl.cluster.ports import Ports, can_probe
 from cli.swarmctl.cluster.release import Release
 from cli.swarmctl.cluster.restic import warn_of_missing_restic
 from cli.swarmctl.cluster.rollout import node_problem
+from cli.swarmctl.cluster.routes import note_route_ports, warn_of_missing_haproxy
 from cli.swarmctl.cluster.selection import manager_hosts
 from cli.swarmctl.cluster.ssh import HostError
 from cli.swarmctl.cluster.survey import Survey, survey
@@ -77,6 +78,8 @@ def join_hosts(
     new = {target.name: target for target in targets if target.is_new}
     fleet.each(new, lambda name: _install(fleet, release, new[name]))
     warn_of_missing_restic(fleet, [target for target in targets if target.role])
+    warn_of_missing_haproxy(fleet, new.values())
+    note_route_ports(fleet, new.values())
     if len(probed) < len(targets):
         _must_pass(
             ports.problems(
@@ -164,6 +167,8 @@ def _plan(found: Survey, release: Release, request: JoinRequest) -> Iterator[str
             steps += [f"install the packages {packages}"] if packages else []
             if not target.facts.has_restic and target.facts.package_manager == "apt-get":
                 steps.append("install restic")
+            if not target.facts.has_haproxy and target.facts.package_manager == "apt-get":
+                steps.append("install haproxy")
             steps.append(f"install {release}")
         if target.is_new:
             steps.append(

@@ -24,6 +24,7 @@ from cli.swarmctl.cluster.overlay_test import check_overlay
 from cli.swarmctl.cluster.release import Release
 from cli.swarmctl.cluster.restic import warn_of_missing_restic
 from cli.swarmctl.cluster.rollout import node_problem, restart_problems, upgrade_order
+from cli.swarmctl.cluster.routes import warn_of_missing_haproxy
 from cli.swarmctl.cluster.ssh import HostError
 from cli.swarmctl.cluster.survey import Survey, ask_managers, survey
 from common.system.stopwatch import now
@@ -59,6 +60,7 @@ def upgrade_hosts(
         upgrade = _Upgrade(fleet, release, found)
         fleet.each(outdated.values(), upgrade.build)
         warn_of_missing_restic(fleet, found.targets)
+        warn_of_missing_haproxy(fleet, found.targets)
         fleet.say(f"Saved a snapshot in {upgrade.save_snapshot(inventory.name, outdated)}")
         while outdated:
             swarm = upgrade.restart_next(outdated)

@@ -62,7 +62,7 @@ class Hosts:
         self.upgraded, self.silent, self.broken = set(), set(), set()
         self.reported = {}
         """Facts that differ, by node ID."""
-        self.seconds, self.has_restic = 0.0, True
+        self.seconds, self.has_restic, self.has_haproxy = 0.0, True, True
         for module in (survey, upgrade):
             monkeypatch.setattr(module, "inspect_host", self.inspect)
             monkeypatch.setattr(module, "fetch_swarm", self.fetch_swarm)
@@ -91,6 +91,7 @@ class Hosts:
             cluster=cluster,
             digest="new" if session.id in self.upgraded else "",
             has_restic=self.has_restic,
+            has_haproxy=self.has_haproxy,
             install_command="apt-get install",
             **self.reported.get(session.id, {}),
         ).facts
@@ -130,8 +131,10 @@ class Session:
     def connect(self):
         pass
 
-    def run(self, _line):
-        """The check for restic: the installer has installed it everywhere but on n2."""
+    def run(self, line):
+        """The checks for restic and HAProxy: the installer has installed them everywhere but on n2."""
+        if "haproxy" in line:
+            return "missing\n" if self.id == "n2" else ""
         return "rocky 9.4" if self.id == "n2" else "restic 0.14.0 compiled\ndebian 12"
 
     def api(self):
@@ -223,6 +226,14 @@ def test_a_node_that_joins_during_the_upgrade_is_not_reported_as_upgraded(hosts)
     grown = replace(hosts.swarm, nodes=swarm_of("LMMWW").nodes)
     hosts.after["restart n2"] = lambda: setattr(hosts, "swarm", grown)
     assert "joined during the upgrade" in problems_of(hosts)["h5"]
+
+
+def test_a_failed_installation_of_haproxy_is_a_warning(hosts, capsys):
+    hosts.has_haproxy = False
+    hosts.run()
+    (warning,) = (line for line in capsys.readouterr().out.splitlines() if "HAProxy" in line)
+    assert warning.startswith("WARNING: root@h2: HAProxy is not installed")
+    assert len(hosts.restarted) == 4
 
 
 def test_a_failed_installation_of_restic_is_a_warning(hosts, capsys):
