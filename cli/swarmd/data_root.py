@@ -100,7 +100,7 @@ RULES: Final = (
     *_rules(
         Kind.REBUILDABLE,
         IfDamaged.KEPT,
-        "containers/*/*.log*  build/mounts/*/files/**  restic-cache/**  damaged/**",
+        "containers/*/*.log*  access-log/*  build/mounts/*/files/**  restic-cache/**  damaged/**",
     ),
 )
 

@@ -23,6 +23,8 @@ INTERFACE_COUNTERS: Final = tuple(
 )
 DEVICE_COUNTERS: Final = ("reads_bytes", "writes_bytes", "reads", "writes")
 PROCESS_STATES: Final = ("running", "sleeping", "stopped", "uninterruptible")
+STATUS_CLASSES: Final = ("1xx", "2xx", "3xx", "4xx", "5xx", "other")
+ROUTED_SERVICES_MAX: Final = 5000
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -94,6 +96,18 @@ class EngineReport:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class RequestCounters:
+    """The requests that this node's router has sent to a service."""
+
+    service_id: str
+    service_name: str = ""
+    responses: tuple[float, ...] = ()
+    """By ``STATUS_CLASSES``."""
+    response_seconds: float = MISSING
+    """A moving average of the time until the response's headers."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class MetricsReport:
     """Everything that one scrape of a node needs."""
 
@@ -104,6 +118,7 @@ class MetricsReport:
     containers: tuple[ContainerReport, ...] = ()
     containers_omitted: float = 0.0
     certificate_expires_at: float = MISSING
+    requests: tuple[RequestCounters, ...] = ()
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -160,6 +175,8 @@ class HistoryReport:
     """With a point for each interval."""
     containers: tuple[ContainerHistory, ...] = ()
     containers_omitted: int = 0
+    requests: tuple[bytes, ...] = ()
+    """Of the selected services at this node's router, by ``REQUEST_QUANTITIES``; empty if it has none."""
 
 
 class NodeMonitor(Protocol):

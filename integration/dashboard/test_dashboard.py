@@ -370,6 +370,32 @@ def poisoned(value, key=""):
     return value + HOSTILE if isinstance(value, str) and not is_kept else value
 
 
+def check_routes(page: Page, served: Dashboard, service: dict) -> None:
+    """``service`` is a record of the overview that the page gets."""
+
+    def with_requests(route):
+        values = {"Rate": 3, "ClientErrors": 1, "ServerErrors": None, "ResponseSeconds": 0.25}
+        series = {name: [value] * 2 for name, value in values.items()}
+        usage = route.fetch().json()
+        usage["Total"]["Series"]["Memory"][-1] = 1
+        route.fulfill(json=usage | {"Requests": {"Current": values, "Series": series}})
+
+    names = ["shop.test/api", f"javascript:{HOSTILE}"]
+    service["Routes"] = names
+    page.route("**/api/read/**/usage/services/**", with_requests)
+    page.reload()
+    for path in ("services", f"services/{service['ID']}"):
+        page.goto(f"{served.address}#/{path}")
+        links = page.locator("main a:not([href^='#/'])")
+        expect(links).to_have_text(names)
+        assert [one.get_attribute("href") for one in links.all()] == [
+            f"https://{one}" for one in names
+        ]
+    expect(page.locator("figure", has_text="Latency")).to_contain_text("250 ms")
+    assert page.locator("main img, main script").count() == 0
+    assert page.evaluate("document.documentElement.scrollWidth") == PHONE["width"]
+
+
 def test_hostile_text_stays_text_in_every_view(
     cluster: Cluster, browser: Browser, served: Dashboard
 ):
@@ -446,6 +472,7 @@ def test_hostile_text_stays_text_in_every_view(
             page.locator("dialog code").inner_text(),
             f"node update --availability drain {task['Node']}",
         )
+        check_routes(page, served, overview["Services"][ids["evil"]])
         page.unroute_all(behavior="ignoreErrors")
     m1.ctl("service", "rm", "evil", "crash")
 

@@ -51,7 +51,7 @@ ABSENT = {
     "swarm/snapshots/**", "swarm/certificates/swarm-node.key.next", "agent/volumes.frozen", "volumes/*/record.kept",
     "agent/last-answer", "images/partial/*", "images/unflushed/**", "build/mounts/*/unflushed", "build/containers/**",
     "containers/*/still", "containers/*/work/**", "disk-probe", "restic-cache/**", "damaged/**",
-    "reserve/*", "swarm/raft/reserve", "network/addresses/*",
+    "reserve/*", "swarm/raft/reserve", "network/addresses/*", "access-log/*",
 }  # fmt: skip
 """Kinds that the data root may lack: they exist only during an operation, after hours, or with further programs."""
 

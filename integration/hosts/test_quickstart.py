@@ -74,6 +74,7 @@ def test_up_twice_use_and_down_leaves_the_host_as_it_was(clean_host: None) -> No
     first = quickstart().stdout
     assert "3/3 running" in first
     assert {f"replica {number}" for number in (1, 2, 3)} <= set(_replicas(first))
+    assert ("curl --insecure https://hello.localhost" in first) != ("gets no route" in first)
     second = quickstart().stdout
     assert "swarmd is already running" in second
     assert "3/3 running" in second

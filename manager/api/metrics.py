@@ -20,6 +20,7 @@ from manager.metrics.discovery import targets
 from manager.metrics.exposition import CONTENT_TYPE
 from manager.metrics.node_reports import NodeReports
 from manager.metrics.node_series import Membership, node_series
+from manager.metrics.request_series import name_from_store, request_series
 from manager.metrics.swarm_series import SwarmSeries
 
 STEPS_PER_TURN: Final = 500
@@ -58,6 +59,10 @@ class Metrics:
         except UnavailableError as error:
             raise UnavailableError(f"no metrics of node {node_name(node)}: {error}") from error
         engine = node_series(report, self._membership(node.id))
+        if report.requests:
+            engine += await asyncio.to_thread(
+                request_series, report, name_from_store(state.services)
+            )
         labels = labels_from_store(state.tasks, node.id)
         return await _send(
             request, chain([engine], container_series(report, labels, self._clock.now()))
@@ -68,6 +73,10 @@ class Metrics:
         report, node_id, manager = await self._own.metrics(), self._node.node_id, self._node.manager
         is_leader = manager is not None and await _is_confirmed_leader(manager)
         parts = [node_series(report, self._membership(node_id))]
+        if report.requests:
+            parts.append(
+                await asyncio.to_thread(request_series, report, lambda one: one.service_name)
+            )
         if manager is not None and is_leader:
             parts.append(await self._swarm_series(manager))
         containers = container_series(report, labels_from_report(node_id), self._clock.now())

@@ -2,7 +2,7 @@
 
 import asyncio
 import json
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import Final
 
 from aiohttp import web
@@ -17,12 +17,13 @@ from common.model.node import Node, node_name
 from common.model.service import Service
 from common.model.stack import STACK_LABEL
 from common.model.task import TaskState
+from common.routes.labels import plain_routes
 from common.system.clock import Clock
 from manager.api.client_store import state_of
 from manager.api.interfaces import SwarmNode
 from manager.api.manager_access import manager_of
 from manager.metrics.current_usage import NODES_BURST, CurrentUsage
-from manager.metrics.node_reports import NodeReports
+from manager.metrics.node_reports import NodeReports, why_unavailable
 from manager.metrics.usage_history import MergedHistory, Window, query_of, render_usage, window_of
 
 SECONDS_MAX: Final = INTERVALS_MAX * INTERVAL_SECONDS
@@ -95,7 +96,8 @@ class Usage:
         window, state = self._window(request), manager_of(self._node).store.state
         ids = tuple(sorted(service.id for service in services))
         tasks = [task for service_id in ids for task in state.tasks_of_service(service_id)]
-        key = f"{window} {ids} {len(tasks)} {max((task.version for task in tasks), default=0)}"
+        has_routes = any(plain_routes(service.spec.labels) for service in services)
+        key = f"{window} {ids} {has_routes} {len(tasks)} {max((task.version for task in tasks), default=0)}"
         since = window.first * INTERVAL_SECONDS
         node_ids = {
             task.node_id
@@ -107,7 +109,8 @@ class Usage:
             body = self._responses.get(key)
             if body is None:
                 nodes = await self._nodes_with_history(list(state.nodes.values()), ids, node_ids)
-                merged = await self._merge(window, ids, nodes)
+                routers = _routers(state.nodes.values()) if has_routes else None
+                merged = await self._merge(window, ids, nodes, routers)
                 body = await asyncio.to_thread(_encoded, merged)
                 if not merged.errors:
                     self._cache(key, body)
@@ -129,10 +132,15 @@ class Usage:
         return [node for node in nodes if node.id in with_tasks or node.id in reporting]
 
     async def _merge(
-        self, window: Window, services: tuple[str, ...], nodes: Sequence[Node]
+        self,
+        window: Window,
+        services: tuple[str, ...],
+        nodes: Sequence[Node],
+        routers: Mapping[str, Node] | None,
     ) -> MergedHistory:
         query = query_of(window, services, len(nodes), of_host=False)
-        merged, queue, merging = MergedHistory(window, query), iter(nodes), asyncio.Lock()
+        merged, merging = MergedHistory(window, query, routers), asyncio.Lock()
+        queue = iter({**(routers or {}), **{node.id: node for node in nodes}}.values())
         tasks = manager_of(self._node).store.state.tasks
 
         async def work() -> None:
@@ -165,6 +173,15 @@ class Usage:
         if not 0 <= points <= INTERVALS_MAX:
             raise InvalidInputError(f"points must be between 0 and {INTERVALS_MAX}")
         return window_of(self._clock.now() - 1, seconds, points)  # nodes need a moment to sample
+
+
+def _routers(nodes: Iterable[Node]) -> dict[str, Node]:
+    """Requests are counted where they enter the swarm, which need not be on a node with a task."""
+    return {
+        node.id: node
+        for node in nodes
+        if node.description.router.is_serving and not why_unavailable(node)
+    }
 
 
 def _encoded(merged: MergedHistory) -> bytes:

@@ -1,7 +1,7 @@
 """Merges the histories that nodes report, and renders usage as JSON. Nothing in a report is trusted. Pure."""
 
 import math
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Final
 
@@ -13,9 +13,17 @@ from common.metrics.reports import (
     HistoryReport,
     UsageReport,
 )
-from common.metrics.series import INTERVAL_SECONDS, NO_SAMPLE, QUANTITIES, Series, plausible
+from common.metrics.series import (
+    INTERVAL_SECONDS,
+    NO_SAMPLE,
+    QUANTITIES,
+    REQUEST_QUANTITIES,
+    Series,
+    plausible,
+)
 from common.model.node import Node, node_name
 from common.model.task import Task, shown_slot
+from manager.metrics.request_history import add_requests, render_requests
 
 Json = dict[str, Any]
 SERIES_MAX: Final = 100
@@ -67,11 +75,17 @@ class MergedHistory:
 
     window: Window
     query: HistoryQuery
+    routers: Collection[str] | None = None
+    """The nodes whose requests count; None if no service has a route."""
+    _requests: list[Series] = field(init=False)
     _total: list[Series] = field(default_factory=list)
     _current: tuple[float, ...] = NO_SAMPLE
     _tasks: list[Json] = field(default_factory=list)
     _omitted: int = 0
     errors: list[Json] = field(default_factory=list)
+
+    def __post_init__(self) -> None:
+        self._requests = [series.empty(self.window.intervals)] * len(REQUEST_QUANTITIES)
 
     def add(self, node: Node, report: HistoryReport, tasks: Mapping[str, Task]) -> None:
         """Adds a node's report; an invalid one becomes an error. ``tasks`` are those of the store."""
@@ -79,6 +93,8 @@ class MergedHistory:
         try:
             total = _unpack(report.total, length)
             listed = list(self._listed(node, report, tasks))
+            if node.id in (self.routers or ()):
+                self._requests = add_requests(self._requests, report.requests, length)
         except ValueError:
             self.add_error(node, "the node sent an invalid report")
             return
@@ -104,7 +120,9 @@ class MergedHistory:
         values: Sequence[Sequence[float]] = (
             total if has_history else [[one] for one in self._current]
         )
+        has_routes = self.routers is not None
         return {
+            **({"Requests": render_requests(self._requests, window.step)} if has_routes else {}),
             "Start": window.first * INTERVAL_SECONDS,
             "StepSeconds": (window.step or 1) * INTERVAL_SECONDS,
             "Total": {

@@ -4,7 +4,8 @@ import asyncio
 import math
 import os
 from collections.abc import Awaitable, Callable, Mapping, Sequence
-from typing import Final
+from dataclasses import replace
+from typing import TYPE_CHECKING, Final
 
 from common.engine_api.facts import EngineFacts
 from common.metrics import series
@@ -26,6 +27,9 @@ from worker.metrics import counters, procfs
 from worker.metrics.history import Subject, Track
 from worker.metrics.sampler import Sampler
 
+if TYPE_CHECKING:
+    from worker.router.router import Router
+
 FRESH_SECONDS: Final = 0.5
 """Scrapes within this time share one reading."""
 
@@ -39,7 +43,9 @@ class Monitor:
         activity: Activity,
         facts: Callable[[], Awaitable[EngineFacts]],
         clock: Clock,
+        router: "Callable[[], Router | None]" = lambda: None,
     ) -> None:
+        self._router = router
         self._sampler, self._activity, self._facts, self._clock = sampler, activity, facts, clock
         self._info: Mapping[str, str] = {}
         self._latest, self._latest_at = MetricsReport(), -math.inf
@@ -87,7 +93,10 @@ class Monitor:
         tracks = {subject.id: Track(subject, host.last) for subject in current}
         tracks |= {key: track.copy() for key, track in history.containers.items()}
         by_id = {subject.id: sample for subject, sample in current.items()}
-        return await asyncio.to_thread(summarize, query, usage, host, [*tracks.values()], by_id)
+        report = await asyncio.to_thread(summarize, query, usage, host, [*tracks.values()], by_id)
+        if (router := self._router()) is None or query.services is None or query.of_host:
+            return report
+        return replace(report, requests=router.counts.history(query.services, query.intervals))
 
     async def _read(self) -> MetricsReport:
         sampler, activity = self._sampler, self._activity
@@ -102,7 +111,9 @@ class Monitor:
                 counters.read_own_process(),
             )
         )
+        router = self._router()
         return MetricsReport(
+            requests=() if router is None else await router.requests(),
             host=host,
             cpus=os.cpu_count() or 1,
             filesystem=self._filesystem(),

@@ -74,7 +74,10 @@ class WorkerApi:
         """Reports this node's metrics and resource usage."""
         from worker.metrics.monitor import Monitor  # noqa: PLC0415 - only when they are read
 
-        return Monitor(self._engine.sampler, self._engine.activity, self.facts, self._clock)
+        engine, routes = self._engine, self._networks.routes
+        return Monitor(
+            engine.sampler, engine.activity, self.facts, self._clock, lambda: routes.router
+        )
 
     async def network_report(self) -> NetworkReport:
         """The managers' records of networks, and the differences from this node's state."""

@@ -62,7 +62,10 @@ class NetworkParts:
         self.mesh = RoutingMesh(self.mesh_ports.sync, self.published.is_complete)
         return_paths = ReturnPaths()
         self.routes: Routes = Routes(
-            options.exec_root.absolute() / "router", clock, lambda: self.cluster.node_id
+            options.exec_root.absolute() / "router",
+            options.data_root / "access-log",
+            clock,
+            lambda: self.cluster.node_id,
         )
         self.cluster: ClusterNetworks = ClusterNetworks(
             options.exec_root,

@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from common.routes.labels import RESERVED_PATH, subnets
-from worker.router import maps
+from worker.router import access_log, maps
 from worker.router.pool import GRPC, UNUSED, Backend
 
 CONFIG_FILE: Final = "haproxy.cfg"
@@ -45,13 +45,19 @@ def trusted_text(trusted: Iterable[str]) -> str:
 
 
 def config_text(
-    machine: Machine, admin_socket: str, backends: Iterable[Backend], *, has_trusted: bool
+    machine: Machine,
+    admin_socket: str,
+    backends: Iterable[Backend],
+    *,
+    has_trusted: bool,
+    has_access_log: bool = False,
 ) -> str:
     """The whole file. Its paths are relative to the router's directory."""
-    sections = [
+    logging = access_log.FRONTEND_LINES if has_access_log else ()
+    sections: list[tuple[str, Iterable[str]]] = [
         ("global", _global(machine, admin_socket)),
         ("defaults", _defaults(machine)),
-        ("frontend public", _frontend(machine, has_trusted=has_trusted)),
+        ("frontend public", _frontend(machine, logging, has_trusted=has_trusted)),
         (f"backend {_NEXT}", _next("")),
         (f"backend {_NEXT}{GRPC}", _next(" proto h2")),
     ]
@@ -94,7 +100,7 @@ def _page(status: int, text: str) -> str:
     return f'status {status} content-type text/plain string "{status} {text}\\n" hdr cache-control no-store'
 
 
-def _frontend(machine: Machine, *, has_trusted: bool) -> Iterator[str]:
+def _frontend(machine: Machine, logging: Iterable[str], *, has_trusted: bool) -> Iterator[str]:
     for address in ("0.0.0.0", "[::]")[: 1 + machine.has_ipv6]:  # noqa: S104 - a public proxy
         family = " v6only" if ":" in address else ""
         yield f"bind {address}:80{family}"
@@ -102,6 +108,7 @@ def _frontend(machine: Machine, *, has_trusted: bool) -> Iterator[str]:
     yield f"bind unix@{CHROOT}/{_NEXT}.sock accept-proxy uid {machine.uid} mode 600"
     yield "tcp-request session set-var(sess.proto) str(http)"
     yield "tcp-request session set-var(sess.proto) str(https) if { dst_port 443 }"
+    yield from logging
     # A replaced worker has outdated maps and tasks.
     rules = [f"set-var(txn.to) str({_NEXT}) if {{ stopping }}", "allow if { stopping }"]
     rules += _forwarded(has_trusted=has_trusted)

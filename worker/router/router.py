@@ -10,11 +10,13 @@ from typing import Final, Never
 from common.aio.backoff import doubling
 from common.aio.doorbell import Doorbell
 from common.errors import SwarmdError, SystemFailureError
+from common.metrics.reports import RequestCounters
 from common.model.node import RouterReport
 from common.protocol.network_records import ROUTER_KEY, Record, RouterRecord, ServedRoute
 from common.system.clock import Clock
 from worker.router import config, maps
 from worker.router.certificates import Certificates
+from worker.router.counts import Counts
 from worker.router.pool import GRPC, Commands, Pool, PoolExhaustedError, Upstream
 from worker.router.runtime_api import RuntimeApi
 from worker.router.table import RouteTable, Touched
@@ -46,6 +48,7 @@ class Router:
         self._entries: dict[str, maps.Entries] = {}
         self._started_with: object = None
         self.report = RouterReport()
+        self.counts = Counts(clock)
 
     async def sync(
         self, node_id: str, records: Mapping[str, Record], changed: Collection[str]
@@ -101,6 +104,12 @@ class Router:
                 await self._workers.adopt()
                 self._bell.ring()
 
+    async def requests(self) -> tuple[RequestCounters, ...]:
+        """The counters of all services with a route."""
+        hosts = self._table.hosts.values() if self._table is not None else ()
+        names = {one.service_id: one.service_name for host in hosts for one in host.routes}
+        return await self.counts.counters(names)
+
     async def clear(self) -> None:
         """Ends all workers, and removes their files: the node is in no swarm."""
         async with self._lock:
@@ -109,6 +118,7 @@ class Router:
     def _stop(self, *, at_once: bool) -> None:
         """The pid files of workers that still have connections stay."""
         self._workers.stop(at_once=at_once)
+        self.counts.stop()
         for path in self._directory.glob("*"):
             if path.is_dir():
                 shutil.rmtree(path)
@@ -182,6 +192,8 @@ class Router:
                 pool.release(upstream, now, servers)
             if pool.name_of(upstream) != before:
                 hosts.update(host for host, _ in routes)
+        if hosts != {_NODE}:
+            await self.counts.reassign()
         entries: list[str] = []
         for host in sorted(hosts):
             former = self._entries.pop(host, {})
@@ -218,6 +230,7 @@ class Router:
         pool = await asyncio.to_thread(self._write, table, settings, machine, number)
         certificates, now = self._certificates, self._clock.now()
         await asyncio.to_thread(certificates.write_all, table.certificates, now)
+        await self.counts.finish()
         try:
             await self._workers.start(number)
         except (
@@ -227,6 +240,7 @@ class Router:
             await self._workers.start(number)
         if (api := self._workers.api) is None:
             raise SystemFailureError("HAProxy has exited")
+        self.counts.follow(api, pool)
         for host, pem in table.certificates.items():
             await certificates.put(api, host, pem)
         self._pool, self._started_with = pool, _fixed(settings)
@@ -246,7 +260,11 @@ class Router:
         files = {name: "".join(found) for name, found in lines.items()}
         files[config.TRUSTED_FILE] = config.trusted_text(settings.trusted_proxies)
         files[config.CONFIG_FILE] = config.config_text(
-            machine, f"{number}.sock", pool.backends, has_trusted=bool(settings.trusted_proxies)
+            machine,
+            f"{number}.sock",
+            pool.backends,
+            has_trusted=bool(settings.trusted_proxies),
+            has_access_log=settings.has_access_log,
         )
         for name, text in files.items():
             (self._directory / name).write_text(text)

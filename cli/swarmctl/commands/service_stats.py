@@ -1,13 +1,22 @@
 """swarmctl service stats."""
 
-from typing import Any
+from typing import Any, Final
 
 from cli.swarmctl.client import current_client
 from cli.swarmctl.flags.declaration import argument, command, switch
 from cli.swarmctl.flags.list_flags import FORMAT
 from cli.swarmctl.output.display import echo
 from cli.swarmctl.output.table import show_list
-from cli.swarmctl.usage import COLUMNS, SINCE, Json, exit_on, history, usage_fields
+from cli.swarmctl.usage import COLUMNS, SINCE, Json, cell, exit_on, history, usage_fields
+
+_REQUEST_COLUMNS: Final = {
+    "Name": "SERVICE",
+    "Rate": "REQ/S",
+    "RateAvgPeak": "REQ/S AVG / PEAK",
+    "Errors": "4XX / 5XX",
+    "Latency": "LATENCY",
+    "LatencyAvgPeak": "LATENCY AVG / PEAK",
+}
 
 
 @command(
@@ -19,18 +28,21 @@ from cli.swarmctl.usage import COLUMNS, SINCE, Json, exit_on, history, usage_fie
 def stats(
     services: tuple[str, ...], since: int | None, format_: str | None, *, shows_all: bool
 ) -> None:
-    """Show the resource usage of the tasks of one or more services.
+    """Show the resource usage of the tasks of one or more services, and the requests for their routes.
 
     100% is one CPU. Exits with 1 if a node does not report.
     """
     client, errors = current_client(), []
     rows: list[dict[str, Any]] = []
+    requests: list[dict[str, str]] = []
     for name in services:
         found = history(client, f"services/{name}", since)
         tasks = [task for task in found["Tasks"] if shows_all or task["Running"]]
         rows += map(_task_row, tasks)
         if len(tasks) > 1 and format_ in (None, "table"):
             rows.append({"Name": f"{name} (total)", "Node": "", **usage_fields(found["Total"], 0)})
+        if "Requests" in found:
+            requests.append(_request_row(name, found["Requests"]))
         if found["TasksOmitted"]:
             echo(f"{found['TasksOmitted']} more tasks of {name} are not shown", err=True)
         errors += [
@@ -38,7 +50,31 @@ def stats(
             for error in found["Errors"]
         ]
     show_list(rows, {"Name": "NAME", "Node": "NODE", **COLUMNS}, format_=format_, key="Name")
+    if requests and format_ in (None, "table"):
+        echo("")
+        show_list(requests, _REQUEST_COLUMNS, format_=None, key="Name")
     exit_on(errors)
+
+
+def _request_row(name: str, requests: Json) -> dict[str, str]:
+    """The shares of errors are those of the whole period."""
+    current, average, peak = requests["Current"], requests["Average"], requests["Peak"]
+    shares = (
+        average[key] / average["Rate"] if average["Rate"] and average[key] is not None else None
+        for key in ("ClientErrors", "ServerErrors")
+    )
+    return {
+        "Name": name,
+        "Rate": cell("{:.2f}".format, current["Rate"]),
+        "RateAvgPeak": cell("{:.2f}".format, average["Rate"], peak["Rate"]),
+        "Errors": cell("{:.1%}".format, *shares),
+        "Latency": cell(_milliseconds, current["ResponseSeconds"]),
+        "LatencyAvgPeak": cell(_milliseconds, average["ResponseSeconds"], peak["ResponseSeconds"]),
+    }
+
+
+def _milliseconds(seconds: float) -> str:
+    return f"{seconds * 1000:.0f}ms"
 
 
 def _task_row(task: Json) -> dict[str, Any]:

@@ -86,6 +86,8 @@ interface Service {
   RollbackTo: number;
   Actions: string[];
   Ports: { PublishedPort?: number; TargetPort?: number; Protocol?: string }[];
+  /** HOST[/PATH]; older managers send none. */
+  Routes?: string[];
   Revisions: Deploy[];
   Rollout?: { Message: string; StartedAt: number; WaitsFor: string; Canaries: number };
   Job?: { Kind: string; Schedule: string; Suspended: boolean; NextRunAt?: string; LastRun?: Run };
@@ -203,6 +205,14 @@ interface BackupStatus {
 type Metric = "CPU" | "Memory" | "NetworkRx" | "NetworkTx";
 type Values = Record<Metric, number | null>;
 
+type RequestMetric = "Rate" | "ClientErrors" | "ServerErrors" | "ResponseSeconds";
+
+/** What a chart is drawn from. */
+interface Measurements {
+  Current: Partial<Record<Metric | RequestMetric, number | null>>;
+  Series: Partial<Record<Metric | RequestMetric, (number | null)[]>> | null;
+}
+
 interface NodeUsage {
   CPUs: number;
   CPU: number | null;
@@ -221,6 +231,7 @@ interface UsageHistory {
   StepSeconds: number;
   Node?: NodeUsage | null;
   Total: { Current: Values; Peak: Values; Series: Record<Metric, (number | null)[]> | null };
+  Requests?: Measurements;
   Tasks: { ID: string; Current: Values }[];
   Errors: { Hostname: string; Error: string }[];
 }

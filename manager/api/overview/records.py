@@ -9,6 +9,7 @@ from common.model.node import Availability, ManagerStatus, Node, NodeState, node
 from common.model.service import Outcome, Replicated, Service
 from common.model.task import Task, TaskState, shown_slot
 from common.model.webhook import ReleaseSummary
+from common.routes.labels import plain_routes
 from common.services import revisions
 from common.services.jobs import is_per_node, is_suspended, pending_run
 from manager.api.render.jobs import render_job
@@ -125,6 +126,7 @@ def service_record(
         "Desired": status.desired,
         "Condition": _condition(service, problem_kinds, is_short=is_short),
         "Ports": [render(port) for port in service.endpoint.ports],
+        "Routes": [route.name for route in plain_routes(spec.labels)],
         "Revision": revisions.current_revision(service).number,
         "Revisions": [
             release_record(summary.of_revision(service, one))

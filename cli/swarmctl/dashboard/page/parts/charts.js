@@ -1,4 +1,4 @@
-// Charts of CPU, memory and network use.
+// Charts of CPU, memory and network use, and of requests.
 
 import { resource } from "../api.js";
 import { h } from "../dom.js";
@@ -13,7 +13,7 @@ const RANGES = new Map([
   ["2h", 7200],
 ]);
 const POINTS = 120;
-/** @typedef {{title: string, format: (value: number) => string, floor: number, base: number, lines: [Metric, string][], capacity?: number}} Chart */
+/** @typedef {{title: string, format: (value: number) => string, floor: number, base: number, lines: [Metric | RequestMetric, string][], capacity?: number}} Chart */
 /** `floor` keeps noise from filling a chart; the axis ends at a round multiple of a power of `base`. @type {Chart[]} */
 const CHARTS = [
   { title: "CPU", format: cpu, floor: 0.01, base: 10, lines: [["CPU", ""]] },
@@ -27,6 +27,29 @@ const CHARTS = [
       ["NetworkRx", "in"],
       ["NetworkTx", "out"],
     ],
+  },
+];
+/** @param {number} value */
+const perSecond = (value) => `${Number(value.toFixed(value < 10 ? 2 : 0))}/s`;
+/** @type {Chart[]} */
+const REQUEST_CHARTS = [
+  { title: "Requests", format: perSecond, floor: 1, base: 10, lines: [["Rate", ""]] },
+  {
+    title: "Errors",
+    format: perSecond,
+    floor: 1,
+    base: 10,
+    lines: [
+      ["ClientErrors", "4xx"],
+      ["ServerErrors", "5xx"],
+    ],
+  },
+  {
+    title: "Latency",
+    format: (seconds) => `${Math.round(1000 * seconds)} ms`,
+    floor: 0.01,
+    base: 10,
+    lines: [["ResponseSeconds", ""]],
   },
 ];
 /** The point under the pointer or chosen with the arrow keys, in all charts. @type {number | undefined} */
@@ -88,14 +111,14 @@ const cursorHandlers = (last) => ({
   onblur: () => point(undefined),
 });
 
-/** @param {Chart} chart @param {UsageHistory} usage */
-function figure({ title, format, floor, base, lines, capacity }, { Start, StepSeconds, Total }) {
-  const series = lines.map(([metric]) => Total.Series?.[metric] ?? []);
+/** @param {Chart} chart @param {UsageHistory} usage @param {Measurements} measured */
+function figure({ title, format, floor, base, lines, capacity }, { Start, StepSeconds }, measured) {
+  const series = lines.map(([metric]) => measured.Series?.[metric] ?? []);
   const last = Math.max(1, (series[0]?.length ?? 0) - 1);
   const peak = Math.max(0, ...series.flat().map(Number));
   const end = capacity ? Math.max(capacity, peak) : axisEnd(Math.max(floor, 1.05 * peak), base);
   const readings = lines.map(([metric, name], index) => {
-    const value = cursor === undefined ? Total.Current[metric] : series[index]?.[cursor];
+    const value = cursor === undefined ? measured.Current[metric] : series[index]?.[cursor];
     return h(
       "span.reading",
       { class: name && `line-${index}` },
@@ -139,6 +162,12 @@ function figure({ title, format, floor, base, lines, capacity }, { Start, StepSe
   );
 }
 
+/** Only services with a route have requests. @param {UsageHistory} usage */
+function requestFigures(usage) {
+  const { Requests } = usage;
+  return Requests ? REQUEST_CHARTS.map((chart) => figure(chart, usage, Requests)) : [];
+}
+
 /** @param {import("../api.js").Resource<UsageHistory>} history */
 export function charts(history) {
   const choices = [...RANGES.keys()].map((name) =>
@@ -159,7 +188,8 @@ export function charts(history) {
       ? h(
           "div.charts",
           {},
-          CHARTS.map((chart) => figure(usage.Node ? ofNode(chart, usage.Node) : chart, usage)),
+          CHARTS.map((chart) => figure(usage.Node ? ofNode(chart, usage.Node) : chart, usage, usage.Total)),
+          requestFigures(usage),
         )
       : empty("No samples yet", h("p", {}, "Nodes measure running tasks every 15 seconds, and keep two hours.")),
   ]);

@@ -8,10 +8,22 @@ import { cell, legend } from "./tasks.js";
 import { badge, bar, dotted, muted, table, toneOf, when } from "./ui.js";
 
 const CELLS_MAX = 1000;
+const TABLE_ROUTES_MAX = 3;
 
 /** @param {Service} service */
 export const ports = (service) =>
   service.Ports.map((port) => `${port.PublishedPort ?? "*"} → ${port.TargetPort}/${port.Protocol ?? "tcp"}`).join(", ");
+
+/** A link to each route; the scheme is never the label's. @param {Service} service */
+export const routeLinks = ({ Routes = [] }) =>
+  Routes.map((name) => h("a", { href: `https://${name}`, target: "_blank", rel: "noopener noreferrer" }, name));
+
+/** @param {Service} service */
+function routesAndPorts(service) {
+  const links = routeLinks(service);
+  const more = links.length - TABLE_ROUTES_MAX;
+  return dotted(...links.slice(0, TABLE_ROUTES_MAX), more > 0 && muted(`${more} more`), ports(service));
+}
 
 /** @param {string} stack */
 export const stackLink = (stack) => h("a", { href: href("stacks", stack) }, stack);
@@ -38,7 +50,7 @@ export const serviceTable = (services, withStack = true) =>
             bar("Running tasks", Running / Desired, toneOf(Condition)),
           ),
     ...(withStack && { Stack: (service) => service.Stack && stackLink(service.Stack) }),
-    Ports: ports,
+    Ports: routesAndPorts,
     Deployed: (service) => when(service.Revisions.at(-1)?.At),
   });
 

@@ -8,7 +8,7 @@ import { failures } from "../parts/failures.js";
 import { serviceHistory } from "../parts/history.js";
 import { serviceLogs } from "../parts/logs.js";
 import { problemCard } from "../parts/problems.js";
-import { ports, rollout, serviceBadge, serviceTable, stackLink } from "../parts/services.js";
+import { ports, rollout, routeLinks, serviceBadge, serviceTable, stackLink } from "../parts/services.js";
 import { taskTable } from "../parts/tasks.js";
 import { command, empty, heading, matching, noMatch, notFound, search, section, tabs } from "../parts/ui.js";
 import { href } from "../router.js";
@@ -94,7 +94,7 @@ export function service(route) {
       title: one.Name,
       parent: [list, one.Stack && stackLink(one.Stack)],
       state: serviceBadge(one),
-      facts: [h("code", {}, one.Image), ...(one.Job ? jobFacts(one.Job) : [mode, ports(one)])],
+      facts: [h("code", {}, one.Image), ...(one.Job ? jobFacts(one.Job) : [mode, ...routeLinks(one), ports(one)])],
       actions: serviceButtons(one),
     }),
     problemCard(problemsOf(one.ID)),
