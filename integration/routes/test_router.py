@@ -2,6 +2,7 @@
 
 import asyncio
 import base64
+import io
 import json
 import os
 import signal
@@ -158,7 +159,7 @@ async def test_challenges_are_answered_for_managed_names_only(lone):
 
 async def test_streams_are_not_buffered(lone):
     async with session(SHOP) as client:
-        async with client.post("/", data=bytes(30 << 20)) as answer:
+        async with client.post("/", data=io.BytesIO(bytes(30 << 20))) as answer:
             assert (await answer.json())["size"] == 30 << 20
         async with client.get("/events") as answer:
             assert await answer.content.readline() == b"data: first\n"
@@ -238,7 +239,7 @@ async def test_open_connections_outlast_a_reload_and_get_the_new_routes(lone):
     async with session(SHOP) as idle, session(SHOP) as other, other.ws_connect("/socket") as open_:
         await (await idle.get("/")).read()
         pid = lone.pid()
-        for number in range(40):
+        for number in range(41):  # one more than the spare backends of 4 and 16 slots
             lone.serve(f"s{number}", f"s{number}.test", [10 + number])
         await lone.sync()
         assert lone.pid() != pid
