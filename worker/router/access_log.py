@@ -3,19 +3,17 @@
 HAProxy never waits for its log. Whenever the thread does not read, the kernel drops the datagrams.
 """
 
-import json
 import logging
 import os
-import re
 import socket
 import threading
 from contextlib import suppress
-from datetime import UTC, datetime
 from pathlib import Path
 from typing import Final
 
 from common.system.clock import Clock
 from common.system.descriptors import closing_fd
+from worker.router.log_format import DATAGRAM_BYTES_MAX, SOCKET, line_of
 
 FILE_NAME: Final = "access.log"
 FILE_BYTES_MAX: Final = 10 * 1024 * 1024
@@ -23,53 +21,7 @@ FILES_MAX: Final = 5
 FREE_BYTES_MIN: Final = 512 * 1024 * 1024
 LINES_PER_SECOND_MAX: Final = 1000
 """So that clients cannot keep swarmd busy."""
-_SOCKET: Final = "log.sock"
-_DATAGRAM_BYTES_MAX: Final = 4096
-_TEXTS: Final = {
-    "method": "method,bytes(0,32)",
-    "host": "req.fhdr(host),bytes(0,260)",
-    "path": "path,bytes(0,1024)",
-    "user_agent": "req.fhdr(user-agent),bytes(0,256)",
-}
-"""What the client has sent. It travels in hexadecimal, so that no byte can pass for a separator."""
-_FORMAT: Final = " ".join(
-    ["%ci %[var(txn.client)] %[var(sess.proto)] %ST %B %Ta"]
-    + [f"%[var(txn.log_{name})]" for name in _TEXTS]
-)
-FRONTEND_LINES: Final = (
-    f"log /{_SOCKET} len {_DATAGRAM_BYTES_MAX} format raw local0",
-    f'log-format "{_FORMAT}"',
-    "option dontlognull",
-    "http-request set-log-level silent if { stopping }",  # the current worker logs it
-    *(f"http-request set-var(txn.log_{name}) {sample},hex" for name, sample in _TEXTS.items()),
-)
-"""For HAProxy's configuration, before all other rules."""
 _log = logging.getLogger(__name__)
-
-
-def line_of(datagram: bytes, now: float) -> bytes:
-    """The line for a request; empty for another message, such as one about a failed handshake. Pure."""
-    try:
-        peer, client, scheme, status, size, milliseconds, *rest = datagram.decode().split()
-        numbers = {"status": int(status), "bytes": int(size), "duration_ms": int(milliseconds)}
-        texts = {
-            name: bytes.fromhex(text.strip("-")).decode(errors="backslashreplace")
-            for name, text in zip(_TEXTS, rest, strict=True)
-        }
-    except ValueError:
-        return b""
-    # Session ids and passwords hide in path parameters, fragments and the user part of a host.
-    texts["path"] = re.sub(r"(?s);[^/?#]*|[?#].*", "", texts["path"])
-    texts["host"] = texts["host"].rpartition("@")[2]
-    time = datetime.fromtimestamp(now, UTC).isoformat(timespec="milliseconds")
-    entry = {
-        "time": time.replace("+00:00", "Z"),
-        "client": peer if client == "-" else client,
-        "scheme": scheme.strip("-"),
-        **texts,
-        **numbers,
-    }
-    return json.dumps(entry, separators=(",", ":")).encode() + b"\n"
 
 
 class LogFiles:
@@ -103,13 +55,13 @@ class AccessLog:
         self._closed, self._has_failed = threading.Event(), False
         chroot.parent.mkdir(mode=0o700, exist_ok=True)
         chroot.mkdir(mode=0o711, exist_ok=True)
-        (chroot / _SOCKET).unlink(missing_ok=True)
+        (chroot / SOCKET).unlink(missing_ok=True)
         self._socket = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)
         try:
             # The path of the directory may be too long for the address of a socket.
             with closing_fd(os.open(chroot, os.O_PATH | os.O_CLOEXEC)) as directory_fd:
-                self._socket.bind(f"/proc/self/fd/{directory_fd}/{_SOCKET}")
-            (chroot / _SOCKET).chmod(0o666)  # from outside the chroot, only root reaches it
+                self._socket.bind(f"/proc/self/fd/{directory_fd}/{SOCKET}")
+            (chroot / SOCKET).chmod(0o666)  # from outside the chroot, only root reaches it
         except OSError:
             self._socket.close()
             raise
@@ -124,7 +76,7 @@ class AccessLog:
     def _run(self) -> None:
         with self._socket:
             ends_at, count = 0.0, 0
-            while (datagram := self._socket.recv(_DATAGRAM_BYTES_MAX)) or not self._closed.is_set():
+            while (datagram := self._socket.recv(DATAGRAM_BYTES_MAX)) or not self._closed.is_set():
                 if (now := self._clock.monotonic()) >= ends_at:
                     ends_at, count = now + 1, 0
                 batch = [datagram, *self._queued(LINES_PER_SECOND_MAX - count - 1)]
@@ -136,7 +88,7 @@ class AccessLog:
         found: list[bytes] = []
         with suppress(BlockingIOError):
             while len(found) < count_max and (
-                datagram := self._socket.recv(_DATAGRAM_BYTES_MAX, socket.MSG_DONTWAIT)
+                datagram := self._socket.recv(DATAGRAM_BYTES_MAX, socket.MSG_DONTWAIT)
             ):
                 found.append(datagram)
         return found

@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from common.routes.labels import RESERVED_PATH, subnets
-from worker.router import access_log, maps
+from worker.router import log_format, maps
 from worker.router.pool import GRPC, UNUSED, Backend
 
 CONFIG_FILE: Final = "haproxy.cfg"
@@ -53,7 +53,7 @@ def config_text(
     has_access_log: bool = False,
 ) -> str:
     """The whole file. Its paths are relative to the router's directory."""
-    logging = access_log.FRONTEND_LINES if has_access_log else ()
+    logging = log_format.FRONTEND_LINES if has_access_log else ()
     sections: list[tuple[str, Iterable[str]]] = [
         ("global", _global(machine, admin_socket)),
         ("defaults", _defaults(machine)),

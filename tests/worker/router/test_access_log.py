@@ -5,7 +5,8 @@ import json
 import pytest
 
 from worker.router import access_log
-from worker.router.access_log import LogFiles, line_of
+from worker.router.access_log import LogFiles
+from worker.router.log_format import line_of
 
 
 def datagram(host=b"shop.test", path=b"/", agent=b""):
