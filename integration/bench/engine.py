@@ -14,7 +14,7 @@ from typing import Any
 from typing_extensions import override
 
 API = "/v1.41"
-LINES = ("/images/create", "/build")
+LINES = ("/images/create", "/images/load", "/build")
 """Paths that answer with lines of JSON."""
 DEADLINE_SECONDS = 180.0
 REQUEST_SECONDS = 60.0
