@@ -20,6 +20,7 @@ from common.protocol.upgrade import StreamTarget
 from common.system.clock import Clock
 from common.system.lag import Lag
 from manager.ca.root_rotation_loop import RootRotationLoop
+from manager.certificates.driver import drive_certificates
 from manager.control.registry import run_loops
 from manager.data.backups import interfaces as backups
 from manager.data.backups.driver import Work, drive_backups
@@ -244,6 +245,7 @@ class Manager:
                 )
             )
             group.create_task(drive_backups(store, lambda: self._backup_work(store)))
+            group.create_task(drive_certificates(store, self._clock, id_source(self._rng)))
             group.create_task(self.roots.run(store))
             group.create_task(self.feature_gate.run(store))
             group.create_task(keep_members(store, self.log, self._clock))

@@ -9,6 +9,7 @@ from common.model.meta import Stored
 
 ROUTING_ID: Final = "default"
 """A swarm has at most one ``Routing``; without it the defaults apply."""
+LETS_ENCRYPT: Final = "https://acme-v02.api.letsencrypt.org/directory"
 
 
 class Source(StrEnum):
@@ -30,6 +31,52 @@ class Certificate:
     """PEM. Only routers get it; it is in no response, event or log."""
     not_before: Timestamp = 0.0
     not_after: Timestamp = 0.0
+    issuer: str = ""
+    """The name of its CA."""
+    origin: str = ""
+    """The URL of the ACME directory, or the name of the user's certificate."""
+
+    @property
+    def lifetime_seconds(self) -> float:
+        """From the start of its validity to the end."""
+        return self.not_after - self.not_before
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class AcmeSettings:
+    """The CA from which certificates are ordered, and the swarm's account there."""
+
+    email: str = ""
+    """Empty while ACME is off."""
+    directory: str = LETS_ENCRYPT
+    ca: str = ""
+    """PEM of the CAs that the directory's own certificate is verified with; "": the system's."""
+    eab_key_id: str = ""
+    eab_hmac: str = field(default="", repr=False)
+    """The two halves of an external account binding."""
+    account_key: bytes = field(default=b"", repr=False)
+    """PEM. It is created with the first address, and kept for all directories."""
+    thumbprint: str = ""
+    revision: int = 0
+    """Counts the changes: each ends the backoff of all hosts."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Backoff:
+    """The attempts to get an ACME certificate for a host since its last one."""
+
+    revision: int = 0
+    directory: str = ""
+    """The settings with which they were made."""
+    checks: int = 0
+    """How often the name did not reach the swarm."""
+    orders: int = 0
+    error: str = ""
+    retry_at: Timestamp = 0.0
+    refused_until: Timestamp = 0.0
+    """From the CA's ``Retry-After``. Only another directory ends it early."""
+    skips_check: bool = False
+    """A user has asked for the next order."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -41,6 +88,9 @@ class Routing(Stored):
     trusted_proxies: tuple[str, ...] = ()
     """Subnets whose ``X-Forwarded-*`` headers are believed."""
     has_access_log: bool = False
+    acme: AcmeSettings = AcmeSettings()
+    local_ca: Certificate | None = None
+    """Created for the first host that needs it. Its key stays on the managers."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -55,3 +105,45 @@ class RouteHost(Stored):
     """The one that routers serve. This and the following fields are written by the certificate loop."""
     acme_thumbprint: str = ""
     """Of the ACME account, with which routers answer HTTP-01 challenges; "": they go to the service."""
+    acme_certificate: Certificate | None = None
+    """The last one that was ordered, also while another is served."""
+    renew_at: Timestamp = 0.0
+    renewal_info_at: Timestamp = 0.0
+    """When the CA is next asked for its renewal window."""
+    backoff: Backoff = Backoff()
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class UserCertificate(Stored):
+    """A certificate that a user has added; its name is its id."""
+
+    hosts: tuple[str, ...]
+    """The names that it covers, wildcards included."""
+    certificate: Certificate
+
+
+class OrderOutcome(StrEnum):
+    """What became of an order."""
+
+    UNKNOWN = "unknown"
+    """It is under way or was interrupted, so it counts as both of the others."""
+    ISSUED = "issued"
+    FAILED = "failed"
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class AcmeOrder(Stored):
+    """An order that counts against the CA's rate limits. It is stored before it is placed, and outlasts its host."""
+
+    host: str
+    domain: str
+    """The registered domain."""
+    directory: str
+    started_at: Timestamp
+    is_renewal: bool = False
+    outcome: OrderOutcome = OrderOutcome.UNKNOWN
+
+    @property
+    def hour(self) -> int:
+        """Hours since the epoch at its start."""
+        return int(self.started_at // 3600)

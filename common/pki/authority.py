@@ -51,10 +51,10 @@ class Leaf:
     names: tuple[x509.GeneralName, ...] = ()
 
 
-def new_root(now: float) -> Root:
+def new_root(now: float, common_name: str = ROOT_NAME) -> Root:
     """Creates a self-signed root CA."""
     key = ec.generate_private_key(ec.SECP256R1())
-    name = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, ROOT_NAME)])
+    name = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, common_name)])
     # Allows one intermediate CA: the next root, cross-signed by this one during a rotation.
     limits = x509.BasicConstraints(ca=True, path_length=1)
     builder = (

@@ -15,7 +15,7 @@ from common.model.network import Network
 from common.model.node import Node
 from common.model.recovery import Recovery
 from common.model.restore import Restore, VolumeRestore
-from common.model.routes import RouteHost, Routing
+from common.model.routes import AcmeOrder, RouteHost, Routing, UserCertificate
 from common.model.secret import Secret
 from common.model.service import Service
 from common.model.stack import Release, Stack
@@ -56,6 +56,8 @@ StoredObject = (
     | Recovery
     | Routing
     | RouteHost
+    | UserCertificate
+    | AcmeOrder
 )
 """The declared classes, for the type checker and the codec."""
 
@@ -157,6 +159,14 @@ class SwarmTables(Tables):
         self.routings = declare(Routing, "routing", ROUTES, COPY, REVERT)
 
         self.route_hosts = declare(RouteHost, "route_host", ROUTES, COPY, REVERT)
+
+        self.user_certificates = declare(UserCertificate, "user_certificate", ROUTES, COPY, REVERT)
+        self.user_certificates_by_host = by_keys(UserCertificate, lambda one: one.hosts)
+
+        self.acme_orders = declare(AcmeOrder, "acme_order", ROUTES, COPY, KEEP)
+        self.acme_orders_by_host = by_key(AcmeOrder, lambda order: order.host)
+        self.acme_orders_by_domain = by_key(AcmeOrder, lambda order: order.domain)
+        self.acme_orders_by_hour = by_keys(AcmeOrder, lambda order: (order.hour,))
 
 
 KINDS: Final[Mapping[str, Kind[StoredObject]]] = {one.table: one for one in SwarmTables().kinds()}

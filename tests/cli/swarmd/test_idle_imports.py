@@ -53,6 +53,7 @@ LOADED_ON_FIRST_USE = {
     "worker.api.access", "worker.images.confined", "worker.images.registry.address_filter",
     "worker.build.pipeline", "worker.build.solve", "worker.build.dockerfile", "worker.build.context.git",
     "worker.api.build", "worker.api.attach", "worker.api.lifecycle", "worker.api.parse.wire", "worker.api.stats",
+    "acme", "requests", "manager.certificates.loop", "manager.routes.certificates", "manager.api.routes_list",
     "manager.api.services", "manager.api.logs", "manager.api.trust", "manager.health.survey", "difflib",
 }  # fmt: skip
 NEVER_LOADED = {"cli.lab", "cli.swarmctl", "click"}

@@ -1,0 +1,168 @@
+"""The steps of getting and renewing an ACME certificate, as changes of its host, with their backoff. Pure."""
+
+import zlib
+from dataclasses import replace
+from enum import Enum, auto
+from typing import Final, NamedTuple
+
+from common.aio.backoff import backoff_seconds
+from common.model.routes import AcmeSettings, Backoff, Certificate, RouteHost
+
+_HOUR: Final = 3600.0
+CHECK_SECONDS: Final = (2.0, 300.0)
+ORDER_SECONDS: Final = (300.0, 24 * _HOUR)
+"""The first and the longest delay after a failed check of the name, and after a failed order."""
+CHECKS_BEFORE_ORDER: Final = 5
+"""They take a minute. Then a check that proves nothing no longer holds an order back."""
+CHECKS_FOR_ALL_ADDRESSES: Final = 2
+RETRY_AFTER_SECONDS_MAX: Final = 7 * 24 * _HOUR
+RENEWAL_INFO_SECONDS: Final = 6 * _HOUR
+RENEWAL_INFO_SECONDS_RANGE: Final = (60.0, 24 * _HOUR)
+ERROR_CHARACTERS_MAX: Final = 400
+
+
+class Reach(Enum):
+    """What a request for a challenge of the name has found."""
+
+    SWARM = auto()
+    PARTLY = auto()
+    """Some addresses lead to the swarm, and the others do not respond."""
+    NO_RESPONSE = auto()
+    """As on a host behind NAT that cannot reach its own public address."""
+    ELSEWHERE = auto()
+    """Another server responds, or the name has no address."""
+    NO_ROUTER = auto()
+
+
+class Check(NamedTuple):
+    """The result of checking a name."""
+
+    reach: Reach
+    reason: str = ""
+
+
+class RenewalInfo(NamedTuple):
+    """A CA's response about a certificate (RFC 9773)."""
+
+    window: tuple[float, float] | None = None
+    retry_seconds: float = RENEWAL_INFO_SECONDS
+
+
+def two_thirds_of(certificate: Certificate) -> float:
+    """When a certificate is renewed unless its CA suggests another time."""
+    return certificate.not_after - certificate.lifetime_seconds / 3
+
+
+def backoff_of(host: RouteHost, settings: AcmeSettings) -> Backoff:
+    """The attempts that were made with these settings."""
+    old, new = host.backoff, Backoff(revision=settings.revision, directory=settings.directory)
+    if old.directory != settings.directory:
+        return new
+    if old.revision != settings.revision:
+        return replace(new, refused_until=old.refused_until)
+    return old
+
+
+def is_renewal(host: RouteHost, settings: AcmeSettings) -> bool:
+    """Whether this CA has issued for the host before."""
+    return host.acme_certificate is not None and host.acme_certificate.origin == settings.directory
+
+
+def order_at(host: RouteHost, settings: AcmeSettings) -> float:
+    """When the next attempt is due."""
+    backoff = backoff_of(host, settings)
+    wanted_at = host.renew_at if is_renewal(host, settings) else 0.0
+    return max(wanted_at, backoff.retry_at, backoff.refused_until)
+
+
+def is_failing(backoff: Backoff) -> bool:
+    """Whether the error needs attention. The first checks fail while routers start and DNS records spread."""
+    is_starting = not backoff.orders and 0 < backoff.checks <= CHECKS_BEFORE_ORDER
+    return bool(backoff.error) and not is_starting
+
+
+def may_order(host: RouteHost, settings: AcmeSettings, reach: Reach) -> bool:
+    """Whether to order after a check. The CA may see a name differently: it has done so if it has issued before."""
+    checks = backoff_of(host, settings).checks
+    match reach:
+        case Reach.SWARM:
+            return True
+        case Reach.PARTLY:
+            return checks >= CHECKS_FOR_ALL_ADDRESSES
+        case Reach.NO_RESPONSE:
+            return checks >= CHECKS_BEFORE_ORDER
+        case Reach.ELSEWHERE:
+            return checks >= CHECKS_BEFORE_ORDER and host.acme_certificate is not None
+        case Reach.NO_ROUTER:
+            return False
+
+
+def check_failed(host: RouteHost, settings: AcmeSettings, reason: str, now: float) -> RouteHost:
+    """The name is checked again soon: that costs nothing at the CA."""
+    old = backoff_of(host, settings)
+    retry_at = now + backoff_seconds(*CHECK_SECONDS, old.checks)
+    new = replace(old, checks=old.checks + 1, error=_line(reason), retry_at=retry_at)
+    return replace(host, backoff=new)
+
+
+def limited(host: RouteHost, settings: AcmeSettings, reason: str, until: float) -> RouteHost:
+    """The order waits for a rate limit."""
+    new = replace(backoff_of(host, settings), checks=0, error=reason, retry_at=until)
+    return replace(host, backoff=new)
+
+
+def started(host: RouteHost, settings: AcmeSettings, now: float) -> RouteHost:
+    """Backs off before the order is placed, as if it had failed: the leader may not live to see its end."""
+    old, last = backoff_of(host, settings), host.acme_certificate
+    delay = backoff_seconds(*ORDER_SECONDS, old.orders)
+    if last is not None and now < last.not_after:  # leaves ten attempts before it expires
+        delay = min(delay, last.lifetime_seconds / 30)
+    error = old.error if old.orders else ""
+    new = replace(old, orders=old.orders + 1, error=error, retry_at=now + delay, skips_check=False)
+    return replace(host, backoff=new)
+
+
+def failed(
+    host: RouteHost, settings: AcmeSettings, reason: str, retry_seconds: float, now: float
+) -> RouteHost:
+    """Records why an order has failed, and the CA's ``Retry-After``."""
+    until = now + min(retry_seconds, RETRY_AFTER_SECONDS_MAX) if retry_seconds else 0.0
+    new = replace(backoff_of(host, settings), error=_line(reason), refused_until=until)
+    return replace(host, backoff=new)
+
+
+def issued(host: RouteHost, settings: AcmeSettings, new: Certificate, now: float) -> RouteHost:
+    """The pause keeps a wrong clock or renewal window from ordering in a loop."""
+    pause = min(_HOUR, new.lifetime_seconds / 3)
+    return replace(
+        host,
+        acme_certificate=new,
+        renew_at=two_thirds_of(new),
+        renewal_info_at=now,
+        backoff=Backoff(
+            revision=settings.revision, directory=settings.directory, retry_at=now + pause
+        ),
+    )
+
+
+def informed(host: RouteHost, info: RenewalInfo, now: float) -> RouteHost:
+    """Takes a moment in the CA's window: the same for a certificate at each poll, and well before it expires."""
+    shortest, longest = RENEWAL_INFO_SECONDS_RANGE
+    host = replace(host, renewal_info_at=now + min(max(info.retry_seconds, shortest), longest))
+    if info.window is None or (certificate := host.acme_certificate) is None:
+        return host
+    start, end = info.window
+    chosen = start + (end - start) * zlib.crc32(certificate.chain) / 2**32
+    latest = certificate.not_after - certificate.lifetime_seconds / 10
+    return replace(host, renew_at=min(chosen, latest))
+
+
+def retried(host: RouteHost, settings: AcmeSettings) -> RouteHost:
+    """A user ends the backoff, and overrules the check of the name. Rate limits still apply."""
+    new = replace(backoff_of(host, settings), retry_at=0.0, skips_check=True)
+    return replace(host, backoff=new)
+
+
+def _line(text: str) -> str:
+    """Other servers have written parts of it."""
+    return "".join(one if one.isprintable() else " " for one in text[:ERROR_CHARACTERS_MAX])

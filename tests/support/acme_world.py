@@ -1,0 +1,122 @@
+"""The certificate loops over a store in memory, with a CA that counts its orders."""
+
+import asyncio
+import random
+from contextlib import asynccontextmanager
+from dataclasses import replace
+
+from common.features import SUPPORTED
+from common.ids import id_source
+from common.model.cluster import Cluster
+from common.model.node import RouterReport
+from common.model.routes import (
+    ROUTING_ID,
+    AcmeSettings,
+    Certificate,
+    RouteHost,
+    Routing,
+    Source,
+    UserCertificate,
+)
+from manager.certificates.errors import AcmeError
+from manager.certificates.loop import run_certificates
+from manager.routes.acme_steps import Check, Reach, RenewalInfo
+from manager.store.changes import Create, Update
+from manager.store.store import memory_store
+from tests.support.builders import node
+from tests.support.virtual_time import VirtualClock
+
+HOUR = 3600.0
+DAY = 24 * HOUR
+PRIVATE = AcmeSettings(email="ops@shop.test", directory="https://ca.test/dir", thumbprint="print")
+PUBLIC = replace(PRIVATE, directory=AcmeSettings().directory)
+"""Only for ``FakeNetwork`` and pure functions: nothing may contact it."""
+CLUSTER = Cluster(id="c", features=SUPPORTED)
+ROUTER = node(features=SUPPORTED, router=RouterReport(is_serving=True))
+
+
+def certificate(source=Source.ACME, start=0.0, days=90.0, origin=PRIVATE.directory):
+    return Certificate(
+        source=source,
+        chain=f"{origin} {start} {days}\n".encode(),
+        key=b"private key\n",
+        not_before=start,
+        not_after=start + days * DAY,
+        issuer="a CA",
+        origin=origin,
+    )
+
+
+def own(name, *hosts, start=0.0, days=90.0):
+    made = certificate(Source.USER, start, days, name)
+    return UserCertificate(id=name, hosts=hosts, certificate=made)
+
+
+class FakeNetwork:
+    """Sends nothing."""
+
+    def __init__(self, clock):
+        self.clock = clock
+        self.reach, self.error, self.info = Reach.SWARM, None, RenewalInfo(retry_seconds=DAY)
+        self.orders, self.issued, self.checks = [], [], 0
+
+    async def check(self, host, thumbprint):
+        self.checks += 1
+        await self.clock.sleep(0.1)
+        return Check(self.reach, "" if self.reach is Reach.SWARM else "it leads elsewhere")
+
+    async def order(self, settings, host, replaces):
+        self.orders.append((self.clock.now(), host, replaces))
+        if (error := self.error) is None:
+            self.issued.append((self.clock.now(), host))
+        await self.clock.sleep(3)
+        if error is not None:
+            raise AcmeError(*error)
+        return certificate(start=self.clock.now(), origin=settings.directory)
+
+    async def renewal_info(self, settings, certificate):
+        return self.info
+
+
+class AcmeWorld:
+    def __init__(self, seed=0):
+        self.clock, self.rng = VirtualClock(), random.Random(seed)
+        self.store = memory_store(self.clock, self.rng)
+        self.state, self.network = self.store.state, FakeNetwork(self.clock)
+        self._leader = None
+
+    async def add(self, *objects):
+        for start in range(0, len(objects), 200):
+            await self.store.propose([Create(object=one) for one in objects[start : start + 200]])
+
+    async def change(self, stored, **fields):
+        await self.store.propose([Update(object=replace(stored, **fields))])
+
+    def host(self, name="shop.test"):
+        return self.state.route_hosts[name]
+
+    async def elect(self):
+        await self.stop()
+        store = await self.store.begin_epoch()
+        self._leader = asyncio.create_task(
+            run_certificates(store, self.clock, id_source(self.rng), self.network)
+        )
+
+    async def stop(self):
+        if self._leader is not None:
+            assert self._leader.cancel()
+            await asyncio.wait([self._leader])
+
+
+@asynccontextmanager
+async def acme_world(settings=None, *hosts, seed=0):
+    world = AcmeWorld(seed)
+    await world.add(CLUSTER, ROUTER)
+    if settings is not None:
+        await world.add(Routing(id=ROUTING_ID, acme=settings))
+    await world.add(*(RouteHost(id=name) for name in hosts))
+    await world.elect()
+    try:
+        yield world
+    finally:
+        await world.stop()
