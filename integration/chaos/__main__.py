@@ -30,6 +30,7 @@ from integration.chaos.operations import work_a_week
 from integration.chaos.overload import run_overload
 from integration.chaos.power import run_power
 from integration.chaos.releases import run_releases
+from integration.chaos.routes import run_routes
 from integration.chaos.stateful import run_stateful
 from integration.chaos.upgrade import run_upgrades
 from integration.support import exhaustive
@@ -250,6 +251,7 @@ PARTS = {
     "stateful": run_stateful,
     "backups": run_backups,
     "releases": run_releases,
+    "routes": run_routes,
     "upgrade": run_upgrades,
 }
 

@@ -1,0 +1,1 @@
+"""A swarm with routes under load, for ``./test.sh chaos --only routes`` and its short form."""
