@@ -248,4 +248,5 @@ def test_compose_sets_no_label_for_which_the_table_has_no_key():
         table.VOLUME_KEEP_ANONYMOUS,
         table.MIGRATION,
         table.SCHEDULE,
+        table.ROUTE,  # only read
     }

@@ -71,6 +71,8 @@ async def test_defaults(lone):
     assert (await seen("SHOP.test.:443", "/a//b/../c?d=%2F"))["path"] == "/a//b/../c?d=%2F"
     assert (await send("other.test"))[::2] == (404, "404 Not Found\n")
     assert await status_of("other.test", secure=False) == 404
+    for name in (f"{SHOP}:@evil.test", f"{SHOP}:1, evil.test"):
+        assert await status_of(name) == 400, name
     status, headers, _ = await send(SHOP, "/a?b=1", secure=False, method="POST")
     assert (status, headers["location"]) == (308, "https://shop.test/a?b=1")
     assert "set-cookie" not in (await send(SHOP))[1]
@@ -90,6 +92,7 @@ async def test_only_a_trusted_proxy_can_name_the_client(lone):
     forged = [
         "X-Forwarded-For: 6.6.6.6, 192.0.2.7, 127.0.0.9", "X-Forwarded-Proto: https", "X-Forwarded-Host: evil",
         "X_Forwarded_For: 6.6.6.6", "Forwarded: for=6.6.6.6", "X-Real-IP: 6.6.6.6", "X-Forwarded-Prefix: /x",
+        "X_Real_IP: 6.6.6.6",
     ]  # fmt: skip
     rest = ["x-forwarded-host: shop.test", "x-forwarded-proto: https"]
     for trusted in ((), ("127.0.0.8/30",)):
@@ -100,6 +103,9 @@ async def test_only_a_trusted_proxy_can_name_the_client(lone):
     behind = {"source": "127.0.0.8", "secure": False}
     assert await forwarded(headers=forged, **behind) == ["x-forwarded-for: 192.0.2.7", *rest]
     assert await status_of(headers=["X-Forwarded-Proto: http"], **behind) == 308
+    for entries in ("6.6.6.6, unknown", "6.6.6.6, [2001:db8::1]:443", "6.6.6.6, x, 127.0.0.8"):
+        found = await forwarded(headers=[f"X-Forwarded-For: {entries}"], source="127.0.0.8")
+        assert found == ["x-forwarded-for: 127.0.0.8", *rest], entries
 
 
 async def test_paths_and_options(lone):
@@ -121,6 +127,8 @@ async def test_paths_and_options(lone):
         status, headers, _ = await send(SHOP, path)
         assert (status, headers["www-authenticate"][:23]) == (401, 'Basic realm="shop.test"'), path
     for path in ("/x/../admin", "/x/%2e%2e/admin", "/x/..;/admin", "/./admin", "/%zz"):
+        assert await status_of(path=path) == 400, path
+    for path in ("/x;\\..\\admin", "/x%3B\\..\\admin", "/;x%2Fy/admin"):
         assert await status_of(path=path) == 400, path
     assert await status_of(path="/admin", headers=[LOGIN[:-8] + "AAAAAAAA"]) == 401
     assert (await seen(path="/admin", headers=[LOGIN]))["task"] == 3

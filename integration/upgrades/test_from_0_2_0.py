@@ -46,7 +46,7 @@ LIVE_FIELDS = ("Containers", "OpenProblems", "Pending", "DeliveredAt")
 SHOP_PORT, PROBE_PORT, NOTES_PORT, API_PORT = 8080, 8081, 8082, 2376
 OLD_FEATURES = ("volumes", "rollouts", "jobs", "access", "backups", "metrics")
 OUTDATED = [f"others run {VERSION}"]
-BLOCKS = [f"{OUTDATED[0]}; upgrade this manager to enable the features: outcomes, recovery"]
+BLOCKS = [f"{OUTDATED[0]}; upgrade this manager to enable the features: outcomes, recovery, routes"]
 FAST = {"update_config": {"monitor": "100ms"}, "labels": {"swarmd.drain": "0s"}}
 SERVER = {
     "image": "hello:1",
@@ -346,6 +346,14 @@ def test_an_upgraded_leader_has_an_old_follower(swarm: Swarm) -> None:
         lambda: check_failure(swarm, "m1", "m3", saved=[]),
     )
     assert outdated(swarm.cluster["m2"]) == {"m1": BLOCKS}
+
+
+@pytest.mark.parametrize("manager", ["m1", "m2"])
+def test_a_route_is_refused_until_the_last_manager_is_upgraded(swarm: Swarm, manager: str) -> None:
+    create = ("service", "create", "--detach", "--route", "shop.test:80", "hello:1")
+    refused = swarm.ctl(TODAY, manager, *create, check=False)
+    assert refused.returncode == 1
+    assert ("the feature routes" if manager == "m2" else "swarmd.route") in refused.stderr
 
 
 def test_the_upgraded_hosts_are_rolled_back(swarm: Swarm) -> None:

@@ -3,9 +3,9 @@
 import asyncio
 import math
 import os
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 from dataclasses import replace
-from typing import TYPE_CHECKING, Final
+from typing import Final, Protocol
 
 from common.engine_api.facts import EngineFacts
 from common.metrics import series
@@ -18,6 +18,7 @@ from common.metrics.reports import (
     HistoryQuery,
     HistoryReport,
     MetricsReport,
+    RequestCounters,
     UsageReport,
 )
 from common.metrics.series import NO_SAMPLE, QUANTITIES, Sample
@@ -27,11 +28,20 @@ from worker.metrics import counters, procfs
 from worker.metrics.history import Subject, Track
 from worker.metrics.sampler import Sampler
 
-if TYPE_CHECKING:
-    from worker.router.router import Router
-
 FRESH_SECONDS: Final = 0.5
 """Scrapes within this time share one reading."""
+
+
+class Router(Protocol):
+    """The proxy of this node's routes."""
+
+    async def requests(self) -> tuple[RequestCounters, ...]:
+        """The counters of all services with a route."""
+        ...
+
+    def history(self, services: Collection[str], intervals: int) -> tuple[bytes, ...]:
+        """The requests of these services in the last intervals."""
+        ...
 
 
 class Monitor:
@@ -43,7 +53,7 @@ class Monitor:
         activity: Activity,
         facts: Callable[[], Awaitable[EngineFacts]],
         clock: Clock,
-        router: "Callable[[], Router | None]" = lambda: None,
+        router: Callable[[], Router | None] = lambda: None,
     ) -> None:
         self._router = router
         self._sampler, self._activity, self._facts, self._clock = sampler, activity, facts, clock
@@ -96,7 +106,7 @@ class Monitor:
         report = await asyncio.to_thread(summarize, query, usage, host, [*tracks.values()], by_id)
         if (router := self._router()) is None or query.services is None or query.of_host:
             return report
-        return replace(report, requests=router.counts.history(query.services, query.intervals))
+        return replace(report, requests=router.history(query.services, query.intervals))
 
     async def _read(self) -> MetricsReport:
         sampler, activity = self._sampler, self._activity

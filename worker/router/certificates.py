@@ -53,11 +53,12 @@ class Certificates:
     def write_all(self, wanted: Mapping[str, bytes], now: float) -> None:
         """Writes the files that a new worker loads."""
         (self._directory / _DIRECTORY).mkdir(mode=0o700, exist_ok=True)
-        self._loaded = {
+        self.refused = {
             host: pem
             for host, pem in wanted.items()
-            if is_sound(host, pem) and self.refused.get(host) != pem
+            if self.refused.get(host) == pem or not is_sound(host, pem)
         }
+        self._loaded = {host: pem for host, pem in wanted.items() if host not in self.refused}
         files = {self._directory / file_of(host): pem for host, pem in self._loaded.items()}
         for path in set((self._directory / _DIRECTORY).iterdir()) - files.keys():
             path.unlink()
@@ -66,6 +67,12 @@ class Certificates:
         (self._directory / _FALLBACK).write_bytes(_fallback(now))
         lines = (f"{file_of(host)} {host}\n" for host in self._loaded)
         (self._directory / CERTIFICATE_LIST).write_text(f"{_FALLBACK} !*\n" + "".join(lines))
+
+    def refuse_named(self, alerts: str) -> bool:
+        """Refuses the certificates whose files HAProxy names in its errors; returns whether there was one."""
+        named = {host: pem for host, pem in self._loaded.items() if file_of(host) in alerts}
+        self.refused |= named
+        return bool(named)
 
     async def put(self, api: RuntimeApi, host: str, pem: bytes) -> None:
         """Adds or replaces a certificate. If HAProxy refuses it, the host keeps the one that it had."""

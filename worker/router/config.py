@@ -22,6 +22,7 @@ KEEPS_IDLE_CLIENTS: Final = "option idle-close-on-response"
 TRUSTED_HOPS: Final = 3
 """How many trusted proxies in a row are skipped to find the client."""
 _COOKIE: Final = "swarmd-task"
+_REAL_IP: Final = ("x-real-ip", "x_real_ip", "x-real_ip", "x_real-ip")
 _NEXT: Final = "next"
 """The backend and the socket by which a replaced worker hands requests to the current one."""
 
@@ -139,11 +140,14 @@ def _forwarded(*, has_trusted: bool) -> Iterator[str]:
             f"set-var(txn.proto) req.hdr(x-forwarded-proto),lower if {trusted} "
             "{ req.hdr(x-forwarded-proto),lower -m str http https }"
         )
+        # What precedes an entry that is no address may come from the client.
         for hop in range(1, TRUSTED_HOPS + 1):
-            yield f"set-var(txn.client) req.hdr_ip(x-forwarded-for,-{hop}) if {trusted}"
+            address = f"req.hdr_ip(x-forwarded-for,-{hop})"
+            yield f"set-var(txn.client) {address} if {trusted}"
+            trusted += f" {{ {address} -m found }}"
     # CGI and WSGI servers read an underscore as a hyphen.
     yield from (f"del-header {name} -m beg" for name in ("x-forwarded", "x_forwarded"))
-    yield from (f"del-header {name}" for name in ("forwarded", "x-real-ip"))
+    yield from (f"del-header {name}" for name in ("forwarded", *_REAL_IP))
     address, scheme = _client(has_trusted=has_trusted)
     yield f"add-header x-forwarded-for %[{address}]"
     yield f"add-header x-forwarded-proto %[{scheme}]"
@@ -153,9 +157,10 @@ def _forwarded(*, has_trusted: bool) -> Iterator[str]:
 def _host_rules(*, has_trusted: bool) -> Iterator[str]:
     address, scheme = _client(has_trusted=has_trusted)
     host, is_https = "req.fhdr(host),field(1,:),rtrim(.),lower", f"{{ {scheme} -m str https }}"
-    yield f"set-var(txn.to) {host},map_str({maps.HOSTS})"
+    yield f"set-var(txn.to) req.fhdr(host),map_str({maps.HOSTS})"
     # Most requests end here.
     yield f"allow if {{ var(txn.to) -m beg b }} {is_https} !{{ path_beg /.well-known/ }}"
+    yield f"set-var(txn.to) {host},map_str({maps.HOSTS}) unless {{ var(txn.to) -m found }}"
     is_health, is_drained = (
         f"{{ path {HEALTH_PATH} }}",
         f"{{ str(drained),map_str({maps.NODE}) -m found }}",
@@ -163,6 +168,8 @@ def _host_rules(*, has_trusted: bool) -> Iterator[str]:
     yield f"return {_page(503, 'Draining')} if {is_health} {is_drained}"
     yield f"return {_page(200, 'OK')} if {is_health}"
     yield f"return {_page(404, 'Not Found')} unless {{ var(txn.to) -m found }}"
+    # Tasks build links from this header.
+    yield f"return {_page(400, 'Bad Request')} if {{ req.fhdr(host) -m reg ':.*[^0-9]' }}"
     yield from (f"set-var(txn.host) {host}", f"set-var(txn.client) {address}")
     thumbprint = f"var(txn.host),map_str({maps.CHALLENGES})"
     yield (
@@ -177,6 +184,9 @@ def _path_rules() -> Iterator[str]:
     """A path is matched as any server might read it, so that no spelling gets around a route's protection."""
     has_paths = f"{{ var(txn.to) -m str {maps.BY_PATH} }}"
     plain = r"""'path,url_dec,lower,regsub(";[^/]*",,g),concat(/),regsub("[/\x5c\x00]+",/,g)'"""
+    # Servers disagree on where such a parameter ends.
+    is_ambiguous = r"{ path -m reg -i '(;|%3b)[^/]*(\x5c|%2f|%5c)' }"
+    yield f"return {_page(400, 'Bad Request')} if {has_paths} {is_ambiguous}"
     yield f"set-var(txn.path) {plain} if {has_paths}"
     yield f"return {_page(400, 'Bad Request')} if {has_paths} !{{ var(txn.path) -m beg / }}"
     yield f"return {_page(400, 'Bad Request')} if {{ var(txn.path) -m sub /../ /./ }}"

@@ -110,6 +110,10 @@ class Router:
         names = {one.service_id: one.service_name for host in hosts for one in host.routes}
         return await self.counts.counters(names)
 
+    def history(self, services: Collection[str], intervals: int) -> tuple[bytes, ...]:
+        """The requests of these services in the last intervals."""
+        return self.counts.history(services, intervals)
+
     async def clear(self) -> None:
         """Ends all workers, and removes their files: the node is in no swarm."""
         async with self._lock:
@@ -228,22 +232,24 @@ class Router:
         self._directory.mkdir(mode=0o700, exist_ok=True)
         machine, number = await self._workers.prepare(), self._workers.next_number()
         pool = await asyncio.to_thread(self._write, table, settings, machine, number)
-        certificates, now = self._certificates, self._clock.now()
-        await asyncio.to_thread(certificates.write_all, table.certificates, now)
-        await self.counts.finish()
-        try:
-            await self._workers.start(number)
-        except (
-            StartError
-        ):  # One certificate must not end all routes: find it by adding them one by one.
-            await asyncio.to_thread(certificates.write_all, {}, now)
-            await self._workers.start(number)
+        await self._start(number, table.certificates)
         if (api := self._workers.api) is None:
             raise SystemFailureError("HAProxy has exited")
         self.counts.follow(api, pool)
-        for host, pem in table.certificates.items():
-            await certificates.put(api, host, pem)
         self._pool, self._started_with = pool, _fixed(settings)
+
+    async def _start(self, number: int, wanted: Mapping[str, bytes]) -> None:
+        """One certificate must not end all routes: each further attempt leaves out one that HAProxy has named."""
+        while True:
+            await asyncio.to_thread(self._certificates.write_all, wanted, self._clock.now())
+            await self.counts.finish()
+            try:
+                await self._workers.start(number)
+            except StartError as error:
+                if not self._certificates.refuse_named(error.alerts):
+                    raise
+            else:
+                return
 
     def _write(
         self, table: RouteTable, settings: RouterRecord, machine: config.Machine, number: int

@@ -1,13 +1,16 @@
 """The routes, certificates and tasks that a router should have, updated record by record. Pure."""
 
-import ipaddress
+import re
 from collections import defaultdict
 from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass, field
+from typing import Final
 
-from common.network.data_path import stand_in
+from common.network.data_path import stand_in_text
 from common.protocol.network_records import CertificateRecord, EndpointRecord, HostRecord, Record
 from worker.router.pool import Upstream
+
+_IPV4: Final = re.compile(r"([0-9]{1,3}(?:\.[0-9]{1,3}){3})(?:/[0-9]+)?")
 
 
 @dataclass(slots=True)
@@ -101,7 +104,7 @@ class RouteTable:
         While an update changes the port of a route, an old task keeps getting its requests at the old port.
         """
         names = [host + path for host, path in self.routes_to(upstream)]
-        found = set()
+        found = set[str]()
         for task in self._tasks.get(upstream.service_id, {}).values():
             ports = _routed_ports(task)
             own = {upstream.port} if upstream.port in ports.values() else set(map(ports.get, names))
@@ -116,5 +119,5 @@ def _routed_ports(task: EndpointRecord) -> Mapping[str, int]:
 
 def _addresses(task: EndpointRecord) -> Iterator[str]:
     for address in task.addresses:
-        if ":" not in address:
-            yield str(stand_in(ipaddress.IPv4Address(address.partition("/")[0])))
+        if found := _IPV4.fullmatch(address):
+            yield stand_in_text(found[1])

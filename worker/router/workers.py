@@ -44,6 +44,12 @@ _log = logging.getLogger(__name__)
 class StartError(SystemFailureError):
     """HAProxy has refused its configuration, or a certificate."""
 
+    def __init__(self, output: str) -> None:
+        lines = [line.partition(" : ")[2] for line in output.splitlines() if "[ALERT]" in line]
+        super().__init__(f"HAProxy does not start: {next(iter(lines), output)[:_QUOTED_MAX]}")
+        self.alerts = output.partition("[ALERT]")[2]
+        """Its output from the first error on."""
+
 
 @dataclass(frozen=True, slots=True)
 class Worker:
@@ -131,8 +137,7 @@ class Workers:
             command += ["-x", f"{self._current.number}.sock", "-sf", str(self._current.pid)]
         code, output = await self._run(command)
         if code:
-            alerts = [line.partition(" : ")[2] for line in output.splitlines() if "[ALERT]" in line]
-            raise StartError(f"HAProxy does not start: {next(iter(alerts), output)[:_QUOTED_MAX]}")
+            raise StartError(output)
         worker = Worker(number, int(pid_file.read_text()))
         self._watch(worker)
         for old in self._living()[: -REPLACED_MAX - 1]:

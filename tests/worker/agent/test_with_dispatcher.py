@@ -602,6 +602,7 @@ ROUTED = {"swarmd.route": "shop.test:8000"}
 async def test_a_task_with_a_route_runs_only_once_it_listens(world: World) -> None:
     world.machine.connections.closed_ports.add(8000)
     async with world.running(), world.agent():
+        await world.store.propose([Create(object=network("ingress"))])
         await world.assign_on("t1", "ingress", ROUTED)
         await world.clock.advance(5)
         status = world.store.state.tasks["t1"].status
@@ -616,6 +617,7 @@ async def test_a_task_with_a_route_runs_only_once_it_listens(world: World) -> No
 @pytest.mark.parametrize(("more", "seconds"), [({}, 30), ({"swarmd.drain": "4s"}, 4)])
 async def test_its_requests_end_before_its_stop_signal(world: World, more, seconds) -> None:
     async with world.running(), world.agent():
+        await world.store.propose([Create(object=network("ingress"))])
         await world.assign_on("t1", "ingress", ROUTED | more)
         await world.want("t1", TaskState.SHUTDOWN)
         assert world.calls[-2:] == [f"requests 4242 {seconds}", "stop t1 10"]
