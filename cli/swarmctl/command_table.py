@@ -57,6 +57,8 @@ GROUPS: Final[Mapping[str, Mapping[str, str]]] = {
         "commands.node_recover": "recover",
         "commands.node_stats": "stats",
     },
+    "route": {"commands.route": "ca ls retry", "commands.route_settings": "settings"},
+    "route cert": {"commands.route_certificates": "setup add ls rm"},
     "secret": {"commands.secret": "create inspect ls rm"},
     "service": {
         "commands.service": "diff inspect logs ls ps rm",
@@ -152,6 +154,7 @@ OVERVIEW: Final[Mapping[str, Mapping[str, str]]] = {
         "service": "Manage Swarm services",
         "stack": "Manage Swarm stacks",
         "compose": "Define and run multi-container applications on this node",
+        "route": "Manage HTTPS routes and their certificates",
         "node": "Manage Swarm nodes",
         "secret": "Manage Swarm secrets",
         "config": "Manage Swarm configs",

@@ -46,6 +46,9 @@ if TYPE_CHECKING:
     import manager.api.recoveries
     import manager.api.restores
     import manager.api.rollouts
+    import manager.api.routes_certificates
+    import manager.api.routes_list
+    import manager.api.routes_settings
     import manager.api.secrets_and_configs
     import manager.api.services
     import manager.api.snapshots
@@ -122,6 +125,9 @@ def routes(
         lambda: manager.api.recoveries.Recoveries(node, monitoring.node_reports, clock, rng)
     )
     histories = lazily(lambda: manager.api.histories.Histories(node))
+    route_list = lazily(lambda: manager.api.routes_list.RouteList(node))
+    route_settings = lazily(lambda: manager.api.routes_settings.RouteSettings(node))
+    certificates = lazily(lambda: manager.api.routes_certificates.RouteCertificates(node, clock))
     swarm_restore = lazily(lambda: manager.api.swarm_restore.SwarmRestore(node, engine, clock, rng))
 
     @lazily
@@ -206,6 +212,18 @@ def routes(
         Route("GET /swarmd/access/trust/{id}", trust.inspect, ADMIN_ONLY, quiet("trust-rule inspect"), CURRENT),
         Route("DELETE /swarmd/access/trust/{id}", trust.remove, ADMIN_ONLY, change("trust-rule remove"), CURRENT),
         Route("POST /swarmd/access/login", trust.login, ANONYMOUS, change("credential login"), CURRENT),
+        # HTTPS routes
+        Route("GET /swarmd/routes", route_list.list, ANY_ROLE, quiet("route list"), CURRENT),
+        Route("GET /swarmd/routes/settings", route_settings.inspect, VIEW, quiet("route-settings inspect"), CURRENT),
+        Route("POST /swarmd/routes/settings", route_settings.update,
+              ADMIN_ONLY, change("route-settings update"), CURRENT),
+        Route("GET /swarmd/routes/ca", certificates.local_ca, ANY_ROLE, quiet("route ca"), CURRENT),
+        Route("POST /swarmd/routes/hosts/{name}/retry", certificates.retry, ADMIN_ONLY, change("route retry"), CURRENT),
+        Route("GET /swarmd/routes/certificates", certificates.list, VIEW, quiet("certificate list"), CURRENT),
+        Route("POST /swarmd/routes/certificates/{name}", certificates.add,
+              ADMIN_ONLY, change("certificate add"), CURRENT),
+        Route("DELETE /swarmd/routes/certificates/{name}", certificates.remove,
+              ADMIN_ONLY, change("certificate remove"), CURRENT),
         # volumes
         Route("GET /swarmd/volumes", volumes.list, ANY_ROLE, quiet("volume list"), CURRENT),
         Route("POST /swarmd/volumes/{name}/move", volumes.move, DEPLOY, change("volume move"), CURRENT),

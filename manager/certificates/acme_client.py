@@ -99,6 +99,14 @@ class _Adapter(HTTPAdapter):
     def cert_verify(self, *args: Any, **kwargs: Any) -> None:
         """Would add the bundle of ``requests`` to the context."""
 
+    @override
+    def close(self) -> None:
+        """urllib3 would leave the connections to the garbage collector."""
+        for pools in (one.pools for one in (self.poolmanager, *self.proxy_manager.values())):
+            for key in pools.keys():  # noqa: SIM118 - it cannot be iterated
+                pools[key].close()
+        super().close()
+
 
 class _Session:
     """The requests of one call."""

@@ -4,6 +4,7 @@ from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Final
 
+from common.labels.table import ROUTE
 from common.model.service import Service
 from common.model.stack import STACK_LABEL
 from manager.health.access import api_port_problems, credential_problems
@@ -21,6 +22,7 @@ from manager.health.services import ServiceCheck
 from manager.health.stacks import stack_problems
 from manager.health.volumes import copy_problems, last_copy_problems
 from manager.health.webhook import webhook_problems
+from manager.store.indexes import hosts_of
 from manager.store.state import State
 
 LISTED_PER_TYPE_MAX: Final = 500
@@ -58,6 +60,7 @@ class Survey:
         for service_id in list(state.services) if only is None else [one.id for one in only]:
             if (service := state.services.get(service_id)) is not None:
                 yield from self._check_service(service)
+        yield from self._check_routes(only)
         stacks = {one.spec.labels.get(STACK_LABEL) for one in only or ()}
         for name in [one for one in state.stacks if only is None or one in stacks]:
             self._add(stack_problems(state, name))
@@ -106,6 +109,19 @@ class Survey:
         self._add(backups.backup_problems(state, config, self._now))
         for node in list(state.nodes.values()):
             self._add(backups.restic_problems(state, node))
+            yield
+
+    def _check_routes(self, only: Sequence[Service] | None) -> Iterator[None]:
+        services = self._state.services.values() if only is None else only
+        routed = [one for one in services if ROUTE.name in one.spec.labels]
+        if not any(map(hosts_of, routed)):
+            return
+        from manager.health.routes import RouteCheck  # noqa: PLC0415 - only with routes
+
+        check = RouteCheck(self._state, self._now)
+        self._add(check.router_problems())
+        for service in routed:
+            self._add(check.service_problems(service))
             yield
 
     def _check_service(self, service: Service) -> Iterator[None]:

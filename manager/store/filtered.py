@@ -52,6 +52,11 @@ class FilteredState(State):
         return filter(self._shows, self._actual.services_with_id_prefix(prefix))
 
 
+def unfiltered(state: State) -> State:
+    """The whole state behind a view of it. The caller must not reveal what the view hides."""
+    return state._actual if isinstance(state, FilteredState) else state  # noqa: SLF001 - of this module
+
+
 def _filtered(part: object, shows: Shows) -> object:
     """Other parts hold only ids or names, which are looked up in filtered tables."""
     if isinstance(part, dict):

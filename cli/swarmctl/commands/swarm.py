@@ -3,6 +3,7 @@
 from typing import Any
 
 from cli.swarmctl.client import current_client, on_unknown_route
+from cli.swarmctl.commands.route_settings import ROUTE_FLAGS, route_settings, update_route_settings
 from cli.swarmctl.commands.swarm_keys import (
     ROLES,
     is_locking,
@@ -251,14 +252,17 @@ def inspect(format_: str | None) -> None:
         "--api-name NAME", "Add a DNS name or IP address under which clients reach that port"
     ),
     repeatable("--api-name-rm NAME", "Remove a name of the API port"),
+    *ROUTE_FLAGS,
 )
 def update(**given: Any) -> None:  # noqa: ANN401 - the options
     """Update the swarm."""
-    client = current_client()
+    client, routes = current_client(), route_settings(given)
     before = client.get("/swarm")
     api = _api_settings(given["api_port"], given["api_name"], given["api_name_rm"])
     spec = _with_flags(before["Spec"], given)
-    if not api or spec != before["Spec"]:
+    if routes:  # first, since it is the most likely to be refused
+        update_route_settings(routes)
+    if not (api or routes) or spec != before["Spec"]:
         client.post("/swarm/update", spec, version=str(before["Version"]["Index"]))
     if given["autolock"] and not is_locking(before) and api:
         print_unlock_key(client)  # before a request that can fail, or close this client's port

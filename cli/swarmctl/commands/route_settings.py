@@ -1,0 +1,134 @@
+"""The settings of routes: their flags of ``swarm update``, and ``route settings``."""
+
+import base64
+import sys
+from collections.abc import Callable, Mapping
+from typing import Any, Final
+
+from cli.swarmctl.client import current_client
+from cli.swarmctl.commands.route import PATH, supported
+from cli.swarmctl.errors import failure, wrong_usage
+from cli.swarmctl.flags.declaration import command, option, repeatable, switch
+from cli.swarmctl.flags.list_flags import INSPECT_FORMAT
+from cli.swarmctl.output.display import echo
+from cli.swarmctl.output.table import show_objects, show_warnings
+
+FILE_BYTES_MAX: Final = 64 * 1024
+_SETTINGS: Final = f"{PATH}/settings"
+_LISTS: Final = {
+    "route_constraint_add": "AddConstraints",
+    "route_constraint_rm": "RemoveConstraints",
+    "route_trusted_proxy_add": "AddTrustedProxies",
+    "route_trusted_proxy_rm": "RemoveTrustedProxies",
+}
+
+
+def _or_reset(word: str) -> Callable[[str], str]:
+    """An empty value, as from a variable that is not set, must not reset a setting."""
+
+    def read(text: str) -> str:
+        if not text:
+            raise ValueError(f"the value is empty: use {word} to reset it")
+        return "" if text == word else text
+
+    return read
+
+
+ROUTE_FLAGS: Final = (
+    option(
+        "--acme-email ADDRESS",
+        "Order certificates for routes with this contact, accepting the CA's terms; none turns it off",
+        read=_or_reset("none"),
+    ),
+    option(
+        "--acme-directory URL",
+        "ACME directory of the CA; default is Let's Encrypt",
+        read=_or_reset("default"),
+    ),
+    option(
+        "--acme-ca FILE",
+        "CA certificates to verify the ACME directory with; none uses the system's",
+        read=_or_reset("none"),
+    ),
+    option(
+        "--acme-eab-kid ID",
+        "Key ID of an external account binding; none removes it",
+        read=_or_reset("none"),
+    ),
+    option("--acme-eab-hmac-file FILE", "File with the HMAC key of that binding; - reads STDIN"),
+    repeatable("--route-constraint-add CONSTRAINT", "Serve routes only on nodes that satisfy this"),
+    repeatable("--route-constraint-rm CONSTRAINT", "Remove a constraint for routers"),
+    repeatable("--route-trusted-proxy-add CIDR", "Trust the X-Forwarded-* headers of this proxy"),
+    repeatable("--route-trusted-proxy-rm CIDR", "Remove a trusted proxy"),
+    switch("--route-access-log", "Log each request to a route", default=None),
+)
+
+
+def read_file(path: str) -> bytes:
+    """A small file, or STDIN for ``-``."""
+    name = "STDIN" if path == "-" else path
+    try:
+        if path == "-":
+            data = sys.stdin.buffer.read(FILE_BYTES_MAX + 1)
+        else:
+            with open(path, "rb") as file:  # noqa: PTH123 - pathlib is slow to load
+                data = file.read(FILE_BYTES_MAX + 1)
+    except OSError as error:
+        raise failure(f"cannot read {name}: {error.strerror}") from None
+    if not data:
+        raise failure(f"{name} is empty")
+    if len(data) > FILE_BYTES_MAX:
+        raise failure(f"{name} is larger than {FILE_BYTES_MAX} bytes")
+    return data
+
+
+def route_settings(given: Mapping[str, Any]) -> dict[str, Any]:
+    """The request that changes the settings; empty if none of its flags is given."""
+    ca_file, hmac_file = given["acme_ca"], given["acme_eab_hmac_file"]
+    if bool(given["acme_eab_kid"]) != (hmac_file is not None):
+        raise wrong_usage("--acme-eab-kid and --acme-eab-hmac-file must be given together")
+    acme = {
+        "Email": given["acme_email"],
+        "Directory": given["acme_directory"],
+        "CA": ca_file and base64.b64encode(read_file(ca_file)).decode(),
+        "EABKeyID": given["acme_eab_kid"],
+        "EABHMAC": hmac_file and read_file(hmac_file).decode("utf-8-sig", "replace"),
+    }
+    body = {field: list(given[name]) or None for name, field in _LISTS.items()}
+    return _given(body | {"AccessLog": given["route_access_log"], "ACME": _given(acme) or None})
+
+
+def update_route_settings(body: Mapping[str, Any]) -> None:
+    """Sends the request of ``route_settings``."""
+    with supported():
+        stored = current_client().post(_SETTINGS, body)
+    show_warnings(stored)
+    if "ACME" in body and stored["ACME"]["Email"]:
+        echo(f"Certificates are ordered from {stored['ACME']['Directory']}.")
+    elif body.get("ACME", {}).get("Email") == "":
+        echo("ACME is off. Its certificates are served until they expire.")
+
+
+@command(INSPECT_FORMAT)
+def settings(format_: str | None) -> None:
+    """Show the settings of routers and ACME, which `swarm update` changes."""
+    with supported():
+        show_objects([current_client().get(_SETTINGS)], format_=format_, pretty=_pretty)
+
+
+def _given(body: Mapping[str, Any]) -> dict[str, Any]:
+    return {field: value for field, value in body.items() if value is not None}
+
+
+def _pretty(stored: dict[str, Any]) -> str:
+    acme = stored["ACME"]
+    lines = {
+        "Routers": ", ".join(stored["Constraints"]) or "all nodes",
+        "Trusted proxies": ", ".join(stored["TrustedProxies"]) or "none",
+        "Access log": "on" if stored["AccessLog"] else "off",
+        "ACME email": acme["Email"] or "none (ACME is off)",
+        "ACME directory": acme["Directory"],
+        "ACME CA": "custom" if acme["CA"] else "the system's",
+        "ACME EAB key ID": acme["EABKeyID"] or "none",
+    }
+    return "\n".join(f"{name + ':':<18}{value}" for name, value in lines.items())

@@ -1,0 +1,78 @@
+"""``GET /swarmd/routes``: each route with its tasks and its certificate. Loaded on first use."""
+
+import asyncio
+from collections.abc import Iterator
+from typing import Any, Final
+
+from aiohttp import web
+
+from common.engine_api.http import json_response
+from common.model.engine_json import rfc3339
+from common.model.routes import Certificate, RouteHost, Source
+from common.model.service import Service
+from common.routes.labels import plain_routes
+from manager.api.client_store import state_of
+from manager.api.interfaces import SwarmNode
+from manager.orchestrator.convergence import is_serving
+from manager.routes.acme_steps import backoff_of, order_at
+from manager.routes.claims import stack_of
+from manager.routes.routers import routing_of
+from manager.routes.view import RouteView
+from manager.store.state import State
+
+ROUTES_PER_TURN: Final = 200
+
+
+class RouteList:
+    """The handler."""
+
+    def __init__(self, node: SwarmNode) -> None:
+        self._node = node
+
+    async def list(self, request: web.Request) -> web.Response:
+        """Sorted by host and path. A ``deploy`` credential gets those of its stacks."""
+        state = state_of(self._node, request)
+        view, routes = RouteView(state), []
+        for service in [one for one in state.services.values() if plain_routes(one.spec.labels)]:
+            for route in _routes_of(view, service):
+                routes.append(route)
+                if len(routes) % ROUTES_PER_TURN == 0:
+                    await asyncio.sleep(0)
+        routes.sort(key=lambda one: (one["Host"], one["Path"], bool(one["Conflict"])))
+        return json_response(routes)
+
+
+def render_certificate(certificate: Certificate) -> dict[str, Any]:
+    """Never its key."""
+    return {
+        "Source": certificate.source.value,
+        "Name": certificate.origin if certificate.source is Source.USER else "",
+        "Issuer": certificate.issuer,
+        "NotBefore": rfc3339(certificate.not_before),
+        "NotAfter": rfc3339(certificate.not_after),
+    }
+
+
+def _routes_of(view: RouteView, service: Service) -> Iterator[dict[str, Any]]:
+    state = view.state
+    healthy = sum(is_serving(task, state.nodes) for task in state.tasks_of_service(service.id))
+    for route in plain_routes(service.spec.labels):
+        host = view.host_of(service, route)
+        yield {
+            "Host": route.host,
+            "Path": route.path or "/",
+            "Port": route.port,
+            "ServiceID": service.id,
+            "Service": service.spec.name,
+            "Stack": stack_of(service.spec),
+            "HealthyTasks": healthy,
+            "Conflict": view.conflict_of(service, route),
+            "Certificate": host and host.certificate and render_certificate(host.certificate),
+            "ACME": _acme_of(state, host) if host and host.acme_thumbprint else None,
+        }
+
+
+def _acme_of(state: State, host: RouteHost) -> dict[str, Any]:
+    settings = routing_of(state).acme
+    at = order_at(host, settings)
+    return {"NextOrderAt": rfc3339(at) if at else "", "Error": backoff_of(host, settings).error}

@@ -1,0 +1,210 @@
+"""``/swarmd/routes/settings``: shows and changes the settings of routers and of ACME. Loaded on first use."""
+
+import re
+from collections.abc import Callable, Iterable
+from dataclasses import dataclass, field, fields, replace
+from typing import Any, Final
+from urllib.parse import urlsplit
+
+from aiohttp import web
+from yarl import URL
+
+from common.access.audit import audit_detail
+from common.engine_api.http import json_response, read_json
+from common.errors import InvalidInputError
+from common.features import ROUTES
+from common.model.engine_json import json_name, parse
+from common.model.fields import called
+from common.model.routes import LETS_ENCRYPT, AcmeSettings, Routing
+from common.routes.labels import subnets
+from common.services.constraints import parse_constraints
+from manager.api.client_store import ClientStore, state_of
+from manager.api.interfaces import SwarmNode
+from manager.api.parse.raw import body_object
+from manager.api.rollouts import require_feature
+from manager.api.version_check import update_in_sequence
+from manager.certificates.keys import new_key, pem_of, thumbprint_of
+from manager.certificates.pem_files import read_ca_bundle
+from manager.routes.routers import routing_of, selected_nodes
+from manager.store.changes import Change, Create, Update
+
+CONSTRAINTS_MAX: Final = 20
+TRUSTED_PROXIES_MAX: Final = 200
+TEXT_CHARACTERS_MAX: Final = 500
+_EMAIL: Final = (
+    r"[A-Za-z0-9.!#$&'*+/=^_`{|}~-]{1,64}@[A-Za-z0-9-]{1,63}(?:\.[A-Za-z0-9-]{1,63}){1,8}"
+)
+_HMAC: Final = r"[A-Za-z0-9_-]{16,500}"
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class _Acme:
+    """An omitted field keeps its value, and an empty one resets it."""
+
+    email: str | None = None
+    directory: str | None = None
+    ca: bytes | None = called("CA", default=None)
+    eab_key_id: str | None = called("EABKeyID", default=None)
+    eab_hmac: str | None = field(default=None, repr=False, metadata={"json": "EABHMAC"})
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class _Settings:
+    add_constraints: tuple[str, ...] = ()
+    remove_constraints: tuple[str, ...] = ()
+    add_trusted_proxies: tuple[str, ...] = ()
+    remove_trusted_proxies: tuple[str, ...] = ()
+    access_log: bool | None = None
+    acme: _Acme | None = called("ACME", default=None)
+
+
+class RouteSettings:
+    """The handlers."""
+
+    def __init__(self, node: SwarmNode) -> None:
+        self._node = node
+
+    async def inspect(self, request: web.Request) -> web.Response:
+        """``GET /swarmd/routes/settings``."""
+        return json_response(_render(routing_of(state_of(self._node, request))))
+
+    async def update(self, request: web.Request) -> web.Response:
+        """``POST /swarmd/routes/settings``. It does not contact the CA."""
+        store = ClientStore(self._node, request)
+        require_feature(store.state, "a setting of routes", ROUTES)
+        wanted = parse(_Settings, body_object(await read_json(request)), "Settings")
+        given = (one for one in fields(wanted) if getattr(wanted, one.name) not in (None, ()))
+        audit_detail(request, ",".join(map(json_name, given)))
+
+        def decide() -> list[Change]:
+            old = routing_of(store.state)
+            if (new := _changed(old, wanted)) == old:
+                return []
+            return [Update(object=new) if old.version else Create(object=new)]
+
+        await update_in_sequence(store, decide)
+        routing, warnings = routing_of(store.state), []
+        if wanted.add_constraints and not selected_nodes(store.state):
+            warnings.append("no node that is up satisfies the constraints, so no route is served")
+        if wanted.acme not in (None, _Acme(email="")) and not routing.acme.email:
+            warnings.append("ACME is off until you set --acme-email")
+        if any(one.endswith("/0") for one in _subnets(wanted.add_trusted_proxies)):
+            warnings.append("every client is now a trusted proxy, and can forge its address")
+        return json_response(_render(routing) | {"Warnings": warnings})
+
+
+def _changed(old: Routing, wanted: _Settings) -> Routing:
+    constraints = old.constraints, wanted.add_constraints, wanted.remove_constraints
+    proxies = old.trusted_proxies, wanted.add_trusted_proxies, wanted.remove_trusted_proxies
+    return replace(
+        old,
+        constraints=_edited("constraints for routers", CONSTRAINTS_MAX, _constraints, *constraints),
+        trusted_proxies=_edited("trusted proxies", TRUSTED_PROXIES_MAX, _subnets, *proxies),
+        has_access_log=old.has_access_log if wanted.access_log is None else wanted.access_log,
+        acme=old.acme if wanted.acme is None else _acme(old.acme, wanted.acme),
+    )
+
+
+def _edited(
+    what: str,
+    most: int,
+    read: Callable[[Iterable[str]], list[str]],
+    old: Iterable[str],
+    added: Iterable[str],
+    removed: Iterable[str],
+) -> tuple[str, ...]:
+    kept = dict.fromkeys(old)
+    for one in dict.fromkeys(read(removed)):
+        if one not in kept:
+            raise InvalidInputError(
+                f"{one} is not one of the {what}", hint="see `swarmctl route settings`"
+            )
+        del kept[one]
+    kept |= dict.fromkeys(read(added))
+    if len(kept) > most:
+        raise InvalidInputError(f"a swarm can have at most {most} {what}")
+    return tuple(kept)
+
+
+def _constraints(texts: Iterable[str]) -> list[str]:
+    if any(len(text) > TEXT_CHARACTERS_MAX for text in texts):
+        raise InvalidInputError(f"a constraint can have at most {TEXT_CHARACTERS_MAX} characters")
+    return [
+        f"{one.key}{'==' if one.is_equal else '!='}{one.value}" for one in parse_constraints(texts)
+    ]
+
+
+def _subnets(texts: Iterable[str]) -> list[str]:
+    try:
+        found = [subnets(text) for text in texts]
+    except ValueError as error:
+        raise InvalidInputError(str(error)) from None
+    if not all(found):
+        raise InvalidInputError("a trusted proxy cannot be empty: use an address or a subnet")
+    return [subnet for one in found for subnet in one]
+
+
+def _acme(old: AcmeSettings, wanted: _Acme) -> AcmeSettings:
+    new = old
+    if wanted.directory is not None and (url := _directory(wanted.directory)) != old.directory:
+        new = replace(new, directory=url, ca="", eab_key_id="", eab_hmac="")  # those of another CA
+    if wanted.ca is not None:
+        new = replace(new, ca=read_ca_bundle(wanted.ca) if wanted.ca else "")
+    if wanted.eab_key_id is not None or wanted.eab_hmac is not None:
+        new = _with_binding(new, wanted.eab_key_id or "", wanted.eab_hmac or "")
+    if wanted.email is not None:
+        if wanted.email and not re.fullmatch(_EMAIL, wanted.email):
+            raise InvalidInputError(
+                f"invalid email address {wanted.email[:100]!r}",
+                hint="use one, such as ops@example.com",
+            )
+        new = replace(new, email=wanted.email)
+    if new.email and not new.account_key:
+        key = new_key()
+        new = replace(new, account_key=pem_of(key), thumbprint=thumbprint_of(key))
+    return old if new == old else replace(new, revision=old.revision + 1)
+
+
+def _directory(text: str) -> str:
+    try:
+        url = URL(text or LETS_ENCRYPT)
+        is_valid = url.scheme == "https" and bool(
+            url.host and url.port and urlsplit(str(url)).hostname
+        )
+        is_valid = is_valid and url.user is None and url.password is None
+    except ValueError:
+        is_valid = False
+    if not is_valid or len(text) > TEXT_CHARACTERS_MAX or not re.fullmatch(r"[!-~]*", text):
+        raise InvalidInputError(
+            "invalid ACME directory", hint="use an https:// URL without a user or a password"
+        )
+    return str(URL(text or LETS_ENCRYPT))
+
+
+def _with_binding(old: AcmeSettings, key_id: str, hmac: str) -> AcmeSettings:
+    hmac = hmac.strip().rstrip("=").replace("+", "-").replace("/", "_")
+    if bool(key_id) != bool(hmac):
+        raise InvalidInputError("an external account binding needs both a key ID and an HMAC key")
+    if len(key_id) > TEXT_CHARACTERS_MAX or not re.fullmatch(r"[!-~]*", key_id):
+        raise InvalidInputError("invalid key ID of the external account binding")
+    if hmac and (not re.fullmatch(_HMAC, hmac) or len(hmac) % 4 == 1):
+        raise InvalidInputError(
+            "invalid HMAC key of the external account binding",
+            hint="use the base64url text that the CA has given you",
+        )
+    return replace(old, eab_key_id=key_id, eab_hmac=hmac)
+
+
+def _render(routing: Routing) -> dict[str, Any]:
+    acme = routing.acme
+    return {
+        "Constraints": list(routing.constraints),
+        "TrustedProxies": list(routing.trusted_proxies),
+        "AccessLog": routing.has_access_log,
+        "ACME": {
+            "Email": acme.email,
+            "Directory": acme.directory,
+            "CA": acme.ca,
+            "EABKeyID": acme.eab_key_id,
+        },
+    }

@@ -1,0 +1,65 @@
+"""The routes of a swarm as one client may see them, for ``route ls`` and ``status``. Pure."""
+
+from collections.abc import Mapping
+
+from common.model.node import Node
+from common.model.routes import RouteHost
+from common.model.service import Service
+from common.routes.labels import Route
+from manager.routes.claims import conflict_text, rival_of, served_routes, stack_of
+from manager.routes.routers import fault_of, obstacle_of
+from manager.store.filtered import unfiltered
+from manager.store.state import State
+
+
+class RouteView:
+    """Decides from the whole state, but names only services that the client sees. It serves one request."""
+
+    def __init__(self, visible: State) -> None:
+        self._visible = visible
+        self.state = unfiltered(visible)
+        self._served: dict[str, Mapping[str, tuple[Service, Route]]] = {}
+
+    @property
+    def is_confined(self) -> bool:
+        """Whether the client sees only its own stacks."""
+        return self.state is not self._visible
+
+    def host_of(self, service: Service, route: Route) -> RouteHost | None:
+        """The route's host name, if that belongs to the service's stack."""
+        host = self.state.route_hosts.get(route.host)
+        is_own = host is not None and not host.released_at and host.stack == stack_of(service.spec)
+        return host if is_own else None
+
+    def is_first(self, service: Service, route: Route) -> bool:
+        """Whether it is the served route of its host with the shortest path."""
+        served = self._served_at(route.host)
+        return self._is_served(service, route) and route.path == min(served)
+
+    def conflict_of(self, service: Service, route: Route) -> str:
+        """Why another service has the route or its name; "" if none has."""
+        claimants = self.state.services_with_host(route.host)
+        if len(claimants) == 1 or self._is_served(service, route):
+            return ""
+        rival = rival_of(service.spec, route, self.state.route_hosts.get(route.host), claimants)
+        if rival is None:
+            return ""
+        if rival.id not in self._visible.services:
+            return f"host name {route.host} belongs to another stack"
+        return conflict_text(service.spec, route, rival)
+
+    def fault_of(self, node: Node) -> str:
+        """As ``routers.fault_of``."""
+        obstacle = obstacle_of(self.state, node)
+        if obstacle and obstacle.service and obstacle.service.id not in self._visible.services:
+            return "another stack publishes port 80 or 443"
+        return fault_of(self.state, node)
+
+    def _is_served(self, service: Service, route: Route) -> bool:
+        found = self._served_at(route.host).get(route.path)
+        return found is not None and found[0].id == service.id
+
+    def _served_at(self, name: str) -> Mapping[str, tuple[Service, Route]]:
+        if name not in self._served:
+            self._served[name] = served_routes(self.state, name)
+        return self._served[name]

@@ -1,0 +1,3 @@
+from tests.support.reporting_swarm import swarm, swarmctl, workers
+
+__all__ = ["swarm", "swarmctl", "workers"]
