@@ -11,6 +11,7 @@ from common.engine_api.http import json_response, read_json
 from common.errors import ConflictError, InvalidInputError, NotFoundError
 from common.features import ROUTES
 from common.model.engine_json import parse, rfc3339
+from common.model.fields import Bytes
 from common.model.routes import Source, UserCertificate
 from common.system.clock import Clock
 from common.text.wording import and_more
@@ -21,7 +22,7 @@ from manager.api.parse.raw import body_object
 from manager.api.rollouts import require_feature
 from manager.api.routes_list import render_certificate
 from manager.api.version_check import update_in_sequence
-from manager.certificates.pem_files import read_certificate
+from manager.certificates.pem_files import lacks_intermediate, read_certificate
 from manager.routes import acme_steps
 from manager.routes.routers import routing_of
 from manager.store.changes import Change, Create, Delete, Update
@@ -29,15 +30,14 @@ from manager.store.filtered import unfiltered
 from manager.store.state import State
 
 CERTIFICATES_MAX: Final = 1000
+FILES_MAX: Final = 8
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class _Files:
     """In base64, so that the format of a binary file can be named."""
 
-    certificate: bytes = field(default=b"", repr=False)
-    key: bytes = field(default=b"", repr=False)
-    """Empty if it is in the other file."""
+    files: tuple[Bytes, ...] = field(default=(), repr=False)
 
 
 class RouteCertificates:
@@ -63,8 +63,9 @@ class RouteCertificates:
         store, name = ClientStore(self._node, request), request.match_info["name"]
         require_feature(store.state, "a certificate", ROUTES)
         check_name(name)
-        given = parse(_Files, body_object(await read_json(request)), "Certificate")
-        files = [given.certificate, *filter(None, [given.key])]
+        files = parse(_Files, body_object(await read_json(request)), "Certificate").files
+        if not 0 < len(files) <= FILES_MAX:
+            raise InvalidInputError(f"a certificate needs 1 to {FILES_MAX} files")
         certificate, hosts = await asyncio.to_thread(
             read_certificate, files, Source.USER, name, self._clock.now()
         )
@@ -74,6 +75,10 @@ class RouteCertificates:
         await update_in_sequence(store, lambda: _stored(store.state, new))
         dropped = [one for one in before.hosts if one not in hosts] if before else []
         warnings = [f"certificate {name} no longer covers {and_more(dropped)}"] if dropped else []
+        if lacks_intermediate(certificate):
+            warnings.append(
+                "no intermediate certificate was given, which most clients need: add the CA's chain file"
+            )
         return json_response(_render(new) | {"Replaced": before is not None, "Warnings": warnings})
 
     async def remove(self, request: web.Request) -> web.Response:

@@ -2,9 +2,9 @@
 
 import re
 from collections.abc import Callable, Iterable
+from contextlib import suppress
 from dataclasses import dataclass, field, fields, replace
 from typing import Any, Final
-from urllib.parse import urlsplit
 
 from aiohttp import web
 from yarl import URL
@@ -14,10 +14,10 @@ from common.engine_api.http import json_response, read_json
 from common.errors import InvalidInputError
 from common.features import ROUTES
 from common.model.engine_json import json_name, parse
-from common.model.fields import called
+from common.model.fields import Bytes, called
 from common.model.routes import LETS_ENCRYPT, AcmeSettings, Routing
 from common.routes.labels import subnets
-from common.services.constraints import parse_constraints
+from common.services.constraints import NODE_LABEL_PREFIX, Constraint, parse_constraints
 from manager.api.client_store import ClientStore, state_of
 from manager.api.interfaces import SwarmNode
 from manager.api.parse.raw import body_object
@@ -43,7 +43,7 @@ class _Acme:
 
     email: str | None = None
     directory: str | None = None
-    ca: bytes | None = called("CA", default=None)
+    ca: Bytes | None = called("CA", default=None)
     eab_key_id: str | None = called("EABKeyID", default=None)
     eab_hmac: str | None = field(default=None, repr=False, metadata={"json": "EABHMAC"})
 
@@ -129,9 +129,18 @@ def _edited(
 def _constraints(texts: Iterable[str]) -> list[str]:
     if any(len(text) > TEXT_CHARACTERS_MAX for text in texts):
         raise InvalidInputError(f"a constraint can have at most {TEXT_CHARACTERS_MAX} characters")
-    return [
-        f"{one.key}{'==' if one.is_equal else '!='}{one.value}" for one in parse_constraints(texts)
-    ]
+    return [str(_set_by_managers(one)) for one in parse_constraints(texts)]
+
+
+def _set_by_managers(constraint: Constraint) -> Constraint:
+    """Routers get the keys, so a node must not select itself by what it reports, such as its hostname."""
+    key = constraint.key.casefold()
+    if key not in ("node.id", "node.role") and not key.startswith(NODE_LABEL_PREFIX):
+        raise InvalidInputError(
+            f"routers cannot be selected by {constraint.key}",
+            hint="use node.labels.NAME, node.role or node.id, which a node cannot set for itself",
+        )
+    return constraint
 
 
 def _subnets(texts: Iterable[str]) -> list[str]:
@@ -166,26 +175,25 @@ def _acme(old: AcmeSettings, wanted: _Acme) -> AcmeSettings:
 
 
 def _directory(text: str) -> str:
-    try:
+    with suppress(ValueError):
         url = URL(text or LETS_ENCRYPT)
-        is_valid = url.scheme == "https" and bool(
-            url.host and url.port and urlsplit(str(url)).hostname
-        )
-        is_valid = is_valid and url.user is None and url.password is None
-    except ValueError:
-        is_valid = False
-    if not is_valid or len(text) > TEXT_CHARACTERS_MAX or not re.fullmatch(r"[!-~]*", text):
-        raise InvalidInputError(
-            "invalid ACME directory", hint="use an https:// URL without a user or a password"
-        )
-    return str(URL(text or LETS_ENCRYPT))
+        is_https = url.scheme == "https" and url.host and url.port
+        if is_https and url.user is None and url.password is None and _is_word(text):
+            return str(url)
+    raise InvalidInputError(
+        "invalid ACME directory", hint="use an https:// URL without a user or a password"
+    )
+
+
+def _is_word(text: str) -> bool:
+    return len(text) <= TEXT_CHARACTERS_MAX and re.fullmatch(r"[!-~]*", text) is not None
 
 
 def _with_binding(old: AcmeSettings, key_id: str, hmac: str) -> AcmeSettings:
     hmac = hmac.strip().rstrip("=").replace("+", "-").replace("/", "_")
     if bool(key_id) != bool(hmac):
         raise InvalidInputError("an external account binding needs both a key ID and an HMAC key")
-    if len(key_id) > TEXT_CHARACTERS_MAX or not re.fullmatch(r"[!-~]*", key_id):
+    if not _is_word(key_id):
         raise InvalidInputError("invalid key ID of the external account binding")
     if hmac and (not re.fullmatch(_HMAC, hmac) or len(hmac) % 4 == 1):
         raise InvalidInputError(

@@ -2,7 +2,6 @@
 
 import re
 from collections.abc import Sequence
-from itertools import pairwise
 from typing import Final
 
 from cryptography import x509
@@ -10,6 +9,7 @@ from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec, rsa
 from cryptography.hazmat.primitives.asymmetric.types import PrivateKeyTypes
+from cryptography.x509.oid import AuthorityInformationAccessOID
 
 from common.errors import InvalidInputError
 from common.model.engine_json import rfc3339
@@ -20,11 +20,13 @@ from manager.certificates.keys import encoded, pem_of, short_name
 FILE_BYTES_MAX: Final = 64 * 1024
 PEM_BYTES_MAX: Final = 12_000
 """Of a chain and its key: they must fit into one command of HAProxy's socket."""
+CHAIN_LENGTH_MAX: Final = 20
+BUNDLE_LENGTH_MAX: Final = 100
 RSA_BITS: Final = range(2048, 8193)
 CLOCK_SKEW_SECONDS: Final = 300.0
 _CURVES: Final = (ec.SECP256R1, ec.SECP384R1, ec.SECP521R1)
 _BLOCK: Final = re.compile(
-    rb"-----BEGIN ([A-Z0-9 ]{1,40})-----((?:[^-]|-(?!----))*+)-----END \1-----"
+    rb"-----BEGIN ([A-Z0-9 ]{1,40})-----((?:(?!-----).)*)-----END \1-----", re.DOTALL
 )
 _UNREADABLE: Final = (
     ValueError,
@@ -37,15 +39,15 @@ _UNREADABLE: Final = (
 def read_certificate(
     files: Sequence[bytes], source: Source, origin: str, now: float
 ) -> tuple[Certificate, tuple[str, ...]]:
-    """The certificate in one or two files, and the hosts that it covers. Large RSA keys take a second.
+    """The certificate in some files, in any order, and the hosts that it covers. Large RSA keys take a second.
 
     Raises:
         InvalidInputError: names the cause.
     """
     blocks = [block for data in files for block in _blocks(data)]
     try:
-        chain, key = _certificates(blocks), _key(blocks)
-        _check_chain(chain, key)
+        found, key = _certificates(blocks, CHAIN_LENGTH_MAX), _key(blocks)
+        chain = _chain(found, key)
         for one in chain:
             if one is chain[0] or one.subject != one.issuer:
                 _check_one(one, now)
@@ -61,10 +63,21 @@ def read_certificate(
     return certificate, hosts
 
 
+def lacks_intermediate(certificate: Certificate) -> bool:
+    """Whether it is alone, and says where to download its issuer, as those of public CAs do."""
+    leaf, *issuers = x509.load_pem_x509_certificates(certificate.chain)
+    return not issuers and any(
+        access.access_method == AuthorityInformationAccessOID.CA_ISSUERS
+        for extension in leaf.extensions
+        if isinstance(extension.value, x509.AuthorityInformationAccess)
+        for access in extension.value
+    )
+
+
 def read_ca_bundle(data: bytes) -> str:
     """The certificates in a file, encoded again; raises ``InvalidInputError``."""
     try:
-        found = _certificates(_blocks(data))
+        found = _certificates(_blocks(data), BUNDLE_LENGTH_MAX)
     except _UNREADABLE:
         raise InvalidInputError("a certificate is damaged, or of an unsupported kind") from None
     return b"".join(one.public_bytes(serialization.Encoding.PEM) for one in found).decode()
@@ -106,11 +119,13 @@ def _not_pem(data: bytes) -> InvalidInputError:
     return InvalidInputError("a file is not in the format PEM: it has no line with -----BEGIN")
 
 
-def _certificates(blocks: Sequence[tuple[bytes, bytes]]) -> list[x509.Certificate]:
+def _certificates(blocks: Sequence[tuple[bytes, bytes]], most: int) -> list[x509.Certificate]:
     texts = [text for label, text in blocks if label == b"CERTIFICATE"]
     if not texts:
         labels = ", ".join(sorted({label.decode() for label, _ in blocks})[:3])
         raise InvalidInputError(f"no certificate was found, only: {labels}")
+    if len(texts) > most:
+        raise InvalidInputError(f"more than {most} certificates were found")
     return list(dict.fromkeys(map(x509.load_pem_x509_certificate, texts)))
 
 
@@ -118,7 +133,7 @@ def _key(blocks: Sequence[tuple[bytes, bytes]]) -> PrivateKeyTypes:
     texts = {text for label, text in blocks if label.endswith(b"PRIVATE KEY")}
     if not texts:
         raise InvalidInputError(
-            "no private key was found", hint="give its file too, or one file with both"
+            "no private key was found", hint="give its file too"
         )
     if len(texts) > 1:
         raise InvalidInputError("more than one private key was found")
@@ -128,21 +143,34 @@ def _key(blocks: Sequence[tuple[bytes, bytes]]) -> PrivateKeyTypes:
         raise InvalidInputError("the private key is damaged, or of an unsupported kind") from None
 
 
-def _check_chain(chain: Sequence[x509.Certificate], key: PrivateKeyTypes) -> None:
-    order = "put the host's certificate first, and after each certificate that of its issuer"
-    if chain[0].public_key() != key.public_key():
-        if any(one.public_key() == key.public_key() for one in chain):
-            raise InvalidInputError("the certificates are in the wrong order", hint=order)
+def _chain(found: Sequence[x509.Certificate], key: PrivateKeyTypes) -> list[x509.Certificate]:
+    """The key's certificate, then the issuer of each: the bundles of some CAs start with the root."""
+    chain = [one for one in found if one.public_key() == key.public_key()]
+    if not chain:
         raise InvalidInputError("the private key does not match the certificate")
-    for one, issuer in pairwise(chain):
-        _check_strength(one)
-        try:
-            one.verify_directly_issued_by(issuer)
-        except (ValueError, TypeError, InvalidSignature):
-            raise InvalidInputError(
-                f"{_called(one)} was not issued by the next one, {short_name(issuer.subject)!r}",
-                hint=order,
-            ) from None
+    if len(chain) > 1:
+        raise InvalidInputError("more than one certificate was found for the private key")
+    others = [one for one in found if one is not chain[0]]
+    while issuer := next((one for one in others if _has_issued(one, chain[-1])), None):
+        others.remove(issuer)
+        chain.append(issuer)
+    if others:
+        raise InvalidInputError(
+            f"{_called(others[0])} is not in the chain, which ends with {_called(chain[-1])}",
+            hint="remove it, or add the missing intermediate certificate",
+        )
+    return chain
+
+
+def _has_issued(issuer: x509.Certificate, one: x509.Certificate) -> bool:
+    if issuer.subject != one.issuer:
+        return False
+    _check_strength(one)  # a signature with SHA-1 cannot be verified
+    try:
+        one.verify_directly_issued_by(issuer)
+    except (ValueError, TypeError, InvalidSignature):
+        return False
+    return True
 
 
 def _check_one(one: x509.Certificate, now: float) -> None:

@@ -7,7 +7,6 @@ from urllib.parse import quote
 from cli.swarmctl.client import current_client
 from cli.swarmctl.commands.route import PATH, supported
 from cli.swarmctl.commands.route_settings import read_file
-from cli.swarmctl.errors import wrong_usage
 from cli.swarmctl.flags.declaration import argument, command
 from cli.swarmctl.flags.list_flags import FORMAT, QUIET
 from cli.swarmctl.output.display import echo
@@ -32,16 +31,13 @@ def setup() -> None:
     """
 
 
-@command(argument("name"), argument("file"), argument("key_file", "[KEY_FILE]"))
-def add(name: str, file: str, key_file: str | None) -> None:
+@command(argument("name"), argument("files", "FILE..."))
+def add(name: str, files: tuple[str, ...]) -> None:
     """Add a certificate, or replace the one of that name.
 
-    FILE has the certificate and its chain in PEM, and the private key unless KEY_FILE is given. - reads STDIN.
+    The files have the certificate, its chain and its private key in PEM, in any order. - reads STDIN.
     """
-    if file == key_file == "-":
-        raise wrong_usage("only one file can be read from STDIN: it may have the key too")
-    files = {"Certificate": file} | ({"Key": key_file} if key_file else {})
-    body = {field: base64.b64encode(read_file(path)).decode() for field, path in files.items()}
+    body = {"Files": [base64.b64encode(read_file(path)).decode() for path in dict.fromkeys(files)]}
     with supported():
         added = current_client().post(f"{_CERTIFICATES}/{quote(name, safe='')}", body)
     show_warnings(added)

@@ -92,7 +92,7 @@ def route_settings(given: Mapping[str, Any]) -> dict[str, Any]:
         "Directory": given["acme_directory"],
         "CA": ca_file and base64.b64encode(read_file(ca_file)).decode(),
         "EABKeyID": given["acme_eab_kid"],
-        "EABHMAC": hmac_file and read_file(hmac_file).decode("utf-8-sig", "replace"),
+        "EABHMAC": hmac_file and _text(read_file(hmac_file)),
     }
     body = {field: list(given[name]) or None for name, field in _LISTS.items()}
     return _given(body | {"AccessLog": given["route_access_log"], "ACME": _given(acme) or None})
@@ -114,6 +114,11 @@ def settings(format_: str | None) -> None:
     """Show the settings of routers and ACME, which `swarm update` changes."""
     with supported():
         show_objects([current_client().get(_SETTINGS)], format_=format_, pretty=_pretty)
+
+
+def _text(data: bytes) -> str:
+    is_utf16 = data.startswith((b"\xff\xfe", b"\xfe\xff"))  # as PowerShell writes
+    return data.decode("utf-16" if is_utf16 else "utf-8-sig", "replace")
 
 
 def _given(body: Mapping[str, Any]) -> dict[str, Any]:

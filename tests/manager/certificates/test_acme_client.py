@@ -132,7 +132,7 @@ def ca(tmp_path):
         thread.join()
 
 
-async def order(ca, replaces=None, **settings):
+async def order(ca, replaces=None, /, **settings):
     return await acme_client.order(replace(ca.settings, **settings), "shop.test", replaces)
 
 

@@ -5,6 +5,8 @@ import json
 from dataclasses import replace
 
 import pytest
+from cryptography import x509
+from cryptography.x509.oid import AuthorityInformationAccessOID
 
 from common.model.routes import LETS_ENCRYPT, ROUTING_ID, AcmeSettings, Backoff, Routing, Source
 from manager.certificates.local_ca import new_ca
@@ -94,6 +96,8 @@ async def test_the_lists_of_routers_are_edited_in_canonical_form(swarm, update):
         (["--acme-eab-kid", "kid"], "must be given together"),
         (["--acme-eab-kid", "kid", "--acme-eab-hmac-file", "/proc/version"], "invalid HMAC key"),
         (["--route-constraint-add", "edge"], "constraint expected one operator"),
+        (["--route-constraint-add", "node.hostname==edge"], "cannot be selected by node.hostname"),
+        (["--route-constraint-add", "engine.labels.edge==1"], "cannot be selected by engine"),
         (["--route-constraint-rm", "node.role==worker"], "is not one of the constraints"),
         (["--route-trusted-proxy-add", "cloudflare"], "invalid address 'cloudflare'"),
         (["--route-trusted-proxy-add", ""], "cannot be empty"),
@@ -126,6 +130,23 @@ async def test_a_certificate_is_added_replaced_and_removed(swarm, swarmctl, file
     assert swarm.store.state.user_certificates["own"].certificate.key == new.key_pem
     code, out, err = await swarmctl("route", "cert", "rm", "own", "other")
     assert (code, out, "certificate other not found" in err) == (1, "own\n", True)
+
+
+async def test_a_public_certificate_without_its_chain_gets_a_warning(swarmctl, file):
+    where = x509.UniformResourceIdentifier("http://ca.test/issuer")
+    access = x509.AccessDescription(AuthorityInformationAccessOID.CA_ISSUERS, where)
+    middle = made("middle", issuer=made("root"))
+    leaf = made("x", "a.test", issuer=middle, extension=x509.AuthorityInformationAccess([access]))
+    add = "route", "cert", "add", "own", file("cert", leaf.pem), file("key", leaf.key_pem)
+    assert "no intermediate certificate" in (await swarmctl(*add))[2]
+    assert (await swarmctl(*add, file("chain", middle.pem)))[::2] == (0, "")
+
+
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-16"])
+async def test_an_hmac_key_is_read_as_a_shell_writes_it(swarm, update, file, encoding):
+    path = file("hmac", f"{HMAC}\r\n".encode(encoding))
+    await update("--acme-eab-kid", "kid-1", "--acme-eab-hmac-file", path)
+    assert stored(swarm).acme.eab_hmac == HMAC
 
 
 async def test_ls_shows_tasks_certificates_and_routes_that_are_not_served(swarm, swarmctl):
@@ -179,10 +200,7 @@ async def test_nothing_is_stored_before_the_feature_is_enabled():
         await swarm.store.propose(
             [Update(object=replace(swarm.store.state.cluster(), features=()))]
         )
-        body = {
-            "AccessLog": True,
-            "Certificate": base64.b64encode(LEAF.pem + LEAF.key_pem).decode(),
-        }
+        body = {"AccessLog": True, "Files": [base64.b64encode(LEAF.pem + LEAF.key_pem).decode()]}
         for method, path in CHANGES[:2]:
             status, message = await swarm.call(method, path, json=body)
             assert (status, "needs the feature routes" in message) == (409, True)

@@ -49,6 +49,8 @@ GOOD = {
     "one file": [CHAIN + KEY],
     "key first, and twice": [KEY + CHAIN, KEY],
     "with the root": [CHAIN + ROOT.pem, KEY],
+    "root first": [LEAF.pem, ROOT.pem + MIDDLE.pem, KEY],
+    "leaf last": [MIDDLE.pem + LEAF.pem, KEY],
     "leaf twice": [LEAF.pem + CHAIN, KEY],
     "CRLF and BOM": [b"\xef\xbb\xbf" + CHAIN.replace(b"\n", b"\r\n"), KEY.replace(b"\n", b"\r\n")],
     "UTF-16": [(CHAIN + KEY).decode().encode("utf-16")],
@@ -58,10 +60,11 @@ GOOD = {
 }
 CLIENTS = x509.ExtendedKeyUsage([x509.ExtendedKeyUsageOID.CLIENT_AUTH])
 BAD = [
-    ("does not match", lambda: [CHAIN, ROOT.key_pem]),
-    ("wrong order", lambda: [MIDDLE.pem + LEAF.pem, KEY]),
-    ("'leaf' was not issued by the next one, 'root'", lambda: [LEAF.pem + ROOT.pem + MIDDLE.pem, KEY]),
-    ("not issued by the next one, 'middle'", lambda: [LEAF.pem + made("middle").pem, KEY]),
+    ("does not match", lambda: [CHAIN, made("other").key_pem]),
+    ("'root' is not in the chain, which ends with the certificate 'leaf'", lambda: [LEAF.pem + ROOT.pem, KEY]),
+    ("'middle' is not in the chain", lambda: [LEAF.pem + made("middle").pem, KEY]),
+    ("more than one certificate", lambda: [CHAIN + made("old", "shop.test", key=LEAF.key).pem, KEY]),
+    ("more than 20 certificates", lambda: [CHAIN * 11, KEY]),
     ("no private key", lambda: [CHAIN]),
     ("more than one private key", lambda: [CHAIN + KEY, ROOT.key_pem]),
     ("no certificate was found, only: PRIVATE KEY", lambda: [KEY]),
