@@ -25,7 +25,7 @@ LONGEST = (
     "test_monitoring", "test_published_ports", "test_volume_upgrade", "test_start_faults",
     "test_services", "test_swarmctl", "test_lose_every_host", "test_image_sharing", "test_through_a_follower",
     "test_real_software", "test_main_jobs", "test_restic", "test_pythons", "test_manual", "test_feature_gate",
-    "test_pipeline", "test_runtime", "test_one_writer", "test_unable_nodes", "test_autolock", "test_node_loss",
+    "test_site", "test_pipeline", "test_runtime", "test_one_writer", "test_unable_nodes", "test_autolock", "test_node_loss",
     "test_lost_hosts", "test_images_survive_kill", "test_local_snapshots", "test_build", "test_lab",
     "test_other_firewalls", "test_from_docker", "test_buildx", "test_registry", "test_compose_model", "test_one_off",
     "test_docker_run", "test_docker_networks", "test_newer_clients", "test_roles", "test_root_rotation", "test_mesh",
