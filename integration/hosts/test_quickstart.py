@@ -15,6 +15,7 @@ from integration.support.links import run
 
 SYSCTLS = Path("/proc/sys/net")
 UP_SECONDS_MAX = 600
+ROUTE = "hello.localhost"
 _FLEETING = ("nf_conntrack_count", "nr_open", "random", "flush", "route_cache", "uuid")
 """Settings that change by themselves."""
 
@@ -41,6 +42,7 @@ def picture() -> Mapping[str, object]:
             str(path) for path in Path("/sys/fs/cgroup").glob("*/swarmd") if path.is_dir()
         ),
         "sysctls": dict(_sysctls()),
+        "web ports": run("ss", "-Hltn", "sport = :80 or sport = :443").stdout,
     }
 
 
@@ -74,7 +76,12 @@ def test_up_twice_use_and_down_leaves_the_host_as_it_was(clean_host: None) -> No
     first = quickstart().stdout
     assert "3/3 running" in first
     assert {f"replica {number}" for number in (1, 2, 3)} <= set(_replicas(first))
-    assert ("curl --insecure https://hello.localhost" in first) != ("gets no route" in first)
+    if before["web ports"]:
+        assert "gets no route" in first
+    else:
+        assert f"curl --insecure https://{ROUTE}" in first
+        route = ("--noproxy", "*", "--resolve", f"{ROUTE}:443:127.0.0.1", f"https://{ROUTE}")
+        assert "Hello from version 1" in run("curl", "-sk", "-m", "5", *route).stdout
     second = quickstart().stdout
     assert "swarmd is already running" in second
     assert "3/3 running" in second
