@@ -9,7 +9,7 @@ from common.features import ROUTES, is_enabled
 from common.model.endpoint import Protocol, PublishMode
 from common.model.policies import UpdateOrder
 from common.model.service import Replicated, Service, ServiceSpec
-from common.routes.labels import Route, known_routes, plain_routes
+from common.routes.labels import LABEL, Route, known_routes, plain_routes
 from manager.allocator.published_ports import requested_ports
 from manager.orchestrator.tasks import update_order
 from manager.routes.basic_auth import users_of
@@ -73,7 +73,16 @@ def _check_ports(state: State, spec: ServiceSpec, before: Service | None) -> Non
 
 
 def route_warnings(service: Service) -> Iterator[str]:
-    """Settings with which a deploy fails requests."""
+    """Labels that neither serve nor protect a route, and settings with which a deploy fails requests."""
+    container = service.spec.task_template.container_spec
+    labels = container.labels if container is not None else {}
+    if any(f"{name}.".startswith(f"{LABEL}.") for name in labels):
+        yield (
+            f"service {service.spec.name} has {LABEL} labels on its containers, where they have no effect: "
+            "use --label, or deploy.labels in a compose file"
+        )
+    if not plain_routes(service.spec.labels):
+        return
     mode = service.spec.mode
     is_single = isinstance(mode, Replicated) and mode.replicas == 1
     if is_single and update_order(service) is UpdateOrder.STOP_FIRST:

@@ -41,7 +41,6 @@ from common.model.service import (
     ServiceSpec,
 )
 from common.model.task import TaskState
-from common.routes.labels import plain_routes
 from common.services.jobs import is_of_run, last_run
 from common.system.clock import Clock
 from common.text.random_names import unused_name
@@ -328,8 +327,7 @@ async def _warnings(store: ClientStore, service_id: str) -> Sequence[str]:
     if service is None:
         return ()
     found = [*_without_nodes(store.state, service), *service_warnings(store.state, service)]
-    if plain_routes(service.spec.labels):
-        found += route_warnings(service)
+    found += route_warnings(service)
     if not _is_settled(store.state, service):
         await until(store, lambda state: _is_settled(state, state.services.get(service_id)))
         service = store.state.services.get(service_id)

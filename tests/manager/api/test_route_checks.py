@@ -72,6 +72,17 @@ async def test_updates_start_first_unless_the_user_insists(swarm):
 
 
 @pytest.mark.parametrize(
+    ("label", "is_warned"),
+    [("swarmd.route", True), ("swarmd.route.basic-auth", True), ("swarmd.router", False)],
+)
+async def test_a_label_of_routes_on_the_containers_gets_a_warning(swarm, label, is_warned):
+    body = service_body()
+    body["TaskTemplate"]["ContainerSpec"]["Labels"] = {label: "a.test:80"}
+    _, answer = await swarm.call("POST", "/services/create", json=body)
+    assert any("deploy.labels" in one for one in answer.get("Warnings") or ()) == is_warned
+
+
+@pytest.mark.parametrize(
     ("routes", "expected"),
     [("b.test/x:80 c.test:80", Difference.SETTINGS), ("a.test:81", Difference.TASKS), ("", Difference.TASKS)],
 )
