@@ -70,7 +70,9 @@ def host() -> Iterator[Host]:
 def printed(host: Host) -> Mapping[str, Sequence[str]]:
     """What the commands of each page print. The pages are followed at the same time: most of it is waiting."""
     with ThreadPoolExecutor() as readers:
-        outputs = readers.map(lambda page: follow(host, page, {"REGISTRY": f"127.0.0.1:{HUB_PORT}"}), PAGES)
+        outputs = readers.map(
+            lambda page: follow(host, page, {"REGISTRY": f"127.0.0.1:{HUB_PORT}"}), PAGES
+        )
         return dict(zip(PAGES, outputs, strict=True))
 
 

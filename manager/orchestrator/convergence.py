@@ -34,7 +34,13 @@ from manager.orchestrator.slots import (
     is_running,
     is_wanted,
 )
-from manager.orchestrator.tasks import is_dirty, monitor_seconds, satisfies_placement, update_config
+from manager.orchestrator.tasks import (
+    is_dirty,
+    monitor_seconds,
+    satisfies_placement,
+    starting_detail,
+    update_config,
+)
 from manager.orchestrator.trials import has_completed
 from manager.store.state import State
 from manager.store.verdict import soonest
@@ -126,7 +132,8 @@ def _why_waiting(newest: Sequence[Task]) -> str:
     if not waiting:
         return "a task is on a node that is down or paused" if newest else "it has no task"
     status = waiting[0].status
-    return status.err or f"a task is still {status.state.name.lower()}"
+    detail = starting_detail(status)
+    return status.err or f"a task is still {status.state.name.lower()}{detail and f': {detail}'}"
 
 
 def moved_at(state: State, service: Service, now: float) -> float:

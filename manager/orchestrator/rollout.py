@@ -40,6 +40,7 @@ from manager.orchestrator.tasks import (
     configured_monitor_seconds,
     is_allocated,
     monitor_seconds,
+    starting_detail,
     update_config,
 )
 from manager.orchestrator.trials import (
@@ -288,7 +289,7 @@ def _why_late(task: Task, view: ServiceView) -> str:
     state = f"task {task.id} is {task.status.state.name.lower()}"
     detail = task.status.err or waits or ("its node is down" if is_running(task) else "")
     if task.status.state is TaskState.STARTING and not detail:
-        detail = "it is not healthy yet"
+        detail = starting_detail(task.status) or "it is not healthy yet"
     return f"{state}: {detail}" if detail else state
 
 

@@ -157,6 +157,12 @@ def update_config(service: Service) -> UpdateConfig:
     return (spec.rollback_config if is_rollback(service) else spec.update_config) or _DEFAULT
 
 
+def starting_detail(status: TaskStatus) -> str:
+    """What a starting task waits for besides its healthcheck, such as the port of its route; or ""."""
+    is_waiting = status.state is TaskState.STARTING and status.message != "starting"
+    return status.message if is_waiting else ""
+
+
 def update_order(service: Service) -> UpdateOrder:
     """The update order that applies now."""
     return update_config(service).order

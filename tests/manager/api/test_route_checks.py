@@ -45,7 +45,9 @@ REFUSED = {
 
 @pytest.mark.parametrize("message", REFUSED)
 async def test_refused(swarm, message):
-    status, text = await swarm.call("POST", "/services/create", json=service_body(**REFUSED[message]))
+    status, text = await swarm.call(
+        "POST", "/services/create", json=service_body(**REFUSED[message])
+    )
     assert status == 400
     assert message in text
 
@@ -84,7 +86,11 @@ async def test_a_label_of_routes_on_the_containers_gets_a_warning(swarm, label, 
 
 @pytest.mark.parametrize(
     ("routes", "expected"),
-    [("b.test/x:80 c.test:80", Difference.SETTINGS), ("a.test:81", Difference.TASKS), ("", Difference.TASKS)],
+    [
+        ("b.test/x:80 c.test:80", Difference.SETTINGS),
+        ("a.test:81", Difference.TASKS),
+        ("", Difference.TASKS),
+    ],
 )
 def test_only_other_ports_need_other_tasks(routes, expected):
     assert difference(routed("web", "a.test:80").spec, routed("web", routes).spec) is expected

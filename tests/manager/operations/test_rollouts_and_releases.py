@@ -131,6 +131,13 @@ async def test_a_start_period_postpones_the_progress_deadline(shop, start_period
     assert failed_at <= wait.seconds <= failed_at + 1
 
 
+async def test_a_failed_deploy_says_what_its_starting_task_waits_for(shop):
+    wait = await created(shop, spec("web", "starts:1000", 1))
+    await shop.advance(0.1)
+    await report(shop, message="waiting for it to listen")
+    assert "still starting: waiting for it to listen" in (await wait.end()).reason
+
+
 @pytest.mark.parametrize(("kind", "mode"), [("rollout", Replicated()), ("run", ReplicatedJob())])
 async def test_a_pull_is_progress_for_as_long_as_it_advances(shop, kind, mode):
     await shop.world.create("web", replace(spec("web", "hang"), mode=mode, update_config=None))
