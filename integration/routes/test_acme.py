@@ -3,39 +3,47 @@
 import contextlib
 import http.client
 import os
+import socket
 import ssl
 import threading
+import time
 from collections.abc import Iterator
 from pathlib import Path
 
+import pytest
+
+from integration.support.browser import SHELL_FIRST, chromium
 from integration.support.cluster import Cluster, lab
 from integration.support.encrypted_hosts import in_namespace
 from integration.support.host import Host, wait_for
-from integration.support.pebble import EAB_HMAC, EAB_KEY_ID, Pebble, pebble
+from integration.support.pebble import EAB_HMAC, EAB_KEY_ID, pebble
+from tests.support.pem_certificates import made
+from tests.support.restic_repository import create_repository
 
 NAMES = ("m1", "m2", "m3")
 SITE = "shop.test"
+ON_M3 = "node.hostname==m3"
 FIRST_LIFETIME_SECONDS = 60
 """It is renewed after 40 seconds."""
 
 
-def fetch(host: Host, trust: ssl.SSLContext) -> tuple[int, str]:
+def fetch(host: Host, trust: ssl.SSLContext, name: str) -> tuple[int, str]:
     """The status of a request on a new connection, and the serial number of the verified certificate."""
     with in_namespace(Path("/run/netns", host.client)) as plain:
         plain.settimeout(30)
         plain.connect((host.address, 443))
-        with trust.wrap_socket(plain, server_hostname=SITE) as secure:
+        with trust.wrap_socket(plain, server_hostname=name) as secure:
             serial = secure.getpeercert()["serialNumber"]
-            secure.sendall(f"GET / HTTP/1.1\r\nHost: {SITE}\r\n\r\n".encode())
+            secure.sendall(f"GET / HTTP/1.1\r\nHost: {name}\r\n\r\n".encode())
             with http.client.HTTPResponse(secure) as response:
                 response.begin()
                 response.read()
                 return response.status, serial
 
 
-def attempt(host: Host, trust: ssl.SSLContext) -> tuple[int, str]:
+def attempt(host: Host, trust: ssl.SSLContext, name: str = SITE) -> tuple[int, str]:
     try:
-        return fetch(host, trust)
+        return fetch(host, trust, name)
     except (OSError, http.client.HTTPException) as error:
         return 0, repr(error)
 
@@ -68,7 +76,10 @@ def requests(cluster: Cluster, trust: ssl.SSLContext) -> Iterator[list[tuple[int
         thread.join()
 
 
-def test_one_order_serves_all_nodes_through_a_leader_change_and_a_restore() -> None:
+def test_one_order_serves_all_nodes_through_a_leader_change_and_a_restore(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setenv("no_proxy", "*")
     with lab(f"swarmd-a{os.getpid()}", NAMES) as cluster, pebble(cluster) as ca:
         m1 = cluster["m1"]
         ca.serve_names(cluster["m3"].address)
@@ -77,8 +88,8 @@ def test_one_order_serves_all_nodes_through_a_leader_change_and_a_restore() -> N
         cluster.form(NAMES)
         cluster["m3"].import_hello("1")
         m1.ctl(
-            "service", "create", "--name", "shop", "--label", f"swarmd.route={SITE}:80", "--quiet",
-            "--constraint", "node.hostname==m3", "hello:1",
+            "service", "create", "--name", "shop", "--route", f"{SITE}:80", "--quiet",
+            "--constraint", ON_M3, "hello:1",
         )  # fmt: skip
         served_by_all(cluster, m1.ctl("route", "ca").stdout)
 
@@ -91,37 +102,80 @@ def test_one_order_serves_all_nodes_through_a_leader_change_and_a_restore() -> N
         listed = m1.ctl("route", "ls").stdout.splitlines()[1].split()
         assert listed[:5] == [SITE, "/", "shop:80", "1", "acme"]
 
-        new_root, renewed = renew_by_another_leader(cluster, ca, root)
+        # The certificates of this run outlast the test.
+        new_root, leader = ca.start(24 * 3600), cluster.leader()
+        with requests(cluster, ssl.create_default_context(cadata=root + new_root)) as results:
+            cluster.kill(leader)
+            others = [name for name in NAMES if name != leader]
+            wait_for("another leader", lambda: cluster.leader(others) != leader)
+            cluster.start(leader)
+            load_in_chromium(cluster["m2"])
+            renewed = served_by_all(cluster, new_root)
+            wait_for("requests with it", lambda: (200, renewed) in results)
+        assert [result for result in results if result[0] != 200] == []
         assert (renewed != first, ca.orders()) == (True, 2)
-        seen = m1.ctl("audit").stdout + "".join(one.log.read_text() for one in cluster.hosts.values())
-        assert "route-settings update" in seen
-        assert (EAB_HMAC in seen, "PRIVATE KEY" in seen) == (False, False)
 
+        add_and_remove_a_wildcard(cluster)
+        assert served_by_all(cluster, new_root) == renewed
+        assert_no_secret_is_shown(cluster)
         restore(cluster, ssl.create_default_context(cadata=new_root), renewed)
         assert ca.orders() == 2
 
 
-def renew_by_another_leader(cluster: Cluster, ca: Pebble, root: str) -> tuple[str, str]:
-    new_root, leader = ca.start(24 * 3600), cluster.leader()
-    with requests(cluster, ssl.create_default_context(cadata=root + new_root)) as results:
-        cluster.kill(leader)
-        others = [name for name in NAMES if name != leader]
-        wait_for("another leader", lambda: cluster.leader(others) != leader)
-        cluster.start(leader)
-        renewed = served_by_all(cluster, new_root)
-        wait_for("requests with it", lambda: (200, renewed) in results)
-    assert [result for result in results if result[0] != 200] == []
-    return new_root, renewed
+def load_in_chromium(host: Host) -> None:
+    """Its profile has no test CA; the other requests verify the certificate."""
+    with chromium(Path("/run/netns", host.name), SHELL_FIRST) as browser:
+        page = browser.new_page(ignore_https_errors=True)
+        response = page.goto(f"http://{SITE}/", timeout=120_000)
+        assert (page.url, page.inner_text("body")[:5]) == (f"https://{SITE}/", "Hello")
+        assert response.security_details()["issuer"].startswith("Pebble Intermediate CA")
+        assert page.evaluate("performance.getEntriesByType('navigation')[0].nextHopProtocol") == "h2"
+
+
+def add_and_remove_a_wildcard(cluster: Cluster) -> None:
+    m1, now, file = cluster["m1"], time.time(), cluster.directory / "own.pem"
+    own = made("own", SITE, f"*.{SITE}", now=now)
+    file.write_bytes(own.pem)
+    m1.ctl("route", "cert", "add", "own", file, "-", text=own.key_pem.decode())
+    serial = served_by_all(cluster, own.pem.decode())
+    m1.ctl("service", "update", "--detach", "--route-add", f"www.{SITE}:80", "shop")
+    trust = ssl.create_default_context(cadata=own.pem.decode())
+    wait_for("the wildcard", lambda: attempt(m1, trust, f"www.{SITE}") == (200, serial))
+    m1.ctl("service", "update", "--detach", "--route-rm", f"www.{SITE}", "shop")
+    m1.ctl("route", "cert", "rm", "own")
+
+
+def assert_no_secret_is_shown(cluster: Cluster) -> None:
+    m1 = cluster["m1"]
+    seen = m1.ctl("audit").stdout + m1.ctl("events", "--since", "1h", "--until", "0s").stdout
+    seen += "".join(host.log.read_text() for host in cluster.hosts.values())
+    assert "route-settings update" in seen
+    assert (EAB_HMAC in seen, "PRIVATE KEY" in seen, "Traceback" in seen) == (False, False, False)
 
 
 def restore(cluster: Cluster, trust: ssl.SSLContext, serial: str) -> None:
-    m1, file = cluster["m1"], cluster.directory / "swarm.snapshot"
-    m1.ctl("swarm", "snapshot", "save", file)
+    """From a backup, on a host where port 443 is taken at first."""
+    m1, repository, key = cluster["m1"], cluster.directory / "backups", cluster.directory / "key"
+    create_repository(repository, "password")
+    key.write_text("password")
+    m1.ctl("secret", "create", "backup-key", key)
+    m1.ctl("backup", "configure", "--repository", repository, "--password-secret", "backup-key")
+    m1.ctl("backup", "now")
     for name in NAMES[1:]:
         cluster.power_cut(name)
     m1.ctl("swarm", "leave", "--force")
     wait_for("the router to stop", lambda: attempt(m1, trust)[0] == 0)
-    m1.ctl("swarm", "snapshot", "restore", "--advertise-addr", m1.address, file)
-    wait_for("the restored certificate", lambda: attempt(m1, trust)[1] == serial)
+    with in_namespace(Path("/run/netns", m1.name)) as other:
+        other.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        other.bind(("", 443))
+        other.listen()
+        m1.ctl(
+            "backup", "restore", "--swarm", "--repository", repository, "--password-file", key,
+            "--advertise-addr", m1.address,
+        )  # fmt: skip
+        status = "status", "--format", "{{.Kind}}: {{.Reason}}"
+        wait_for("the problem", lambda: "router: port 443" in m1.ctl(*status, check=False).stdout)
+    m1.ctl("service", "update", "--detach", "--constraint-rm", ON_M3, "shop")
+    wait_for("the restored certificate", lambda: attempt(m1, trust) == (200, serial))
     [route] = m1.engine.get("/swarmd/routes")
     assert (route["ACME"]["Error"], route["Certificate"]["Source"]) == ("", "acme")
