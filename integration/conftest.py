@@ -22,7 +22,7 @@ LONGEST = (
     "test_damaged_files", "test_power_cuts", "test_full_disk", "test_lost_host", "test_scripts", "test_volume_moves",
     "test_install", "test_managers", "test_updates_under_load", "test_stack_application", "test_replication",
     "test_from_0_2_0", "test_consistency", "test_former_release", "test_leaving_hosts", "test_stacks", "test_addresses",
-    "test_monitoring", "test_published_ports", "test_volume_upgrade", "test_start_faults",
+    "test_acme", "test_monitoring", "test_published_ports", "test_volume_upgrade", "test_start_faults",
     "test_services", "test_swarmctl", "test_lose_every_host", "test_image_sharing", "test_through_a_follower",
     "test_real_software", "test_main_jobs", "test_restic", "test_pythons", "test_manual", "test_feature_gate",
     "test_pipeline", "test_runtime", "test_one_writer", "test_unable_nodes", "test_autolock", "test_node_loss",

@@ -89,7 +89,7 @@ def test_one_order_serves_all_nodes_through_a_leader_change_and_a_restore(
         cluster["m3"].import_hello("1")
         m1.ctl(
             "service", "create", "--name", "shop", "--route", f"{SITE}:80", "--quiet",
-            "--constraint", ON_M3, "hello:1",
+            "--update-monitor", "1ms", "--constraint", ON_M3, "hello:1",
         )  # fmt: skip
         served_by_all(cluster, m1.ctl("route", "ca").stdout)
 
@@ -110,6 +110,7 @@ def test_one_order_serves_all_nodes_through_a_leader_change_and_a_restore(
             wait_for("another leader", lambda: cluster.leader(others) != leader)
             cluster.start(leader)
             load_in_chromium(cluster["m2"])
+            backups = configure_backups(cluster[others[0]], cluster.directory)
             renewed = served_by_all(cluster, new_root)
             wait_for("requests with it", lambda: (200, renewed) in results)
         assert [result for result in results if result[0] != 200] == []
@@ -118,7 +119,7 @@ def test_one_order_serves_all_nodes_through_a_leader_change_and_a_restore(
         add_and_remove_a_wildcard(cluster)
         assert served_by_all(cluster, new_root) == renewed
         assert_no_secret_is_shown(cluster)
-        restore(cluster, ssl.create_default_context(cadata=new_root), renewed)
+        restore(cluster, backups, ssl.create_default_context(cadata=new_root), renewed)
         assert ca.orders() == 2
 
 
@@ -129,7 +130,9 @@ def load_in_chromium(host: Host) -> None:
         response = page.goto(f"http://{SITE}/", timeout=120_000)
         assert (page.url, page.inner_text("body")[:5]) == (f"https://{SITE}/", "Hello")
         assert response.security_details()["issuer"].startswith("Pebble Intermediate CA")
-        assert page.evaluate("performance.getEntriesByType('navigation')[0].nextHopProtocol") == "h2"
+        assert (
+            page.evaluate("performance.getEntriesByType('navigation')[0].nextHopProtocol") == "h2"
+        )
 
 
 def add_and_remove_a_wildcard(cluster: Cluster) -> None:
@@ -153,29 +156,33 @@ def assert_no_secret_is_shown(cluster: Cluster) -> None:
     assert (EAB_HMAC in seen, "PRIVATE KEY" in seen, "Traceback" in seen) == (False, False, False)
 
 
-def restore(cluster: Cluster, trust: ssl.SSLContext, serial: str) -> None:
-    """From a backup, on a host where port 443 is taken at first."""
-    m1, repository, key = cluster["m1"], cluster.directory / "backups", cluster.directory / "key"
-    create_repository(repository, "password")
+def configure_backups(host: Host, directory: Path) -> tuple[str, ...]:
+    """Returns the flags of a restore."""
+    repository, key = str(directory / "backups"), directory / "key"
+    create_repository(Path(repository), "password")
     key.write_text("password")
-    m1.ctl("secret", "create", "backup-key", key)
-    m1.ctl("backup", "configure", "--repository", repository, "--password-secret", "backup-key")
+    host.ctl("secret", "create", "backup-key", str(key))
+    host.ctl("backup", "configure", "--repository", repository, "--password-secret", "backup-key")
+    return "--repository", repository, "--password-file", str(key)
+
+
+def restore(cluster: Cluster, flags: tuple[str, ...], trust: ssl.SSLContext, serial: str) -> None:
+    """From a backup, on a host where port 443 is taken at first."""
+    m1 = cluster["m1"]
     m1.ctl("backup", "now")
+    [before] = m1.engine.get("/swarmd/routes")
+    m1.ctl("swarm", "leave", "--force")
     for name in NAMES[1:]:
         cluster.power_cut(name)
-    m1.ctl("swarm", "leave", "--force")
     wait_for("the router to stop", lambda: attempt(m1, trust)[0] == 0)
     with in_namespace(Path("/run/netns", m1.name)) as other:
         other.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         other.bind(("", 443))
         other.listen()
-        m1.ctl(
-            "backup", "restore", "--swarm", "--repository", repository, "--password-file", key,
-            "--advertise-addr", m1.address,
-        )  # fmt: skip
+        m1.ctl("backup", "restore", "--swarm", *flags, "--advertise-addr", m1.address)
         status = "status", "--format", "{{.Kind}}: {{.Reason}}"
         wait_for("the problem", lambda: "router: port 443" in m1.ctl(*status, check=False).stdout)
     m1.ctl("service", "update", "--detach", "--constraint-rm", ON_M3, "shop")
     wait_for("the restored certificate", lambda: attempt(m1, trust) == (200, serial))
-    [route] = m1.engine.get("/swarmd/routes")
-    assert (route["ACME"]["Error"], route["Certificate"]["Source"]) == ("", "acme")
+    [after] = m1.engine.get("/swarmd/routes")
+    assert (after["ACME"], after["Certificate"]) == (before["ACME"], before["Certificate"])

@@ -28,7 +28,8 @@ FLAGS = (
     "--no-proxy-server",
     "--host-resolver-rules=MAP rebound.test 127.0.0.1, MAP shop.test 127.0.0.1, MAP * ~NOTFOUND, EXCLUDE 127.0.0.1",
 )
-"""The browser reaches nothing but loopback. ``rebound.test`` stands for a name after DNS rebinding, ``shop.test`` for a route."""
+"""The browser reaches nothing but loopback. ``rebound.test`` stands for a name after DNS rebinding,
+``shop.test`` for a route."""
 
 
 @contextmanager

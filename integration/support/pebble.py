@@ -34,7 +34,7 @@ class Pebble:
 
     def serve_names(self, address: str) -> None:
         """Each host gets the address of the machine's name server on its own loopback, so no query leaves it."""
-        listed = re.findall(r"^nameserver\s+(\S+)", Path("/etc/resolv.conf").read_text(), re.M)
+        listed = re.findall(r"^nameserver\s+(\S+)", Path("/etc/resolv.conf").read_text(), re.MULTILINE)
         server = ipaddress.ip_address(listed[0] if listed else "127.0.0.1")
         listen = f"[{server}]:53" if server.version == 6 else f"{server}:53"
         for host in self._cluster.hosts.values():
@@ -90,7 +90,9 @@ class Pebble:
 
 
 def _curl(namespace: str, *arguments: str) -> subprocess.CompletedProcess[str]:
-    return run(*inside(namespace), "curl", "-fs", "--noproxy", "*", "-m", "5", *arguments, check=False)
+    return run(
+        *inside(namespace), "curl", "-fs", "--noproxy", "*", "-m", "5", *arguments, check=False
+    )
 
 
 def _end(process: subprocess.Popen[bytes]) -> None:

@@ -14,11 +14,15 @@ from email.utils import parsedate_to_datetime
 from http import HTTPStatus
 from typing import Any, Final, TypeVar
 
-import josepy
 import requests
 from acme import challenges, client, errors, messages
 from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
+from josepy.errors import Error as JoseError
+from josepy.interfaces import JSONDeSerializable
+from josepy.json_util import field
+from josepy.jwa import ES256
+from josepy.jwk import JWKEC
 from requests.adapters import HTTPAdapter
 from typing_extensions import override
 from yarl import URL
@@ -40,7 +44,7 @@ NONCE_ATTEMPTS_MAX: Final = 10
 """The library sends each of them twice."""
 POLL_SECONDS: Final = (0.25, 5.0)
 """The first and the longest pause without a ``Retry-After``."""
-_BROKEN: Final = (errors.Error, josepy.Error, ValueError, KeyError, TypeError, AttributeError)
+_BROKEN: Final = (errors.Error, JoseError, ValueError, KeyError, TypeError, AttributeError)
 """What the library raises for a response that is not as RFC 8555 says."""
 _CLOCK: Final = SystemClock()
 """A CA's dates are in real time."""
@@ -80,7 +84,7 @@ async def _in_thread(settings: AcmeSettings, work: Callable[["_Session"], T]) ->
 
 
 class _NewOrder(messages.NewOrder):
-    replaces: str | None = josepy.field("replaces", omitempty=True)
+    replaces: str | None = field("replaces", omitempty=True)
 
 
 class _Adapter(HTTPAdapter):
@@ -119,9 +123,9 @@ class _Session:
         self._last_status = 0
         self._is_finalized = False
         key = serialization.load_pem_private_key(settings.account_key, password=None)
-        self._key = josepy.JWKEC(key=key)
+        self._key = JWKEC(key=key)
         self._net = client.ClientNetwork(
-            self._key, alg=josepy.ES256, user_agent=f"swarmd/{VERSION}", timeout=REQUEST_SECONDS_MAX
+            self._key, alg=ES256, user_agent=f"swarmd/{VERSION}", timeout=REQUEST_SECONDS_MAX
         )
         self._directory = messages.Directory({})
 
@@ -173,8 +177,7 @@ class _Session:
         key, names = new_key(), x509.SubjectAlternativeName([x509.DNSName(host)])
         request = x509.CertificateSigningRequestBuilder(x509.Name([]))
         signed = request.add_extension(names, critical=True).sign(key, hashes.SHA256())
-        done = self._finalize(url, placed.finalize, signed)
-        files = self._post(done.certificate, None).content, pem_of(key)
+        files = self._post(self._finalize(url, placed.finalize, signed), None).content, pem_of(key)
         try:
             new, hosts = read_certificate(
                 files, Source.ACME, self._settings.directory, _CLOCK.now()
@@ -229,7 +232,8 @@ class _Session:
 
     def _finalize(
         self, url: str, at: str, request: x509.CertificateSigningRequest
-    ) -> messages.Order:
+    ) -> str:
+        """Returns the URL of the certificate."""
         self._is_finalized = True
         try:
             self._post(at, messages.CertificateRequest(csr=request))
@@ -240,7 +244,9 @@ class _Session:
         if done.status != messages.STATUS_VALID:
             self._is_finalized = False
             raise self.error(f"the CA has issued no certificate: {_explained(done.error)}")
-        return done
+        if not done.certificate:
+            raise self.error("the CA's valid order has no certificate")
+        return done.certificate
 
     def _poll(self, url: str, *waiting: str) -> Any:  # noqa: ANN401 - JSON
         """Gets an object until it has another status. The call's timeout ends it."""
@@ -250,7 +256,7 @@ class _Session:
             pause = min(2 * pause, longest)
         return found
 
-    def _post(self, url: str, body: josepy.JSONDeSerializable | None) -> requests.Response:
+    def _post(self, url: str, body: JSONDeSerializable | None) -> requests.Response:
         for _ in range(NONCE_ATTEMPTS_MAX):
             if self.cancelled.is_set():
                 raise self.error("the order was cancelled")

@@ -3,6 +3,7 @@
 from typing import Final
 
 from cryptography import x509
+from cryptography.x509.oid import ExtendedKeyUsageOID
 
 from common.model.routes import Certificate, Source
 from common.pki.authority import Leaf, Root, new_root, sign_leaf
@@ -27,7 +28,7 @@ def issue(ca: Certificate, host: str, now: float) -> Certificate:
         cluster_id="swarmd",
         unit="routes",
         common_name=host[:_COMMON_NAME_CHARACTERS_MAX],
-        purposes=(x509.ExtendedKeyUsageOID.SERVER_AUTH,),
+        purposes=(ExtendedKeyUsageOID.SERVER_AUTH,),
         names=(x509.DNSName(host),),
     )
     chain = sign_leaf(Root(certificate=ca.chain, key=ca.key), leaf, now, LOCAL_SECONDS)

@@ -9,7 +9,7 @@ from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec, rsa
 from cryptography.hazmat.primitives.asymmetric.types import PrivateKeyTypes
-from cryptography.x509.oid import AuthorityInformationAccessOID
+from cryptography.x509.oid import AuthorityInformationAccessOID, ExtendedKeyUsageOID
 
 from common.errors import InvalidInputError
 from common.model.engine_json import rfc3339
@@ -132,9 +132,7 @@ def _certificates(blocks: Sequence[tuple[bytes, bytes]], most: int) -> list[x509
 def _key(blocks: Sequence[tuple[bytes, bytes]]) -> PrivateKeyTypes:
     texts = {text for label, text in blocks if label.endswith(b"PRIVATE KEY")}
     if not texts:
-        raise InvalidInputError(
-            "no private key was found", hint="give its file too"
-        )
+        raise InvalidInputError("no private key was found", hint="give its file too")
     if len(texts) > 1:
         raise InvalidInputError("more than one private key was found")
     try:
@@ -218,8 +216,8 @@ def _hosts(leaf: x509.Certificate) -> tuple[str, ...]:
 
 
 def _allows_servers(usage: x509.ExtendedKeyUsage) -> bool:
-    oids = x509.ExtendedKeyUsageOID
-    return not {oids.SERVER_AUTH, oids.ANY_EXTENDED_KEY_USAGE}.isdisjoint(usage)
+    wanted = {ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.ANY_EXTENDED_KEY_USAGE}
+    return not wanted.isdisjoint(usage)
 
 
 def _pattern(name: str) -> str:
