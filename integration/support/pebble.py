@@ -34,7 +34,9 @@ class Pebble:
 
     def serve_names(self, address: str) -> None:
         """Each host gets the address of the machine's name server on its own loopback, so no query leaves it."""
-        listed = re.findall(r"^nameserver\s+(\S+)", Path("/etc/resolv.conf").read_text(), re.MULTILINE)
+        listed = re.findall(
+            r"^nameserver\s+(\S+)", Path("/etc/resolv.conf").read_text(), re.MULTILINE
+        )
         server = ipaddress.ip_address(listed[0] if listed else "127.0.0.1")
         listen = f"[{server}]:53" if server.version == 6 else f"{server}:53"
         for host in self._cluster.hosts.values():

@@ -230,9 +230,7 @@ class _Session:
             cause = next((one.error for one in found.challenges or () if one.error), None)
             raise self.error(f"the CA could not validate the name: {_explained(cause)}")
 
-    def _finalize(
-        self, url: str, at: str, request: x509.CertificateSigningRequest
-    ) -> str:
+    def _finalize(self, url: str, at: str, request: x509.CertificateSigningRequest) -> str:
         """Returns the URL of the certificate."""
         self._is_finalized = True
         try:

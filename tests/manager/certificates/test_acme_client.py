@@ -5,6 +5,7 @@ import base64
 import json
 import threading
 import time
+from contextlib import closing, suppress
 from dataclasses import replace
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from types import SimpleNamespace
@@ -210,6 +211,30 @@ async def test_only_the_given_ca_is_trusted(ca):
     ):
         await order(ca, ca=ISSUER.pem.decode())
     assert ca.requests == []
+
+
+async def test_a_proxy_is_used_with_the_same_trust(ca, monkeypatch):
+    async def copy(reader, writer):
+        with closing(writer), suppress(ConnectionError):
+            while data := await reader.read(65536):
+                writer.write(data)
+
+    async def tunnel(reader, writer):
+        tunnels.append(asyncio.current_task())
+        await reader.readuntil(b"\r\n\r\n")
+        from_ca, to_ca = await asyncio.open_connection("127.0.0.1", ca.server_port)
+        writer.write(b"HTTP/1.1 200 OK\r\n\r\n")
+        await asyncio.gather(copy(reader, to_ca), copy(from_ca, writer))
+
+    tunnels = []
+    async with await asyncio.start_server(tunnel, "127.0.0.1", 0) as proxy:
+        url = f"http://127.0.0.1:{proxy.sockets[0].getsockname()[1]}"
+        monkeypatch.setattr(acme_client, "proxy_for", lambda _: url)  # it exempts loopback
+        assert (await order(ca)).issuer == "mock CA"
+        with pytest.raises(AcmeError, match="certificate verification failed"):
+            await order(ca, ca=ISSUER.pem.decode())
+        await asyncio.gather(*tunnels)
+    assert len(tunnels) == 2
 
 
 async def test_an_order_that_never_ends_is_given_up_with_its_thread(ca, monkeypatch):
