@@ -1,14 +1,20 @@
 """Every route of a manager against every role: what is refused, and what no response may contain."""
 
 import re
+from base64 import b64encode
+from dataclasses import replace
 from itertools import product
 
 import pytest
 
 from common.access.rulings import ADMIN_ONLY
+from common.model.routes import ROUTING_ID, Routing
 from common.protocol.image_messages import HeldImage, HeldImages
+from manager.certificates.local_ca import new_ca
+from tests.support.acme_world import PRIVATE, own
 from tests.support.api_swarm import NOW
 from tests.support.fake_swarm import NODE_ID
+from tests.support.routes import host, routed
 from tests.support.two_stacks import (
     ADMIN,
     CONFIG_BASE64,
@@ -21,6 +27,8 @@ from tests.support.two_stacks import (
     volume,
 )
 
+LOCAL_CA = new_ca("id", NOW)
+HMAC = "hmac-canary"
 QUERY = f"?stdout=1&details=1&spec=1&verbose=1&status=1&since=1&until={NOW}&version=1"
 OBJECTS = {
     "services": ("web", "job"),
@@ -58,7 +66,7 @@ async def send(swarm, route, path):
 
 @pytest.fixture
 async def swarm(swarm):
-    """With a password in the options of a volume, a previous spec, and an image of each stack."""
+    """With a password in the options of a volume, a previous spec, an image of each stack, and a local CA."""
     options = volume("billing_nfs", DriverConfig={"Options": {"o": f"password={PASSWORD}"}})
     swarm.caller = ADMIN
     assert (await swarm.update(spec("billing_web", container=options)))[0] == 200
@@ -67,6 +75,8 @@ async def swarm(swarm):
         for n, stack in enumerate(("shop", "billing"))
     )
     swarm.root.manager.known_images.catalog.take(NODE_ID, HeldImages(images=images))
+    acme = replace(PRIVATE, account_key=LOCAL_CA.key, eab_key_id="kid", eab_hmac=HMAC)
+    await swarm.root.add(Routing(id=ROUTING_ID, acme=acme, local_ca=LOCAL_CA))
     return swarm
 
 
@@ -78,6 +88,21 @@ async def test_an_administrator_sees_every_canary(swarm):
     ]
     for canary in (ENV_VALUE, CONFIG_BASE64, TOKEN, PASSWORD, "billing is up", "billing-app"):
         assert any(canary in text for text in texts), canary
+
+
+@pytest.mark.parametrize("caller", [ADMIN, VIEWER, deployer()], ids=["admin", "view", "deploy"])
+async def test_no_response_but_a_snapshot_has_a_key_of_routes(swarm, caller):
+    await swarm.root.add(
+        routed("shop_site", "shop.test:80", "shop"),
+        host(stack="shop", certificate=LOCAL_CA, acme_certificate=LOCAL_CA),
+        replace(own("own", "shop.test"), certificate=LOCAL_CA),
+    )
+    swarm.caller, key = caller, LOCAL_CA.key
+    canaries = (key.splitlines()[2].decode(), b64encode(key).decode(), HMAC)
+    for route, path in requests(swarm, "shop"):
+        if route.method == "GET" and not re.search("snapshot|access|audit|verify", path):
+            _, text = await send(swarm, route, path)
+            assert not any(canary in text for canary in canaries), route
 
 
 async def test_view_reads_everything_but_values_and_changes_nothing(swarm):
