@@ -10,7 +10,7 @@ ROOT = Path(__file__).parents[3]
 DAEMON_ONLY = {
     "google-re2": "re2", "grpclib": "grpclib", "isal": "isal", "prometheus-client": "prometheus_client",
     "protobuf": "google", "PyJWT": "jwt", "pyroute2": "pyroute2", "pysyncobj": "pysyncobj", "uvloop": "uvloop",
-    "xxhash": "xxhash", "zstandard": "zstandard",
+    "xxhash": "xxhash", "zstandard": "zstandard", "acme": "acme", "requests": "requests",
 }  # fmt: skip
 """Distributions, and their modules."""
 PROGRAM = """
