@@ -79,5 +79,5 @@ def route_warnings(service: Service) -> Iterator[str]:
     if is_single and update_order(service) is UpdateOrder.STOP_FIRST:
         yield (
             f"service {service.spec.name} has one replica and the update order stop-first, so its routes "
-            "answer with 503 during an update: use start-first, or two replicas"
+            "answer with 503 during an update: if two tasks can run at once, use start-first or two replicas"
         )

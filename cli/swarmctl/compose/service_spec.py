@@ -14,6 +14,7 @@ from common.images.reference import parse_reference
 from common.labels import table
 from common.model.container_spec import NO_ENTRYPOINT_LABEL
 from common.network.host_ports import EVERYWHERE4, EVERYWHERE6, port_text
+from common.routes.update_order import starts_first_by_default
 from common.services.file_targets import SECRETS_DIRECTORY
 from common.services.service_labels import PULL
 from common.services.task_image import BUILT_IMAGE
@@ -91,7 +92,9 @@ def service_spec(project: Project, name: str, own: Mapping[str, str], placed: Pl
     if placed.has_jobs and name in project.migrations:
         spec["Labels"].setdefault(table.MIGRATION.name, "true")
     # The manager would add this order, and the next plan would see a difference.
-    defaults = {"order": "start-first"} if spec["Labels"].get(table.ROUTE.name) else {}
+    mounts = task["ContainerSpec"].get("Mounts", ())
+    writable = (one["Type"] for one in mounts if not one.get("ReadOnly"))
+    defaults = {"order": "start-first"} if starts_first_by_default(spec["Labels"], writable) else {}
     for key, name_ in (("update_config", "UpdateConfig"), ("rollback_config", "RollbackConfig")):
         if (key in deploy or defaults) and not is_job(service):
             spec[name_] = _rollout(defaults | deploy.get(key, {}))

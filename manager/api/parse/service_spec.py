@@ -17,11 +17,12 @@ from common.model.endpoint import (
     PublishMode,
 )
 from common.model.engine_json import parse
-from common.model.policies import UpdateConfig
+from common.model.policies import UpdateConfig, UpdateOrder
 from common.model.service import Global, GlobalJob, Mode, Replicated, ReplicatedJob, ServiceSpec
 from common.network.host_ports import LABEL as HOST_PORTS
 from common.network.host_ports import ports_at
 from common.routes.labels import routes_of
+from common.routes.update_order import starts_first_by_default
 from common.services import depends_on
 from common.services.disconnect import STOP_AFTER_LABEL, check_replace, check_stop_after
 from common.services.jobs import is_job_mode, is_labelled_migration
@@ -53,7 +54,8 @@ def parse_service_spec(raw: Any, stored: ServiceSpec | None = None) -> ServiceSp
     """
     body = body_object(raw)
     _refuse_other_runtimes(body)
-    spec = parse(ServiceSpec, _with_route_defaults(_with_go_defaults(body)), "ServiceSpec")
+    spec = parse(ServiceSpec, _with_go_defaults(body), "ServiceSpec")
+    spec = _with_route_defaults(spec, body)
     if spec.task_template.runtime:
         spec = replace(spec, task_template=replace(spec.task_template, runtime=""))
     check_lists(spec, stored)
@@ -152,17 +154,23 @@ def _check_routes(spec: ServiceSpec) -> None:
         )
 
 
-def _with_route_defaults(body: dict[str, Any]) -> dict[str, Any]:
-    """A service with a route starts a new task before it stops the old one, unless it says otherwise."""
-    labels = member(body, "Labels")
-    if not isinstance(labels, dict) or not labels.get(ROUTE.name):
-        return body
-    for key in ("UpdateConfig", "RollbackConfig"):
-        config = member(body, key)
-        config = {"Parallelism": 1} if config is None else config
-        if isinstance(config, dict) and not member(config, "Order"):
-            body = with_member(body, key, with_member(config, "Order", "start-first"))
-    return body
+def _with_route_defaults(spec: ServiceSpec, body: dict[str, Any]) -> ServiceSpec:
+    """Sets the update orders that the request has left open."""
+    container = spec.task_template.container_spec
+    writable = (one.type for one in (container.mounts if container else ()) if not one.read_only)
+    if not starts_first_by_default(spec.labels, writable):
+        return spec
+
+    def completed(config: UpdateConfig | None, key: str) -> UpdateConfig | None:
+        if member(body, key, "Order"):
+            return config
+        return replace(config or UpdateConfig(), order=UpdateOrder.START_FIRST)
+
+    return replace(
+        spec,
+        update_config=completed(spec.update_config, "UpdateConfig"),
+        rollback_config=completed(spec.rollback_config, "RollbackConfig"),
+    )
 
 
 def _check_dependencies(spec: ServiceSpec) -> None:

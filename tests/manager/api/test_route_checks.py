@@ -45,7 +45,9 @@ REFUSED = {
 
 @pytest.mark.parametrize("message", REFUSED)
 async def test_refused(swarm, message):
-    status, text = await swarm.call("POST", "/services/create", json=service_body(**REFUSED[message]))
+    status, text = await swarm.call(
+        "POST", "/services/create", json=service_body(**REFUSED[message])
+    )
     assert status == 400
     assert message in text
 
@@ -72,8 +74,29 @@ async def test_updates_start_first_unless_the_user_insists(swarm):
 
 
 @pytest.mark.parametrize(
+    ("mount", "order"),
+    [
+        ({"Type": "volume", "Source": "data"}, UpdateOrder.STOP_FIRST),
+        ({"Type": "bind", "Source": "/srv"}, UpdateOrder.STOP_FIRST),
+        ({"Type": "volume", "Source": "data", "ReadOnly": True}, UpdateOrder.START_FIRST),
+        ({"Type": "tmpfs"}, UpdateOrder.START_FIRST),
+    ],
+)
+async def test_a_route_does_not_give_a_volume_two_writers(swarm, mount, order):
+    body = service_body(Labels=labels("a.test:80"), UpdateConfig={}, RollbackConfig={})
+    body["TaskTemplate"]["ContainerSpec"]["Mounts"] = [mount | {"Target": "/data"}]
+    await swarm.call("POST", "/services/create", json=body)
+    spec = swarm.service("web").spec
+    assert {spec.update_config.order, spec.rollback_config.order} == {order}
+
+
+@pytest.mark.parametrize(
     ("routes", "expected"),
-    [("b.test/x:80 c.test:80", Difference.SETTINGS), ("a.test:81", Difference.TASKS), ("", Difference.TASKS)],
+    [
+        ("b.test/x:80 c.test:80", Difference.SETTINGS),
+        ("a.test:81", Difference.TASKS),
+        ("", Difference.TASKS),
+    ],
 )
 def test_only_other_ports_need_other_tasks(routes, expected):
     assert difference(routed("web", "a.test:80").spec, routed("web", routes).spec) is expected

@@ -259,6 +259,13 @@ async def test_a_route_sets_the_default_order_and_a_redeploy_is_unchanged(
     assert again.steps == ()
 
 
+async def test_a_routed_service_with_data_stops_first(swarm, routing, folder):
+    project = with_ports(folder, f"volumes: ['/srv:/data'], {routed('shop.test')}", "")
+    assert not await asyncio.to_thread(refusal_of_writes, routing, project)
+    spec = swarm.store.state.service_named("shop_a").spec
+    assert (spec.update_config, spec.rollback_config) == (None, None)
+
+
 async def test_what_only_tasks_need_is_not_checked_without_replicas(client, folder):
     keys = "scale: 0, logging: {driver: loki}, environment: ['A={{.Nothing}}']"
     assert not await asyncio.to_thread(refusal_of_plan, client, with_ports(folder, keys, ""))
