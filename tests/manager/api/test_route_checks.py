@@ -85,6 +85,23 @@ async def test_a_label_of_routes_on_the_containers_gets_a_warning(swarm, label, 
 
 
 @pytest.mark.parametrize(
+    ("mount", "order"),
+    [
+        ({"Type": "volume", "Source": "data"}, UpdateOrder.STOP_FIRST),
+        ({"Type": "bind", "Source": "/srv"}, UpdateOrder.STOP_FIRST),
+        ({"Type": "volume", "Source": "data", "ReadOnly": True}, UpdateOrder.START_FIRST),
+        ({"Type": "tmpfs"}, UpdateOrder.START_FIRST),
+    ],
+)
+async def test_a_route_does_not_give_a_volume_two_writers(swarm, mount, order):
+    body = service_body(Labels=labels("a.test:80"), UpdateConfig={}, RollbackConfig={})
+    body["TaskTemplate"]["ContainerSpec"]["Mounts"] = [mount | {"Target": "/data"}]
+    await swarm.call("POST", "/services/create", json=body)
+    spec = swarm.service("web").spec
+    assert {spec.update_config.order, spec.rollback_config.order} == {order}
+
+
+@pytest.mark.parametrize(
     ("routes", "expected"),
     [
         ("b.test/x:80 c.test:80", Difference.SETTINGS),
