@@ -117,8 +117,8 @@ def _deployed(state: State, query: Query, found: Status) -> Deployed | None:
 
 
 def _routed(state: State, query: Query) -> tuple[str, ...]:
-    """Scaling changes no route."""
-    return () if query.number("revision") is None else (state.find_service(query.id).id,)
+    """Also without a revision: a new route changes no task."""
+    return (state.find_service(query.id).id,)
 
 
 KIND: Final = OperationKind(

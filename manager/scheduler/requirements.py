@@ -6,13 +6,14 @@ from dataclasses import dataclass, field, replace
 from typing_extensions import override
 
 from common.cache import BoundedCache
-from common.features import ACCESS, JOBS, VOLUMES
+from common.features import ACCESS, JOBS, ROUTES, VOLUMES
 from common.model.endpoint import PortConfig, Protocol, PublishMode
 from common.model.node import OVERLAYS, Node, Plugin
 from common.model.placement import Placement, Platform
 from common.model.resources import Resources
 from common.model.task import Task, TaskSpec
 from common.network.host_ports import ports_at_of
+from common.routes.labels import LABEL, plain_routes
 from common.services.constraints import Constraint, attribute, parse_constraints
 from common.services.volume_labels import keeps_anonymous_volumes
 from manager.data.volumes.location import ANYWHERE, Location
@@ -93,6 +94,10 @@ class Requirements:
         if task.job_iteration is not None and task.slot:  # older agents would count it from 1
             plain = self.of(replace(task, job_iteration=None))
             return replace(plain, site=replace(plain.site, features=(*plain.site.features, JOBS)))
+        if plain_routes(task.service_labels):  # older agents would stop it during its requests
+            labels = {key: text for key, text in task.service_labels.items() if key != LABEL}
+            plain = self.of(replace(task, service_labels=labels))
+            return replace(plain, site=replace(plain.site, features=(*plain.site.features, ROUTES)))
         if task.service_labels and keeps_anonymous_volumes(task.service_labels):
             plain = self.of(replace(task, service_labels={}))
             return replace(plain, site=replace(plain.site, features=(VOLUMES,)))

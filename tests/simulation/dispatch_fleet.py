@@ -41,6 +41,7 @@ class Agent:
     """One node's agent; its tasks outlive its sessions and its silences."""
 
     node_id: str
+    features: tuple[str, ...] = ()
     inbox: AssignmentSet = field(default_factory=AssignmentSet)
     statuses: dict[str, TaskStatus] = field(default_factory=dict)
     waiting: dict[str, None] = field(default_factory=dict)
@@ -119,7 +120,9 @@ class Fleet:
         self._serve(theirs, agent.node_id)
         register = Register(
             node_id=agent.node_id,
-            description=NodeDescription(hostname=agent.node_id, engine=Engine(plugins=(OVERLAYS,))),
+            description=NodeDescription(
+                hostname=agent.node_id, engine=Engine(plugins=(OVERLAYS,)), features=agent.features
+            ),
             protocol=PROTOCOL_VERSION,
             known_records=await sums_of(agent.inbox.records),
         )

@@ -6,6 +6,8 @@ import pytest
 
 from common.model.endpoint import PortConfig
 from common.model.node import NodeState, RouterReport
+from manager.operations import rollouts
+from manager.operations.kind import Query
 from manager.operations.routes import WAIT_SECONDS, RouteVerdict, judge_routes
 from tests.support.builders import NOW, service
 from tests.support.routes import host, routed, router, swarm_of
@@ -51,3 +53,8 @@ def test_verdict(case):
 def test_the_wait_is_bounded():
     verdict = judge_routes(swarm_of(SHOP, router()), [SHOP], bool, NOW, NOW + WAIT_SECONDS)
     assert verdict.failure.startswith("timed out waiting for the certificate of shop.test")
+
+
+@pytest.mark.parametrize("parameters", [{"revision": "1"}, {}, {"replicas": "2"}])
+def test_an_update_that_replaces_no_task_includes_its_routes_too(parameters):
+    assert rollouts.KIND.routed(swarm_of(SHOP), Query("shop", NOW, parameters)) == (SHOP.id,)

@@ -207,3 +207,13 @@ def test_a_task_that_needs_a_newer_agent_names_the_nodes_to_upgrade() -> None:
     needy = Task(id="t", service_labels={"swarmd.volume.keep-anonymous": "true"})
     expected = "no suitable node (the task needs a newer swarmd on 1 node): upgrade host-n1"
     assert str(explain(cluster.requirement_of(needy), "web", cluster)) == expected
+
+
+def test_a_task_with_a_route_needs_an_agent_that_waits_for_its_requests() -> None:
+    cluster = Cluster()
+    old = node("n1")
+    description = replace(old.description, features=("volumes", "jobs", "access"))
+    cluster.node_changed(None, replace(old, description=description))
+    routed = Task(id="t", service_labels={"swarmd.route": "shop.test:80"})
+    expected = "no suitable node (the task needs a newer swarmd on 1 node): upgrade host-n1"
+    assert str(explain(cluster.requirement_of(routed), "web", cluster)) == expected

@@ -620,4 +620,4 @@ async def test_its_requests_end_before_its_stop_signal(world: World, more, secon
         await world.store.propose([Create(object=network("ingress"))])
         await world.assign_on("t1", "ingress", ROUTED | more)
         await world.want("t1", TaskState.SHUTDOWN)
-        assert world.calls[-2:] == [f"requests 4242 {seconds}", "stop t1 10"]
+        assert world.calls[world.calls.index("stop t1 10") - 1] == f"requests 4242 {seconds}"

@@ -71,7 +71,7 @@ def test_a_credential_needs_a_grant_and_a_free_host_name(swarm, tmp_path):
     swarm.ctl("swarm", "update", "--api-port=2376")
     swarm.ctl(
         "access", "create", "ci", "--role=deploy", "--stack=pr1", "--allow-host=*.preview.test",
-        f"--allow-host={SHOP}", "-o", str(tmp_path / "ci.tar"),
+        f"--allow-host={SHOP}", "--allow-base-image=site", "-o", str(tmp_path / "ci.tar"),
     )  # fmt: skip
     home, file = swarm.cluster[HOME], tmp_path / "compose.json"
 
