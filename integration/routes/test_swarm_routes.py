@@ -94,7 +94,7 @@ def test_a_credential_needs_a_grant_and_a_free_host_name(swarm, tmp_path):
     refused = deploy("preview.test")
     assert (refused.returncode, "--allow-host preview.test" in refused.stderr) == (1, True), refused
     refused = deploy(SHOP)
-    assert (refused.returncode, f"host name {SHOP} belongs to" in refused.stderr) == (1, True), refused
+    assert (refused.returncode, "conflicts with another stack" in refused.stderr) == (1, True), refused
     assert "service shop" not in refused.stderr, "the credential may not see it"
     done = deploy("pr1.preview.test")
     assert done.returncode == 0, done
