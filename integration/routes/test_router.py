@@ -55,7 +55,9 @@ async def tasks_of(name, requests):
 
 async def forwarded(**more):
     headers = (await seen(**more))["headers"]
-    return sorted(f"{name}: {value}" for name, value in headers if name not in ("host", "connection"))
+    return sorted(
+        f"{name}: {value}" for name, value in headers if name not in ("host", "connection")
+    )
 
 
 async def certificate_of(name) -> bytes:
@@ -76,7 +78,7 @@ async def test_defaults(lone):
     status, headers, _ = await send(SHOP, "/a?b=1", secure=False, method="POST")
     assert (status, headers["location"]) == (308, "https://shop.test/a?b=1")
     assert "set-cookie" not in (await send(SHOP))[1]
-    assert "Uid:\t0" not in Path(f"/proc/{lone.pid()}/status").read_text()  # noqa: ASYNC240
+    assert "Uid:\t0" not in Path(f"/proc/{lone.pid()}/status").read_text()
 
     lone.serve("shop", SHOP, [])
     await lone.sync()
@@ -110,7 +112,9 @@ async def test_only_a_trusted_proxy_can_name_the_client(lone):
 
 async def test_paths_and_options(lone):
     pid = lone.pid()
-    lone.serve("api", f"{SHOP}/api {SHOP}/api/v1/keep", [2], **{"strip_prefix.shop.test/api": "true"})
+    lone.serve(
+        "api", f"{SHOP}/api {SHOP}/api/v1/keep", [2], **{"strip_prefix.shop.test/api": "true"}
+    )
     lone.serve("admin", f"{SHOP}/admin", [3], basic_auth="users")
     lone.serve("office", "office.test/in", [4], allow="127.0.0.16/29, ::1")
     lone.serve("moved", "a.test b.test", [5], redirect="a.test")
@@ -123,7 +127,15 @@ async def test_paths_and_options(lone):
         assert (answer["task"], answer["path"]) == expected
     assert "x-forwarded-prefix: /api" in await forwarded(path="/api/x")
 
-    for path in ("/admin", "/Admin/x", "//admin", "/%61dmin", "/admin;x/y", "/admin%2fx", "/%5cadmin"):
+    for path in (
+        "/admin",
+        "/Admin/x",
+        "//admin",
+        "/%61dmin",
+        "/admin;x/y",
+        "/admin%2fx",
+        "/%5cadmin",
+    ):
         status, headers, _ = await send(SHOP, path)
         assert (status, headers["www-authenticate"][:23]) == (401, 'Basic realm="shop.test"'), path
     for path in ("/x/../admin", "/x/%2e%2e/admin", "/x/..;/admin", "/./admin", "/%zz"):
@@ -133,7 +145,13 @@ async def test_paths_and_options(lone):
     assert await status_of(path="/admin", headers=[LOGIN[:-8] + "AAAAAAAA"]) == 401
     assert (await seen(path="/admin", headers=[LOGIN]))["task"] == 3
 
-    sources = {"127.0.0.15": 403, "127.0.0.16": 200, "127.0.0.23": 200, "127.0.0.24": 403, "::1": 200}
+    sources = {
+        "127.0.0.15": 403,
+        "127.0.0.16": 200,
+        "127.0.0.23": 200,
+        "127.0.0.24": 403,
+        "::1": 200,
+    }
     assert {one: await status_of("office.test", "/in", source=one) for one in sources} == sources
     assert await status_of("office.test", "/") == 404
     assert (await send("b.test", "/x?y"))[1]["location"] == "https://a.test/x?y"
@@ -183,7 +201,14 @@ async def test_grpc_reaches_a_task_by_http2(lone, tmp_path):
     await lone.sync()
 
     async def is_served():
-        words = ["-sk", "--http2", "-H", "Host: rpc.test", "-H", "Content-Type: application/grpc+proto"]
+        words = [
+            "-sk",
+            "--http2",
+            "-H",
+            "Host: rpc.test",
+            "-H",
+            "Content-Type: application/grpc+proto",
+        ]
         words += ["-d", "x", "-w", " %{http_version}", "https://127.0.0.1/a.B/C"]
         curl = await asyncio.create_subprocess_exec("curl", *words, stdout=asyncio.subprocess.PIPE)
         return (await curl.communicate())[0] == b"served 2"
@@ -228,7 +253,7 @@ async def test_a_removed_task_finishes_its_request_and_then_has_no_connection(lo
         assert (await (await client.get("/")).json())["task"] == 7
 
         async def is_closed():
-            lines = Path("/proc/thread-self/net/tcp").read_text().splitlines()  # noqa: ASYNC240
+            lines = Path("/proc/thread-self/net/tcp").read_text().splitlines()
             return not any(one.split()[1::2][:2] == ["010000FA:1F40", "01"] for one in lines)
 
         await until("the idle connection to be closed", is_closed)
@@ -303,7 +328,7 @@ async def test_a_taken_port_is_reported_and_taken_over_later(tmp_path):
 
 async def test_hostile_records_reach_neither_files_nor_socket(lone):
     good = lone.records[f"host/{SHOP}"]
-    weak = self_signed("weak.test", rsa.generate_private_key(65537, 1024))  # noqa: S505
+    weak = self_signed("weak.test", rsa.generate_private_key(65537, 1024))
     lone.put(
         replace(good, host=f"x.test 1; clear map hosts.map; add map hosts.map {SHOP}"),
         replace(good, host="y.test", acme_thumbprint="a\nclear map hosts.map"),

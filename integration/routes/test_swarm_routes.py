@@ -18,7 +18,13 @@ from integration.support.routes.application import IMAGE
 from integration.support.routes.clients import Answer
 from integration.support.routes.swarm import CHAT, HOME, SHOP, routed_swarm
 
-STEPS = ("deploy to another port", "wrong port", "route", "drain", "restart of swarmd during a deploy")
+STEPS = (
+    "deploy to another port",
+    "wrong port",
+    "route",
+    "drain",
+    "restart of swarmd during a deploy",
+)
 
 
 @pytest.fixture(scope="module")
@@ -45,7 +51,8 @@ def is_served(swarm, node: str, route: str = CHAT) -> bool:
 def test_no_request_fails(swarm):
     chaos.run_steps(swarm, 1, [(title, chaos.STEPS[title][1]) for title in STEPS])
     assert swarm.clients.counts["long uploads"] == 3
-    assert swarm.clients.counts["uploads"] and swarm.clients.counts["websocket messages"]
+    assert swarm.clients.counts["uploads"]
+    assert swarm.clients.counts["websocket messages"]
 
 
 def test_a_routed_service_publishes_no_port_and_reaches_no_other(swarm):
@@ -61,7 +68,16 @@ def test_a_routed_service_publishes_no_port_and_reaches_no_other(swarm):
 
     def pages(enter, targets) -> str:
         urls = (f"http://{one}:{port}/" for one in targets)
-        return run(*enter, "curl", "-sZ", "--parallel-immediate", "--connect-timeout", "1", *urls, check=False).stdout
+        return run(
+            *enter,
+            "curl",
+            "-sZ",
+            "--parallel-immediate",
+            "--connect-timeout",
+            "1",
+            *urls,
+            check=False,
+        ).stdout
 
     assert pages(inside(home.name), stand_ins).count("shop") == len(addresses) == 2
     assert pages(source, [*addresses, *stand_ins]) == ""
@@ -79,7 +95,10 @@ def test_a_credential_needs_a_grant_and_a_free_host_name(swarm, tmp_path):
         web = {
             "image": IMAGE,
             "environment": {"SERVICE": "pr1", "BUILD": "1", "PORT": "80"},
-            "deploy": {"labels": {"swarmd.route": f"{host}:80"}, "update_config": {"monitor": "100ms"}},
+            "deploy": {
+                "labels": {"swarmd.route": f"{host}:80"},
+                "update_config": {"monitor": "100ms"},
+            },
         }
         file.write_text(json.dumps({"services": {"web": web}}))
 
@@ -94,7 +113,9 @@ def test_a_credential_needs_a_grant_and_a_free_host_name(swarm, tmp_path):
     refused = deploy("preview.test")
     assert (refused.returncode, "--allow-host preview.test" in refused.stderr) == (1, True), refused
     refused = deploy(SHOP)
-    assert (refused.returncode, "conflicts with another stack" in refused.stderr) == (1, True), refused
+    assert (refused.returncode, "conflicts with another stack" in refused.stderr) == (1, True), (
+        refused
+    )
     assert "service shop" not in refused.stderr, "the credential may not see it"
     done = deploy("pr1.preview.test")
     assert done.returncode == 0, done
@@ -110,7 +131,9 @@ def test_a_credential_needs_a_grant_and_a_free_host_name(swarm, tmp_path):
 def test_the_proxy_is_unprivileged_outlives_swarmd_and_is_restarted(swarm):
     host = swarm.cluster["w1"]
     (pid,) = wait_for("one proxy", lambda: len(found := proxies(host)) == 1 and found)
-    status = dict(line.split(":", 1) for line in Path(f"/proc/{pid}/status").read_text().splitlines())
+    status = dict(
+        line.split(":", 1) for line in Path(f"/proc/{pid}/status").read_text().splitlines()
+    )
     assert "0" not in (status["Uid"] + status["Gid"] + status["Groups"]).split()
     assert int(status["CapEff"], 16) == 0
     assert not Path(f"/proc/{pid}/root/etc").exists()
@@ -129,7 +152,8 @@ def test_only_routers_have_keys(swarm):
     (key, *_) = files_with_keys(directory / "certificates")
     secret = key.read_bytes().partition(b"PRIVATE KEY-----\n")[2][:64]
     on_disk = files_with_keys(host.data_root)
-    assert on_disk and not any(secret in one.read_bytes() for one in on_disk)
+    assert on_disk
+    assert not any(secret in one.read_bytes() for one in on_disk)
 
     swarm.ctl("swarm", "update", "--route-constraint-add=node.role==manager")
     wait_until_gone("the proxy and its keys", lambda: [*proxies(host), *directory.rglob("*.pem")])
@@ -142,7 +166,9 @@ def test_only_routers_have_keys(swarm):
 def test_requests_for_a_lost_host_go_to_another_task(swarm):
     shop, home = swarm.sites["shop"], swarm.cluster[HOME]
     swarm.ctl("service", "update", "--replicas=3", "--force", "--update-parallelism=0", "shop")
-    on_workers = {one["NodeID"] for one in home.running("shop")} - {home.engine.get(f"/nodes/{HOME}")["ID"]}
+    on_workers = {one["NodeID"] for one in home.running("shop")} - {
+        home.engine.get(f"/nodes/{HOME}")["ID"]
+    }
     lost = home.engine.get(f"/nodes/{min(on_workers)}")["Description"]["Hostname"]
     swarm.cluster.power_cut(lost)
     for _ in range(4):
@@ -152,6 +178,9 @@ def test_requests_for_a_lost_host_go_to_another_task(swarm):
 def test_the_proxy_is_gone_with_the_last_route(swarm):
     home = swarm.cluster[HOME]
     swarm.ctl("service", "rm", *swarm.sites)
-    wait_until_gone("the proxy and its keys", lambda: [*proxies(home), *(home.exec_root / "router").rglob("*.pem")])
+    wait_until_gone(
+        "the proxy and its keys",
+        lambda: [*proxies(home), *(home.exec_root / "router").rglob("*.pem")],
+    )
     with pytest.raises(ConnectionRefusedError):
         swarm.ask(HOME, CHAT)

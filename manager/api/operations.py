@@ -94,9 +94,8 @@ class Operations:
     ) -> Status:
         """Holds back the success of a deploy until its routes are served."""
         manager, visible = manager_of(self._node), state_of(self._node, request)
-        if status.state is not OperationState.SUCCEEDED or kind.routed is None:
-            return status
-        found = map(visible.services.get, kind.routed(visible, query))
+        routed = kind.routed if status.state is OperationState.SUCCEEDED else None
+        found = map(visible.services.get, routed(visible, query) if routed else ())
         services = [one for one in found if one is not None and plain_routes(one.spec.labels)]
         if not services:
             return status

@@ -61,7 +61,10 @@ def judge_routes(
 def _conflicts(state: State, services: Sequence[Service], sees: Sees) -> Iterable[str]:
     for service in services:
         for route in plain_routes(service.spec.labels):
-            host, claimants = state.route_hosts.get(route.host), state.services_with_host(route.host)
+            host, claimants = (
+                state.route_hosts.get(route.host),
+                state.services_with_host(route.host),
+            )
             if (rival := rival_of(service.spec, route, host, claimants)) is not None:
                 hidden = f"host name {route.host} belongs to another stack"
                 yield conflict_text(service.spec, route, rival) if sees(rival) else hidden

@@ -89,18 +89,17 @@ class Requirements:
     def of(self, task: Task) -> Requirement:
         """The requirements of a task."""
         if task.volume_guard is not None:  # older agents would ignore it
-            plain = self.of(replace(task, volume_guard=None))
-            return replace(plain, site=replace(plain.site, features=(*plain.site.features, ACCESS)))
+            return _needing(self.of(replace(task, volume_guard=None)), ACCESS)
         if task.job_iteration is not None and task.slot:  # older agents would count it from 1
-            plain = self.of(replace(task, job_iteration=None))
-            return replace(plain, site=replace(plain.site, features=(*plain.site.features, JOBS)))
+            return _needing(self.of(replace(task, job_iteration=None)), JOBS)
         if plain_routes(task.service_labels):  # older agents would stop it during its requests
             labels = {key: text for key, text in task.service_labels.items() if key != LABEL}
-            plain = self.of(replace(task, service_labels=labels))
-            return replace(plain, site=replace(plain.site, features=(*plain.site.features, ROUTES)))
+            return _needing(self.of(replace(task, service_labels=labels)), ROUTES)
         if task.service_labels and keeps_anonymous_volumes(task.service_labels):
-            plain = self.of(replace(task, service_labels={}))
-            return replace(plain, site=replace(plain.site, features=(VOLUMES,)))
+            return _needing(self.of(replace(task, service_labels={})), VOLUMES)
+        return self._by_task_spec(task)
+
+    def _by_task_spec(self, task: Task) -> Requirement:
         spec, joins = task.spec, bool(task.networks)
         ports = task.ports + ports_at_of(spec)  # the same tuple, as a rule: it is quick to compare
         if not ports and not joins and spec.placement is None and spec.resources is None:
@@ -121,6 +120,10 @@ class Requirements:
         if requirement is None:
             requirement = self._by_request_key[request] = requirement_from(spec, ports, joins=joins)
         return requirement
+
+
+def _needing(plain: Requirement, feature: str) -> Requirement:
+    return replace(plain, site=replace(plain.site, features=(*plain.site.features, feature)))
 
 
 def located(requirement: Requirement, location: Location) -> Requirement:

@@ -1,4 +1,4 @@
-"""Clients outside the swarm: steady requests, uploads and websockets through every node, judged as they are answered."""
+"""Clients outside the swarm: requests, uploads and websockets through every node, judged as they are answered."""
 
 import collections
 import contextlib
@@ -188,7 +188,9 @@ class Clients:
     def _talk(self, address: str, route: str) -> None:
         headers = {"Connection": "Upgrade", "Upgrade": "websocket", "Sec-WebSocket-Version": 13}
         with self._connect(address) as connection, connection.sock.makefile("rb") as received:
-            connection.begin("GET", f"{route}/socket", headers | {"Sec-WebSocket-Key": WEBSOCKET_KEY})
+            connection.begin(
+                "GET", f"{route}/socket", headers | {"Sec-WebSocket-Key": WEBSOCKET_KEY}
+            )
             assert (line := received.readline()).split()[1:2] == [b"101"], line
             http.client.parse_headers(received)
             while self._goes_on(2 * PIECE_SECONDS):

@@ -39,7 +39,7 @@ def test_an_option_for_one_route_overrides_the_one_for_all():
     assert found == (
         Route(host="shop.test", port=80, maintenance=MAINTENANCE_MESSAGE),
         Route(
-            host="www.shop.test", path="/admin", port=9000, redirect="shop.test", secret="users",  # noqa: S106
+            host="www.shop.test", path="/admin", port=9000, redirect="shop.test", secret="users",
             allowed=("10.0.0.0/8", "::1/128"), maintenance=MAINTENANCE_MESSAGE,
         ),
     )  # fmt: skip
@@ -82,13 +82,23 @@ def test_an_accepted_route_has_only_harmless_characters(text):
 
 
 def test_a_wildcard_grant_covers_one_label():
-    asked = Rights(role=AccessRole.DEPLOY, stacks=("shop",), grants={"host": ("*.Preview.test", "shop.test")})
+    asked = Rights(
+        role=AccessRole.DEPLOY, stacks=("shop",), grants={"host": ("*.Preview.test", "shop.test")}
+    )
     rights = checked_rights(asked)
     hosts = ("pr1.preview.test", "shop.test", "preview.test", "a.b.preview.test", "www.shop.test")
-    assert [is_granted(rights, Grant.HOST, one) for one in hosts] == [True, True, False, False, False]
+    assert [is_granted(rights, Grant.HOST, one) for one in hosts] == [
+        True,
+        True,
+        False,
+        False,
+        False,
+    ]
     for pattern in ("*", "pr*.test", "*.*.test"):
         with pytest.raises(InvalidInputError, match="invalid host name"):
-            checked_rights(Rights(role=AccessRole.DEPLOY, stacks=("shop",), grants={"host": (pattern,)}))
+            checked_rights(
+                Rights(role=AccessRole.DEPLOY, stacks=("shop",), grants={"host": (pattern,)})
+            )
 
 
 def test_users_as_people_save_them():

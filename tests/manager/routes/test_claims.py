@@ -36,7 +36,11 @@ CLAIMS = {
         {"/x": "a"},
     ),
     "the owner keeps its name when an older service returns to it": (
-        [host(stack="two"), routed("b", f"{NAME}:80", "two", at=2), routed("a", f"{NAME}/x:80", "one", at=1)],
+        [
+            host(stack="two"),
+            routed("b", f"{NAME}:80", "two", at=2),
+            routed("a", f"{NAME}/x:80", "one", at=1),
+        ],
         {"": "b"},
     ),
     "a name without routes of its owner goes to the next stack": (
@@ -44,7 +48,10 @@ CLAIMS = {
         {"": "a"},
     ),
     "services of one stack share a name, and the older one has a path": (
-        [routed("b", f"{NAME}:80 {NAME}/b:80", "one", at=2), routed("a", f"{NAME}:80", "one", at=1)],
+        [
+            routed("b", f"{NAME}:80 {NAME}/b:80", "one", at=2),
+            routed("a", f"{NAME}:80", "one", at=1),
+        ],
         {"": "a", "/b": "b"},
     ),
     "invalid options of an earlier release open no route": (
@@ -62,7 +69,9 @@ def test_claims(case):
 
 def test_a_name_without_routes_is_kept_only_while_that_saves_an_order():
     ordered = replace(CERTIFICATE, source=Source.ACME, not_after=NOW + 9 * RELEASED_SECONDS)
-    state = swarm_of(host("local"), host("failed", acme_thumbprint="t"), host("ordered", certificate=ordered))
+    state = swarm_of(
+        host("local"), host("failed", acme_thumbprint="t"), host("ordered", certificate=ordered)
+    )
     for days, expected in ((0, {"failed", "ordered"}), (1, {"ordered"}), (9, set())):
         assert set(settled(state, NOW + days * RELEASED_SECONDS).route_hosts) == expected
 
@@ -79,9 +88,15 @@ def publisher(mode, *constraints):
 
 ROUTERS_OF = {
     "every node": ([], ["n1", "n2"]),
-    "those that a constraint selects": ([Routing(id=ROUTING_ID, constraints=("node.labels.edge==1",))], ["n2"]),
+    "those that a constraint selects": (
+        [Routing(id=ROUTING_ID, constraints=("node.labels.edge==1",))],
+        ["n2"],
+    ),
     "none while a service publishes a port": ([publisher(PublishMode.INGRESS)], []),
-    "not where a service may publish it on the host": ([publisher(PublishMode.HOST, "node.id==n2")], ["n1"]),
+    "not where a service may publish it on the host": (
+        [publisher(PublishMode.HOST, "node.id==n2")],
+        ["n1"],
+    ),
 }
 
 
@@ -102,7 +117,9 @@ def test_no_node_gets_anything_without_a_route():
 
 def test_passwords_reach_no_node_and_keys_no_disk():
     users = secret("users", data=b"ann:hunter2")
-    shop = routed("a", f"{NAME}:80", labels={"swarmd.route.basic-auth": "users"}, spec=template_with(users))
+    shop = routed(
+        "a", f"{NAME}:80", labels={"swarmd.route.basic-auth": "users"}, spec=template_with(users)
+    )
     records = records_of(swarm_of(router(), host(), shop, users))
     (route,) = records[f"host/{NAME}"].routes
     assert (len(route.users), "hunter2" in route.users[0]) == (1, False)

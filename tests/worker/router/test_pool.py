@@ -65,12 +65,18 @@ def test_each_backend_has_exactly_its_tasks(seed):
             pool, reloads = Pool(wanted), reloads + 1
             proxy = Proxy(pool)
         for one, tasks in wanted.items():
-            assert proxy.tasks(pool.name_of(one)) == proxy.tasks(pool.name_of(one) + GRPC) == sorted(tasks)
+            assert (
+                proxy.tasks(pool.name_of(one))
+                == proxy.tasks(pool.name_of(one) + GRPC)
+                == sorted(tasks)
+            )
         assert len(proxy.ready) == 2 * sum(map(len, wanted.values()))
         for name in sorted(proxy.used):
             if rng.random() < 0.5:
                 proxy.idle[name] = proxy.used.pop(name)
-        proxy.used |= {name: proxy.address[name] for name in sorted(proxy.ready) if rng.random() < 0.2}
+        proxy.used |= {
+            name: proxy.address[name] for name in sorted(proxy.ready) if rng.random() < 0.2
+        }
         proxy.run(pool.free_slots(proxy.connections()))
     assert reloads <= 3
 
@@ -89,7 +95,9 @@ def test_a_released_backend_rests_before_another_service_gets_it():
 
 def test_an_old_task_serves_a_route_at_its_old_port_but_no_new_route():
     def task(number, routes):
-        ports = tuple(PortConfig(name=one.name, target_port=one.port) for one in listed_routes(routes))
+        ports = tuple(
+            PortConfig(name=one.name, target_port=one.port) for one in listed_routes(routes)
+        )
         return EndpointRecord(
             task_id=str(number), network_id="i", node_id="n", service_id="s",
             addresses=(f"10.0.0.{number}/24",), is_serving=True, ports=ports,
