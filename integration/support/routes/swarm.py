@@ -17,7 +17,6 @@ from integration.support.host import wait_for
 from integration.support.routes.application import IMAGE, import_image
 from integration.support.routes.clients import Answer, Clients, Connection, Expected
 
-SWARM_SPEC: Final = {"Dispatcher": {"HeartbeatPeriod": 2 * 10**9}}
 HOME: Final = "m1"
 """The node of the service ``chat``, which is never updated or moved."""
 CHAT, SHOP = "chat.test", "shop.test"
@@ -143,7 +142,7 @@ def routed_swarm(managers: Sequence[str], workers: Sequence[str]) -> Iterator[Sw
         swarm = Swarm(cluster, managers)
         cluster.start()
         try:
-            cluster.form(managers, workers, SWARM_SPEC)
+            cluster.form(managers, workers)
             import_image(cluster[HOME])
             swarm.create("chat", CHAT, 1, f"--constraint=node.hostname=={HOME}")
             swarm.create("shop", SHOP, 2)
