@@ -112,6 +112,19 @@ need_backup_tools() {
     say "the download failed ($venv/backup-tools.log): skipping the tests of backups with S3"
 }
 
+# A peer of `bench routes`; without it its row says "absent".
+need_traefik() {
+    [ ! -x "$venv/traefik/bin/traefik" ] || return 0
+    if ! command -v micromamba >/dev/null; then
+        say "micromamba is not installed: skipping the comparison with Traefik"
+        return
+    fi
+    say "installing Traefik from conda-forge into $venv/traefik"
+    micromamba create -q -y -p "$venv/traefik" -c conda-forge 'traefik>=3' >"$venv/traefik.log" 2>&1 && return
+    rm -rf "$venv/traefik"
+    say "the download failed ($venv/traefik.log): skipping the comparison with Traefik"
+}
+
 # The newest Python, with swarmd, for a smoke test; without it that test is skipped.
 need_newest_python() {
     ! cmp -s pyproject.toml "$venv/newest/.test" || return 0
@@ -240,6 +253,7 @@ bench() {
     need_registry
     need_sshd
     need_backup_tools
+    need_traefik
     SWARMD_EXHAUSTIVE=1 "$venv/bin/python" -m integration.bench "$@"
 }
 

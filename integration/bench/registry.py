@@ -18,6 +18,7 @@ MODULES: Mapping[str, str] = {
     "scheduler": "integration.bench.scheduler",
     "dispatcher": "integration.bench.dispatcher",
     "network": "integration.bench.network",
+    "routes": "integration.bench.routes",
     "images": "integration.bench.images",
     "stacks": "integration.bench.stacks",
     "dashboard": "integration.bench.dashboard",
