@@ -38,8 +38,12 @@ HTTPS_PORT = 443
 CONNECTIONS = 32
 POLL_SECONDS = 0.01
 MIB = 1024 * 1024
-ROUTER_MODULE = re.compile(r"^import '((?:worker\.router|manager\.certificates|acme)\b[\w.]*)'", re.M)
-"""In the output of ``python -v``."""
+ROUTER_MODULE = re.compile(
+    r"^import '(worker\.router[\w.]*|manager\.certificates\.(?!driver')\w+|acme)'", re.MULTILINE
+)
+"""In the output of ``python -v``. The driver is always loaded: it waits for the first host name."""
+NO_REQUESTS = "function delay() return 3600000 end"
+"""A script with which wrk only connects."""
 NGINX_CONFIG = f"""
 daemon off; user root; pid /nginx.pid; events {{}}
 http {{ access_log off; keepalive_requests 1000000000; server {{ listen 80; return 200 {"x" * 1024}; }} }}
@@ -225,9 +229,11 @@ def _requests(cluster: Cluster, engine: Engine, size: Size) -> Iterator[Row]:
         ):
             proxies["Traefik"] = traefik
         rates: dict[str, list[float]] = {name: [] for name in proxies}
+        handshakes = {name: _handshake_seconds(host, proxy) for name, proxy in proxies.items()}
         for _ in range(size.load_samples):
             for name, proxy in proxies.items():
-                rates[name].append(_requests_per_cpu_second(host, proxy, size.load_seconds))
+                requests, used = _load(host, proxy, size.load_seconds)
+                rates[name].append(requests / (used - handshakes[name]))
     for name in ("HAProxy by hand", "Traefik"):
         peer = Peer(name=name, samples=rates.get(name, ()))
         yield row(BENCH, "requests per CPU second", "requests/s", rates["swarmd"], peer)
@@ -248,17 +254,25 @@ def _start_site(cluster: Cluster, engine: Engine) -> str:
     return f"{stand_in_text(address)}:80"
 
 
-def _requests_per_cpu_second(host: Host, proxy: Proxy, seconds: int) -> float:
+def _handshake_seconds(host: Host, proxy: Proxy) -> float:
+    """The CPU time for opening wrk's connections, which would be a fifth of a short sample."""
+    script = host.directory / "no-requests.lua"
+    script.write_text(NO_REQUESTS)
+    return min(_load(host, proxy, 1, "--script", str(script))[1] for _ in range(2))
+
+
+def _load(host: Host, proxy: Proxy, seconds: int, *options: str) -> tuple[int, float]:
+    """The requests of one run of wrk, and the proxy's CPU time."""
     used = processes.cpu_seconds(proxy.pids)
     report = host.from_client(
         "wrk", "--threads", "1", "--connections", str(CONNECTIONS), "--duration", f"{seconds}s",
-        "--header", f"Host: {SITE}", f"https://{host.address}:{proxy.port}/",
+        "--header", f"Host: {SITE}", *options, f"https://{host.address}:{proxy.port}/",
     ).stdout  # fmt: skip
     used = processes.cpu_seconds(proxy.pids) - used
     count = re.search(r"(\d+) requests in", report)
     assert count is not None, report
     assert not re.search("Non-2xx|Socket errors", report), report
-    return int(count[1]) / used
+    return int(count[1]), used
 
 
 # ---------------------------------------------------------------------------------------- many routes

@@ -10,6 +10,7 @@ from integration.bench import (
     images,
     jobs,
     names,
+    routes,
     runtime,
     sharing,
     swarmctl,
@@ -158,3 +159,13 @@ def test_a_fleet_and_its_pipeline_are_measured(monkeypatch: pytest.MonkeyPatch) 
     positive |= {f"2 hosts, 2 tasks: pipeline, {end}" for end in ends}
     assert rows.keys() == positive | {f"{step}, CPU of a node without tasks" for step in steps}
     assert min(rows[name] for name in positive) > 0
+
+
+@pytest.mark.exhaustive
+def test_routes_are_measured_and_cost_nothing_until_one_exists() -> None:
+    size = routes.Size(load_samples=1, load_seconds=1, new_routes=1, routes=50, idle_seconds=1)
+    rows = list(routes.measure(size))
+    unused = {row.name: row.value for row in rows if row.name.startswith("no route")}
+    assert unused == {"no route: proxy processes": 0, "no route: router modules loaded": 0}
+    assert [row.peer for row in rows if row.peer] == ["HAProxy by hand", "Traefik"]
+    assert min(row.value for row in rows if row.unit in ("requests/s", "MiB", "ms")) > 0
