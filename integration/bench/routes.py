@@ -100,7 +100,9 @@ def _proxies(*hosts: Host) -> list[int]:
     return processes.with_words([str(host.exec_root / "router") for host in hosts])
 
 
-def _create(engine: Engine, name: str, image: str, node: str, replicas: int = 1, **more: Any) -> None:
+def _create(
+    engine: Engine, name: str, image: str, node: str, replicas: int = 1, **more: Any
+) -> None:
     """A service with the route NAME.test."""
     task = {
         "ContainerSpec": {"Image": image, **more},
@@ -221,7 +223,9 @@ def _requests(cluster: Cluster, engine: Engine, size: Size) -> Iterator[Row]:
     task = _start_site(cluster, engine)
     with contextlib.ExitStack() as stack:
         proxies = {
-            "swarmd": Proxy(HTTPS_PORT, [*_proxies(host), _daemon(host), _daemon(cluster[MANAGER])]),
+            "swarmd": Proxy(
+                HTTPS_PORT, [*_proxies(host), _daemon(host), _daemon(cluster[MANAGER])]
+            ),
             "HAProxy by hand": stack.enter_context(routes_peers.haproxy(host, SITE, task)),
         }
         if routes_peers.TRAEFIK.exists() and (
@@ -243,7 +247,9 @@ def _start_site(cluster: Cluster, engine: Engine) -> str:
     """Returns ``ADDRESS:PORT`` at which nodes reach its task."""
     with contextlib.closing(_engine(cluster[SITE_NODE])) as node:
         node.import_image(root_of(["nginx"]), "nginx:1")
-    script = 'echo "$CONFIG" >/site.conf; mkdir -p /var/lib/nginx; exec /usr/sbin/nginx -c /site.conf'
+    script = (
+        'echo "$CONFIG" >/site.conf; mkdir -p /var/lib/nginx; exec /usr/sbin/nginx -c /site.conf'
+    )
     _create(
         engine, "site", "nginx:1", SITE_NODE,
         Command=["/bin/sh", "-c", script], Env=[f"CONFIG={NGINX_CONFIG}"],
